@@ -10,6 +10,7 @@ mod actions;
 mod admin;
 mod batch;
 mod copy;
+mod environment;
 mod hung_reads;
 mod inspect;
 mod keepalive;
@@ -29,12 +30,14 @@ use std::{
 
 use tokio::{runtime::Handle, time::Instant};
 
+#[doc(hidden)]
+pub use self::environment::Environment;
 pub(crate) use self::keepalive::Demand;
 use self::{
     batch::StepRun,
+    environment::{ExecutorContext, System},
     keepalive::{Keepalive, LoginPacers},
     session_cache::SessionCache,
-    session_lock::SessionLocks,
     write_probe::{WriteProbe, WriteProbes},
 };
 pub use self::{copy::CloneSession, inspect::ChannelConfig, permit::Permit, stall_detector::StallDetector};
@@ -67,12 +70,10 @@ pub struct ExecutorOptions {
 /// Runs steps. Steps on one server run in order, and steps on different servers in parallel.
 #[derive(Debug)]
 pub struct Executor {
-    options: Mutex<Arc<ExecutorOptions>>,
+    options: Mutex<Arc<ExecutorContext>>,
     stall_detector: Arc<StallDetector>,
     sessions: Mutex<Sessions>,
     pacers: Arc<LoginPacers>,
-    /// The runtime on which the executor was created. Sessions are opened there, whichever thread asks.
-    runtime: Option<Handle>,
     write_probes: WriteProbes,
 }
 
@@ -105,12 +106,16 @@ const NOT_POISONED: &str = "no code panics while it holds this lock";
 impl Executor {
     /// Creates an executor with no open sessions.
     pub fn new(options: ExecutorOptions) -> Self {
+        Self::in_environment(options, Arc::new(System(Handle::try_current().ok())))
+    }
+
+    #[doc(hidden)]
+    pub fn in_environment(options: ExecutorOptions, environment: Arc<dyn Environment>) -> Self {
         Self {
-            options: Mutex::new(Arc::new(options)),
+            options: Mutex::new(Arc::new(ExecutorContext::new(options, environment))),
             stall_detector: Arc::default(),
             sessions: Mutex::default(),
             pacers: Arc::default(),
-            runtime: Handle::try_current().ok(),
             write_probes: WriteProbes::default(),
         }
     }
@@ -159,7 +164,7 @@ impl Executor {
     /// Sets the ids of the nodes whose sessions may have to be found and killed.
     pub fn set_nodes(&self, nodes: Vec<u64>) {
         let mut options = self.options.lock().expect(NOT_POISONED);
-        *options = Arc::new(ExecutorOptions { nodes, ..ExecutorOptions::clone(&options) });
+        *options = Arc::new(ExecutorContext { nodes, ..ExecutorContext::clone(&options) });
     }
 
     /// Opens a session to the server unless there is one, and returns when it was opened. Only a permit that
@@ -186,7 +191,7 @@ impl Executor {
             return self.write_probes.run(probe).await;
         }
         let cache = self.session_cache(&step.target);
-        let session = match cache.lend(permit, &self.stall_detector, until).await {
+        let session = match cache.lend(&options, permit, &self.stall_detector, until).await {
             Ok(session) => session,
             Err(end) => return end,
         };
@@ -195,7 +200,7 @@ impl Executor {
         run.finish(end)
     }
 
-    fn options(&self) -> Arc<ExecutorOptions> {
+    fn options(&self) -> Arc<ExecutorContext> {
         self.options.lock().expect(NOT_POISONED).clone()
     }
 
@@ -207,17 +212,10 @@ impl Executor {
         }
         sessions.remove(&target.server);
         let keepalive = Keepalive::new(self.options(), self.pacers.clone());
-        let runtime = self.runtime.clone().unwrap_or_else(Handle::current);
-        let cache = SessionCache::start(target.address.clone(), keepalive, &runtime);
+        let cache = SessionCache::start(target.address.clone(), keepalive, &*self.options().environment);
         sessions.by_server.insert(target.server.clone(), cache.clone());
         sessions.by_address.insert((target.address.clone(), target.server.clone()));
         cache
-    }
-}
-
-impl ExecutorOptions {
-    fn session_locks(&self) -> SessionLocks {
-        SessionLocks::new(&self.group)
     }
 }
 

@@ -24,6 +24,8 @@ use tokio::sync::{mpsc, oneshot};
 pub use self::event::{Mode, Outcome, Priority, ProbeEvent, ProbeSettings, ProbeTarget, Silence};
 pub use self::health::{Exhaustion, ProbeHealth};
 pub(crate) use self::load::ProbeLoad;
+#[doc(hidden)]
+pub use self::sampler::CommitSampler;
 pub use self::schedule::ProbeSchedule;
 use crate::{
     model::address::Address,

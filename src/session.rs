@@ -18,6 +18,7 @@ mod facts;
 mod grants;
 mod greeting;
 mod guard;
+mod link;
 mod old_tls;
 mod pacing;
 mod relay;
@@ -31,8 +32,6 @@ mod transport;
 
 pub(crate) use self::facts::inventory as scheduled_events;
 
-#[doc(hidden)]
-pub use self::facts::parse_recorded;
 pub use self::{
     account::{Account, Purpose, Secret, Tls},
     connection::{BatchResult, Session, SessionOptions},
@@ -47,11 +46,15 @@ pub use self::{
 pub(crate) use self::{
     deadline::Deadline,
     dialect::{Profile, SemiSyncNames},
-    facts::Scope,
     grants::lacks_privilege,
-    pacing::{Pacer, next_tick},
+    pacing::{Pacer, next_tick, next_tick_since},
     resources::FileUsage,
     rows::{identity_condition, literal},
+};
+#[doc(hidden)]
+pub use self::{
+    facts::{Scope, parse_recorded},
+    link::{Disconnect, Link},
 };
 
 // Released names, kept for compatibility.

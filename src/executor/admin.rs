@@ -8,8 +8,9 @@
 use std::{net::IpAddr, time::Duration};
 
 use crate::{
+    executor::ExecutorContext,
     model::{address::Address, server::Flavor},
-    session::{Account, Session, SessionOptions},
+    session::{Link, SessionOptions},
 };
 
 /// Timeout of each query in this module.
@@ -17,11 +18,11 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the address of the server's administrative port and a session on it, if it is usable.
 pub(super) async fn find(
-    ordinary: &mut Session,
+    ordinary: &mut (dyn Link + 'static),
     address: &Address,
-    account: &Account,
+    context: &ExecutorContext,
     options: &SessionOptions,
-) -> Option<(Address, Session)> {
+) -> Option<(Address, Box<dyn Link>)> {
     if ordinary.flavor() != Flavor::MySql {
         return None;
     }
@@ -29,16 +30,16 @@ pub(super) async fn find(
         ordinary.run("SELECT @@admin_address AS host, @@admin_port AS port", QUERY_TIMEOUT).await.ok()?;
     let row = sets.first()?.first()?;
     let admin = admin_address(row.non_empty("host")?, row.number("port")?, address)?;
-    let opened = Session::open(&admin, account, options).await;
+    let opened = context.connect_with(&admin, options).await;
     let mut session = opened
         .map_err(|error| tracing::debug!(%admin, %error, "cannot connect to the administrative port"))
         .ok()?;
     // From this node, a private address may lead to a different server.
-    let (expected, found) = (identity(ordinary).await?, identity(&mut session).await?);
+    let (expected, found) = (identity(ordinary).await?, identity(&mut *session).await?);
     (expected == found).then_some((admin, session))
 }
 
-async fn identity(session: &mut Session) -> Option<String> {
+async fn identity(session: &mut (dyn Link + 'static)) -> Option<String> {
     let sets = session.run("SELECT @@server_uuid AS uuid", QUERY_TIMEOUT).await.ok()?;
     sets.first()?.first()?.non_empty("uuid").map(str::to_owned)
 }

@@ -3,10 +3,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{
-    ExecutorOptions, Permit, StallDetector,
+    ExecutorContext, Permit, StallDetector,
     actions::applier,
     open_transactions::{self, OpenTransactions},
     session_cache::{self, SessionLease},
@@ -21,14 +22,14 @@ use crate::{
     model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
     mutant::{Mutant, is_injected},
     session::{
-        BatchResult, Profile, ReadError, ResultSet, SessionError, identity_condition, lacks_privilege,
+        BatchResult, Profile, ReadError, ResultSet, Scope, SessionError, identity_condition, lacks_privilege,
     },
 };
 
 /// The state of one running step.
 pub(super) struct StepRun<'a> {
     lease: SessionLease<'a>,
-    pub(super) options: Arc<ExecutorOptions>,
+    pub(super) options: Arc<ExecutorContext>,
     permit: &'a Permit,
     stall_detector: &'a StallDetector,
     target: &'a Target,
@@ -78,7 +79,7 @@ const UNKNOWN_VARIABLE: u16 = 1193;
 impl<'a> StepRun<'a> {
     pub(super) fn new(
         lease: SessionLease<'a>,
-        options: Arc<ExecutorOptions>,
+        options: Arc<ExecutorContext>,
         permit: &'a Permit,
         stall_detector: &'a StallDetector,
         step: &'a Step,
@@ -154,7 +155,7 @@ impl<'a> StepRun<'a> {
         let renewed = match inner.current.as_mut() {
             Some(opened) => {
                 inner.reader.forget();
-                inner.reader.prepare(&mut opened.session, within).await
+                inner.reader.prepare(&mut *opened.session, within).await
             }
             None => return Err(self.unknown("the session was closed".to_owned())),
         };
@@ -162,6 +163,10 @@ impl<'a> StepRun<'a> {
             Ok(()) => self.profile(),
             Err(error) => Err(self.refuse(error.to_string())),
         }
+    }
+
+    pub(super) fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        self.options.sleep(duration)
     }
 
     /// Returns the time until the step's deadline.
@@ -371,7 +376,7 @@ impl<'a> StepRun<'a> {
         let Some(opened) = inner.current.as_mut() else {
             return Err(self.unknown("the session was closed".to_owned()));
         };
-        match inner.reader.read(&mut opened.session, false, within).await {
+        match inner.reader.read_scope(&mut *opened.session, Scope::default(), within).await {
             Ok(reading) => Ok(self.with_inherited(reading.facts)),
             Err(ReadError::Session(error)) => {
                 Err(self.unknown(format!("the server's state could not be read back: {error}")))

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    Executor, ExecutorOptions, Permit, StallDetector, actions,
+    Executor, ExecutorContext, Permit, StallDetector, actions,
     batch::{GUARD_ERROR, StepRun, describe_error},
     session_cache::invalid_permit_reason,
 };
@@ -24,7 +24,7 @@ use crate::{
         grants::Grants,
         gtid::GtidSet,
     },
-    session::{Purpose, ResultSet, Session, SessionError, SessionOptions, Tls, identity_condition, literal},
+    session::{Link, Purpose, ResultSet, SessionError, SessionOptions, Tls, identity_condition, literal},
 };
 
 /// The user-level lock of the session that runs CLONE on a recipient.
@@ -53,9 +53,9 @@ const FILE_SETTINGS: &str =
 
 /// A session on a recipient that holds the CLONE lock.
 pub struct CloneSession {
-    session: Session,
+    session: Box<dyn Link>,
     recipient: Target,
-    options: Arc<ExecutorOptions>,
+    options: Arc<ExecutorContext>,
     stall_detector: Arc<StallDetector>,
     /// The statements that keep the server from acknowledging commits and running events when it restarts on the copy.
     for_restart: Vec<String>,
@@ -82,7 +82,7 @@ impl Executor {
         deadline: Duration,
     ) -> StepEnd {
         let (until, cache) = (Instant::now() + deadline, self.session_cache(target));
-        let session = match cache.lend(permit, &self.stall_detector, until).await {
+        let session = match cache.lend(&self.options(), permit, &self.stall_detector, until).await {
             Ok(session) => session,
             Err(end) => return end,
         };
@@ -151,10 +151,8 @@ impl Executor {
 
     /// Takes a user-level lock on a server, and returns the session that holds it. A copy command that finds the
     /// lock has reached this very server.
-    pub(crate) async fn hold_lock(&self, server: &Target, name: &str) -> Result<Session, SessionError> {
-        let options = self.options();
-        let settings = SessionOptions::new(Purpose::Probe, options.node);
-        let mut session = Session::open(&server.address, &options.account, &settings).await?;
+    pub(crate) async fn hold_lock(&self, server: &Target, name: &str) -> Result<Box<dyn Link>, SessionError> {
+        let mut session = self.options().connect(&server.address, Purpose::Probe).await?;
         let sql =
             format!("{}; SELECT GET_LOCK({},0)", guard(&identity_condition(&server.identity)), literal(name));
         session.run(&sql, QUERY_TIMEOUT).await?;
@@ -201,7 +199,7 @@ impl Executor {
             lock_wait_s: CLONE_LOCK_WAIT_S,
             ..SessionOptions::new(Purpose::Executor, options.node)
         };
-        let opened = Session::open(&recipient.address, &options.account, &settings).await;
+        let opened = options.connect_with(&recipient.address, &settings).await;
         let mut session = opened.map_err(|error| error.to_string())?;
         let sql = format!(
             "SELECT GET_LOCK({},0) AS got; SHOW GLOBAL VARIABLES WHERE Variable_name IN \
@@ -241,9 +239,7 @@ impl Executor {
         sql: &str,
         timeout: Duration,
     ) -> Result<[ResultSet; N], SessionError> {
-        let options = self.options();
-        let settings = SessionOptions::new(Purpose::Probe, options.node);
-        let mut session = Session::open(address, &options.account, &settings).await?;
+        let mut session = self.options().connect(address, Purpose::Probe).await?;
         let sets = session.run(sql, timeout).await;
         session.close().await;
         sets?.try_into().map_err(|_| SessionError::Protocol("a query returned no result".into()))

@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use super::Executor;
-use crate::{
-    model::address::Address,
-    session::{Purpose, Session, SessionOptions},
-};
+use crate::{model::address::Address, session::Purpose};
 
 /// Finds a hung `SHOW` in any session of this account, whichever node opened it.
 const FIND_HUNG_READ_SQL: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER=SUBSTRING_INDEX(USER(),'@',1) \
@@ -16,9 +13,7 @@ impl Executor {
     /// Returns whether a `SHOW` statement of this account hangs on the server. Another one would most likely
     /// hang as well, and stay there after its client has given up.
     pub async fn has_hung_reads(&self, address: &Address, within: Duration) -> bool {
-        let options = self.options();
-        let session_options = SessionOptions::new(Purpose::Probe, options.node);
-        let Ok(mut session) = Session::open(address, &options.account, &session_options).await else {
+        let Ok(mut session) = self.options().connect(address, Purpose::Probe).await else {
             return false;
         };
         let sets = session.run(FIND_HUNG_READ_SQL, within).await.unwrap_or_default();

@@ -6,7 +6,7 @@ mod inherited;
 use std::{fmt, sync::Arc, time::Duration};
 
 use self::inherited::InheritedGtids;
-use super::{Executor, ExecutorOptions, NOT_POISONED};
+use super::{Executor, ExecutorContext, NOT_POISONED};
 use crate::{
     model::{
         access::Access,
@@ -59,7 +59,7 @@ impl ChannelConfig {
     }
 }
 
-impl ExecutorOptions {
+impl ExecutorContext {
     /// Returns the replication account with this node's own TLS settings, for a test login from this node.
     pub(super) fn replication_test_account(&self) -> Account {
         Account { tls: self.account.tls.clone(), ..self.replication.clone() }

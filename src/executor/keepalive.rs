@@ -7,16 +7,13 @@ use std::{
 };
 
 use futures::future::OptionFuture;
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep_until},
-};
+use tokio::{sync::Notify, time::Instant};
 
 use super::{
-    ExecutorOptions,
+    ExecutorContext,
     session_cache::{CacheState, SessionCache},
 };
-use crate::session::{FileUsage, Pacer, next_tick};
+use crate::session::{FileUsage, Pacer, next_tick_since};
 
 /// Idle sessions are pinged at this interval, so that a dead one is found before it is needed.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -49,17 +46,25 @@ pub(crate) enum Demand {
 pub(super) struct LoginPacers {
     background: Pacer,
     urgent: Pacer,
+    /// The time from which ticks are counted.
+    origin: Instant,
 }
 
 impl Default for LoginPacers {
     fn default() -> Self {
-        Self { background: Pacer::new(250, 100), urgent: Pacer::new(1_000, 500) }
+        Self { background: Pacer::new(250, 100), urgent: Pacer::new(1_000, 500), origin: Instant::now() }
+    }
+}
+
+impl LoginPacers {
+    fn next_tick(&self, at: Instant) -> Instant {
+        next_tick_since(self.origin, at, TICK)
     }
 }
 
 /// The task that looks after one session.
 pub(super) struct Keepalive {
-    options: Arc<ExecutorOptions>,
+    options: Arc<ExecutorContext>,
     pacers: Arc<LoginPacers>,
     /// When the next ping or login is due.
     due: Instant,
@@ -72,7 +77,7 @@ pub(super) struct Keepalive {
 }
 
 impl Keepalive {
-    pub(super) fn new(options: Arc<ExecutorOptions>, pacers: Arc<LoginPacers>) -> Self {
+    pub(super) fn new(options: Arc<ExecutorContext>, pacers: Arc<LoginPacers>) -> Self {
         Self {
             options,
             pacers,
@@ -93,10 +98,12 @@ impl Keepalive {
             self.had_session = ended.is_some();
             drop(state);
             drop(cache);
+            let wake = wake.map(|at| self.options.environment.sleep_until(self.pacers.next_tick(at)));
             tokio::select! {
+                biased;
                 () = changed.notified() => {}
                 Some(_) = OptionFuture::from(ended) => {}
-                Some(()) = OptionFuture::from(wake.map(|at| sleep_until(next_tick(at, TICK)))) => {}
+                Some(()) = OptionFuture::from(wake) => {}
             }
         }
     }

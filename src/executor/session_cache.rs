@@ -9,15 +9,17 @@ use std::{
     time::Duration,
 };
 
+use futures::{
+    FutureExt as _,
+    future::{AbortHandle, Abortable},
+};
 use tokio::{
-    runtime::Handle,
     sync::{Mutex, MutexGuard, Notify},
-    task::AbortHandle,
-    time::{Instant, timeout_at},
+    time::Instant,
 };
 
 use super::{
-    ExecutorOptions, NOT_POISONED, Permit, StallDetector,
+    Environment, ExecutorContext, NOT_POISONED, Permit, StallDetector,
     actions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection},
     admin,
     keepalive::{Demand, Keepalive},
@@ -28,7 +30,7 @@ use crate::{
     model::{address::Address, grants::Grants, gtid::GtidSet, server::Identity},
     mutant::{Mutant, is_injected},
     session::{
-        FactsReader, Purpose, REDIAL_INTERVAL_FAST, Session, SessionError, SessionOptions, TransportHandle,
+        Disconnect, FactsReader, Link, Purpose, REDIAL_INTERVAL_FAST, SessionError, SessionOptions,
         identity_condition,
     },
 };
@@ -38,7 +40,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An open session and what was learned on it.
 pub(super) struct OpenSession {
-    pub(super) session: Session,
+    pub(super) session: Box<dyn Link>,
     /// When the session acquired the session lock or, while another session holds that, when it was opened.
     since: Instant,
     /// The connection id of this node's earlier session that still holds the session lock. 0 if it has just
@@ -67,7 +69,7 @@ pub(super) struct SessionCache {
     address: Address,
     inner: Mutex<CacheState>,
     /// A handle for dropping the connection while a step has locked `inner`.
-    connection: SyncMutex<Option<TransportHandle>>,
+    connection: SyncMutex<Option<Disconnect>>,
     /// The demand for the session, and when a step last needed it.
     usage: SyncMutex<(Demand, Option<Instant>)>,
     is_lent: AtomicBool,
@@ -112,28 +114,22 @@ impl std::fmt::Debug for SessionCache {
 }
 
 impl SessionCache {
-    /// Creates a cache without a session. Its keepalive task runs on `runtime`, which therefore owns the
-    /// sessions that the task opens.
-    pub(super) fn start(address: Address, keepalive: Keepalive, runtime: &Handle) -> Arc<Self> {
+    /// Creates a cache without a session, and starts its keepalive task.
+    pub(super) fn start(address: Address, keepalive: Keepalive, environment: &dyn Environment) -> Arc<Self> {
         let inner = Mutex::new(CacheState { current: None, reader: FactsReader::default(), admin: None });
         let changed = Arc::new(Notify::new());
-        let (started, cache) = tokio::sync::oneshot::channel();
-        let task_changed = changed.clone();
-        let task = runtime.spawn(async move {
-            if let Ok(cache) = cache.await {
-                keepalive.run(cache, task_changed).await;
-            }
-        });
+        let (keepalive_task, registration) = AbortHandle::new_pair();
         let cache = Arc::new(Self {
             address,
             inner,
             connection: SyncMutex::default(),
             usage: SyncMutex::default(),
             is_lent: AtomicBool::new(false),
-            changed,
-            keepalive_task: task.abort_handle(),
+            changed: changed.clone(),
+            keepalive_task,
         });
-        let _ = started.send(Arc::downgrade(&cache));
+        let task = Abortable::new(keepalive.run(Arc::downgrade(&cache), changed), registration);
+        environment.spawn(task.map(drop).boxed());
         cache
     }
 
@@ -174,8 +170,8 @@ impl SessionCache {
 
     /// Drops the connection, even if it is in use.
     pub(super) fn disconnect(&self) {
-        if let Some(transport) = self.connection.lock().expect(NOT_POISONED).take() {
-            transport.abort();
+        if let Some(disconnect) = self.connection.lock().expect(NOT_POISONED).take() {
+            disconnect();
         }
     }
 
@@ -196,42 +192,41 @@ impl SessionCache {
     pub(super) async fn open(
         &self,
         inner: &mut CacheState,
-        options: &ExecutorOptions,
+        options: &ExecutorContext,
         in_background: bool,
     ) -> Result<(), SessionError> {
         let session_options = SessionOptions {
             dial_again: REDIAL_INTERVAL_FAST,
             ..SessionOptions::new(Purpose::Executor, options.node)
         };
-        let account = &options.account;
-        let mut session = match Session::open(&self.address, account, &session_options).await {
+        let mut session = match options.connect_with(&self.address, &session_options).await {
             Ok(session) => session,
             Err(full @ SessionError::TooManyConnections { .. }) => match &inner.admin {
-                Some(admin) => Session::open(admin, account, &session_options).await?,
+                Some(admin) => options.connect_with(admin, &session_options).await?,
                 None => return Err(full),
             },
             Err(error) => return Err(error),
         };
         if in_background
             && let Some((admin_address, admin_session)) =
-                admin::find(&mut session, &self.address, account, &session_options).await
+                admin::find(&mut *session, &self.address, options, &session_options).await
         {
             inner.admin = Some(admin_address);
             std::mem::replace(&mut session, admin_session).close().await;
         }
-        *self.connection.lock().expect(NOT_POISONED) = Some(session.transport());
+        *self.connection.lock().expect(NOT_POISONED) = Some(session.disconnector());
         let predecessor = match session.version().is_binlog_server() {
             // A binlog server has no user-level locks.
             true => None,
             false => {
-                let sql = options.session_locks().acquire_statement(options.node, &session);
+                let sql = options.session_locks().acquire_statement(options.node, &*session);
                 session_lock::holder(&session.run(&sql, PING_TIMEOUT).await?)
             }
         };
         if inner.reader.profile().is_none() {
             inner.reader = FactsReader::new(&options.account.user);
         }
-        inner.reader.prepare(&mut session, PING_TIMEOUT).await?;
+        inner.reader.prepare(&mut *session, PING_TIMEOUT).await?;
         let grants = options.channels.known.get(&self.address).and_then(|access| access.grants.clone());
         let since = Instant::now();
         inner.current = Some(OpenSession {
@@ -250,11 +245,11 @@ impl SessionCache {
     /// Returns the time since which it has held the lock.
     pub(super) async fn ready(
         &self,
-        options: &ExecutorOptions,
+        options: &ExecutorContext,
         identity: &Identity,
         until: Instant,
     ) -> Result<Instant, String> {
-        let mut inner = self.lock_before(until).await?;
+        let mut inner = self.lock_before(options, until).await?;
         let opening = match inner.is_open() {
             true => Ok(()),
             false => self.open_before(&mut inner, options, until).await,
@@ -268,22 +263,26 @@ impl SessionCache {
     }
 
     /// Waits until no step or keepalive uses the session, and locks it.
-    async fn lock_before(&self, until: Instant) -> Result<MutexGuard<'_, CacheState>, String> {
-        let waited = timeout_at(until, self.inner.lock()).await;
-        waited.map_err(|_| format!("another step is still running on {}", self.address))
+    async fn lock_before(
+        &self,
+        options: &ExecutorContext,
+        until: Instant,
+    ) -> Result<MutexGuard<'_, CacheState>, String> {
+        let waited = options.before(until, self.inner.lock()).await;
+        waited.ok_or_else(|| format!("another step is still running on {}", self.address))
     }
 
     async fn open_before(
         &self,
         inner: &mut CacheState,
-        options: &ExecutorOptions,
+        options: &ExecutorContext,
         until: Instant,
     ) -> Result<(), String> {
         inner.current = None;
-        match timeout_at(until, self.open(inner, options, false)).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(format!("cannot connect to {}: {error}", self.address)),
-            Err(_) => Err(format!("timed out connecting to {}", self.address)),
+        match options.before(until, self.open(inner, options, false)).await {
+            Some(Ok(())) => Ok(()),
+            Some(Err(error)) => Err(format!("cannot connect to {}: {error}", self.address)),
+            None => Err(format!("timed out connecting to {}", self.address)),
         }
     }
 
@@ -292,12 +291,13 @@ impl SessionCache {
     /// afterwards.
     pub(super) async fn lend(
         &self,
+        options: &ExecutorContext,
         permit: &Permit,
         stall_detector: &StallDetector,
         until: Instant,
     ) -> Result<SessionLease<'_>, StepEnd> {
         let refused = |why: String| StepEnd::Refused { why };
-        let mut inner = self.lock_before(until).await.map_err(refused)?;
+        let mut inner = self.lock_before(options, until).await.map_err(refused)?;
         if let Some(opened) = &mut inner.current {
             opened.session.attach_driver().await.map_err(|error| refused(error.to_string()))?;
         }
@@ -326,11 +326,11 @@ impl OpenSession {
     }
 
     /// Checks that the server responds, and tries to take the session lock if the session lacks it.
-    pub(super) async fn ping(&mut self, options: &ExecutorOptions) -> Result<(), SessionError> {
+    pub(super) async fn ping(&mut self, options: &ExecutorContext) -> Result<(), SessionError> {
         if self.holds_lock() {
             return self.session.ping(PING_TIMEOUT).await;
         }
-        let sql = options.session_locks().acquire_statement(options.node, &self.session);
+        let sql = options.session_locks().acquire_statement(options.node, &*self.session);
         let sets = self.session.run(&sql, PING_TIMEOUT).await?;
         self.set_lock_holder(session_lock::holder(&sets));
         Ok(())
@@ -358,7 +358,7 @@ impl OpenSession {
     /// server.
     async fn end_predecessor(
         &mut self,
-        options: &ExecutorOptions,
+        options: &ExecutorContext,
         identity: &Identity,
         until: Instant,
     ) -> Result<(), String> {
@@ -379,9 +379,9 @@ impl OpenSession {
             }
             match holder != 0 && killed.insert(holder) {
                 true => self.kill(holder, left()).await.map_err(|error| error.to_string())?,
-                false => tokio::time::sleep(KILL_POLL_INTERVAL).await,
+                false => options.sleep(KILL_POLL_INTERVAL).await,
             }
-            let sql = options.session_locks().acquire_statement(options.node, &self.session);
+            let sql = options.session_locks().acquire_statement(options.node, &*self.session);
             let sets = self.session.run(&sql, left()).await.map_err(|error| error.to_string())?;
             self.set_lock_holder(session_lock::holder(&sets));
         }

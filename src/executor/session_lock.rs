@@ -10,7 +10,7 @@
 
 use std::ops::Range;
 
-use crate::session::{ResultSet, Session, literal};
+use crate::session::{Link, ResultSet, literal};
 
 /// The numbers of a node's spare locks.
 const SPARES: Range<u8> = 1..4;
@@ -66,7 +66,7 @@ impl SessionLocks {
 
     /// Returns the statement with which `session` takes a node's session lock without waiting, or reports the
     /// connection that holds it.
-    pub(super) fn acquire_statement(&self, node: u64, session: &Session) -> String {
+    pub(super) fn acquire_statement(&self, node: u64, session: &dyn Link) -> String {
         if session.flavor().is_before_mysql_8(session.version()) {
             let attempts: Vec<String> =
                 self.with_spares(node).iter().map(|lock| format!("GET_LOCK({lock},0)")).collect();

@@ -51,11 +51,17 @@ impl StallDetector {
         self.ran_at(boottime_ms(), since)
     }
 
+    /// Records that a stall has just ended.
+    #[doc(hidden)]
+    pub fn record_stall(&self) {
+        *self.last_stall_end.lock().expect(NOT_POISONED) = Some(Instant::now());
+    }
+
     fn heartbeat_at(&self, now_ms: u64, stalled: bool) {
         // Stay consistent with any check just before this heartbeat, which would have found a stall.
         if stalled || self.is_stale(now_ms) {
             // Record the stall first, because the new heartbeat hides it from `ran_at`.
-            *self.last_stall_end.lock().expect(NOT_POISONED) = Some(Instant::now());
+            self.record_stall();
         }
         self.last_heartbeat_ms.store(now_ms, Ordering::SeqCst);
     }

@@ -13,14 +13,14 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{ExecutorOptions, NOT_POISONED, Permit, StallDetector, batch::GUARD_ERROR, session_cache};
+use super::{ExecutorContext, NOT_POISONED, Permit, StallDetector, batch::GUARD_ERROR, session_cache};
 use crate::{
     core::{
         step::{StepEnd, StepReport},
         structure::Target,
     },
     model::address::Address,
-    session::{Purpose, Session, SessionError, SessionOptions, identity_condition},
+    session::{Link, Purpose, SessionError, identity_condition},
 };
 
 /// The user-level lock that a session holds while its probe write runs. At most one can hang on a server,
@@ -51,7 +51,7 @@ const NO_TABLE: [u16; 2] = [1049, 1146];
 const POSTPONED: [u16; 3] = [GUARD_ERROR, 1205, 1290];
 
 /// Idle sessions by server, each with the time of its last use.
-type Sessions = BTreeMap<Address, (Session, Instant)>;
+type Sessions = BTreeMap<Address, (Box<dyn Link>, Instant)>;
 
 /// Runs probe writes, and keeps their sessions between them.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ pub(super) struct WriteProbes {
 
 /// One running probe write.
 pub(super) struct WriteProbe<'a> {
-    pub(super) options: &'a ExecutorOptions,
+    pub(super) options: &'a ExecutorContext,
     pub(super) target: &'a Target,
     pub(super) permit: &'a Permit,
     pub(super) stall_detector: &'a StallDetector,
@@ -73,7 +73,7 @@ impl WriteProbes {
     pub(super) async fn run(&self, probe: WriteProbe<'_>) -> StepEnd {
         let address = &probe.target.address;
         let kept = self.idle.lock().expect(NOT_POISONED).remove(address);
-        let mut session = match kept.map(|(session, _)| session).filter(Session::is_open) {
+        let mut session = match kept.map(|(session, _)| session).filter(|session| session.is_open()) {
             Some(session) => session,
             None => match probe.connect().await {
                 Ok(session) => session,
@@ -82,25 +82,26 @@ impl WriteProbes {
                 }
             },
         };
-        let end = probe.write(&mut session).await.unwrap_or_else(|error| match error.code() {
+        let end = probe.write(&mut *session).await.unwrap_or_else(|error| match error.code() {
             Some(code) if POSTPONED.contains(&code) => postponed(&error.to_string()),
             _ if error.keeps_session() => StepEnd::Refused { why: error.to_string() },
             _ => StepEnd::Unknown { why: error.to_string() },
         });
         match end.is_done() {
-            true => self.keep(address.clone(), session),
+            true => self.keep(probe.options, address.clone(), session),
             // A grant that is added later only applies to a new session.
             false => session.close().await,
         }
         end
     }
 
-    fn keep(&self, address: Address, session: Session) {
+    fn keep(&self, options: &ExecutorContext, address: Address, session: Box<dyn Link>) {
         let used = Instant::now();
         self.idle.lock().expect(NOT_POISONED).insert(address.clone(), (session, used));
         let idle = Arc::downgrade(&self.idle);
-        tokio::spawn(async move {
-            tokio::time::sleep(IDLE_TIMEOUT).await;
+        let timeout = options.sleep(IDLE_TIMEOUT);
+        options.environment.spawn(Box::pin(async move {
+            timeout.await;
             let unused = idle.upgrade().and_then(|idle| {
                 let mut idle = idle.lock().expect(NOT_POISONED);
                 idle.get(&address).filter(|(_, last)| *last == used)?;
@@ -109,7 +110,7 @@ impl WriteProbes {
             if let Some((session, _)) = unused {
                 session.close().await;
             }
-        });
+        }));
     }
 }
 
@@ -118,14 +119,13 @@ impl WriteProbe<'_> {
         self.until.saturating_duration_since(Instant::now())
     }
 
-    async fn connect(&self) -> Result<Session, SessionError> {
-        let options = SessionOptions::new(Purpose::Executor, self.options.node);
-        let mut session = Session::open(&self.target.address, &self.options.account, &options).await?;
+    async fn connect(&self) -> Result<Box<dyn Link>, SessionError> {
+        let mut session = self.options.connect(&self.target.address, Purpose::Executor).await?;
         session.run(&format!("SET SESSION wait_timeout={WAIT_TIMEOUT_S}"), self.time_left()).await?;
         Ok(session)
     }
 
-    async fn write(&self, session: &mut Session) -> Result<StepEnd, SessionError> {
+    async fn write(&self, session: &mut (dyn Link + 'static)) -> Result<StepEnd, SessionError> {
         let clock = session.run("SELECT UNIX_TIMESTAMP(NOW(6)) AS now_s", self.time_left()).await?;
         let now_s: Option<f64> = clock.first().and_then(|set| set.first()?.number("now_s"));
         let now_s =
@@ -152,7 +152,7 @@ impl WriteProbe<'_> {
     /// Sends `statements` under the lock, if this is the right server and `allowed` holds.
     async fn send(
         &self,
-        session: &mut Session,
+        session: &mut (dyn Link + 'static),
         allowed: &str,
         statements: &str,
     ) -> Result<StepEnd, SessionError> {

@@ -17,7 +17,7 @@ const SIZES_EVERY: u8 = 4;
 
 /// What the previous probes of one server showed.
 #[derive(Debug, Default)]
-pub(super) struct CommitSampler {
+pub struct CommitSampler {
     executed: Option<GtidSet>,
     samples_left: u8,
     /// Consecutive samples that showed a committing session.
@@ -26,14 +26,14 @@ pub(super) struct CommitSampler {
 
 impl CommitSampler {
     /// Returns what the next probe reads.
-    pub(super) fn scope(&self, inventory: bool) -> Scope {
+    pub fn scope(&self, inventory: bool) -> Scope {
         let commits = self.samples_left > 0;
         let transaction_sizes = commits && self.samples_with_commits % SIZES_EVERY == 2;
         Scope { inventory, commits, transaction_sizes }
     }
 
     /// Records a finished probe.
-    pub(super) fn record(&mut self, reading: &Reading) {
+    pub fn record(&mut self, reading: &Reading) {
         let facts = &reading.facts;
         if facts.read_only || !facts.gtid_on || !facts.log_bin {
             return *self = Self::default();

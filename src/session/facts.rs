@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use self::statements::Statements;
 use super::{
-    MissingGrant, ResultSet, Session, SessionError,
+    Link, MissingGrant, ResultSet, Session, SessionError,
     dialect::{PROFILE_QUERY, Part, Profile},
     grants::lacks_privilege,
 };
@@ -36,13 +36,13 @@ pub struct Reading {
 
 /// The optional parts of a reading.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Scope {
+pub struct Scope {
     /// The replicas, dump threads, durability settings and the rest of an inventory.
-    pub(crate) inventory: bool,
+    pub inventory: bool,
     /// The sessions that are committing.
-    pub(crate) commits: bool,
+    pub commits: bool,
     /// The sizes of their transactions.
-    pub(crate) transaction_sizes: bool,
+    pub transaction_sizes: bool,
 }
 
 /// Why a reading failed.
@@ -91,7 +91,7 @@ impl FactsReader {
     /// Reads the server's profile, unless one is cached for its version.
     pub(crate) async fn prepare(
         &mut self,
-        session: &mut Session,
+        session: &mut (dyn Link + 'static),
         timeout: Duration,
     ) -> Result<(), SessionError> {
         let is_current = |p: &Profile| p.flavor == session.flavor() && &p.version == session.version();
@@ -144,7 +144,7 @@ impl FactsReader {
     /// Reads the facts and the optional parts in `scope`.
     pub(crate) async fn read_scope(
         &mut self,
-        session: &mut Session,
+        session: &mut (dyn Link + 'static),
         scope: Scope,
         timeout: Duration,
     ) -> Result<Reading, ReadError> {

@@ -10,8 +10,13 @@ use tokio::time::Instant;
 /// Returns the first tick at or after `at`. Timers that fire on the same tick share one wakeup of the thread.
 pub(crate) fn next_tick(at: Instant, tick: Duration) -> Instant {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    next_tick_since(*ORIGIN, at, tick)
+}
+
+/// Like [`next_tick`], for ticks that are counted from `origin`.
+pub(crate) fn next_tick_since(origin: Instant, at: Instant, tick: Duration) -> Instant {
     let (since_ns, tick_ns) =
-        (at.saturating_duration_since(*ORIGIN).as_nanos() as u64, tick.as_nanos() as u64);
+        (at.saturating_duration_since(origin).as_nanos() as u64, tick.as_nanos() as u64);
     at + Duration::from_nanos(since_ns.next_multiple_of(tick_ns) - since_ns)
 }
 

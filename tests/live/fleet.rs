@@ -4,6 +4,7 @@
 //!
 //! Set `QUORATE_SCRIPT` to a part of a name to run only the matching scripts.
 
+mod executors;
 mod line;
 mod observations;
 mod on_live;
@@ -109,7 +110,9 @@ async fn compare(flavor: Flavor) -> Option<String> {
         .into_iter()
         .filter(|script| script.flavors.contains(&flavor) && script.name.contains(&name_filter))
         .collect();
-    let simulated: Vec<Vec<String>> = chosen.iter().map(|script| on_sim::run(script, flavor)).collect();
+    // The simulated executors have a runtime of their own, which cannot start on a thread of this one.
+    let simulate = || chosen.iter().map(|script| on_sim::run(script, flavor)).collect();
+    let simulated: Vec<Vec<String>> = std::thread::scope(|scope| scope.spawn(simulate).join()).unwrap();
     let install = Install::find(flavor)?;
     let mut env = on_live::LiveServers::start(&install).await;
     let mut mismatches = Vec::new();

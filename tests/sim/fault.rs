@@ -529,7 +529,7 @@ impl World {
         let server = self.fleet.server(no);
         let waits = server.semi.source_enabled && server.semi.source.timeout_ms == TIMEOUT_MAX_MS;
         let may_have_lost = server.power_failed_ms.is_some() && server.spec.sync_binlog != 1;
-        self.restarted.contains(&no) && !waits && (!server.spec.config.read_only || may_have_lost)
+        self.restarted.contains(&no) && !waits && (!server.boot_config().read_only || may_have_lost)
     }
 
     /// Returns whether a server's process is up and not frozen.

@@ -1,6 +1,7 @@
 //! Generates a scenario from a seed: a random topology, a reasonable random policy, and at least three
 //! faults.
 
+use super::regressions;
 use quorate::model::{
     policy::{DrainPolicy, Policy, TooFewAckers},
     server::Flavor,
@@ -31,6 +32,7 @@ const HEALED_MS: u64 = 45_000;
 pub fn scenario(options: ScenarioOptions, seed: u64) -> Scenario {
     let mut scenario = base_scenario(seed, options.kind);
     config_files::vary(seed, &mut scenario);
+    vary_servers(seed, &mut scenario);
     if options.tier == Tier::A {
         scenario.faults.extend(combinations::faults(seed, &scenario));
         scenario.faults.extend(combinations::identities(seed, &scenario));
@@ -46,6 +48,22 @@ pub fn scenario(options: ScenarioOptions, seed: u64) -> Scenario {
         }
     }
     scenario
+}
+
+/// Adds large transactions, persisted settings and a primary whose disk hangs.
+fn vary_servers(seed: u64, scenario: &mut Scenario) {
+    let rng = &mut Rng::new(seed, "servers");
+    if regressions::is_bare(seed) {
+        return;
+    }
+    scenario.large_transaction_ms = *rng.pick(&[0, 0, 80, 250]);
+    scenario.persists = scenario.flavor == Flavor::MySql && rng.chance(50);
+    scenario.policy.failover_stalled_commits_ms = *rng.pick(&[0, 5_000, 15_000]);
+    if scenario.kind == Kind::Storm && rng.chance(15) {
+        let when = When::At(WARM_UP_MS + rng.range(0, 30_000));
+        let fault = Fault::StallServer(ServerSelector::Primary);
+        scenario.faults.push(PlannedFault { when, for_ms: rng.range(4_000, 25_000), fault });
+    }
 }
 
 fn raft_fault(rng: &mut Rng) -> PlannedFault {
@@ -126,6 +144,8 @@ fn base_scenario(seed: u64, kind: Option<Kind>) -> Scenario {
         servers,
         semi_sync,
         across_datacenters: false,
+        large_transaction_ms: 0,
+        persists: false,
         timing,
         latencies_ms: (*rng.pick(&[0, 1]), far, *rng.pick(&[0, 0, 1, 10])),
         snapshot_every: *rng.pick(&[(20, 5), (50, 10), (400, 50), (5_000, 2_000)]),

@@ -20,6 +20,7 @@ mod generate;
 mod host;
 mod hunt;
 mod impostor;
+mod last_seen;
 mod lines;
 mod net;
 mod node;

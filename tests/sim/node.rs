@@ -17,6 +17,7 @@ use quorate::daemon::{
     actors::{self, Actors},
     ports::{Host, Ports},
 };
+use quorate::executor::StallDetector;
 
 /// One node.
 pub struct Node {
@@ -63,6 +64,8 @@ pub struct Process {
     /// Raft state in tier B, once the store is open.
     pub member: Option<Member>,
     pub actors: Option<Actors>,
+    /// The stall detector of the executor, which is told of each stall.
+    pub stall_detector: Arc<StallDetector>,
 }
 
 impl Node {
@@ -172,6 +175,9 @@ impl World {
         let boot = process.boot;
         if suspended {
             process.clocks.suspended(slept_ms);
+        }
+        if slept_ms > 200 {
+            process.stall_detector.record_stall();
         }
         process.tasks.resume((slept_ms > 200).then_some(woke));
         self.record_event(Event::NodeResumed(node));
@@ -304,8 +310,17 @@ impl World {
         let names = (self.seed, node, boot);
         let host = SimHost::new(tasks.clone(), clocks.clone(), pauses.clone(), names);
         let (held, member, actors) = (None, None, None);
-        entry.process =
-            Some(Process { boot, tasks, clocks, pauses, paused_actions: held, raft, member, actors });
+        entry.process = Some(Process {
+            boot,
+            tasks,
+            clocks,
+            pauses,
+            paused_actions: held,
+            raft,
+            member,
+            actors,
+            stall_detector: Arc::default(),
+        });
         self.record_event(Event::NodeStarted(node));
         if self.tier == Tier::A {
             self.begin_raft(node);

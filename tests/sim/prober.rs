@@ -8,10 +8,12 @@ use std::{
     time::Duration,
 };
 
+use super::last_seen::LastSeen;
 use quorate::{
     daemon::ports::Probe,
     probe::{Outcome, ProbeEvent, ProbeSchedule, ProbeSettings, ProbeTarget, Silence},
 };
+use quorate::{probe::CommitSampler, session::Reading};
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
@@ -67,20 +69,7 @@ struct Prober {
     seq: u64,
     urgents: Vec<UrgentProbe>,
     wake_at: u64,
-}
-
-/// What a node has really observed of a server, in simulated milliseconds. Checkers compare verdicts with it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LastSeen {
-    /// Time of the last response.
-    pub answered: Option<u64>,
-    /// Time of the last refused or closed connection, or shutdown notice.
-    pub gone: Option<u64>,
-    /// The latest long silences, newest first, each as (end time, length). A late commit may be based on an
-    /// earlier one.
-    pub gaps: [Option<(u64, u64)>; 4],
-    /// End of the last urgent probe that got no sign of life.
-    pub silent_round: Option<u64>,
+    sampler: CommitSampler,
 }
 
 /// All probers, and what they saw.
@@ -155,6 +144,7 @@ impl World {
             seq: 0,
             urgents: Vec::new(),
             wake_at: u64::MAX,
+            sampler: CommitSampler::default(),
         };
         self.probers.next += 1;
         let id = self.probers.next;
@@ -294,9 +284,15 @@ impl World {
         prober.seq += 1;
         let seq = prober.seq;
         prober.persistent = PersistentConnection::Busy { seq, began: now, reported_silent: false, line };
-        self.query(line, vec![Statement::ReadFacts(inventory)], move |world, answer| {
-            world.on_persistent_response(id, seq, inventory, answer);
-        });
+        let scope = prober.sampler.scope(inventory);
+        let sample = scope.commits.then_some(Statement::SampleCommits { has_sizes: scope.transaction_sizes });
+        self.query(
+            line,
+            [Statement::ReadFacts(inventory)].into_iter().chain(sample).collect(),
+            move |world, answer| {
+                world.on_persistent_response(id, seq, inventory, answer);
+            },
+        );
     }
 
     /// Schedules the final timeout of a late probe. This is done only once a probe is late, because few are.
@@ -326,7 +322,7 @@ impl World {
         if held != seq {
             return;
         }
-        let outcome = read(answer);
+        let outcome = read(answer, Some(&mut prober.sampler));
         let answered = matches!(outcome, Outcome::Answered { .. });
         if answered && inventory {
             prober.schedule.inventoried(now);
@@ -335,6 +331,10 @@ impl World {
         let lost = matches!(outcome, Outcome::Closed(_) | Outcome::Silent(_));
         prober.persistent = if lost { PersistentConnection::None } else { PersistentConnection::Idle(line) };
         let mut events = vec![prober.event(seq, began, now, false, outcome)];
+        if let Some(server) = prober.server.filter(|_| answered && inventory && self.inspects) {
+            let access = Outcome::Inspected(Arc::new(self.fleet.server(server).access()));
+            let _ = prober.events.try_send(prober.event(0, began, now, true, access));
+        }
         if lost && prober.fresh.is_empty() {
             self.start_fresh(id, false);
             if let Some(prober) = self.probers.probers.get_mut(&id) {
@@ -380,7 +380,7 @@ impl World {
                 let line = fresh.line;
                 self.on_closed(line, move |world, why| world.line_closed(id, line, why));
                 return self.query(line, vec![Statement::ReadFacts(false)], move |world, answer| {
-                    let outcome = read(answer);
+                    let outcome = read(answer, None);
                     let usable = !matches!(outcome, Outcome::Closed(_));
                     world.on_fresh_ended(id, seq, outcome, usable);
                 });
@@ -478,26 +478,6 @@ impl World {
     }
 }
 
-/// Minimum length of a silence that is recorded.
-const GAP_MS: u64 = 900;
-
-impl LastSeen {
-    fn note(&mut self, now: u64, outcome: &Outcome) {
-        match outcome {
-            Outcome::Answered { .. } => {
-                let gap = now - self.answered.unwrap_or(0);
-                if gap >= GAP_MS {
-                    self.gaps.rotate_right(1);
-                    self.gaps[0] = Some((now, gap));
-                }
-                self.answered = Some(now);
-            }
-            Outcome::Refused | Outcome::ShuttingDown(_) | Outcome::Closed(_) => self.gone = Some(now),
-            _ => {}
-        }
-    }
-}
-
 impl Prober {
     fn event(&self, seq: u64, began: Instant, ended: Instant, fresh: bool, outcome: Outcome) -> ProbeEvent {
         let ProbeTarget { server, address } = self.target.clone();
@@ -554,17 +534,24 @@ impl Prober {
     }
 }
 
-fn read(answer: Result<Answer, String>) -> Outcome {
+fn read(answer: Result<Answer, String>, sampler: Option<&mut CommitSampler>) -> Outcome {
     match answer {
         Err(why) => Outcome::Closed(why),
         Ok(Answer { error: Some(error), .. }) => Outcome::Failed(error.message),
-        Ok(answer) => match answer.replies.into_iter().next() {
-            Some(Reply::Facts(facts)) => Outcome::Answered {
-                facts: Box::new(Arc::unwrap_or_clone(facts)),
-                lacking: Vec::new(),
-                commits: None,
-            },
-            other => Outcome::Failed(format!("{other:?} instead of facts")),
-        },
+        Ok(answer) => {
+            let mut replies = answer.replies.into_iter();
+            let Some(Reply::Facts(facts)) = replies.next() else {
+                unreachable!("a probe reads the facts first")
+            };
+            let commits =
+                replies.find_map(|reply| if let Reply::Commits(queue) = reply { Some(queue) } else { None });
+            let reading = Reading { facts: Arc::unwrap_or_clone(facts), lacking: Vec::new(), commits };
+            sampler.into_iter().for_each(|sampler| sampler.record(&reading));
+            Outcome::Answered {
+                facts: Box::new(reading.facts),
+                lacking: reading.lacking,
+                commits: reading.commits.map(Into::into),
+            }
+        }
     }
 }

@@ -107,7 +107,7 @@ async fn simulate(sim: &Sim, scenario: &Scenario) {
 fn build(world: &mut World, scenario: &Scenario) {
     (world.net.near_ms, world.net.far_ms, world.net.jitter_ms) = scenario.latencies_ms;
     world.group.timing = scenario.timing;
-    world.kind = scenario.kind;
+    (world.kind, world.inspects) = (scenario.kind, scenario.persists);
     world.semi_sync_acks = scenario.semi_sync;
     build_servers(world, scenario);
     for (at, plan) in scenario.nodes.iter().enumerate() {
@@ -165,7 +165,13 @@ fn build_servers(world: &mut World, scenario: &Scenario) {
             SemiSyncLines::FirstRole.configure(&mut config, acks, at == 0);
             config.semi_sync_replica |= from_file;
         }
-        ServerSpec { config, apply_ms: plan.apply_ms, sync_binlog: plan.sync_binlog, ..ordinary }
+        ServerSpec {
+            config,
+            large_transaction_ms: scenario.large_transaction_ms,
+            apply_ms: plan.apply_ms,
+            sync_binlog: plan.sync_binlog,
+            ..ordinary
+        }
     };
     world.fleet = Fleet::new(scenario.servers.iter().enumerate().map(spec));
     world.fleet.set_read_only(ServerNo(0), false, 0);

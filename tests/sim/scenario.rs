@@ -94,6 +94,10 @@ pub struct Scenario {
     pub semi_sync: Option<u32>,
     /// Whether only replicas outside the primary's datacenter acknowledge.
     pub across_datacenters: bool,
+    /// How long every third transaction takes to reach a replica, milliseconds.
+    pub large_transaction_ms: u64,
+    /// Whether Quorate may persist settings (MySQL).
+    pub persists: bool,
     pub policy: Policy,
     /// Timings of the group.
     pub timing: Timing,

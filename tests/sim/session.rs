@@ -8,34 +8,26 @@ use std::{
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
+    fleet::sql::Batch,
+    trace::{Event, PermitInfo},
+};
+use super::{
     fleet::{Account, Answer, ConnectResult, ServerNo, Statement},
     lines::LineNo,
     net::Endpoint,
     world::{POISON, Sim},
 };
+use futures::{FutureExt as _, future::BoxFuture};
+use quorate::{
+    core::step::Step,
+    executor::Permit,
+    model::server::{Flavor, Version},
+    session::{BatchResult, Disconnect, Link, SessionError, SessionOptions},
+};
 
-/// Why a session could not be opened, or a request got no response.
-#[derive(Debug, Clone, PartialEq)]
-pub enum SessionFailure {
-    /// Nothing is listening.
-    Refused,
-    /// A wait timed out. The request may still take effect.
-    Silent(String),
-    /// The server, or this node, ended the connection.
-    Closed(String),
-    /// The server rejected the login.
-    TurnedAway(ConnectResult),
-}
-
-impl std::fmt::Display for SessionFailure {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Refused => f.write_str("connection refused: nothing is listening on that port"),
-            Self::Silent(what) => write!(f, "no {what} in time"),
-            Self::Closed(why) => write!(f, "connection closed: {why}"),
-            Self::TurnedAway(how) => write!(f, "login rejected: {how:?}"),
-        }
-    }
+tokio::task_local! {
+    /// The step that the current task runs, with its permit.
+    pub static CURRENT_STEP: (Permit, Step);
 }
 
 /// Why a session ended, and the tasks waiting for that. Shared by all handles to the session.
@@ -67,7 +59,10 @@ impl SessionHandle {
         let mut end = self.end.lock().expect(POISON);
         match &end.reason {
             Some(why) => drop(tx.send(why.clone())),
-            None => end.waiting.push(tx),
+            None => {
+                end.waiting.retain(|waiting| !waiting.is_closed());
+                end.waiting.push(tx);
+            }
         }
         async move { drop(rx.await) }
     }
@@ -88,6 +83,11 @@ fn finish(end: &Mutex<Ending>, why: &str) {
 
 /// A session; ends when it is dropped.
 pub struct SimSession {
+    node: u64,
+    server: ServerNo,
+    greeting: (Flavor, Version),
+    /// The session settings, until they are sent with the first query.
+    settings: Option<Statement>,
     handle: SessionHandle,
 }
 
@@ -104,9 +104,9 @@ impl SimSession {
         (node, boot): (u64, u64),
         server: ServerNo,
         account: Account,
-        within: Duration,
-    ) -> Result<Self, SessionFailure> {
-        let until = Instant::now() + within;
+        options: &SessionOptions,
+    ) -> Result<Self, SessionError> {
+        let until = Instant::now() + options.login_within;
         let (tx, rx) = oneshot::channel();
         let end = Arc::<Mutex<Ending>>::default();
         let line = sim.with(|world| {
@@ -114,31 +114,36 @@ impl SimSession {
                 let _ = tx.send(end);
             })
         });
-        let session = Self { handle: SessionHandle { sim: sim.clone(), line, end: end.clone() } };
+        let settings = Some(Statement::LockWaitTimeout(options.lock_wait_s.into()));
+        let greeting = sim.with(|world| {
+            (world.fleet.server(server).flavor(), world.fleet.server(server).spec.version.clone())
+        });
+        let handle = SessionHandle { sim: sim.clone(), line, end: end.clone() };
+        let session = Self { node, server, greeting, settings, handle };
         let dialled = sim
             .clock()
             .timeout_at(until, rx)
             .await
-            .ok_or_else(|| SessionFailure::Silent("greeting".into()))?;
-        match dialled.map_err(|_| SessionFailure::Closed("the process ended".into()))? {
+            .ok_or(SessionError::Silent { awaited: "greeting", after: options.login_within })?;
+        match dialled.map_err(|_| SessionError::Closed("the process ended".into()))? {
             ConnectResult::Greeted(_) => {
                 sim.with(|world| world.on_closed(line, move |_, why| finish(&end, &why)));
                 Ok(session)
             }
-            ConnectResult::Refused => Err(SessionFailure::Refused),
-            rejection => Err(SessionFailure::TurnedAway(rejection)),
+            ConnectResult::Refused => Err(SessionError::Refused),
+            rejection => Err(SessionError::Closed(format!("{rejection:?}"))),
         }
     }
 
     /// Runs statements in one round trip.
-    pub async fn run(
+    pub async fn send(
         &mut self,
         statements: Vec<Statement>,
         within: Duration,
-    ) -> Result<Answer, SessionFailure> {
+    ) -> Result<Answer, SessionError> {
         let until = Instant::now() + within;
         if let Some(why) = self.handle.end_reason() {
-            return Err(SessionFailure::Closed(why));
+            return Err(SessionError::Closed(why));
         }
         let (tx, rx) = oneshot::channel();
         let line = self.handle.line;
@@ -152,27 +157,90 @@ impl SimSession {
         };
         match self.handle.sim.clock().timeout_at(until, answered).await {
             Some(Ok(answer)) => Ok(answer),
-            Some(Err(why)) => Err(SessionFailure::Closed(why)),
+            Some(Err(why)) => Err(SessionError::Closed(why)),
             None => {
                 // As with the real driver, a connection cannot be reused after a timeout.
                 self.handle.close();
-                Err(SessionFailure::Silent("answer".into()))
+                Err(SessionError::Silent { awaited: "answer", after: within })
             }
         }
     }
 
-    /// Returns a handle that can close the session.
-    pub fn handle(&self) -> SessionHandle {
-        self.handle.clone()
+    /// Tells the checkers what is about to be sent, and on whose behalf.
+    fn record(&self, statements: &[Statement]) {
+        let (node, server, statements) = (self.node, self.server, statements.to_vec());
+        self.handle.sim.with(|world| match CURRENT_STEP.try_with(Clone::clone) {
+            Ok((permit, step)) => {
+                // The executor's own judgement of the permit is under test.
+                let has_run =
+                    world.process(node).is_none_or(|process| process.tasks.ran_since(permit.confirmed));
+                let (session, in_time) =
+                    (world.session_of(self.handle.line), has_run && Instant::now() < permit.expires);
+                let (permit, target, action) =
+                    (PermitInfo::from(&permit), step.target.server, step.action.name());
+                world.record_event(Event::Sent {
+                    node,
+                    server,
+                    session,
+                    permit,
+                    in_time,
+                    target,
+                    action,
+                    statements,
+                });
+            }
+            Err(_) if statements.iter().any(Statement::changes_server) => {
+                world.record_event(Event::SentOutsideStep { node, server, statements });
+            }
+            Err(_) => {}
+        });
+    }
+}
+
+impl Link for SimSession {
+    fn flavor(&self) -> Flavor {
+        self.greeting.0
     }
 
-    /// Returns the number of the session's connection.
-    pub fn line_no(&self) -> LineNo {
-        self.handle.line
+    fn version(&self) -> &Version {
+        &self.greeting.1
     }
 
-    /// Returns whether the session can still be used.
-    pub fn is_open(&self) -> bool {
+    fn is_open(&self) -> bool {
         self.handle.end_reason().is_none()
+    }
+
+    fn run_all<'a>(
+        &'a mut self,
+        sql: &'a str,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<BatchResult, SessionError>> {
+        async move {
+            let batch = Batch::parse(self.settings.take().unwrap_or(Statement::Ping), sql);
+            self.record(&batch.statements);
+            // Like a real session, this one is closed if its caller stops waiting.
+            let mut abandoned = CloseOnDrop(Some(self.handle.clone()));
+            let answer = self.send(batch.statements.clone(), timeout).await?;
+            abandoned.0 = None;
+            Ok(batch.result(answer))
+        }
+        .boxed()
+    }
+
+    fn ended(&self) -> BoxFuture<'static, ()> {
+        self.handle.ended().boxed()
+    }
+
+    fn disconnector(&self) -> Disconnect {
+        let handle = self.handle.clone();
+        Box::new(move || handle.close())
+    }
+}
+
+struct CloseOnDrop(Option<SessionHandle>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.iter().for_each(SessionHandle::close);
     }
 }

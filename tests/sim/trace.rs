@@ -3,6 +3,7 @@
 
 use std::{fmt, sync::Arc};
 
+use quorate::executor::Permit;
 use quorate::{
     core::{
         replicated::{Change, Command, Outcome, recovery::Decision},
@@ -25,6 +26,12 @@ pub struct PermitInfo {
     /// Log index of the authorizing entry.
     pub log_index: u64,
     pub term: u64,
+}
+
+impl From<&Permit> for PermitInfo {
+    fn from(permit: &Permit) -> Self {
+        Self { recovery: permit.recovery.clone(), log_index: permit.log_index, term: permit.term }
+    }
 }
 
 /// An event in a run. Tier B is the mode that runs the real Raft instead of a model.
@@ -141,6 +148,12 @@ pub enum Event {
         action: &'static str,
         statements: Vec<Statement>,
     },
+    /// Statements that change a server were sent while a session was opened, or by a reseed.
+    SentOutsideStep {
+        node: u64,
+        server: ServerNo,
+        statements: Vec<Statement>,
+    },
     /// A client's write was acknowledged.
     Acknowledged {
         client: u32,
@@ -244,7 +257,8 @@ impl fmt::Display for Event {
                 write!(f, "node {node} begins {step} (recovery {}, term {})", permit.recovery, permit.term)
             }
             Self::StepEnded { node, step, end, .. } => write!(f, "node {node} ends {step}: {end}"),
-            Self::Sent { node, server, statements, .. } => {
+            Self::Sent { node, server, statements, .. }
+            | Self::SentOutsideStep { node, server, statements } => {
                 write!(f, "node {node} to server {}: {}", server.0, describe_statements(statements))
             }
             Self::Acknowledged { client, server, row } => {
@@ -308,17 +322,8 @@ fn describe_payload(payload: &EntryPayload) -> String {
 }
 
 fn describe_statements(statements: &[Statement]) -> String {
-    let is_interesting = |s: &&Statement| {
-        !matches!(
-            s,
-            Statement::CheckIdentity(_)
-                | Statement::ReadFacts(_)
-                | Statement::AskOpening
-                | Statement::MaxStatementTime(_)
-                | Statement::LockWaitTimeout(_)
-        )
-    };
-    let shown: Vec<String> = statements.iter().filter(is_interesting).map(|s| format!("{s:?}")).collect();
+    let shown: Vec<String> =
+        statements.iter().filter(|s| s.changes_server()).map(|s| format!("{s:?}")).collect();
     if shown.is_empty() { "(reads only)".into() } else { shown.join("; ") }
 }
 

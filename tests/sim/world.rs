@@ -8,6 +8,8 @@ use std::{
 
 use tokio::{sync::Notify, task::yield_now, time::Instant};
 
+use super::fleet::log::TxnId;
+use quorate::model::binlog_export::{ExportSelection, ExportSummary};
 use quorate::{
     core::replicated::{Change, Command},
     model::address::Address,
@@ -105,6 +107,10 @@ pub struct World {
     pub replacing: Option<u64>,
     /// Number of operator requests so far.
     pub operations: u64,
+    /// Whether the nodes inspect grants and persisted variables, and can therefore persist settings.
+    pub inspects: bool,
+    /// The transactions that reseeds have saved to files.
+    pub saved: BTreeSet<TxnId>,
     /// Coverage counters.
     pub counts: Counts,
     pub kind: Kind,
@@ -208,6 +214,18 @@ impl World {
     /// Returns the server at an address.
     pub fn server_at(&self, address: &Address) -> Option<ServerNo> {
         self.fleet.server_at(address)
+    }
+
+    /// Saves the selected transactions from a server's binlogs, as a reseed does before it erases them.
+    pub fn save_transactions(&mut self, address: &Address, selection: &ExportSelection) -> ExportSummary {
+        let log = &self.fleet.server(self.server_at(address).expect("it has just responded")).log;
+        let mut summary = ExportSummary { transactions: 0, bytes: 0, missing: selection.wanted.clone() };
+        for entry in log.entries()[log.first()..].iter().filter(|entry| selection.includes(&entry.txn.gtid)) {
+            self.saved.insert(entry.txn.id);
+            summary.transactions += 1;
+            summary.missing = summary.missing.subtract(&entry.txn.gtid);
+        }
+        summary
     }
 
     /// Delivers a connection request to a server.
@@ -321,6 +339,8 @@ impl Sim {
             answered: BTreeSet::new(),
             replacing: None,
             operations: 0,
+            inspects: false,
+            saved: BTreeSet::new(),
             errant: BTreeMap::new(),
             chained: BTreeSet::new(),
             impostors: Impostors::default(),

@@ -8,9 +8,9 @@
 //! `tests/live_fleet` compares the model with real servers of both flavors. It does not cover what cannot be
 //! produced there on demand: a hanging disk, a power failure, one-way partitions, delays between servers,
 //! clean shutdowns, delayed and slow appliers, purged binlogs, `relay_log_recovery`, servers without
-//! semi-sync plug-ins, `log_bin` off. Simplifications:
+//! semi-sync plug-ins, `log_bin` off, incomplete transactions, persisted variables, CLONE. Simplifications:
 //! - *Data.* Rows are numbers in one table: no conflicting updates, no row locks between clients, no failing DDL.
-//! - *Transactions larger than a packet.* One is received whole or not at all.
+//! - *Large transactions* arrive in two parts. An applier that has the first part changes only transactional tables.
 //! - *Channels.* There may be several, but multi-source replication is not tested. No GTID domains other than 0, no
 //!   filters, no positions without GTID, no tags, no group replication; positions in files are counts.
 //! - *Parallel appliers.* There is one per channel. It waits neither for acknowledgements of its own server's replicas nor
@@ -26,18 +26,21 @@
 //! - *Shutdown* lasts as long as the caller specifies; running commits are dropped at once.
 
 pub mod channel;
+pub mod clone;
 mod execute;
 mod facts;
 mod faults;
 pub mod log;
 pub mod net;
+mod persisted;
 mod pipe;
-pub mod recipe;
+mod queries;
 mod replica;
 mod semi_sync;
 pub mod server;
 pub mod session;
 pub mod spec;
+pub mod sql;
 pub mod statement;
 mod stream;
 mod switches;
@@ -255,6 +258,7 @@ impl Fleet {
         server.run_appliers(now);
         server.run_sessions(now);
         self.apply_effects(no, net);
+        self.copy_data(no, net);
         self.dial_sources(no, net);
         self.dump_binlog(no, net);
     }

@@ -1,6 +1,5 @@
 //! Checks whether a replica has applied its whole relay log. This must be proven before its replication
-//! channel is changed or removed. The checks are pure, so the simulated executor (`tests/sim`) shares them
-//! with the real one.
+//! channel is changed or removed.
 
 use crate::mutant::{Mutant, is_injected};
 use quorate_model::{

@@ -52,7 +52,7 @@ pub(super) async fn set(run: &mut StepRun<'_>, name: &str, on: bool) -> Result<S
                 run.unknown("the setting was changed, but the IO thread has not reconnected yet".to_owned())
             );
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        run.sleep(POLL_INTERVAL).await;
         facts = run.facts().await?;
     }
     Ok(done(facts))

@@ -121,7 +121,7 @@ async fn wait_until_stoppable(
         if is_stuck && may_stop_later && run.time_left() > STOP_WAIT + RESERVE {
             facts = request_stop(run, name).await?;
         } else if run.time_left() > RESERVE {
-            tokio::time::sleep(interval).await;
+            run.sleep(interval).await;
             interval = (interval * 2).min(MAX_POLL_INTERVAL);
             facts = run.facts().await?;
         } else {

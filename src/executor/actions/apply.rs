@@ -43,7 +43,7 @@ pub(super) async fn drain(run: &mut StepRun<'_>, name: &str, until: &GtidSet) ->
     let mut end = apply_all(run, name, until).await?;
     let grace_end = Instant::now() + LOCK_GRACE;
     while run.writes_would_block() && Instant::now() < grace_end && run.time_left() > RESERVE {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        run.sleep(POLL_INTERVAL).await;
         end = done(run.facts().await?);
     }
     Ok(end)
@@ -81,7 +81,7 @@ async fn apply_all(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -> Result
         if facts.executed.contains(&goal.position()) {
             // The GTIDs are executed but the relay log is not at its end, so the wait would return at once
             // and spin.
-            tokio::time::sleep(POLL_INTERVAL).await;
+            run.sleep(POLL_INTERVAL).await;
         }
         facts = wait_for(run, &goal, wait_time).await?;
     }
@@ -183,7 +183,7 @@ pub(super) async fn wait_for(
         if run.flavor() == Flavor::MariaDb || facts.executed.contains(goal) || remaining() <= POLL_INTERVAL {
             return Ok(facts);
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        run.sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -107,7 +107,7 @@ async fn wait_connected(run: &mut StepRun<'_>, mut facts: ServerFacts) -> Result
                 error.map_or("it is still connecting".to_owned(), |(code, text)| format!("{text} ({code})"));
             return Err(run.unknown(format!("replication was started, but nothing is being received: {why}")));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        run.sleep(POLL_INTERVAL).await;
         facts = run.read().await?;
     }
 }

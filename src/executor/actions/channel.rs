@@ -43,7 +43,7 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
             let why = if errors.is_empty() { "it is still connecting".to_owned() } else { errors.join("; ") };
             return Err(run.unknown(format!("replication was started, but is not running: {why}")));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        run.sleep(POLL_INTERVAL).await;
         facts = run.facts().await?;
     }
 }

@@ -91,7 +91,7 @@ pub(super) async fn apply_until(
                 coordinates.0, coordinates.1
             )));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        run.sleep(POLL_INTERVAL).await;
         facts = run.facts().await?;
     }
     facts = run.change_all(&[syntax.control("STOP", "", name)]).await?;

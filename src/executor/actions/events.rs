@@ -220,7 +220,7 @@ pub(super) async fn wait_for_running_events(
             return Err(run
                 .unknown("a scheduled event is still executing and may write despite read_only".to_owned()));
         }
-        tokio::time::sleep(KILL_POLL_INTERVAL).await;
+        run.sleep(KILL_POLL_INTERVAL).await;
     }
     run.facts().await
 }

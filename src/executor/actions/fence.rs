@@ -298,7 +298,7 @@ async fn wait_for_clients_killed(run: &mut StepRun<'_>) -> Result<u32, StepEnd> 
         if run.time_left() <= POLL_INTERVAL {
             return Err(run.unknown(format!("{} client sessions could not be confirmed killed", alive.len())));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        run.sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -190,7 +190,7 @@ pub(super) async fn pair(
                     run.unknown("the IO thread is connected, but the source has not responded".to_owned())
                 );
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            run.sleep(POLL_INTERVAL).await;
             facts = run.facts().await?;
             continue;
         }
@@ -201,7 +201,7 @@ pub(super) async fn pair(
         if !is_ahead || run.flavor() != Flavor::MariaDb || run.time_left() <= MAX_POLL_INTERVAL {
             return Ok(done(connected.map_err(|failure| failure.end)?));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        run.sleep(POLL_INTERVAL).await;
         facts = run.change_all(&[syntax.control("START", "IO_THREAD", name)]).await?;
     }
 }
@@ -455,7 +455,7 @@ async fn poll_until_connected(
                 let why = format!("the source was changed, but the IO thread is not connected: {why}");
                 return Err(run.unknown(why).into());
             }
-            _ => tokio::time::sleep(interval).await,
+            _ => run.sleep(interval).await,
         }
         interval = (interval * 2).min(MAX_POLL_INTERVAL);
         facts = run.facts().await?;
@@ -478,7 +478,7 @@ async fn wait_for_first_response(
     let max_interval = if is_mysql { MAX_POLL_INTERVAL * 4 } else { MAX_POLL_INTERVAL };
     let mut interval = POLL_INTERVAL;
     while channel(&facts, name).is_some_and(is_unanswered) && interval < max_interval.min(run.time_left()) {
-        tokio::time::sleep(interval).await;
+        run.sleep(interval).await;
         interval *= 2;
         let current = run.facts().await?;
         facts = wait_connected(run, name, current, settings).await?;

@@ -66,7 +66,7 @@ async fn kill_clone_session(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
     let mut killed = None;
     while let Some(id) = run.query(&query).await?.first().and_then(|set| set.first()?.number::<u64>("id")) {
         if killed.replace(id) == Some(id) {
-            tokio::time::sleep(KILL_POLL_INTERVAL).await;
+            run.sleep(KILL_POLL_INTERVAL).await;
             continue;
         }
         match run.change(&[sessions::kill_connection(id)]).await {

@@ -244,6 +244,6 @@ async fn release_mariadb_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Resul
                 Err(failure) => return Err(run.fail(failure)),
             }
         }
-        tokio::time::sleep(KILL_POLL_INTERVAL).await;
+        run.sleep(KILL_POLL_INTERVAL).await;
     }
 }

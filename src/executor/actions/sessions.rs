@@ -178,7 +178,7 @@ async fn count_lasting(run: &mut StepRun<'_>, result: &ResultSet) -> usize {
     if run.time_left() <= 2 * TRX_LIST_REFRESH {
         return earlier.len();
     }
-    tokio::time::sleep(TRX_LIST_REFRESH).await;
+    run.sleep(TRX_LIST_REFRESH).await;
     let later = run.query(xa_query(Flavor::MySql)).await.unwrap_or_default();
     later.first().map_or(earlier.len(), |later| ids_in(later).intersection(&earlier).count())
 }
@@ -254,7 +254,7 @@ pub(super) async fn kill_writers(run: &mut StepRun<'_>) -> Result<StepEnd, StepE
 async fn kill_writers_twice(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     let mut killed = kill_listed_writers(run).await?;
     if run.time_left() > TRX_LIST_REFRESH {
-        tokio::time::sleep(TRX_LIST_REFRESH).await;
+        run.sleep(TRX_LIST_REFRESH).await;
         let more = kill_listed_writers(run).await?;
         killed.count += more.count;
         killed.not_allowed = more.not_allowed;
@@ -320,7 +320,7 @@ pub(super) async fn list_blockers(run: &mut StepRun<'_>, older_than_ms: u64) -> 
     let (began, watch_for) = (Instant::now(), Duration::from_millis(older_than_ms).min(run.time_left()));
     while !uncertain.is_empty() {
         // Almost all of these finish before the next poll, so a switchover rarely waits for the whole period.
-        tokio::time::sleep(TRX_LIST_REFRESH.min(watch_for.saturating_sub(began.elapsed()))).await;
+        run.sleep(TRX_LIST_REFRESH.min(watch_for.saturating_sub(began.elapsed()))).await;
         let later = clients(run).await?;
         uncertain.retain(|earlier| later.iter().any(|later| earlier.has_same_work_as(later)));
         if began.elapsed() < watch_for {
@@ -479,7 +479,7 @@ impl OtherNodeSessions {
                 )));
             }
             if !remaining.is_empty() {
-                tokio::time::sleep(KILL_POLL_INTERVAL).await;
+                run.sleep(KILL_POLL_INTERVAL).await;
             }
         }
         run.set_stale_sessions_gone();

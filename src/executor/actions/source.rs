@@ -1,9 +1,11 @@
 //! Reads the source of a step's target, over a separate connection.
 
+use tokio::time::Instant;
+
 use crate::{
     executor::batch::StepRun,
     model::{address::Address, facts::ServerFacts},
-    session::{FactsReader, Purpose, Session, SessionOptions},
+    session::{FactsReader, Purpose, Scope},
 };
 
 /// Returns the facts of the server at `address`, including its purged set. The error text is meant to follow
@@ -11,16 +13,16 @@ use crate::{
 pub(super) async fn read(run: &mut StepRun<'_>, address: &Address) -> Result<ServerFacts, String> {
     let (options, within) = (run.options.clone(), run.time_left() / 2);
     let read = async {
-        let session_options = SessionOptions::new(Purpose::Probe, options.node);
-        let mut session = Session::open(address, &options.account, &session_options)
-            .await
-            .map_err(|error| error.to_string())?;
-        let reading = FactsReader::new(options.account.user.clone()).read(&mut session, true, within).await;
+        let mut session =
+            options.connect(address, Purpose::Probe).await.map_err(|error| error.to_string())?;
+        let scope = Scope { inventory: true, ..Scope::default() };
+        let reading =
+            FactsReader::new(options.account.user.clone()).read_scope(&mut *session, scope, within).await;
         session.close().await;
         reading.map(|reading| reading.facts).map_err(|error| error.to_string())
     };
-    match tokio::time::timeout(within, read).await {
-        Ok(read) => read.map_err(|why| format!("cannot be read ({why})")),
-        Err(_) => Err("does not respond".to_owned()),
+    match options.before(Instant::now() + within, read).await {
+        Some(read) => read.map_err(|why| format!("cannot be read ({why})")),
+        None => Err("does not respond".to_owned()),
     }
 }

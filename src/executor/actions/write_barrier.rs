@@ -10,13 +10,13 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::sessions::KILL_POLL_INTERVAL;
 use crate::{
     core::step::StepEnd,
     executor::batch::StepRun,
-    session::{Purpose, Session, SessionError, SessionOptions, identity_condition},
+    session::{Link, Purpose, SessionError, identity_condition},
 };
 
 /// The longest wait for the login, and then for the request to arrive.
@@ -28,7 +28,8 @@ pub(super) async fn around<'run, 'step, T, Work: Future<Output = Result<T, StepE
     run: &'run mut StepRun<'step>,
     work: impl FnOnce(&'run mut StepRun<'step>) -> Work,
 ) -> Result<T, StepEnd> {
-    let Ok(Ok((mut session, id))) = timeout(PATIENCE.min(run.time_left() / 2), connect(run)).await else {
+    let (options, until) = (run.options.clone(), Instant::now() + PATIENCE.min(run.time_left() / 2));
+    let Some(Ok((mut session, id))) = options.before(until, connect(run)).await else {
         run.note("new writes were not blocked first, because a second login failed");
         return work(run).await;
     };
@@ -58,9 +59,8 @@ pub(super) async fn around<'run, 'step, T, Work: Future<Output = Result<T, StepE
 }
 
 /// Opens the second session and returns its connection id.
-async fn connect(run: &mut StepRun<'_>) -> Result<(Session, u64), SessionError> {
-    let options = SessionOptions::new(Purpose::Executor, run.options.node);
-    let mut session = Session::open(&run.target().address, &run.options.account, &options).await?;
+async fn connect(run: &mut StepRun<'_>) -> Result<(Box<dyn Link>, u64), SessionError> {
+    let mut session = run.options.connect(&run.target().address, Purpose::Executor).await?;
     let sets = session.run("SELECT CONNECTION_ID() AS id", PATIENCE).await?;
     let id = sets.first().and_then(|set| set.first()?.number("id"));
     let id = id.ok_or_else(|| SessionError::Protocol("the server reported no connection id".to_owned()))?;
@@ -81,7 +81,7 @@ async fn wait_until_blocking(run: &mut StepRun<'_>, id: u64, is_granted: &Atomic
             run.note("new writes could not be confirmed to be blocked first");
             break;
         }
-        tokio::time::sleep(KILL_POLL_INTERVAL).await;
+        run.sleep(KILL_POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -12,10 +12,13 @@ use crate::{
         gtid::GtidSet,
         server::{Flavor, Identity, Version},
     },
-    session::{ResultSet, Session, SessionError, dialect::Part},
+    session::{Link, ResultSet, SessionError, dialect::Part},
 };
 
-pub(super) async fn read(session: &mut Session, timeout: Duration) -> Result<ServerFacts, SessionError> {
+pub(super) async fn read(
+    session: &mut (dyn Link + 'static),
+    timeout: Duration,
+) -> Result<ServerFacts, SessionError> {
     let deadline = Instant::now() + timeout;
     let mut sets = Vec::new();
     for sql in ["SELECT @@server_id", "SHOW ALL SLAVES STATUS"] {

@@ -1,14 +1,11 @@
 //! Runs a script on the simulated servers, in virtual time.
 
-use std::{
-    collections::BTreeMap,
-    pin::pin,
-    task::{Context, Poll, Waker},
-};
+use std::collections::BTreeMap;
 
+use super::executors::Executors;
 use quorate::{
     core::{
-        step::{Action, SourceOptions, Step, StepEnd},
+        step::{Action, SourceOptions, Step},
         structure::Target,
     },
     model::{
@@ -25,7 +22,6 @@ use crate::fleet::{
 use test_support::fleet::{
     Account, Answer, ChangeSource, ConnectResult, Fleet, Kill, OpenNet, ServerNo, ServerOutput, ServerSpec,
     SessionNo, Statement, Ticket,
-    recipe::{self, Node, SessionLost, SessionState, Wire},
 };
 
 /// Timeout for every wait, in virtual milliseconds.
@@ -42,7 +38,7 @@ pub struct SimRun {
     fleet: Fleet,
     now_ms: u64,
     clients: BTreeMap<&'static str, Client>,
-    executors: BTreeMap<(usize, u64), (SessionNo, SessionState)>,
+    executors: Executors,
     executed: BTreeMap<usize, GtidSet>,
     names: ServerNumbers,
     observations: Vec<String>,
@@ -62,7 +58,7 @@ pub fn run(script: &Script, flavor: Flavor) -> Vec<String> {
         fleet: Fleet::new(specs),
         now_ms: 0,
         clients: BTreeMap::new(),
-        executors: BTreeMap::new(),
+        executors: Executors::new(),
         executed: BTreeMap::new(),
         names,
         observations: Vec::new(),
@@ -88,7 +84,7 @@ impl SimRun {
     /// Processes all events that are due and delivers the responses to the clients.
     fn settle(&mut self) {
         self.fleet.advance(self.now_ms, &mut OpenNet);
-        for happened in self.fleet.take_outputs() {
+        for happened in self.executors.take_outputs().into_iter().chain(self.fleet.take_outputs()) {
             match happened {
                 ServerOutput::Answered { session, ticket, answer } => {
                     let client = self.clients.values_mut().find(|client| client.session == session);
@@ -198,7 +194,7 @@ impl SimRun {
             Line::Step(at, action, ms) => self.step(line, *at, action, 1, *ms),
             Line::StepOutcome(at, action, ms) => self.step(line, *at, action, 1, *ms),
             Line::OtherStep(at, action, ms) => self.step(line, *at, action, 2, *ms),
-            Line::NewExecutor => self.executors.retain(|(_, node), _| *node != 1),
+            Line::NewExecutor => self.executors.replace(1),
         }
     }
 
@@ -297,7 +293,12 @@ impl SimRun {
             address: spec.address.clone(),
         };
         let action = self.action(script_action);
-        let end = self.run_step(at, node, &Step::new(target, action), within_ms);
+        let end = self.executors.run(
+            (&mut self.fleet, &mut self.now_ms),
+            node,
+            &Step::new(target, action),
+            within_ms,
+        );
         let outcome = match line {
             Line::StepOutcome(..) => crate::fleet::observations::kind(&end).to_owned(),
             _ => self.names.end(&end),
@@ -314,40 +315,6 @@ impl SimRun {
         };
         crate::fleet::action(self.flavor, deed, source, &self.executed)
     }
-
-    fn run_step(&mut self, at: usize, node: u64, step: &Step, within_ms: u64) -> StepEnd {
-        let asker = Node { group: "live".into(), number: node, nodes: vec![1] };
-        let deadline_ms = self.now_ms + within_ms;
-        let open = self
-            .executors
-            .remove(&(at, node))
-            .filter(|(session, slot)| slot.is_open && self.fleet.is_there(*session));
-        let (session, mut slot) = match open {
-            Some(open) => open,
-            None => {
-                let ConnectResult::Greeted(session) =
-                    self.fleet.connect(server_no(at), "node", Account::Executor, self.now_ms)
-                else {
-                    return StepEnd::Refused { why: "no session".to_owned() };
-                };
-                let mut wire = DirectWire { sim: self, session, deadline_ms };
-                match poll_once(recipe::open(&mut wire, &asker)) {
-                    Ok(slot) => (session, slot),
-                    Err(SessionLost(why)) => return StepEnd::Refused { why },
-                }
-            }
-        };
-        let mut wire = DirectWire { sim: self, session, deadline_ms };
-        if let Err(SessionLost(why)) =
-            poll_once(recipe::end_predecessor(&mut wire, &asker, &step.target.identity, &mut slot))
-        {
-            return StepEnd::Refused { why };
-        }
-        let mut wire = DirectWire { sim: self, session, deadline_ms };
-        let end = poll_once(recipe::run(&mut wire, &asker, &mut slot, step));
-        self.executors.insert((at, node), (session, slot));
-        end
-    }
 }
 
 fn describe_answer(answer: &Answer) -> String {
@@ -362,79 +329,5 @@ fn describe_login(outcome: &ConnectResult) -> &'static str {
         ConnectResult::TooManyConnections => "too many connections",
         ConnectResult::ShuttingDown => "shutting down",
         ConnectResult::OfflineMode => "offline",
-    }
-}
-
-/// A `Wire` without network latency: a response arrives as soon as the server produces it.
-struct DirectWire<'a> {
-    sim: &'a mut SimRun,
-    session: SessionNo,
-    deadline_ms: u64,
-}
-
-impl Wire for DirectWire<'_> {
-    async fn send(&mut self, statements: Vec<Statement>) -> Result<Answer, SessionLost> {
-        let stage = &mut *self.sim;
-        let ticket = stage.fleet.send(self.session, statements, stage.now_ms);
-        loop {
-            stage.fleet.advance(stage.now_ms, &mut OpenNet);
-            let mut mine = None;
-            for happened in stage.fleet.take_outputs() {
-                match happened {
-                    ServerOutput::Answered { ticket: to, answer, .. } if to == ticket => {
-                        mine = Some(Ok(answer))
-                    }
-                    ServerOutput::Closed { session, why } if session == self.session => {
-                        mine = Some(Err(SessionLost(why)))
-                    }
-                    ServerOutput::Answered { session, answer, .. } => {
-                        stage.deliver(session, describe_answer(&answer))
-                    }
-                    ServerOutput::Closed { session, .. } => stage.deliver(session, "closed".to_owned()),
-                }
-            }
-            match (mine, stage.fleet.next_ms()) {
-                (Some(end), _) => return end,
-                (None, Some(at)) if at <= self.deadline_ms => stage.now_ms = at.max(stage.now_ms),
-                _ => {
-                    stage.now_ms = self.deadline_ms;
-                    stage.fleet.hang_up(self.session, self.deadline_ms);
-                    return Err(SessionLost("no answer in time".to_owned()));
-                }
-            }
-        }
-    }
-
-    async fn sleep(&mut self, ms: u64) {
-        self.sim.now_ms += ms;
-    }
-
-    fn left_ms(&self) -> u64 {
-        self.deadline_ms.saturating_sub(self.sim.now_ms)
-    }
-
-    fn permitted(&self) -> bool {
-        true
-    }
-
-    fn term(&self) -> u64 {
-        1
-    }
-}
-
-impl SimRun {
-    fn deliver(&mut self, session: SessionNo, what: String) {
-        let client = self.clients.values_mut().find(|client| client.session == session);
-        if let Some(client) = client.filter(|client| client.response.is_none()) {
-            client.response = Some(what);
-        }
-    }
-}
-
-/// Runs a future that completes on its first poll.
-fn poll_once<T>(future: impl Future<Output = T>) -> T {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(end) => end,
-        Poll::Pending => unreachable!("a direct wire never waits"),
     }
 }

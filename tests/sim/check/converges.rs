@@ -109,7 +109,11 @@ fn lost_binlog_tail(world: &World, primary: ServerNo) -> bool {
         };
         !primary_gtids.contains(&replicated_gtids)
             || other.channels.iter().any(|channel| refused(&channel.receiver_error))
-            || (server.power_failed_ms.is_some() && other.log.differs_from(&server.log))
+            || other
+                .log
+                .entries()
+                .iter()
+                .any(|entry| entry.txn.server_id == server.spec.server_id && !server.holds(entry.txn.id))
     };
     server.spec.sync_binlog == 0 && world.fleet.servers().iter().any(has_diverged)
 }

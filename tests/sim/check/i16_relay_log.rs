@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate::model::{gtid::GtidSet, server::Flavor};
 
-use super::{Check, p1_permitted::changes_server};
+use super::Check;
 use crate::{
     fleet::{ServerNo, server::Process},
     trace::Event,
@@ -44,7 +44,7 @@ impl Check for RelayLog {
                         | "restart_receiver"
                         | "drain"
                         | "apply_relay_log"
-                ) && statements.iter().any(changes_server) =>
+                ) && statements.iter().any(crate::fleet::Statement::changes_server) =>
             {
                 let started = world.fleet.server(*server).started_ms;
                 self.before

@@ -3,7 +3,7 @@
 
 use quorate::core::{analysis::ReplicaEvidence, replicated::Change};
 
-use super::{Check, account::applied_command, p1_permitted::changes_server};
+use super::{Check, account::applied_command};
 use crate::{fleet::ServerNo, trace::Event, world::World};
 
 /// Time after which data read before an impostor appeared has expired. A replica is probed at least every two
@@ -79,8 +79,10 @@ impl IdentityNotAddress {
             let server = world.fleet.server(impostor.server);
             let executed = server.recorded.iter().flatten();
             let already_reported = self.reported.contains(&(impostor.server, impostor.since));
-            if let Some(change) =
-                executed.into_iter().find(|statement| changes_server(statement)).filter(|_| !already_reported)
+            if let Some(change) = executed
+                .into_iter()
+                .find(|statement| statement.changes_server())
+                .filter(|_| !already_reported)
             {
                 self.reported.push((impostor.server, impostor.since));
                 let expected_identity =

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use quorate::core::replicated::Change;
+use quorate::core::structure::desired::SemiSyncGoal;
 
 use super::{Check, account::applied_command};
 use crate::{
@@ -29,10 +30,13 @@ impl Check for Permitted {
         {
             self.allowed.insert(index);
         }
+        if let Event::SentOutsideStep { node, server, statements } = event {
+            return check_outside_step(world, *node, *server, statements);
+        }
         let Event::Sent { node, server, permit, in_time, target, action, statements, .. } = event else {
             return Ok(());
         };
-        let Some(change) = statements.iter().find(|statement| changes_server(statement)) else {
+        let Some(change) = statements.iter().find(|statement| statement.changes_server()) else {
             return Ok(());
         };
         let context = format!("node {node} sends {change:?} ({action}) to server {}", server.0);
@@ -46,54 +50,12 @@ impl Check for Permitted {
                 permit.log_index
             ));
         }
-        // A leader whose term a read barrier has confirmed may kill its predecessors' sessions.
-        let ends_sessions = |statement: &&Statement| matches!(statement, Statement::KillConnection(_));
-        let is_killing_predecessors = *action == "kill_predecessors"
-            && statements
-                .iter()
-                .filter(|statement| changes_server(statement))
-                .all(|statement| ends_sessions(&statement));
-        // The name of a reconciler's permit starts with `care of`.
-        let is_reconciler_step = permit.recovery.starts_with("care of ") && is_reconciling(statements);
-        if !is_killing_predecessors && !is_reconciler_step && !self.allowed.contains(&permit.log_index) {
+        let is_desired = |statement| is_desired(world, *server, action, statement);
+        if !self.allowed.contains(&permit.log_index) && !statements.iter().all(is_desired) {
             return Err(format!("{context} under log index {}, which authorizes nothing", permit.log_index));
         }
         check_target(world, *server, &target.0).map_err(|why| format!("{context}: {why}"))
     }
-}
-
-/// Returns whether the statements are among the few that the reconciler may send under the cluster's record
-/// alone: they release waiting commits, or disable the source side of semi-sync on a server that is seen to
-/// be read-only.
-fn is_reconciling(statements: &[Statement]) -> bool {
-    statements.iter().filter(|statement| changes_server(statement)).all(|statement| match statement {
-        Statement::EmptyCommit | Statement::KillAckWait(..) => true,
-        Statement::SemiSyncSource(false) => statements.contains(&Statement::GuardReadOnly),
-        _ => false,
-    })
-}
-
-/// Returns whether the statement changes a server. Session settings, queries and session locks do not.
-pub fn changes_server(statement: &Statement) -> bool {
-    !matches!(
-        statement,
-        Statement::Ping
-            | Statement::Sleep(_)
-            | Statement::LockWaitTimeout(_)
-            | Statement::MaxStatementTime(_)
-            | Statement::CheckIdentity(_)
-            | Statement::GuardNoWaiting
-            | Statement::GuardReadOnly
-            | Statement::ListAckWaiters
-            | Statement::AskProfile
-            | Statement::ReadFacts(_)
-            | Statement::AskOpening
-            | Statement::TakeSessionLock(_)
-            | Statement::MarkHolders(_)
-            | Statement::ListClients
-            | Statement::ListTableLocks
-            | Statement::WaitForGtids(..)
-    )
 }
 
 /// Returns whether the change authorizes steps. A publication, and the end of a recovery whose candidate may
@@ -106,6 +68,8 @@ fn authorizes_steps(change: &Change) -> bool {
             | Change::FinishRecovery { candidate_open: true, .. }
             | Change::IssueOrder { .. }
             | Change::StartOperation(_)
+            | Change::StartReseed(_)
+            | Change::ReplacePrimary { .. }
             | Change::CallWitness(_)
     )
 }
@@ -117,5 +81,49 @@ fn check_target(world: &World, server: ServerNo, target: &str) -> Result<(), Str
     match member {
         Some(member) if member.server.0 == target => Ok(()),
         _ => Err(format!("the step is for {target}")),
+    }
+}
+
+/// Returns whether the log's record of the cluster allows a statement without an entry of its own.
+fn is_desired(world: &World, server: ServerNo, action: &str, statement: &Statement) -> bool {
+    let state = &world.group.state;
+    let Some((cluster, member)) = state.member_at(&world.fleet.server(server).spec.address) else {
+        return false;
+    };
+    // The sending node may not have applied the latest change of the primary yet.
+    let has_been_primary = cluster.primary.as_ref() == Some(&member.server)
+        || state.recoveries_of(&cluster.id).any(|recovery| recovery.old_primary.server == member.server);
+    let manages_semi_sync = cluster.desired.semi_sync != SemiSyncGoal::Unset;
+    match statement {
+        Statement::KillConnection(_) => action == "kill_predecessors",
+        Statement::WriteProbe(_) => has_been_primary && state.policy.write_probe_interval_ms > 0,
+        Statement::EmptyCommit | Statement::KillAckWait(_) => has_been_primary && manages_semi_sync,
+        Statement::SemiSyncSource(false) | Statement::Persist { .. } => manages_semi_sync,
+        other => !other.changes_server(),
+    }
+}
+
+/// Checks that a node kills only its own earlier session, or works on the recipient of a reseed in the log.
+fn check_outside_step(
+    world: &World,
+    node: u64,
+    no: ServerNo,
+    statements: &[Statement],
+) -> Result<(), String> {
+    let server = world.fleet.server(no);
+    let is_own =
+        |id: &u64| server.sessions.get(id).is_none_or(|session| session.host == format!("node{node}"));
+    let is_allowed = |statement: &&Statement| match statement {
+        Statement::KillConnection(id) if is_own(id) => true,
+        other => {
+            !other.changes_server()
+                || world.group.state.running_reseeds().any(|reseed| reseed.address == server.spec.address)
+        }
+    };
+    match statements.iter().find(|statement| !is_allowed(statement)) {
+        Some(statement) => {
+            Err(format!("node {node} sends {statement:?} to server {} outside any step", no.0))
+        }
+        None => Ok(()),
     }
 }

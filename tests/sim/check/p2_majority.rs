@@ -5,13 +5,14 @@
 
 use std::collections::BTreeSet;
 
+use quorate::core::analysis::Code;
 use quorate::core::{
     agreement::DatedVerdict,
     replicated::{Change, RecoveryKind},
 };
 
 use super::{Check, account::applied_command};
-use crate::{fleet::ServerNo, prober::LastSeen, trace::Event, world::World};
+use crate::{fleet::ServerNo, last_seen::LastSeen, trace::Event, world::World};
 
 /// Allowance, beyond a verdict's age, for probe rounds and the leader's delay.
 const EVIDENCE_SLACK_MS: u64 = 6_000;
@@ -40,8 +41,9 @@ impl Check for Majority {
             let is_about_primary = verdict.epoch == start.epoch && verdict.subject == start.subject;
             let fresh = dated.age_ms <= state.policy.verdict_fresh_for_ms;
             // Silence counts only if it lasted through an urgent round.
-            let reports_failure = verdict.failure().is_some_and(|(class, _, evidence)| {
-                class == start.class && (evidence.hard || evidence.urgent_round_done)
+            let reports_failure = verdict.failure().is_some_and(|(class, code, evidence)| {
+                class == start.class
+                    && (evidence.hard || evidence.urgent_round_done || code == Code::PrimaryCannotCommit)
             });
             if is_voter && is_about_primary && fresh && reports_failure {
                 nodes.insert(verdict.node);
@@ -72,7 +74,12 @@ fn check_observed(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), St
     if world.impostors.since(ServerNo(server)).is_some_and(|since| at >= since + silence) {
         return Ok(());
     }
-    let LastSeen { answered, gone, gaps, silent_round } = observed;
+    let LastSeen { answered, gone, gaps, silent_round, committing } = observed;
+    if verdict.failure().is_some_and(|(_, code, _)| code == Code::PrimaryCannotCommit)
+        && committing >= Some(since)
+    {
+        return Ok(());
+    }
     // An impostor's response does not count as the primary's.
     let answered = answered.filter(|answered| !world.impostors.was_present(ServerNo(server), *answered));
     let was_silent = answered.is_none_or(|answered| at >= answered + silence)

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use quorate::{core::step::Action, model::server::ServerId};
 
-use super::{Check, p1_permitted::changes_server};
+use super::Check;
 use crate::{
     trace::{Event, PermitInfo},
     world::World,
@@ -35,7 +35,7 @@ impl Check for OneOwner {
             }
             Event::Sent { node, session, permit, target, statements, action, .. }
                 if recovery(permit).is_some()
-                    && statements.iter().any(changes_server)
+                    && statements.iter().any(crate::fleet::Statement::changes_server)
                     && session.is_some_and(|session| world.fleet.accepts_statements(session)) =>
             {
                 match self.cleared.get(target) {

@@ -32,8 +32,10 @@ pub struct Channel {
     pub apply_at: Option<u64>,
     /// Read position, counted in entries of the source's binlog.
     pub read: usize,
-    /// Applied position, in the same unit.
-    pub applied: usize,
+    /// The GTID of a transaction of which the relay log has only the first part.
+    pub incomplete: Option<GtidSet>,
+    /// When an applier that was told to stop gives up waiting for the rest of that transaction (MySQL).
+    pub gives_up_ms: Option<u64>,
     /// Whether semi-sync was enabled when the receiver connected.
     pub semi_sync: bool,
     /// Heartbeat state of the stream.
@@ -132,7 +134,8 @@ impl Channel {
             received: empty_set,
             apply_at: None,
             read: 0,
-            applied: 0,
+            incomplete: None,
+            gives_up_ms: None,
             semi_sync: false,
             heartbeats: Heartbeats::default(),
         }
@@ -143,11 +146,17 @@ impl Channel {
         self.receiver == Receiver::Stopped && !self.applier_running
     }
 
+    /// Returns whether the applier has begun the incomplete transaction.
+    pub fn is_inside_incomplete(&self) -> bool {
+        self.applier_running && self.relay.is_empty() && self.incomplete.is_some()
+    }
+
     /// Throws the relay log away: what was received and not applied is gone from this server.
     pub fn discard_relay(&mut self, received: GtidSet) {
+        self.read -= self.relay.len();
         self.relay.clear();
         self.apply_at = None;
         self.received = received;
-        self.read = self.applied;
+        self.incomplete = None;
     }
 }

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use super::queries::APPLIER_ID;
 use quorate::model::server::Flavor;
 
 use super::{
-    log::Payload,
+    log::{Payload, Txn},
     server::{Effect, Process, SimServer},
-    session::{Running, Transaction, Wait},
+    session::{Running, Session, Transaction, Wait},
     spec::Account,
-    statement::{Answer, BackupLock, Profile, Reply, SqlError, Statement, code},
+    statement::{Answer, BackupLock, Reply, SqlError, Statement, code},
 };
 
 /// The result of running or resuming a statement.
@@ -35,6 +36,12 @@ impl SimServer {
             return;
         }
         self.semi_sync_times_out(now_ms);
+        let is_expired = |session: &&Session| {
+            !session.has_work() && session.idle_limit_ms.is_some_and(|ms| session.since_ms + ms <= now_ms)
+        };
+        for id in self.sessions.values().filter(is_expired).map(|session| session.id).collect::<Vec<_>>() {
+            self.kill_session(id, "wait_timeout has passed");
+        }
         loop {
             let mut moved = false;
             let mut from = 0;
@@ -66,6 +73,8 @@ impl SimServer {
             }
         }
         if self.sessions.get(&id).is_some_and(|session| session.is_over()) {
+            // Its locks may have held up the applier.
+            self.effects.push(Effect::Wake(now_ms));
             self.sessions.remove(&id);
             self.facts_stale = true;
             return true;
@@ -96,12 +105,30 @@ impl SimServer {
             true => Some(code::INTERRUPTED),
             false => session.interrupted,
         };
+        let held_before = self.held_before(id, &statement);
         let progress = match (interrupted, wait) {
             (Some(code), Some(wait)) => self.interrupt(id, &statement, wait, code, now_ms),
             (_, wait) => self.execute(id, &statement, wait, now_ms),
         };
         self.record_statement(id, &statement, &progress);
+        let discarded: Vec<_> = held_before.into_iter().filter(|txn| !self.holds(txn.id)).collect();
+        self.discarded.extend(discarded.into_iter().map(|txn| (statement.clone(), txn)));
         self.apply_progress(id, progress, limit, now_ms)
+    }
+
+    /// Returns the transactions that a statement of an executor could discard.
+    fn held_before(&self, id: u64, statement: &Statement) -> Vec<Arc<Txn>> {
+        let relay = self.channels.iter().flat_map(|channel| &channel.relay).map(|(_, txn)| txn);
+        match statement {
+            _ if self.sessions[&id].account != Account::Executor => Vec::new(),
+            Statement::Start(..) | Statement::ChangeSource(..) | Statement::ResetAll(_) => {
+                relay.cloned().collect()
+            }
+            Statement::Clone(_) => {
+                relay.chain(self.log.entries().iter().map(|entry| &entry.txn)).cloned().collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Records a statement that an executor session completed, if recording is on.
@@ -148,6 +175,7 @@ impl SimServer {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         let Some(running) = session.running.take() else { return };
         session.since_ms = now_ms;
+        self.effects.extend(session.idle_limit_ms.map(|ms| Effect::Wake(now_ms + ms)));
         let (no, is_connected) = (session.no, !session.killed && !session.hung_up);
         if is_connected {
             self.send_response(no, running.ticket, Answer { replies: running.replies, error });
@@ -161,12 +189,24 @@ impl SimServer {
             // releases it.
             (Wait::Ack(..), Flavor::MariaDb) => ok(),
             // Measured on MySQL 9.7: neither releases it. And nothing interrupts a hung disk.
-            (wait @ (Wait::Ack(..) | Wait::Disk), _) => self.execute(id, statement, Some(wait), now_ms),
+            (wait @ (Wait::Ack(..) | Wait::Disk | Wait::ApplierStop(_)), _) => {
+                self.execute(id, statement, Some(wait), now_ms)
+            }
+            (Wait::Clone, _) => {
+                self.fail_clone();
+                fail(why, "Query execution was interrupted")
+            }
             _ => fail(why, "Query execution was interrupted"),
         }
     }
 
     fn execute(&mut self, id: u64, statement: &Statement, wait: Option<Wait>, now_ms: u64) -> Progress {
+        if let Some(progress) = self
+            .guard(id, statement, now_ms)
+            .or_else(|| self.query(id, statement, now_ms).map(Progress::Done))
+        {
+            return progress;
+        }
         match statement {
             Statement::Ping => ok(),
             Statement::Sleep(ms) => match wait {
@@ -178,51 +218,40 @@ impl SimServer {
                 self.set_session(id, |session| session.lock_wait_ms = seconds.saturating_mul(1000))
             }
             Statement::MaxStatementTime(ms) => self.set_session(id, |session| session.statement_ms = *ms),
-            Statement::CheckIdentity(identity) => match self.has_identity(identity) {
-                true => ok(),
-                false if identity.flavor != self.flavor() => {
-                    fail(code::UNKNOWN_VARIABLE, "Unknown system variable")
-                }
-                false => fail(code::GUARD, "BIGINT UNSIGNED value is out of range"),
-            },
-            Statement::GuardNoWaiting => match self.waiting_commits() {
-                0 => ok(),
-                _ => fail(code::GUARD, "BIGINT UNSIGNED value is out of range"),
-            },
-            Statement::GuardReadOnly => match self.switches.read_only {
-                true => ok(),
-                false => fail(code::GUARD, "BIGINT UNSIGNED value is out of range"),
-            },
-            Statement::ListAckWaiters => {
-                let waiting = self.sessions.values().filter(|s| matches!(s.wait(), Some(Wait::Ack(..))));
-                Progress::Done(Reply::Holders(waiting.map(|session| session.id).collect()))
+            Statement::WaitTimeout(seconds) => {
+                self.set_session(id, |session| session.idle_limit_ms = Some(seconds * 1_000))
             }
-            Statement::AskProfile => Progress::Done(Reply::Profile(Profile {
-                flavor: self.flavor(),
-                version: self.spec.version.clone(),
-                semi_sync: self.spec.has_semi_sync(),
-            })),
-            Statement::ReadFacts(inventory) => {
-                Progress::Done(Reply::Facts(self.read_facts(*inventory, now_ms)))
+            Statement::ReleaseLock(name) => {
+                self.set_session(id, |session| session.user_locks.retain(|held| held != name))
+            }
+            Statement::ReadLock => self
+                .wait_for_writers(id, wait, now_ms)
+                .unwrap_or_else(|| self.set_session(id, |session| session.backup = Some(BackupLock::Writes))),
+            Statement::Clone(donor) => self.clone_from(donor, wait, now_ms),
+            Statement::Persist { name, value, is_applied } => {
+                self.persist(name, value.as_deref(), *is_applied)
+            }
+            Statement::ShortStopTimeout(on) => {
+                self.has_short_stop_timeout = *on;
+                ok()
+            }
+            Statement::SetUnmodelled(_) => ok(),
+            Statement::WriteProbe(until_ms)
+                if wait.is_none() && (self.switches.read_only || now_ms >= *until_ms) =>
+            {
+                ok()
             }
             Statement::TakeSessionLock(name) => {
                 Progress::Done(Reply::SessionLockHolder(self.take_user_lock(id, name)))
             }
-            Statement::MarkHolders(names) => {
-                let holders = names.iter().filter_map(|name| self.user_lock_holder(name)).collect();
-                Progress::Done(Reply::Holders(holders))
-            }
-            Statement::ListClients => Progress::Done(Reply::Clients(self.clients(id, now_ms))),
-            Statement::ListTableLocks => Progress::Done(Reply::Clients(self.table_lockers(now_ms))),
             Statement::KillConnection(target) => self.kill_connection(id, *target),
             Statement::KillQuery(target) => self.kill_query(id, *target),
-            Statement::KillAckWait(target, written) => match self.sessions.get(target).and_then(|s| s.wait())
-            {
-                Some(Wait::Ack(index, _)) if written.contains(&self.log.entries()[*index].txn.gtid) => {
-                    self.kill_query(id, *target)
+            Statement::KillAckWait(query) => {
+                match self.sessions.values().find(|s| s.ack_query_id() == Some(*query)) {
+                    Some(session) => self.kill_query(id, session.id),
+                    None => fail(code::NO_SUCH_QUERY, "Unknown query id"),
                 }
-                _ => fail(code::NO_SUCH_THREAD, "Unknown query id"),
-            },
+            }
             Statement::ReadOnly(_) | Statement::SuperReadOnly(_) | Statement::OfflineMode(_) => {
                 self.switch(id, statement, wait, now_ms)
             }
@@ -256,9 +285,6 @@ impl SimServer {
             Statement::UnlockTables => self.set_session(id, |session| session.table_lock = false),
             Statement::LockForBackup(lock) => self.set_session(id, |session| session.backup = Some(*lock)),
             Statement::UnlockForBackup => self.set_session(id, |session| session.backup = None),
-            Statement::AskOpening => {
-                Progress::Done(Reply::HeldOff(self.is_locked_for_backup(BackupLock::Writes)))
-            }
             _ => self.write(id, statement, wait, now_ms),
         }
     }
@@ -270,19 +296,12 @@ impl SimServer {
         ok()
     }
 
-    fn has_identity(&self, expected: &quorate::model::server::Identity) -> bool {
-        let own = self.spec.identity();
-        expected.server_id == own.server_id
-            && (expected.server_uuid.is_none() || expected.server_uuid == own.server_uuid)
-            && (expected.server_uid.is_none() || expected.server_uid == own.server_uid)
-    }
-
     fn has_applied(&self, set: &quorate::model::gtid::GtidSet) -> bool {
         self.log.executed_as_read().contains(set)
     }
 
     /// Takes a named lock. Returns the holder if another session has it.
-    fn take_user_lock(&mut self, id: u64, name: &str) -> Option<u64> {
+    pub(super) fn take_user_lock(&mut self, id: u64, name: &str) -> Option<u64> {
         match self.user_lock_holder(name) {
             Some(holder) if holder != id => Some(holder),
             Some(_) => None,
@@ -294,27 +313,9 @@ impl SimServer {
         }
     }
 
-    fn user_lock_holder(&self, name: &str) -> Option<u64> {
+    pub(super) fn user_lock_holder(&self, name: &str) -> Option<u64> {
         let holds = |session: &&super::session::Session| session.user_locks.iter().any(|held| held == name);
         self.sessions.values().find(holds).map(|session| session.id)
-    }
-
-    fn clients(&self, own: u64, now_ms: u64) -> Vec<super::statement::Client> {
-        let theirs =
-            |id: u64, account: Account| id != own && matches!(account, Account::App | Account::Admin);
-        let chosen = self.sessions.values().filter(|session| theirs(session.id, session.account));
-        chosen.map(|session| session.listed(self.flavor(), now_ms)).collect()
-    }
-
-    /// Returns the sessions that hold table locks. Only MySQL with performance_schema shows them.
-    fn table_lockers(&self, now_ms: u64) -> Vec<super::statement::Client> {
-        match self.flavor() {
-            Flavor::MySql if self.spec.performance_schema => {
-                let lockers = self.sessions.values().filter(|session| session.table_lock);
-                lockers.map(|session| session.listed(self.flavor(), now_ms)).collect()
-            }
-            _ => Vec::new(),
-        }
     }
 
     fn may_kill(&self, killer: u64, target: u64) -> Result<(), SqlError> {
@@ -331,6 +332,9 @@ impl SimServer {
     }
 
     fn kill_connection(&mut self, killer: u64, target: u64) -> Progress {
+        if target == APPLIER_ID {
+            return self.kill_applier();
+        }
         if let Some(dump) = self.dumps.iter().find(|dump| dump.id == target) {
             self.effects.push(Effect::CloseDump(dump.stream));
             return ok();
@@ -450,7 +454,7 @@ impl SimServer {
     fn commit(&mut self, id: u64, statement: &Statement, now_ms: u64) -> Progress {
         let payload = match statement {
             Statement::Insert(row) => Payload::Rows(vec![*row]),
-            Statement::LongUpdate(_) | Statement::EmptyCommit => Payload::Update,
+            Statement::LongUpdate(_) | Statement::EmptyCommit | Statement::WriteProbe(_) => Payload::Update,
             Statement::CreateUser => Payload::User,
             Statement::CreateProof(part) => Payload::Proof(*part),
             Statement::WriteProof(recovery, epoch) => Payload::Verified(recovery.clone(), *epoch),

@@ -130,8 +130,8 @@ impl SimServer {
     }
 }
 
-fn position(transactions: usize) -> (String, u64) {
-    ("binlog.000001".to_owned(), BINLOG_HEAD + transactions as u64 * TRANSACTION)
+fn position(transactions: usize, has_part: bool) -> (String, u64) {
+    ("binlog.000001".to_owned(), BINLOG_HEAD + transactions as u64 * TRANSACTION + u64::from(has_part))
 }
 
 /// Returns the channel facts that do not depend on the current time.
@@ -152,8 +152,8 @@ fn channel_facts(flavor: Flavor, channel: &Channel) -> facts::Channel {
         applier_error: channel.applier_error.clone(),
         received: channel.received.clone(),
         by_gtid: true,
-        read_position: position(channel.read),
-        executed_position: position(channel.applied),
+        read_position: position(channel.read, channel.incomplete.is_some()),
+        executed_position: position(channel.read - channel.relay.len(), false),
         lag_s: None,
         lag_by: Default::default(),
         delay_s: channel.delay_ms / 1000,

@@ -9,9 +9,19 @@ use quorate::model::{gtid::GtidSet, server::Flavor};
 
 use super::spec::ServerSpec;
 
+/// The identity of a transaction. Unlike a GTID, it is never reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TxnId {
+    server_id: u32,
+    at_ms: u64,
+    /// The number of transactions that the server had written before, including those that it has lost.
+    serial: u64,
+}
+
 /// One transaction. Replicas share it.
 #[derive(Debug, PartialEq)]
 pub struct Txn {
+    pub id: TxnId,
     /// `server_id` of the server that wrote it.
     pub server_id: u32,
     /// Sequence number within the originating server (MySQL) or the domain (MariaDB).
@@ -84,6 +94,8 @@ pub struct Log {
     first: usize,
     /// The last sequence number of this server (MySQL) or of the domain (MariaDB).
     sequence: u64,
+    /// The number of transactions that this server has ever written.
+    written: u64,
     rows: BTreeSet<u64>,
     unlogged: BTreeSet<u64>,
     test_writes: BTreeMap<String, u64>,
@@ -105,6 +117,7 @@ impl Log {
             purged: none,
             first: 0,
             sequence: 0,
+            written: 0,
             rows: BTreeSet::new(),
             unlogged: BTreeSet::new(),
             test_writes: BTreeMap::new(),
@@ -123,17 +136,22 @@ impl Log {
         }
     }
 
-    pub fn entries(&self) -> &[Entry] {
-        &self.entries
+    /// Returns the log of a server whose data has been erased.
+    pub fn erased(&self, spec: &ServerSpec) -> Self {
+        Self { written: self.written, ..Self::new(spec) }
     }
 
-    /// Returns whether one of the latest GTIDs denotes a different transaction in `other`.
-    pub fn differs_from(&self, other: &Self) -> bool {
-        let theirs = |gtid: &GtidSet| other.entries.iter().rev().find(|entry| entry.txn.gtid == *gtid);
-        let differs = |entry: &Entry| {
-            theirs(&entry.txn.gtid).is_some_and(|same_gtid| !Arc::ptr_eq(&same_gtid.txn, &entry.txn))
-        };
-        self.entries.iter().rev().take(32).any(differs)
+    /// Returns the result of a CLONE onto another server: the committed transactions, without binlogs.
+    pub fn cloned_on(&self, spec: &ServerSpec) -> Self {
+        let mut copy = self.restored_on(spec);
+        copy.entries.retain(|entry| entry.committed);
+        copy.rebuild();
+        copy.purge();
+        copy
+    }
+
+    pub fn entries(&self) -> &[Entry] {
+        &self.entries
     }
 
     /// `gtid_executed`, or `gtid_binlog_state`.
@@ -193,7 +211,9 @@ impl Log {
     pub fn write(&mut self, payload: Payload, at_ms: u64) -> usize {
         self.sequence += 1;
         let gtid = self.single(self.server_id, self.sequence);
-        let txn = Txn { server_id: self.server_id, sequence: self.sequence, gtid, payload, at_ms };
+        let id = TxnId { server_id: self.server_id, at_ms, serial: self.written };
+        self.written += 1;
+        let txn = Txn { id, server_id: self.server_id, sequence: self.sequence, gtid, payload, at_ms };
         if self.flavor == Flavor::MariaDb {
             // MariaDB's binlog state advances at the binlog write, MySQL's gtid_executed at the engine
             // commit.

@@ -14,6 +14,10 @@ use super::{
 /// Duration of STOP REPLICA on MySQL while the receiver connects to a silent host (measured 2.0-2.25 s on
 /// 9.7).
 const SLOW_STOP_MS: u64 = 2_000;
+/// How long a MySQL applier that is told to stop waits for the rest of an incomplete transaction.
+const INCOMPLETE_WAIT_MS: u64 = 60_000;
+/// How long `STOP` waits for that with the shortest `rpl_stop_replica_timeout`.
+const SHORT_STOP_MS: u64 = 4_100;
 
 impl SimServer {
     fn no_channel(&self, name: &str) -> Progress {
@@ -89,8 +93,21 @@ impl SimServer {
                 "Cannot stop the replica SQL thread while the instance is locked",
             );
         }
+        let limit_ms = if self.has_short_stop_timeout { SHORT_STOP_MS } else { INCOMPLETE_WAIT_MS };
         let Some(channel) = self.channel_mut(name) else { return ok() };
+        if flavor == Flavor::MySql && thread.applier() && channel.is_inside_incomplete() {
+            let gives_up_ms = *channel.gives_up_ms.get_or_insert(now_ms + INCOMPLETE_WAIT_MS);
+            self.effects.push(Effect::Wake(gives_up_ms));
+            return match wait {
+                Some(Wait::ApplierStop(at)) if now_ms >= at => {
+                    fail(code::STOP_TIMED_OUT, "STOP REPLICA command execution is incomplete")
+                }
+                Some(wait @ Wait::ApplierStop(_)) => Progress::Wait(wait),
+                _ => Progress::Wait(Wait::ApplierStop(now_ms + limit_ms)),
+            };
+        }
         if thread.applier() {
+            channel.gives_up_ms = None;
             channel.applier_running = false;
             channel.apply_at = None;
         }
@@ -103,6 +120,14 @@ impl SimServer {
             self.effects.extend(stream.map(Effect::CloseReceiver));
         }
         ok()
+    }
+
+    /// Kills the applier. On MySQL that takes SYSTEM_USER, which Quorate's documented grants lack.
+    pub(super) fn kill_applier(&mut self) -> Progress {
+        match self.flavor() {
+            Flavor::MySql => fail(code::NOT_OWNER, "You are not owner of thread 1"),
+            Flavor::MariaDb => self.stop_replica("", Thread::Applier, None, 0),
+        }
     }
 
     /// Configures the default channel without starting it.
@@ -189,6 +214,13 @@ impl SimServer {
         if !channel.applier_running {
             return false;
         }
+        if channel.gives_up_ms.is_some_and(|at_ms| at_ms <= now_ms || !channel.is_inside_incomplete()) {
+            let error =
+                (code::STOPPED_IN_TRANSACTION, "The applier was stopped inside a transaction".to_owned());
+            channel.applier_error = channel.is_inside_incomplete().then_some(error);
+            (channel.applier_running, channel.gives_up_ms, self.facts_stale) = (false, None, true);
+            return false;
+        }
         let Some((_, txn)) = channel.relay.front() else { return false };
         let due =
             *channel.apply_at.get_or_insert_with(|| (now_ms + apply_ms).max(txn.at_ms + channel.delay_ms));
@@ -204,7 +236,6 @@ impl SimServer {
         match result {
             Ok(()) => {
                 channel.relay.pop_front();
-                channel.applied += 1;
                 true
             }
             Err(conflict) => {

@@ -11,7 +11,8 @@ use quorate::model::{
 
 use super::{
     channel::{Channel, Receiver},
-    log::Log,
+    clone::CloneReport,
+    log::{Log, Txn, TxnId},
     semi_sync::SemiSync,
     session::Session,
     spec::{Account, ServerSpec},
@@ -72,6 +73,8 @@ pub struct Dump {
     pub semi_sync: bool,
     /// Number of entries sent.
     pub sent: usize,
+    /// When the large transaction that is being sent will be complete.
+    pub sending_until_ms: Option<u64>,
     /// Number of entries acknowledged.
     pub acked: usize,
     /// The replica's GTID set when it connected.
@@ -110,6 +113,14 @@ pub struct SimServer {
     pub backup: Option<BackupLock>,
     /// The statements that executor sessions completed here, if recording is on.
     pub recorded: Option<Vec<Statement>>,
+    /// The transactions that statements of executors have removed from this server.
+    pub discarded: Vec<(Statement, Arc<Txn>)>,
+    /// The variables in `mysqld-auto.cnf`.
+    pub persisted: BTreeMap<String, String>,
+    /// The last CLONE onto this server.
+    pub clone: Option<CloneReport>,
+    /// Whether `rpl_stop_replica_timeout` is at its minimum.
+    pub(super) has_short_stop_timeout: bool,
     /// The power has failed since the last start, so the unsynced relay log is lost.
     pub(super) power_failed: bool,
     /// When the power last failed.
@@ -139,6 +150,10 @@ impl SimServer {
             applier_held: false,
             backup: None,
             recorded: None,
+            discarded: Vec::new(),
+            persisted: BTreeMap::new(),
+            clone: None,
+            has_short_stop_timeout: false,
             power_failed: false,
             power_failed_ms: None,
             next_id: 10,
@@ -162,13 +177,20 @@ impl SimServer {
 
     /// Resets the settings to those of the configuration file.
     fn configure(&mut self) {
-        let config = &self.spec.config;
+        let config = &self.boot_config();
         self.switches = Switches {
             read_only: config.read_only || config.super_read_only,
             super_read_only: config.super_read_only,
             offline: false,
         };
-        self.semi = SemiSync::configured(config);
+        self.semi = SemiSync { source: self.boot_source_settings(), ..SemiSync::configured(config) };
+        self.has_short_stop_timeout = false;
+    }
+
+    /// Returns whether the server has a transaction, in its data or in a relay log.
+    pub fn holds(&self, id: TxnId) -> bool {
+        self.log.entries().iter().rev().any(|entry| entry.txn.id == id)
+            || self.channels.iter().flat_map(|channel| &channel.relay).any(|(_, txn)| txn.id == id)
     }
 
     /// Returns whether a backup holds this lock.
@@ -238,6 +260,7 @@ impl SimServer {
             channel.applier_running = false;
             channel.apply_at = None;
             channel.heartbeats = Default::default();
+            (channel.incomplete, channel.gives_up_ms) = (None, None);
         }
         self.facts_stale = true;
     }
@@ -249,7 +272,8 @@ impl SimServer {
         let power_failed = std::mem::take(&mut self.power_failed);
         self.log.recover();
         self.configure();
-        let (flavor, config) = (self.spec.flavor, self.spec.config.clone());
+        let (flavor, config) = (self.spec.flavor, self.boot_config());
+        self.clone.iter_mut().for_each(|report| report.is_restarted = true);
         let applied = self.log.slave_pos().clone();
         for channel in &mut self.channels {
             channel.receiver_error = None;

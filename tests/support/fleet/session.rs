@@ -34,6 +34,8 @@ pub struct Session {
     pub lock_wait_ms: u64,
     /// `max_statement_time`, milliseconds; 0 for none.
     pub statement_ms: u64,
+    /// `wait_timeout`, milliseconds.
+    pub idle_limit_ms: Option<u64>,
     /// LOCK TABLES.
     pub table_lock: bool,
     /// The backup lock that the session holds.
@@ -86,6 +88,10 @@ pub enum Wait {
     Gtids(GtidSet, u64),
     /// A slow STOP REPLICA that completes at this time.
     SlowStop(u64),
+    /// An applier that is inside an incomplete transaction, with this deadline. Nothing interrupts that wait.
+    ApplierStop(u64),
+    /// The end of a CLONE.
+    Clone,
 }
 
 impl Wait {
@@ -93,8 +99,8 @@ impl Wait {
     pub fn until(&self) -> Option<u64> {
         match self {
             Self::Until(at) | Self::Update(at) | Self::Writes(at) | Self::Switch(at) => Some(*at),
-            Self::Gtids(_, at) | Self::SlowStop(at) => Some(*at),
-            Self::Ack(..) | Self::Disk => None,
+            Self::Gtids(_, at) | Self::SlowStop(at) | Self::ApplierStop(at) => Some(*at),
+            Self::Ack(..) | Self::Disk | Self::Clone => None,
         }
     }
 
@@ -120,6 +126,7 @@ impl Session {
             // The defaults are a year on MySQL and a day on MariaDB.
             lock_wait_ms: 86_400_000,
             statement_ms: 0,
+            idle_limit_ms: None,
             table_lock: false,
             backup: None,
             transaction: None,

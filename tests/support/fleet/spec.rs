@@ -5,6 +5,9 @@ use quorate::model::{
     server::{Flavor, Identity, Version},
 };
 
+/// The privileges of Quorate's account.
+pub const GRANTS: &str = "GRANT ALL PRIVILEGES ON *.* TO `quorate`@`%`";
+
 /// One server as its operator set it up.
 #[derive(Debug, Clone)]
 pub struct ServerSpec {
@@ -42,6 +45,8 @@ pub struct ServerSpec {
     pub startup_ms: u64,
     /// Time that the applier needs per transaction.
     pub apply_ms: u64,
+    /// How long it takes to send every third transaction to a replica, milliseconds.
+    pub large_transaction_ms: u64,
     /// The configuration file.
     pub config: Config,
 }
@@ -108,6 +113,7 @@ impl ServerSpec {
             gtid_strict: true,
             startup_ms: 500,
             apply_ms: 0,
+            large_transaction_ms: 0,
             config: Config::default(),
         }
     }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use super::clone::CloneReport;
 use super::log::ProofPart;
+use quorate::model::commits::CommitQueue;
 use quorate::model::{
     address::Address,
     facts::ServerFacts,
@@ -56,6 +58,14 @@ pub mod code {
     pub const NO_CHANNEL: u16 = 3074;
     /// The channel's threads must be stopped first (MySQL).
     pub const CHANNEL_RUNS: u16 = 3081;
+    /// The applier has been told to stop, and is still running (MySQL).
+    pub const STOP_TIMED_OUT: u16 = 1875;
+    /// The applier gave up waiting for the rest of a transaction (MySQL).
+    pub const STOPPED_IN_TRANSACTION: u32 = 1756;
+    /// Unknown query id (MariaDB).
+    pub const NO_SUCH_QUERY: u16 = 1957;
+    /// The donor of a CLONE has failed.
+    pub const CLONE_FAILED: u16 = 3862;
     /// Client library error: cannot connect.
     pub const CANNOT_CONNECT: u32 = 2003;
     /// Client library error: lost connection.
@@ -85,7 +95,7 @@ pub enum Statement {
     AskProfile,
     /// Reads the facts as the product's probe does. `true` includes the full inventory.
     ReadFacts(bool),
-    /// Reads whether a lock would block writes if the server were made writable now.
+    /// Raises an error if a lock would block writes if the server were made writable now.
     AskOpening,
 
     /// `GET_LOCK(name, 0)`, which takes the session lock or returns its holder.
@@ -100,9 +110,52 @@ pub enum Statement {
     KillConnection(u64),
     /// `KILL QUERY`.
     KillQuery(u64),
-    /// `KILL QUERY ID` (MariaDB) of a session's waiting commit. The set stands for the query id: a later commit is not in it.
-    KillAckWait(u64, GtidSet),
-
+    /// `KILL QUERY ID` (MariaDB) of a waiting commit.
+    KillAckWait(u64),
+    /// `SET SESSION wait_timeout`, seconds.
+    WaitTimeout(u64),
+    /// Raises an error unless the applier waits for an acknowledgement, which a simulated one never does.
+    GuardApplierWaits,
+    /// Raises an error if the server is read-only, or its clock has reached this time.
+    GuardWritableUntil(u64),
+    /// Takes a user-level lock, or raises an error.
+    GuardLock(String),
+    /// Raises an error if the server has executed anything outside this set.
+    GuardSubset(GtidSet),
+    ReleaseLock(String),
+    AskConnectionId,
+    AskTime,
+    /// Reads which transaction has arrived only in part (MySQL).
+    AskOpenTransaction,
+    /// Reads whether a connection waits for the global read lock.
+    AskWaitsForLock(u64),
+    /// Lists the session that holds a user-level lock.
+    AskLockHolder(String),
+    /// Reads these persisted variables.
+    AskPersisted(Vec<String>),
+    /// Reads the state of the last CLONE.
+    AskClone,
+    ListAppliers,
+    /// Lists the committing sessions, as the product's probe does.
+    SampleCommits {
+        has_sizes: bool,
+    },
+    /// `FLUSH TABLES WITH READ LOCK`, which waits for running writes.
+    ReadLock,
+    /// The probe write. It does nothing on a read-only server, or from this time on.
+    WriteProbe(u64),
+    /// `CLONE INSTANCE` from this donor.
+    Clone(Address),
+    /// `SET PERSIST` if `is_applied`, otherwise `SET PERSIST_ONLY`, or `RESET PERSIST` without a value.
+    Persist {
+        name: String,
+        value: Option<String>,
+        is_applied: bool,
+    },
+    /// Sets `rpl_stop_replica_timeout` to its minimum, or back.
+    ShortStopTimeout(bool),
+    /// `SET GLOBAL` of a variable that has no effect in the model.
+    SetUnmodelled(String),
     /// `SET GLOBAL read_only`.
     ReadOnly(bool),
     /// `SET GLOBAL super_read_only` (MySQL).
@@ -232,14 +285,22 @@ pub enum Reply {
     /// OK, without rows.
     Ok,
     Facts(Arc<ServerFacts>),
-    /// To [`Statement::AskOpening`]: whether a lock would block writes.
-    HeldOff(bool),
+    /// The server's clock, milliseconds.
+    Time(u64),
+    /// The incomplete transaction that the applier is inside, and the one in the relay log.
+    OpenTransaction {
+        owned: Option<GtidSet>,
+        queueing: Option<GtidSet>,
+    },
+    Persisted(Vec<(String, String)>),
+    Clone(Option<CloneReport>),
+    Commits(CommitQueue),
     /// To [`Statement::AskProfile`].
     Profile(Profile),
     /// To [`Statement::TakeSessionLock`]: `None` if the lock was taken, otherwise its holder (0 if that session has
     /// just ended).
     SessionLockHolder(Option<u64>),
-    /// To [`Statement::MarkHolders`] and [`Statement::ListAckWaiters`]: connection ids.
+    /// Ids of connections or of queries.
     Holders(Vec<u64>),
     /// To [`Statement::ListClients`].
     Clients(Vec<Client>),
@@ -321,4 +382,44 @@ pub enum ConnectResult {
     ShuttingDown,
     /// `offline_mode` is on and the account is unprivileged.
     OfflineMode,
+}
+
+impl Statement {
+    /// Returns whether the statement changes a server. Session settings, queries, guards and locks do not.
+    pub fn changes_server(&self) -> bool {
+        !matches!(
+            self,
+            Self::Ping
+                | Self::Sleep(_)
+                | Self::LockWaitTimeout(_)
+                | Self::MaxStatementTime(_)
+                | Self::WaitTimeout(_)
+                | Self::CheckIdentity(_)
+                | Self::GuardNoWaiting
+                | Self::GuardReadOnly
+                | Self::GuardApplierWaits
+                | Self::GuardWritableUntil(_)
+                | Self::GuardLock(_)
+                | Self::GuardSubset(_)
+                | Self::ReadFacts(_)
+                | Self::AskProfile
+                | Self::AskOpening
+                | Self::AskConnectionId
+                | Self::AskTime
+                | Self::AskOpenTransaction
+                | Self::AskWaitsForLock(_)
+                | Self::AskLockHolder(_)
+                | Self::AskPersisted(_)
+                | Self::AskClone
+                | Self::TakeSessionLock(_)
+                | Self::ReleaseLock(_)
+                | Self::MarkHolders(_)
+                | Self::ListAckWaiters
+                | Self::ListClients
+                | Self::ListTableLocks
+                | Self::ListAppliers
+                | Self::SampleCommits { .. }
+                | Self::WaitForGtids(..)
+        )
+    }
 }

@@ -62,6 +62,8 @@ enum Down {
     Fatal(u32, String),
     /// An entry of the source's binlog, with its index.
     Event(usize, Arc<Txn>),
+    /// The first part of a large transaction with this GTID.
+    Part(GtidSet),
     Heartbeat,
     Fin,
 }
@@ -252,6 +254,7 @@ impl Fleet {
             reports: hello.reports,
             semi_sync: hello.semi_sync,
             sent: from,
+            sending_until_ms: None,
             // The replica already has all earlier entries.
             acked: from,
             known: hello.known,
@@ -328,13 +331,27 @@ impl Fleet {
                 let server = &mut self.servers[source.0];
                 let dump = &mut server.dumps[at];
                 let index = dump.sent;
-                dump.sent += 1;
                 let entry = &server.log.entries()[index];
                 let known = index < dump.known_until && dump.known.contains(&entry.txn.gtid);
                 if known || !entry.logged {
+                    dump.sent += 1;
                     continue;
                 }
                 let (stream, txn) = (dump.stream, entry.txn.clone());
+                // A replica that catches up reads faster, or it might never succeed.
+                let is_large =
+                    txn.sequence % 3 == 0 && index + 1 == end && server.spec.large_transaction_ms > 0;
+                match dump.sending_until_ms {
+                    Some(until) if until > self.now_ms => break,
+                    None if is_large => {
+                        let until =
+                            *dump.sending_until_ms.insert(self.now_ms + server.spec.large_transaction_ms);
+                        self.wake(until, Item::Server(source));
+                        self.send_down(stream, Down::Part(txn.gtid.clone()), net);
+                        break;
+                    }
+                    _ => (dump.sent, dump.sending_until_ms) = (index + 1, None),
+                }
                 self.send_down(stream, Down::Event(index, txn), net);
             }
         }
@@ -376,6 +393,10 @@ impl Fleet {
                 channel.receiver_error = None;
                 channel.source_identity = Some((uuid, server_id));
                 channel.heartbeats.connected(now, channel.options.heartbeat_ms);
+                // The header of the source's binlog makes the applier roll an incomplete transaction back.
+                if channel.incomplete.take().is_some() {
+                    self.due(Item::Server(replica));
+                }
                 self.heartbeats_stale = true;
             }
             Down::TurnedAway(code, why) => {
@@ -393,6 +414,11 @@ impl Fleet {
                 return false;
             }
             Down::Event(index, txn) => self.receive(id, replica, at, index, &txn, net),
+            Down::Part(gtid) => {
+                server.facts_stale = true;
+                server.channels[at].incomplete =
+                    Some(gtid).filter(|gtid| !server.log.executed().contains(gtid));
+            }
             Down::Heartbeat => {
                 server.channels[at].heartbeats.beat(now);
                 self.heartbeats_stale = true;
@@ -424,9 +450,9 @@ impl Fleet {
         let had = flavor == Flavor::MySql && server.log.executed().contains(&txn.gtid);
         let channel = &mut server.channels[at];
         channel.heartbeats.on_event(now);
-        channel.read += 1;
+        (channel.read, channel.incomplete) = (channel.read + 1, None);
         match flavor {
-            _ if own || had => channel.applied += usize::from(channel.relay.is_empty()),
+            _ if own || had => {}
             Flavor::MySql => channel.received.merge(&txn.gtid),
             Flavor::MariaDb => channel.received = txn.gtid.clone(),
         }

@@ -1,5 +1,6 @@
 //! `SET GLOBAL` for the read-only, offline-mode and semi-sync variables.
 
+use super::channel::{Channel, Receiver};
 use quorate::model::server::Flavor;
 
 use super::{
@@ -46,8 +47,13 @@ impl SimServer {
 
     /// Returns a wait or a timeout if other sessions are writing, because the global read lock waits for
     /// them.
-    fn wait_for_writers(&self, id: u64, wait: Option<Wait>, now_ms: u64) -> Option<Progress> {
-        if !self.sessions.values().any(|other| other.id != id && other.blocks_switch()) {
+    pub(super) fn wait_for_writers(&self, id: u64, wait: Option<Wait>, now_ms: u64) -> Option<Progress> {
+        let is_stuck = |channel: &Channel| {
+            channel.is_inside_incomplete() && !matches!(channel.receiver, Receiver::Running(_))
+        };
+        if !self.sessions.values().any(|other| other.id != id && other.blocks_switch())
+            && !self.channels.iter().any(is_stuck)
+        {
             return None;
         }
         let lock_wait_ms = self.sessions.get(&id).map_or(0, |session| session.lock_wait_ms);
@@ -74,6 +80,21 @@ impl SimServer {
             self.effects.extend(dumps.into_iter().map(super::server::Effect::CloseDump));
         }
         ok()
+    }
+
+    /// Sets or removes a persisted variable.
+    pub(super) fn persist(&mut self, name: &str, value: Option<&str>, is_applied: bool) -> Progress {
+        match value {
+            Some(value) => self.persisted.insert(name.to_owned(), value.to_owned()),
+            None => self.persisted.remove(name),
+        };
+        match (is_applied, name) {
+            (true, "rpl_semi_sync_replica_enabled") => {
+                self.set_semi_sync(&Statement::SemiSyncReplica(value == Some("ON")))
+            }
+            // The only other variable that the model has is `read_only`, which is persisted on a read-only server.
+            _ => ok(),
+        }
     }
 
     /// Sets a semi-sync variable.

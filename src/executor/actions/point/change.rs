@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use crate::{
     core::{step::SourceOptions, structure::Target},
-    executor::ExecutorOptions,
+    executor::ExecutorContext,
     model::{
         facts::Channel,
         replication_tls::{self, ReplicationTls, TlsChoice, TlsContext},
         server::Flavor,
     },
-    session::{Profile, access, literal},
+    session::{Profile, literal},
 };
 
 /// How many times a receiver tries to reconnect before it gives up: one day, at one attempt per second.
@@ -24,7 +24,7 @@ const DENIED: [u32; 6] = [1045, 1130, 1524, 1698, 4151, 3118];
 
 /// The source, credentials and TLS settings that a channel is given.
 pub(super) struct ChannelSettings {
-    executor: Arc<ExecutorOptions>,
+    executor: Arc<ExecutorContext>,
     source: SourceOptions,
     /// Whether the channel gets the account from this node's configuration file instead of keeping its own.
     sets_credentials: bool,
@@ -43,7 +43,7 @@ impl ChannelSettings {
     /// a wrong account in the configuration file never breaks working replication. A server without a channel
     /// gets the configured account.
     pub(super) async fn choose(
-        executor: Arc<ExecutorOptions>,
+        executor: Arc<ExecutorContext>,
         target: &Target,
         source: &SourceOptions,
         before: Option<&Channel>,
@@ -52,7 +52,7 @@ impl ChannelSettings {
         let source_access = channels.known.get(&source.source);
         let offered = match &source_access {
             Some(source_access) => Some(source_access.offers_tls),
-            None => access::offers_tls(&source.source, &executor.account, executor.node).await,
+            None => executor.offers_tls(&source.source).await,
         };
         let tls_mode = channels.tls_mode_for(&target.server);
         let options_before = channels.known.tls_options(&target.address, &source.source);
@@ -85,8 +85,7 @@ impl ChannelSettings {
 
     /// Switches to the configured account if the source accepts it now, and returns whether it does.
     pub(super) async fn renew(&mut self) -> bool {
-        let (account, node) = (self.executor.replication_test_account(), self.executor.node);
-        self.sets_credentials = access::accepts_replication_login(&self.source.source, &account, node).await;
+        self.sets_credentials = self.executor.accepts_replica(&self.source.source).await;
         self.sets_credentials
     }
 
@@ -95,10 +94,9 @@ impl ChannelSettings {
     pub(super) async fn fall_back(&mut self, error: u32) -> Option<&'static str> {
         if DENIED.contains(&error) && !self.sets_credentials && !self.account_fallback_tried {
             self.account_fallback_tried = true;
-            let (account, node) = (self.executor.replication_test_account(), self.executor.node);
             // If the source rejects the configured account too, the channel keeps retrying with its own.
-            self.sets_credentials = self.account_is_verified
-                || access::accepts_replication_login(&self.source.source, &account, node).await;
+            self.sets_credentials =
+                self.account_is_verified || self.executor.accepts_replica(&self.source.source).await;
             return self
                 .sets_credentials
                 .then_some("the source rejected its replication account, so it now uses the configured one");
@@ -108,8 +106,7 @@ impl ChannelSettings {
             return None;
         }
         // The cached information may predate the source's last restart.
-        let (account, node) = (&self.executor.account, self.executor.node);
-        let tls_is_gone = access::offers_tls(&self.source.source, account, node).await == Some(false);
+        let tls_is_gone = self.executor.offers_tls(&self.source.source).await == Some(false);
         if !tls_is_gone && !self.tls.may_fall_back {
             return None;
         }

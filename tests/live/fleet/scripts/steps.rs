@@ -1,5 +1,4 @@
-//! Scripts for each executor action. They compare the outcome and the resulting state of the real executor
-//! with those of its simulated counterpart (`recipe`).
+//! Scripts of executor steps. They compare the results of the one executor on simulated and on real servers.
 
 use super::{BOTH, MARIADB, replication::with_unapplied};
 use crate::fleet::line::{Condition, Fault, Line, Script, ScriptAction, insert, stop};

@@ -1,0 +1,154 @@
+//! The executor's only access to the outside world: sessions, timers and tasks. The simulation supplies its own,
+//! so that it runs this same executor, and its servers receive the same SQL.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use tokio::{runtime::Handle, time::Instant};
+
+use super::{ChannelConfig, ExecutorOptions, session_lock::SessionLocks};
+use crate::{
+    model::address::Address,
+    session::{Account, Link, Purpose, Session, SessionError, SessionOptions, access},
+};
+
+/// The network, the clock and the scheduler.
+pub trait Environment: Send + Sync {
+    /// Connects and logs in.
+    fn connect<'a>(
+        &'a self,
+        address: &'a Address,
+        account: &'a Account,
+        options: &'a SessionOptions,
+    ) -> BoxFuture<'a, Result<Box<dyn Link>, SessionError>>;
+
+    fn sleep_until(&self, until: Instant) -> BoxFuture<'static, ()>;
+
+    /// Runs a task in the background.
+    fn spawn(&self, task: BoxFuture<'static, ()>);
+
+    /// Returns whether a server offers TLS, or `None` if it cannot be reached.
+    fn offers_tls<'a>(
+        &'a self,
+        address: &'a Address,
+        account: &'a Account,
+        node: u64,
+    ) -> BoxFuture<'a, Option<bool>>;
+
+    /// Returns whether a server accepts the replication account.
+    fn accepts_replica<'a>(
+        &'a self,
+        address: &'a Address,
+        account: &'a Account,
+        node: u64,
+    ) -> BoxFuture<'a, bool>;
+}
+
+/// The real environment. Tasks run on the runtime on which it was created, whichever thread spawns them, so that
+/// runtime owns the sessions that they open.
+pub(super) struct System(pub(super) Option<Handle>);
+
+impl Environment for System {
+    fn connect<'a>(
+        &'a self,
+        address: &'a Address,
+        account: &'a Account,
+        options: &'a SessionOptions,
+    ) -> BoxFuture<'a, Result<Box<dyn Link>, SessionError>> {
+        async { Ok(Box::new(Session::open(address, account, options).await?) as Box<dyn Link>) }.boxed()
+    }
+
+    fn sleep_until(&self, until: Instant) -> BoxFuture<'static, ()> {
+        tokio::time::sleep_until(until).boxed()
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.0.clone().unwrap_or_else(Handle::current).spawn(task);
+    }
+
+    fn offers_tls<'a>(
+        &'a self,
+        address: &'a Address,
+        account: &'a Account,
+        node: u64,
+    ) -> BoxFuture<'a, Option<bool>> {
+        access::offers_tls(address, account, node).boxed()
+    }
+
+    fn accepts_replica<'a>(
+        &'a self,
+        address: &'a Address,
+        account: &'a Account,
+        node: u64,
+    ) -> BoxFuture<'a, bool> {
+        access::accepts_replication_login(address, account, node).boxed()
+    }
+}
+
+/// The fields of [`ExecutorOptions`], and the environment.
+#[derive(Clone)]
+pub(super) struct ExecutorContext {
+    pub(super) group: String,
+    pub(super) node: u64,
+    pub(super) account: Account,
+    pub(super) replication: Account,
+    pub(super) channels: ChannelConfig,
+    pub(super) nodes: Vec<u64>,
+    pub(super) environment: Arc<dyn Environment>,
+}
+
+impl std::fmt::Debug for ExecutorContext {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "node {} of {}", self.node, self.group)
+    }
+}
+
+impl ExecutorContext {
+    pub(super) fn new(options: ExecutorOptions, environment: Arc<dyn Environment>) -> Self {
+        let ExecutorOptions { group, node, account, replication, channels, nodes } = options;
+        Self { group, node, account, replication, channels, nodes, environment }
+    }
+
+    pub(super) fn session_locks(&self) -> SessionLocks {
+        SessionLocks::new(&self.group)
+    }
+
+    /// Opens a session with the default options for `purpose`.
+    pub(super) async fn connect(
+        &self,
+        address: &Address,
+        purpose: Purpose,
+    ) -> Result<Box<dyn Link>, SessionError> {
+        self.connect_with(address, &SessionOptions::new(purpose, self.node)).await
+    }
+
+    pub(super) async fn connect_with(
+        &self,
+        address: &Address,
+        options: &SessionOptions,
+    ) -> Result<Box<dyn Link>, SessionError> {
+        self.environment.connect(address, &self.account, options).await
+    }
+
+    pub(super) async fn offers_tls(&self, address: &Address) -> Option<bool> {
+        self.environment.offers_tls(address, &self.account, self.node).await
+    }
+
+    /// Returns whether a server accepts the configured replication account.
+    pub(super) async fn accepts_replica(&self, address: &Address) -> bool {
+        self.environment.accepts_replica(address, &self.replication_test_account(), self.node).await
+    }
+
+    pub(super) fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        self.environment.sleep_until(Instant::now() + duration)
+    }
+
+    /// Returns the output of `work`, or `None` if it is not complete at `until`.
+    pub(super) async fn before<T>(&self, until: Instant, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            output = work => Some(output),
+            () = self.environment.sleep_until(until) => None,
+        }
+    }
+}
