@@ -79,7 +79,13 @@ where
         Ok(node_runtime) => Arc::new(NodeClient::new(backend, node_runtime)),
         Err(_) => backend,
     };
-    let routes = mount_services(Dispatcher { backend, applied, port: Port::Nodes, rules: None });
+    let routes = mount_services(Dispatcher {
+        requests: backend.request_state(),
+        backend,
+        applied,
+        port: Port::Nodes,
+        rules: None,
+    });
     let routes = Routes::from(peer_lists::on_own_thread(routes.into_axum_router()));
     let limited = limit::limited(
         routes,
@@ -106,6 +112,9 @@ fn mount_services(dispatcher: Dispatcher) -> Routes {
 }
 
 // Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "moved"]
+pub use self::BoundedListener as Door;
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::{

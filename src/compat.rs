@@ -15,20 +15,19 @@ use crate::{
         structure::{Cluster, Member},
     },
     daemon::{
-        context::NodeContext,
-        discovery::DiscoveredTopology,
-        driver::Driver,
-        fencer::Fencer,
-        leader::{
+        act::{driver::Driver, fencer::Fencer, publisher::SinkEndpoints},
+        base::{context::NodeContext, ports::HookResult},
+        exchange::peer::PeerHandler,
+        lead::leader::{
             LeaderHandle, Message,
             verdicts::{LoggedSequences, VerdictTable},
         },
-        observer::{
-            ObserverHandle, ProbeSnapshot, PublishedSnapshot, Snapshots, catch_up::Role, watch::Watch,
+        observe::{
+            discovery::DiscoveredTopology,
+            observer::{
+                ObserverHandle, ProbeSnapshot, PublishedSnapshot, Snapshots, catch_up::Role, watch::Watch,
+            },
         },
-        peer::PeerHandler,
-        ports::HookResult,
-        publisher::SinkEndpoints,
     },
     executor::{ChannelConfig, Executor, Permit, StallDetector},
     model::{

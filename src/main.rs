@@ -7,7 +7,10 @@ use std::{future::Future, io::IsTerminal, path::Path, process::ExitCode};
 use quorate::{
     cli::{self, CliError, Color, Command, Connect, NodesCommand, ProxyArgs},
     config::Config,
-    daemon::{self, disaster_recovery::RecoveredGroup, log_writer::LogWriter},
+    daemon::{
+        self,
+        process::{disaster_recovery::RecoveredGroup, log_writer::LogWriter},
+    },
     mutant, proxy,
 };
 
@@ -141,8 +144,7 @@ fn start_log(journal: LogWriter, color: Color) {
     // warns about every heartbeat to a node that is down, which `raft::peers` reports only once.
     let filter = std::env::var("QUORATE_LOG")
         .ok()
-        // Filters written for release 0.1 name the daemon's module `server`.
-        .and_then(|filter| filter.replace("quorate::server", "quorate::daemon").parse().ok())
+        .and_then(|filter| quorate::daemon::log_filter(&filter).parse().ok())
         .unwrap_or_else(|| tracing_subscriber::EnvFilter::new("info,openraft=error,h2=error"));
     let colour = match color {
         Color::Auto => std::io::stderr().is_terminal(),

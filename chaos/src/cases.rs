@@ -1,5 +1,5 @@
 //! `cargo chaos case`: runs Quorate's analysis on server states described by another tool. See
-//! `tests/analysis_cases/orchestrator_cases.rs`.
+//! `tests/logic/analysis_cases/orchestrator_cases.rs`.
 
 use crate::{harness_error::harness_failure, paths, sim};
 use anyhow::Result;
@@ -19,9 +19,11 @@ pub struct CaseArgs {
 pub fn run(args: &CaseArgs) -> Result<u8> {
     let absolute = args.files.iter().map(std::path::absolute).collect::<Result<Vec<PathBuf>, _>>()?;
     let files = std::env::join_paths(&absolute).map_err(|error| harness_failure(error.to_string()))?;
-    let program = sim::build("analysis_cases", true)?;
+    let program = sim::build("logic", true)?;
     let mut command = Command::new(program);
-    command.args(["--exact", "orchestrator_cases::named_cases", "--nocapture"]).env("QUORATE_CASES", files);
+    command
+        .args(["--exact", "analysis_cases::orchestrator_cases::named_cases", "--nocapture"])
+        .env("QUORATE_CASES", files);
     let output = command.current_dir(paths::root()).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let root = format!("{}/", std::env::current_dir()?.display());

@@ -9,6 +9,7 @@ use crate::{
     drivers::mysql_async_load::{self, LoadArgs},
     flavor::Flavor,
     fleet::{self, FleetArgs, servers::ServeArgs},
+    gate::{self, GateArgs},
     harness_error::HarnessError,
     install::{
         self,
@@ -75,6 +76,8 @@ enum ChaosCommand {
     KillMatrix(KillMatrixArgs),
     /// Run randomly chosen scenarios for a given time
     Suite(SuiteArgs),
+    /// Run the test programs and the scenarios of scripts/chaos.list, as scripts/test does
+    Gate(GateArgs),
     /// Run the live tests and core scenarios on each server version, and print a table (docs/versions.md)
     Versions(VersionsArgs),
     /// Write an HTML report of earlier runs
@@ -226,6 +229,7 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
         ChaosCommand::Run(args) => play::run(&args),
         ChaosCommand::KillMatrix(args) => kill_matrix::command(&args),
         ChaosCommand::Suite(args) => suite::command(&args),
+        ChaosCommand::Gate(args) => gate::command(&args),
         ChaosCommand::Versions(args) => versions::command(&args),
         ChaosCommand::Report(args) => report::command(&args),
         ChaosCommand::Up(args) => {

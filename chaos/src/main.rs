@@ -16,6 +16,7 @@ mod drivers;
 mod evidence_level;
 mod flavor;
 mod fleet;
+mod gate;
 mod gather;
 mod group;
 mod harness_error;

@@ -1,4 +1,4 @@
-//! `cargo chaos mutants`: enables each mutant (an injected bug, see `src/mutant.rs`) and verifies that a
+//! `cargo chaos mutants`: enables each mutant (an injected bug, see `src/core/mutant.rs`) and verifies that a
 //! check of the simulation, or the test listed for it, fails. This shows that the checks and tests can detect
 //! real bugs.
 
@@ -115,7 +115,7 @@ fn check_lists_match(mutants: &BTreeMap<String, Mutant>) -> Result<()> {
     match without_detector.is_empty() && unknown.is_empty() {
         true => Ok(()),
         false => Err(harness_failure(format!(
-            "the mutant lists in chaos/src/mutants and src/mutant.rs differ: no detector for \
+            "the mutant lists in chaos/src/mutants and src/core/mutant.rs differ: no detector for \
              {without_detector:?}, no such mutant {unknown:?}"
         ))),
     }

@@ -13,6 +13,8 @@ use crate::{harness_error::harness_failure, paths};
 
 /// The target name that stands for the library's unit tests.
 pub const LIB: &str = "lib";
+/// The target name that stands for the unit tests of `quorate-core`.
+const CORE: &str = "core";
 
 /// Builds the targets with `profile` and returns the executable of each.
 pub fn build(
@@ -36,11 +38,14 @@ pub fn build_with(
     command.args(["--profile", if profile == "dev" { "test" } else { profile }]);
     command.envs(variables.iter().map(|(name, value)| (name, value)));
     command.args(features.into_iter().flat_map(|features| ["--features", features]));
-    for target in targets {
-        match *target {
-            LIB => command.arg("--lib"),
-            name => command.args(["--test", name]),
-        };
+    if targets.contains(CORE) {
+        command.args(["--package", "quorate-core"]);
+    }
+    if targets.contains(CORE) || targets.contains(LIB) {
+        command.arg("--lib");
+    }
+    for name in targets.iter().filter(|name| ![LIB, CORE].contains(name)) {
+        command.args(["--test", name]);
     }
     let built = command.current_dir(paths::root()).stderr(Stdio::inherit()).output()?;
     if !built.status.success() {
@@ -53,6 +58,7 @@ pub fn build_with(
         let Some(program) = message["executable"].as_str() else { continue };
         let name = match message["target"]["kind"][0].as_str() {
             Some("test") => message["target"]["name"].as_str().unwrap_or_default(),
+            Some("lib") if message["target"]["name"] == "quorate_core" => CORE,
             Some("lib") => LIB,
             _ => continue,
         };

@@ -153,7 +153,7 @@ mod tests {
     fn every_row_names_a_test_target_or_a_scenario() {
         for test in TESTS {
             let exists = match test {
-                Test::Live(target) => paths::root().join("tests").join(target).join("main.rs").exists(),
+                Test::Live(target) => paths::root().join("tests").join(target.replace('_', "/")).exists(),
                 _ => Scenario::named(test.name()).is_some(),
             };
             assert!(exists, "{test:?}");

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
-use tokio::{sync::Mutex, time::timeout};
+use tokio::time::timeout;
 use tonic::{Request, Response, Status, codegen::BoxStream};
 
 use super::{
@@ -37,10 +37,6 @@ use crate::{
         list_errant_response::Transaction,
     },
 };
-
-/// Held from planning an operation until it is committed, so that the next plan takes it into account. Two
-/// plans that each leave enough semi-sync replicas could leave none when combined.
-static PLANNING: Mutex<()> = Mutex::const_new(());
 
 /// How long a request waits for a running automatic repair of its cluster.
 const REPAIR_WAIT_MS: u32 = 1_000;
@@ -87,7 +83,7 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
     let requested = input.wish.ok_or_else(|| bad_field("wish", "is required"))?;
     let (cluster, request) = dispatcher.read_state(|state| NameResolver::new(state).resolve(requested))?;
     let reading = read_servers(&dispatcher, &cluster).await?;
-    let _planning = PLANNING.lock().await;
+    let _planning = dispatcher.requests.planning.lock().await;
     let (start, mut notes) = dispatcher
         .read_state(|state| change_request::start(state, &reading, &request))
         .map_err(|why| refused(&why))?;
@@ -123,16 +119,11 @@ async fn read_servers(dispatcher: &Dispatcher, cluster: &ClusterId) -> Result<Cl
         if !dispatcher.read_state(no_repair) {
             lists::wait(dispatcher, REPAIR_WAIT_MS, no_repair).await?;
         }
-        let (mut reading, since_ms) = dispatcher.read_state(|state| {
-            or_status(state.find_cluster(&cluster.0))
-                .map(|cluster| (ClusterReading::begin(cluster), state.log_time_ms))
-        })?;
-        reading.since_ms = since_ms;
+        let mut reading =
+            or_status(dispatcher.read_state(|state| ClusterReading::begin_now(state, cluster)))?;
         // The observer's facts may predate the last operation.
         reading.facts = dispatcher.backend.facts(cluster).await;
-        let is_current =
-            |state: &State| no_repair(state) && !reading.overtaken_by(state).any(|other| other.each);
-        if attempts == READ_ATTEMPTS || dispatcher.read_state(is_current) {
+        if attempts == READ_ATTEMPTS || dispatcher.read_state(|state| reading.is_free_of_repairs(state)) {
             return Ok(reading);
         }
     }

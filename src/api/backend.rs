@@ -317,10 +317,26 @@ pub struct CheckFinding {
     pub nodes: BTreeSet<u64>,
 }
 
+/// What the requests on all ports of one node share.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct RequestState {
+    /// Held from planning an operation until it is committed, so that the next plan takes it into account. Two
+    /// plans that each leave enough semi-sync replicas could leave none when combined.
+    pub(crate) planning: tokio::sync::Mutex<()>,
+    pub(super) drains: super::drain::Tasks,
+}
+
 /// The node's functions that the API uses. The implementation must put a timeout on every call.
 #[tonic::async_trait]
 pub trait Backend: Send + Sync + 'static {
     fn node_id(&self) -> u64;
+
+    /// Returns the state that the node's requests share. It is called once for each port.
+    #[doc(hidden)]
+    fn request_state(&self) -> Arc<RequestState> {
+        Arc::default()
+    }
 
     /// Calls `see` once with the state that this node has applied. The closure must be short and must not
     /// block.
@@ -502,6 +518,9 @@ pub fn read_state<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T
 }
 
 // Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::RoleChange as Wish;
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::{

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
 use super::{
-    backend::{Backend, Failure, GroupErrorKind, LeaderChannel, read_state},
+    backend::{Backend, Failure, GroupErrorKind, LeaderChannel, RequestState, read_state},
     call::{Caller, Input, Port, Route},
     readiness,
     status::{bad_field, error_info, no_leader, refused, status},
@@ -43,6 +43,7 @@ pub struct Dispatcher {
     pub backend: Arc<dyn Backend>,
     /// The latest applied log index, for calls that wait for changes.
     pub applied: watch::Receiver<u64>,
+    pub requests: Arc<RequestState>,
     /// The port whose calls arrive at this dispatcher.
     pub port: Port,
     /// The roles of this node; `None` on the node port.

@@ -1,14 +1,12 @@
 //! Drains servers for maintenance and returns them to service.
 //!
-//! Both are sequences of changes that are each replicated on their own: downtimes, promotion rules, a
-//! switchover and an operation that moves replicas. The leader runs the sequence in a background task
-//! ([`tasks`]), so it finishes or is rolled back whether or not the client is still there. The client follows
-//! it by repeating its request.
+//! The request is committed as a record, which `daemon::procedure` carries out on whichever node is the leader. The
+//! client follows it by repeating its request ([`record`]).
 //!
-//! The task itself is not replicated. If the leader changes, the switchover or operation in progress
-//! continues under the new leader, but the remaining steps wait until the request is sent again. Until then
-//! the servers stay in downtime, which expires on its own. [`steps`] explains how a repeated request resumes.
+//! A dry run is a background task of this node ([`tasks`], [`steps`]). So is a drain in a group whose feature level
+//! has no such records. If the leader changes, its remaining steps wait until the request is sent again.
 
+mod record;
 mod steps;
 mod tasks;
 
@@ -16,8 +14,8 @@ use std::collections::BTreeSet;
 
 use tonic::Status;
 
-pub(super) use self::steps::is_interruption;
 use self::tasks::Progress;
+pub(super) use self::tasks::Tasks;
 use super::{
     call::authentication::denied,
     dispatcher::{Dispatcher, or_status},
@@ -107,23 +105,22 @@ pub async fn return_servers(
     start_or_follow(dispatcher, request, &Selection { servers, datacenter, allowed_clusters }).await
 }
 
-/// Returns the status of the request's task, and first starts the task if this node has none for the request.
+/// Returns the status of the request, and first starts the work if the request is new.
 async fn start_or_follow(
     dispatcher: Dispatcher,
     request: Request,
     selection: &Selection,
 ) -> Result<pb::DrainStatus, Status> {
-    let id = tasks::TaskId {
-        node: dispatcher.backend.node_id(),
-        key: request.key.clone(),
-        dry_run: request.dry_run,
-    };
+    if !request.dry_run && dispatcher.read_state(|state| record::is_recorded(state, &request.key)) {
+        return record::start_or_follow(&dispatcher, &request, selection).await;
+    }
+    let id = tasks::TaskId { key: request.key.clone(), dry_run: request.dry_run };
     let start = || {
         let targets = dispatcher.read_state(|state| selection.resolve(state))?;
         let progress = Progress::new(targets.iter().map(|target| target.initial.clone()).collect());
         Ok((progress.clone(), run(dispatcher.clone(), request, targets, progress)))
     };
-    tasks::follow(id, start).await
+    dispatcher.requests.drains.follow(id, start).await
 }
 
 /// Handles the clusters one after the other. A cluster that fails does not stop the others. An error means
@@ -158,6 +155,10 @@ async fn run(
 fn fail(cluster: &mut pb::ClusterDrain, error: &Status) {
     cluster.state = "failed".into();
     cluster.error = Some(status_as_message(error));
+}
+
+fn not_allowed(cluster: &str) -> Status {
+    denied(format!("the caller may not change cluster {cluster}"))
 }
 
 impl Selection {
@@ -204,10 +205,7 @@ impl Selection {
             });
             let mut target = Target::new(cluster, &members);
             if !self.allowed_clusters.is_empty() && !self.allowed_clusters.contains(&cluster.id.0) {
-                fail(
-                    &mut target.initial,
-                    &denied(format!("the caller may not change cluster {}", cluster.name())),
-                );
+                fail(&mut target.initial, &not_allowed(cluster.name()));
             }
             targets.push(target);
         }

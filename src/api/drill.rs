@@ -1,15 +1,13 @@
-//! The RPCs of drills. `StartDrill` checks the cluster and commits the start; [`runner`] does the rest on
+//! The RPCs of drills. `StartDrill` checks the cluster and commits the start; `daemon::procedure` does the rest on
 //! whichever node is the leader.
-
-mod runner;
 
 use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-pub use self::runner::run_drills;
 use super::{
+    backend::CheckFinding,
     convert::{self, counted_down},
     dispatcher::{Dispatcher, Mutation, or_status},
     lists, recovery,
@@ -18,8 +16,8 @@ use super::{
 };
 use crate::{
     core::{
-        analysis::checks::NO_START_SEEN,
-        plan::drill::{delays, obstacles},
+        analysis::checks::Check,
+        plan::drill::{delays, obstacles, unseen_starts},
         refusal::Refusal,
         replicated::{
             Change, Outcome, State,
@@ -95,8 +93,15 @@ async fn check(
     let mut found: Vec<String> =
         problems?.problems.iter().map(|problem| format!("{}: {}", problem.code, problem.text)).collect();
     let mut findings = report?.findings;
-    // Only a restart could clear this finding, and a drill restarts no server.
-    findings.retain(|finding| !finding.text.starts_with(NO_START_SEEN));
+    let unseen = dispatcher.read_state(|state| state.clusters.get(id).map(unseen_starts)).unwrap_or_default();
+    // Only a restart could clear the finding about such a server, and a drill restarts none.
+    for address in unseen {
+        let is_about =
+            |finding: &CheckFinding| finding.server == address && finding.check == Check::Durability.name();
+        if findings.iter().filter(|finding| is_about(finding)).count() == 1 {
+            findings.retain(|finding| !is_about(finding));
+        }
+    }
     found.extend(findings.iter().map(|finding| match finding.server.as_str() {
         "" => format!("check {}: {}", finding.check, finding.text),
         server => format!("check {} on {server}: {}", finding.check, finding.text),

@@ -16,6 +16,7 @@ use super::{
     forward::service,
     status::{bad_field, status},
 };
+use crate::core::replicated::audit::EventSubject;
 use crate::{
     core::replicated::{AuditEntry, EventKind, State},
     model::{server::ClusterId, suggest::similar_names, text::sanitize_text},
@@ -203,6 +204,7 @@ fn event(state: &State, entry: &AuditEntry) -> pb::Event {
         recovery: entry.recovery.unwrap_or_default(),
         by: sanitize_text(&entry.by, usize::MAX),
         text: sanitize_text(&entry.text, usize::MAX),
+        routine: entry.subject() == Some(EventSubject::HealthyVerdict),
     }
 }
 

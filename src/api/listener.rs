@@ -22,7 +22,6 @@ use super::{
     bounded_listener::BoundedListener,
     call::{Port, authentication::Authenticator},
     dispatcher::Dispatcher,
-    drill::run_drills,
     limit::{Guards, Permits, limited},
     mount_services,
     node_client::NodeClient,
@@ -225,10 +224,10 @@ impl ClientThread {
         let dispatcher = Dispatcher {
             backend: backend.clone(),
             applied,
+            requests: backend.request_state(),
             port: Port::Clients,
             rules: Some(rights.clone()),
         };
-        tokio::spawn(run_drills(dispatcher.clone()));
         let services = mount_services(dispatcher);
         if let Some(beside) = beside {
             let http = authorization::Port::Http { open: shown.is_none() };

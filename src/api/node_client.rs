@@ -20,7 +20,8 @@ use tokio::{
 use super::{
     backend::{
         Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
-        GroupView, LeaderChannel, LiveServer, PlanView, ProblemView, RoleChange, SharedLiveServer,
+        GroupView, LeaderChannel, LiveServer, PlanView, ProblemView, RequestState, RoleChange,
+        SharedLiveServer,
     },
     worker_thread::run_on,
 };
@@ -85,6 +86,10 @@ impl NodeClient {
 impl Backend for NodeClient {
     fn node_id(&self) -> u64 {
         self.node.node_id()
+    }
+
+    fn request_state(&self) -> Arc<RequestState> {
+        self.node.request_state()
     }
 
     fn look(&self, see: &mut dyn FnMut(&State)) {

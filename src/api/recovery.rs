@@ -22,7 +22,10 @@ use super::{
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Change, EventKind, Outcome, RecoveryKind, State, command::AckScope, recovery::Waiver},
+        replicated::{
+            Change, EventKind, Outcome, RecoveryKind, State, audit::EventSubject, command::AckScope,
+            recovery::Waiver,
+        },
         structure::rejoin_tasks::{RejoinCause, RejoinTaskStage, quarantine_text},
     },
     model::server::{ClusterId, ServerId},
@@ -327,8 +330,8 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
 fn last_refusal(state: &State, cluster: &ClusterId) -> Option<pb::Refusal> {
     let of_start = |kind| matches!(kind, EventKind::RecoveryRefused | EventKind::RecoveryStarted);
     let last = state.audit.iter().rev().find(|e| e.cluster.as_ref() == Some(cluster) && of_start(e.kind))?;
-    let (reason, text) = last.text.split_once(": ").filter(|_| last.kind == EventKind::RecoveryRefused)?;
-    Some(pb::Refusal { reason: reason.to_owned(), text: text.to_owned(), ..Default::default() })
+    let EventSubject::Refusal { reason, why } = last.subject()? else { return None };
+    Some(pb::Refusal { reason, text: why, ..Default::default() })
 }
 
 fn orders(state: &State, cluster: &ClusterId) -> Vec<pb::StandingOrder> {

@@ -49,6 +49,56 @@ pub struct AgreedFailure {
     pub nodes: BTreeSet<u64>,
 }
 
+/// A verdict that counts towards a failure.
+#[derive(Clone, Copy)]
+struct Vote {
+    class: Class,
+    code: Code,
+    is_hard: bool,
+}
+
+/// Why a voter's verdict does not count.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum NotCounted<'a> {
+    #[error("no verdict")]
+    Absent,
+    #[error("its data directory was replaced, so it has no vote")]
+    OtherIncarnation,
+    #[error("its verdict is for another cluster, epoch or server")]
+    OtherSubject,
+    #[error("its verdict is {age_ms} ms old")]
+    Stale { age_ms: u64 },
+    #[error("it has sent a newer verdict")]
+    Superseded,
+    #[error("sees no failure")]
+    Healthy,
+    #[error("has no usable probe results: {0}")]
+    Blind(&'a str),
+    #[error("sees {0}, which needs no repair")]
+    NoRepairNeeded(Code),
+    #[error("saw only timeouts and has not yet re-probed every server")]
+    UrgentRoundPending,
+    #[error("sees stalled commits")]
+    StalledCommits,
+    #[error("its verdict is {}", .0.label())]
+    NoCanaryRequest(&'a Verdict),
+}
+
+impl VoteContext<'_> {
+    fn nobody_counted<'a>(&self) -> BTreeMap<u64, NotCounted<'a>> {
+        self.voters.keys().map(|node| (*node, NotCounted::Absent)).collect()
+    }
+
+    fn no_majority(&self, have: usize, need: usize, missing: BTreeMap<u64, NotCounted<'_>>) -> Refusal {
+        Refusal::NoMajority {
+            have: have as u32,
+            need: need as u32,
+            voters: self.voters.len() as u32,
+            missing: missing.into_iter().map(|(node, why)| (node, why.to_string())).collect(),
+        }
+    }
+}
+
 /// Returns the number of votes that form a majority of `voters`.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
@@ -57,16 +107,15 @@ pub fn majority(voters: usize) -> usize {
 /// Returns the failure that a majority of the voters agree on. Each voter counts once. Verdicts from learners
 /// or unknown nodes, stale verdicts and verdicts without probe results do not count.
 pub fn agree(question: &VoteContext<'_>, dated_verdicts: &[DatedVerdict]) -> Result<AgreedFailure, Refusal> {
-    let mut counted: BTreeMap<u64, (&Verdict, Class, Code, bool)> = BTreeMap::new();
-    let mut missing: BTreeMap<u64, String> =
-        question.voters.keys().map(|node| (*node, "no verdict".to_owned())).collect();
+    let mut counted: BTreeMap<u64, Vote> = BTreeMap::new();
+    let mut missing = question.nobody_counted();
     let mut alive: Option<(u64, String)> = None;
     for dated in dated_verdicts {
         let verdict = &dated.verdict;
         match count_verdict(question, dated) {
             Ok(None) => {}
-            Ok(Some((class, code, hard))) => {
-                counted.insert(verdict.node, (verdict, class, code, hard));
+            Ok(Some(vote)) => {
+                counted.insert(verdict.node, vote);
                 missing.remove(&verdict.node);
             }
             Err(why) => {
@@ -83,7 +132,7 @@ pub fn agree(question: &VoteContext<'_>, dated_verdicts: &[DatedVerdict]) -> Res
     };
     let stalled: BTreeSet<u64> = counted
         .iter()
-        .filter(|(_, vote)| vote.2 == Code::PrimaryCannotCommit)
+        .filter(|(_, vote)| vote.code == Code::PrimaryCannotCommit)
         .map(|(node, _)| *node)
         .collect();
     if stalled.len() >= need {
@@ -98,27 +147,23 @@ pub fn agree(question: &VoteContext<'_>, dated_verdicts: &[DatedVerdict]) -> Res
     // dead.
     for node in stalled {
         counted.remove(&node);
-        missing.insert(node, "sees stalled commits".to_owned());
+        missing.insert(node, NotCounted::StalledCommits);
         alive = Some((node, Code::PrimaryCannotCommit.to_string()));
     }
     // Pick the class with the most votes. On a tie the more severe class, which is listed first, wins.
     let mut best: Option<(Class, Vec<u64>)> = None;
     for class in [Class::Primary, Class::Intermediate, Class::Settings] {
-        let nodes: Vec<u64> = counted.iter().filter(|(_, v)| v.1 == class).map(|(n, _)| *n).collect();
+        let nodes: Vec<u64> =
+            counted.iter().filter(|(_, vote)| vote.class == class).map(|(n, _)| *n).collect();
         if best.as_ref().is_none_or(|(_, leading)| nodes.len() > leading.len()) {
             best = Some((class, nodes));
         }
     }
     let (class, nodes) = best.expect("the list of classes is not empty");
     if nodes.len() < need {
-        return Err(Refusal::NoMajority {
-            have: nodes.len() as u32,
-            need: need as u32,
-            voters: question.voters.len() as u32,
-            missing: missing.into_iter().collect(),
-        });
+        return Err(question.no_majority(nodes.len(), need, missing));
     }
-    let hard = nodes.iter().filter(|node| counted[node].3).count() >= need;
+    let hard = nodes.iter().filter(|node| counted[node].is_hard).count() >= need;
     // Soft evidence is not enough if any voter still reaches the primary.
     if let (false, Some((node, what))) = (hard, alive) {
         return Err(Refusal::StillAnswers { node, what });
@@ -160,8 +205,7 @@ pub fn agree_on_canary_check(
     dated_verdicts: &[DatedVerdict],
 ) -> Result<BTreeSet<u64>, Refusal> {
     let mut nodes = BTreeSet::new();
-    let mut missing: BTreeMap<u64, String> =
-        question.voters.keys().map(|node| (*node, "no verdict".to_owned())).collect();
+    let mut missing = question.nobody_counted();
     for dated in dated_verdicts {
         let verdict = &dated.verdict;
         match check_verdict(question, dated) {
@@ -178,7 +222,7 @@ pub fn agree_on_canary_check(
                     if let Some(what) = sign_of_life(question, dated) {
                         return Err(Refusal::StillAnswers { node: verdict.node, what });
                     }
-                    missing.insert(verdict.node, format!("its verdict is {}", verdict.label()));
+                    missing.insert(verdict.node, NotCounted::NoCanaryRequest(verdict));
                 }
             },
         }
@@ -186,12 +230,7 @@ pub fn agree_on_canary_check(
     let need = majority(question.voters.len());
     match nodes.len() >= need {
         true => Ok(nodes),
-        false => Err(Refusal::NoMajority {
-            have: nodes.len() as u32,
-            need: need as u32,
-            voters: question.voters.len() as u32,
-            missing: missing.into_iter().collect(),
-        }),
+        false => Err(question.no_majority(nodes.len(), need, missing)),
     }
 }
 
@@ -225,57 +264,57 @@ pub fn is_failure_over(question: &VoteContext<'_>, dated_verdicts: &[DatedVerdic
             && dated_verdicts.iter().filter(may_still_agree).count() < majority(question.voters.len())
 }
 
-/// Returns the class, the code and the hardness of a verdict that counts. Returns `Ok(None)` for a verdict
+/// Returns the vote of a verdict that counts. Returns `Ok(None)` for a verdict
 /// from a non-voter, and the reason for a voter's verdict that does not count.
-fn count_verdict(
+fn count_verdict<'a>(
     question: &VoteContext<'_>,
-    dated: &DatedVerdict,
-) -> Result<Option<(Class, Code, bool)>, String> {
+    dated: &'a DatedVerdict,
+) -> Result<Option<Vote>, NotCounted<'a>> {
     if !check_verdict(question, dated)? {
         return Ok(None);
     }
     match &dated.verdict.finding {
-        Finding::Healthy => Err("sees no failure".into()),
-        Finding::Blind { why } => Err(format!("has no usable probe results: {why}")),
-        Finding::Failure { class: Class::None, code, .. } => {
-            Err(format!("sees {code}, which needs no repair"))
-        }
+        Finding::Healthy => Err(NotCounted::Healthy),
+        Finding::Blind { why } => Err(NotCounted::Blind(why)),
+        Finding::Failure { class: Class::None, code, .. } => Err(NotCounted::NoRepairNeeded(*code)),
         Finding::Failure { class, code: code @ Code::PrimaryCannotCommit, .. } => {
-            Ok(Some((*class, *code, false)))
+            Ok(Some(Vote { class: *class, code: *code, is_hard: false }))
         }
         Finding::Failure { evidence, .. }
             if !evidence.hard
                 && !evidence.urgent_round_done
                 && !is_injected(Mutant::UrgentRoundNotAwaited) =>
         {
-            Err("saw only timeouts and has not yet re-probed every server".into())
+            Err(NotCounted::UrgentRoundPending)
         }
-        Finding::Failure { class, code, evidence } => Ok(Some((*class, *code, evidence.hard))),
+        Finding::Failure { class, code, evidence } => {
+            Ok(Some(Vote { class: *class, code: *code, is_hard: evidence.hard }))
+        }
     }
 }
 
 /// Returns `Ok(true)` if the verdict is a voter's newest, is fresh and concerns this primary. Returns
 /// `Ok(false)` for a non-voter, and otherwise the reason why the verdict does not count.
-fn check_verdict(question: &VoteContext<'_>, dated: &DatedVerdict) -> Result<bool, String> {
+fn check_verdict(question: &VoteContext<'_>, dated: &DatedVerdict) -> Result<bool, NotCounted<'static>> {
     let verdict = &dated.verdict;
     let Some(incarnation) = question.voters.get(&verdict.node) else {
         return Ok(false);
     };
     if incarnation != &verdict.incarnation {
-        return Err("its data directory was replaced, so it has no vote".into());
+        return Err(NotCounted::OtherIncarnation);
     }
     if &verdict.cluster != question.cluster
         || verdict.epoch != question.epoch
         || &verdict.subject != question.subject
     {
-        return Err("its verdict is for another cluster, epoch or server".into());
+        return Err(NotCounted::OtherSubject);
     }
     if dated.age_ms > question.fresh_for_ms && !is_injected(Mutant::StaleVerdictAccepted) {
-        return Err(format!("its verdict is {} ms old", dated.age_ms));
+        return Err(NotCounted::Stale { age_ms: dated.age_ms });
     }
     let newest = question.newest.and_then(|all| all.get(&verdict.node));
     if newest.is_some_and(|n| n.incarnation == verdict.incarnation && n.sequence > verdict.sequence) {
-        return Err("it has sent a newer verdict".into());
+        return Err(NotCounted::Superseded);
     }
     Ok(true)
 }
@@ -300,10 +339,10 @@ fn sign_of_life(question: &VoteContext<'_>, dated: &DatedVerdict) -> Option<Stri
     }
 }
 
-fn most_reported_code(nodes: &[u64], counted: &BTreeMap<u64, (&Verdict, Class, Code, bool)>) -> Code {
+fn most_reported_code(nodes: &[u64], counted: &BTreeMap<u64, Vote>) -> Code {
     let mut votes: BTreeMap<Code, usize> = BTreeMap::new();
     for node in nodes {
-        *votes.entry(counted[node].2).or_default() += 1;
+        *votes.entry(counted[node].code).or_default() += 1;
     }
     let (code, _) = votes
         .into_iter()

@@ -199,6 +199,9 @@ impl Verdict {
 
 // Released names, kept for compatibility.
 #[doc(hidden)]
+#[deprecated = "moved"]
+pub use self::replica_evidence as testimony;
+#[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::{
     PrimaryEvidence as PrimarySign, ReplicaEvidence as ReplicaSign, repairable as ailing,

@@ -4,6 +4,8 @@ pub mod agreement;
 pub mod analysis;
 mod compat;
 #[doc(hidden)]
+pub mod legacy;
+#[doc(hidden)]
 pub mod mutant;
 pub mod operation;
 pub mod plan;
@@ -16,3 +18,8 @@ pub mod replicated;
 pub mod samples;
 pub mod step;
 pub mod structure;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "moved"]
+pub use self::operation::promotion as recovery;

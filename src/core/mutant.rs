@@ -105,7 +105,7 @@ macro_rules! table {
             $(#[doc = $wrong] $mistake,)+
         }
 
-        /// All mutants, ordered by promise.
+        /// All mutants.
         pub const TABLE: &[Row] = &[$(Row {
             mistake: Mutant::$mistake,
             name: $name,
@@ -123,11 +123,11 @@ table! {
         "a permit issued before the process stalled still allows statements afterwards";
     YoungerSessionLent "younger-session-lent" "P1" ["executor/session_cache.rs"]
         "a step uses a session that was opened after the leadership check behind its permit";
-    SessionNotConfirmed "session-not-confirmed" "P1" ["daemon/driver/promotion.rs"]
+    SessionNotConfirmed "session-not-confirmed" "P1" ["daemon/act/driver/promotion.rs"]
         "after a session is opened for a step, the permit is renewed without confirming leadership";
-    ForeignDriverGoesOn "foreign-driver-goes-on" "P1" ["daemon/driver/promotion.rs"]
+    ForeignDriverGoesOn "foreign-driver-goes-on" "P1" ["daemon/act/driver/promotion.rs"]
         "a driver continues although the log has assigned its recovery to another leader";
-    DelegationNotChecked "delegation-not-checked" "P1" ["daemon/peer.rs"]
+    DelegationNotChecked "delegation-not-checked" "P1" ["daemon/exchange/peer.rs"]
         "a node fences a server at a peer's request, without checking that the log still allows it";
     QuorumCountsReporters "quorum-counts-reporters" "P2" ["core/agreement.rs"]
         "the majority is computed from the nodes that reported, not from all voters";
@@ -147,9 +147,9 @@ table! {
         "downtimes are left out of snapshots, so a restarted node has none";
     ClusterSwitchIgnored "cluster-switch-ignored" "P3" ["core/replicated/query.rs"]
         "only the global setting disables automatic recoveries; the cluster's own is ignored";
-    LateStartExecuted "late-start-executed" "P4" ["daemon/leader/recoveries.rs"]
+    LateStartExecuted "late-start-executed" "P4" ["daemon/lead/leader/recoveries.rs"]
         "a recovery whose start was committed late runs without rechecking the verdicts";
-    ForeignRecoveryBegun "foreign-recovery-begun" "P4" ["daemon/leader/recoveries.rs"]
+    ForeignRecoveryBegun "foreign-recovery-begun" "P4" ["daemon/lead/leader/recoveries.rs"]
         "a start request that returns another term's recovery begins running it instead of taking it \
          over";
     DecidedAnewBySuccessor "decided-anew-by-successor" "P4" ["core/operation/promotion/stages.rs"]
@@ -199,12 +199,12 @@ table! {
         "a source with a finite semi-sync timeout counts as protected";
     DryRunThatActs "dry-run-that-acts" "P7" ["api/dispatcher.rs"]
         "a dry run is really executed";
-    RefusalToldOnce "refusal-told-once" "P7" ["daemon/leader/refusals.rs"]
+    RefusalToldOnce "refusal-told-once" "P7" ["daemon/lead/leader/refusals.rs"]
         "a refusal that was reported once is never reported again, even for the next failure";
     UndoForgetsUnknownStops "undo-forgets-unknown-stops" "P7" ["core/operation/promotion/undo.rs"]
         "a rollback restarts only the receivers seen stopped, not those whose stop had an unknown \
          outcome";
-    ReturnedPrimaryLeftWritable "returned-primary-left-writable" "P8" ["daemon/fencer.rs"]
+    ReturnedPrimaryLeftWritable "returned-primary-left-writable" "P8" ["daemon/act/fencer.rs"]
         "a replaced primary that returns is not fenced";
     VoteNotFlushed "vote-not-flushed" "P9" ["raft/store.rs"]
         "a vote is granted before it is flushed to disk";
@@ -214,15 +214,15 @@ table! {
         "a node with a wiped data directory is accepted under its old id";
     RequestIdNotDeduplicated "request-id-not-deduplicated" "P9" ["core/replicated/apply.rs"]
         "a repeated request takes effect twice";
-    RequestIdNotForwarded "request-id-not-forwarded" "P9" ["daemon/group.rs"]
+    RequestIdNotForwarded "request-id-not-forwarded" "P9" ["daemon/base/group.rs"]
         "a follower forwards a request without its id";
-    LogTimeFromWallClock "log-time-from-wall-clock" "P10" ["daemon/group.rs"]
+    LogTimeFromWallClock "log-time-from-wall-clock" "P10" ["daemon/base/group.rs"]
         "a leader stamps entries with its wall clock";
     ChangedServerPromoted "changed-server-promoted" "P11" ["core/plan/choose/eligibility.rs", "core/replicated/apply/decisions.rs"]
         "a server whose identity changed, or that is quarantined, can be a candidate";
     IdentityNotChecked "identity-not-checked" "P11" ["executor/batch.rs"]
         "statements are sent to whichever server is at the address";
-    StrangerBelieved "stranger-believed" "P11" ["daemon/observer/probes.rs"]
+    StrangerBelieved "stranger-believed" "P11" ["daemon/observe/observer/probes.rs"]
         "any server at a member's address is treated as that member";
     ErrantServerPromoted "errant-server-promoted" "P11" ["core/plan/choose.rs"]
         "a server with errant transactions is a candidate like any other";
@@ -234,6 +234,32 @@ table! {
         "silence counts as evidence before an urgent probe round has confirmed it";
     SaturatedIsDead "saturated-is-dead" "P12" ["core/analysis/derive.rs"]
         "a server that has reached its connection limit counts as dead";
+    BackoffOutlastsCause "backoff-outlasts-cause" "P16" ["daemon/lead/leader/backoff.rs"]
+        "a refused failover waits for its backoff although the reason for the refusal is gone";
+    IncompleteTransactionUnseen "incomplete-transaction-unseen" "P16" ["executor/batch.rs"]
+        "the executor does not notice that an applier waits for the rest of a transaction";
+    WaitingCommitsNotFenced "waiting-commits-not-fenced" "P8" ["executor/actions/fence.rs"]
+        "a server with a commit that waits for its acknowledgement is never fenced";
+    FencedBeforeDecision "fenced-before-decision" "P14" ["core/plan/live_primary.rs"]
+        "a live primary is fenced before it is known that a replica has all its transactions";
+    RewindNotRecorded "rewind-not-recorded" "P15" ["core/reconcile/rewinds.rs"]
+        "a primary that has lost transactions and reuses their GTIDs goes unnoticed";
+    StoppedReplicaStarted "stopped-replica-started" "P17" ["core/plan/manual.rs"]
+        "a recovery starts the applier that an operator has stopped";
+    OutageWithoutEvidence "outage-without-evidence" "P18" ["core/plan/outage.rs"]
+        "a datacenter that only the nodes cannot reach is exempt from the circuit breaker";
+    BreakerIgnored "breaker-ignored" "P18" ["core/replicated/breaker.rs"]
+        "the circuit breaker never opens";
+    QueueUnlimited "queue-unlimited" "P18" ["core/plan/admission.rs"]
+        "every failover starts at once, whatever the limit";
+    DirectWithSemiSync "direct-with-semi-sync" "P5" ["core/operation/promotion/direct.rs"]
+        "a semi-sync candidate is promoted directly, without its semi-sync replicas";
+    SemiSyncNotRestored "semi-sync-not-restored" "P17" ["core/reconcile/semi_sync.rs"]
+        "the reconciler does not enable semi-sync on a primary that has restarted";
+    ErrantErasedUnsaved "errant-erased-unsaved" "P13" ["core/plan/arrange/rules.rs"]
+        "a reseed erases transactions that only its recipient has, without saving them";
+    DrainAbandoned "drain-abandoned" "P4" ["daemon/lead/procedure.rs"]
+        "a new leader does not continue the drains of its predecessor";
 }
 
 // Released names, kept for compatibility.
@@ -252,7 +278,7 @@ mod tests {
     use super::*;
 
     fn root() -> PathBuf {
-        PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..")
     }
 
     fn read(path: &Path) -> String {
@@ -274,7 +300,7 @@ mod tests {
         let src = root().join("src");
         let mut files = Vec::new();
         sources(&src, &mut files);
-        files.retain(|file| *file != src.join("mutant.rs"));
+        files.retain(|file| *file != src.join("core/mutant.rs"));
         let files: Vec<(String, String)> = files
             .into_iter()
             .map(|file| {
@@ -314,7 +340,7 @@ mod tests {
             }
             assert_eq!(row.name, name);
             let promise = row.promise.strip_prefix('P').and_then(|number| number.parse().ok());
-            assert!(promise.is_some_and(|number: u32| (1..=12).contains(&number)), "{name}: {}", row.promise);
+            assert!(promise.is_some_and(|number: u32| (1..=18).contains(&number)), "{name}: {}", row.promise);
             assert_eq!(Mutant::named(&name), Ok(row.mistake));
         }
     }

@@ -10,6 +10,8 @@ pub mod canary;
 pub mod choose;
 #[doc(hidden)]
 pub mod declared_primary;
+#[doc(hidden)]
+pub mod drain;
 pub mod drill;
 pub mod durability;
 pub mod events;
@@ -41,3 +43,11 @@ pub use self::{
     canary as witness, external_change as outside, next_candidate as next, placement as place,
     repair as mend, watermarks as marks,
 };
+#[doc(hidden)]
+#[deprecated = "moved"]
+pub mod step {
+    pub use crate::{
+        step::{Action, Blocker, SourceOptions, Step, StepEnd, StepReport},
+        structure::Target,
+    };
+}

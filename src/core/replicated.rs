@@ -5,6 +5,8 @@ pub mod apply;
 pub mod audit;
 pub mod breaker;
 pub mod command;
+#[doc(hidden)]
+pub mod drain;
 pub mod drill;
 pub mod index;
 pub mod observation;
@@ -27,3 +29,12 @@ pub use self::{
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::{JobKind as Deed, OperationStatus as Course, RecoveryKind as Kind};
+#[doc(hidden)]
+#[deprecated = "moved"]
+pub use crate::{
+    refusal::{self, Refusal},
+    structure::{
+        self as cluster, CanaryCheck as Witness, Cluster, Durability, Member, MemberState, Switch,
+        rejoin_tasks::{self as orders, RejoinTask as StandingOrder, RejoinTaskStage as OrderStage},
+    },
+};

@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::server_command::ServerCommand;
+use crate::legacy::{DONE, UNKNOWN};
 use crate::structure::{Member, Target};
 use quorate_model::{
     address::Address,
@@ -265,9 +266,8 @@ impl fmt::Display for Step {
     }
 }
 
-/// The [`Blocker`] kind for prepared XA transactions, which can be committed despite any fence. The note of a
-/// `MakeReadOnly` step contains these words if it found any.
-pub const PREPARED_XA: &str = "prepared XA";
+/// The [`Blocker`] kind for prepared XA transactions, which can be committed despite any fence.
+pub const PREPARED_XA: &str = crate::legacy::PREPARED_XA;
 
 /// The [`Blocker`] kind for scheduled events that Quorate's account is not allowed to see. It is only a
 /// warning.
@@ -334,6 +334,28 @@ pub struct StepReport {
     /// by `StopReceiver` and `Drain`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incomplete_transaction: Option<Box<GtidSet>>,
+    /// Absent in the reports of earlier releases. Read it through [`Self::fence_findings`].
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence: Option<FenceFindings>,
+}
+
+/// What a step that makes a server read-only has met.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FenceFindings {
+    /// Statements or commits blocked `read_only`, so the fence disconnected the clients.
+    pub was_blocked: bool,
+    /// The server has prepared XA transactions, which can be committed despite the fence.
+    pub has_prepared_xa: bool,
+}
+
+impl StepReport {
+    #[doc(hidden)]
+    pub fn fence_findings(&self) -> FenceFindings {
+        self.fence.unwrap_or_else(|| crate::legacy::fence_findings(&self.note))
+    }
 }
 
 /// The result of a step. A timeout counts as unknown, because the statement may still take effect.
@@ -390,12 +412,12 @@ impl fmt::Display for StepEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done(StepReport { held_off: Some(why), .. }) => {
-                write!(f, "done, but it cannot be made writable yet: {why}")
+                write!(f, "{DONE}, but it cannot be made writable yet: {why}")
             }
-            Self::Done(report) if report.note.is_empty() => f.write_str("done"),
-            Self::Done(report) => write!(f, "done: {}", report.note),
+            Self::Done(report) if report.note.is_empty() => f.write_str(DONE),
+            Self::Done(report) => write!(f, "{DONE}: {}", report.note),
             Self::Refused { why } => write!(f, "refused: {why}"),
-            Self::Unknown { why } => write!(f, "unknown: {why}"),
+            Self::Unknown { why } => write!(f, "{UNKNOWN}: {why}"),
         }
     }
 }

@@ -5,22 +5,25 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use super::{
-    context::NodeContext,
-    discovery::Discovery,
-    fencer::Fencer,
-    isolation,
-    leader::{self, LeaderHandle},
-    observer::{self, ObserverHandle},
-    peer::PeerHandler,
-    ports::Ports,
-    reporter,
+use crate::daemon::{
+    act::{fencer::Fencer, isolation},
+    base::{context::NodeContext, ports::Ports},
+    exchange::{peer::PeerHandler, reporter},
+    lead::{
+        leader::{self, LeaderHandle},
+        procedure,
+        role_changes::RoleChanges,
+    },
+    observe::{
+        discovery::Discovery,
+        observer::{self, ObserverHandle},
+    },
 };
 
 /// Capacity of the channel from the observer to the reporter.
 const OBSERVER_EVENT_CAPACITY: usize = 1_024;
 
-/// Handles to a node's running tasks. The simulation can stop the tasks through [`super::ports::Host::task`].
+/// Handles to a node's running tasks. The simulation can stop the tasks through [`crate::daemon::base::ports::Host::task`].
 #[derive(Clone)]
 pub struct Actors {
     /// The context that all tasks share.
@@ -44,6 +47,11 @@ pub fn start(ports: Ports) -> Actors {
     let leader = leader::lead(context.clone(), observer.clone(), discovery.clone());
     reporter::report(context.clone(), leader.clone(), Fencer::new(context.clone()), event_receiver);
     isolation::watch(context.clone(), observer.clone());
+    procedure::start(RoleChanges {
+        node: context.clone(),
+        observer: observer.clone(),
+        leader: leader.clone(),
+    });
     let peer_handler =
         PeerHandler { tools: context.clone(), observer: observer.clone(), leader: leader.clone() };
     Actors { tools: context, observer, leader, discovery, answers: peer_handler }

@@ -16,11 +16,11 @@ use tokio::{
 };
 
 use self::fake_ports::{FakePorts, start};
-use super::{
+use crate::daemon::{
+    act::driver::{self, RecoveryHandle},
     actors,
-    context::NodeContext,
-    driver::{self, RecoveryHandle},
-    leader::{Message, StartError},
+    base::context::NodeContext,
+    lead::leader::{Message, StartError},
 };
 use crate::{
     core::replicated::{Change, Outcome, RecoveryKind},
@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Requests a switchover from the leader, as the API does for an operator.
-async fn request_switchover(leader: &super::leader::LeaderHandle) -> Result<u64, StartError> {
+async fn request_switchover(leader: &crate::daemon::lead::leader::LeaderHandle) -> Result<u64, StartError> {
     let (reply, response) = oneshot::channel();
     let start = Box::new(start(RecoveryKind::Switchover));
     let (by, request_id) = ("dba".to_owned(), Some("r1".to_owned()));
@@ -131,4 +131,14 @@ async fn a_driver_stops_as_soon_as_another_node_owns_the_recovery() {
     assert_eq!(fakes.recovery(id).owner, (2, 2));
     assert!(all.iter().any(|what| what.starts_with("stop_receiver")), "{all:?}");
     assert!(foreign.is_empty(), "{foreign:?}");
+}
+
+#[test]
+fn released_log_filters_select_the_same_modules() {
+    assert_eq!(
+        super::log_filter(
+            "info,quorate::server::leader=debug,quorate::daemon::lead=warn,quorate::daemon=trace"
+        ),
+        "info,quorate::daemon::lead::leader=debug,quorate::daemon::lead=warn,quorate::daemon=trace"
+    );
 }

@@ -13,6 +13,7 @@ use super::{
     session_cache::{self, SessionLease},
     write_blockers,
 };
+use crate::core::step::FenceFindings;
 use crate::{
     core::{
         plan::applied::{DRAINED_READING_MS, is_drained},
@@ -53,6 +54,7 @@ pub(super) struct StepRun<'a> {
     open_transactions: Option<OpenTransactions>,
     /// The incomplete transaction inside which the last reading found a MySQL applier.
     incomplete_transaction: Option<Box<GtidSet>>,
+    pub(super) fence: FenceFindings,
 }
 
 /// The reason why a batch ended early.
@@ -104,6 +106,7 @@ impl<'a> StepRun<'a> {
             watches_applier: !brief && matches!(action, Action::StopReceiver { .. } | Action::Drain { .. }),
             open_transactions: None,
             incomplete_transaction: None,
+            fence: FenceFindings::default(),
         }
     }
 
@@ -338,8 +341,10 @@ impl<'a> StepRun<'a> {
 
     /// Keeps what a reading proves for the report and for later steps on this session.
     fn remember(&mut self, facts: &ServerFacts) {
-        let stuck =
-            facts.channels.iter().find(|channel| applier::is_in_incomplete_transaction(self, facts, channel));
+        let stuck = facts.channels.iter().find(|channel| {
+            applier::is_in_incomplete_transaction(self, facts, channel)
+                && !is_injected(Mutant::IncompleteTransactionUnseen)
+        });
         let is_mysql = self.flavor() == Flavor::MySql;
         self.incomplete_transaction = stuck
             .filter(|_| is_mysql)
@@ -470,7 +475,13 @@ impl<'a> StepRun<'a> {
             StepEnd::Done(report) => {
                 let own = Some(report.note.clone()).filter(|note| !note.is_empty());
                 let note = own.into_iter().chain(notes).collect::<Vec<_>>().join("; ");
-                StepEnd::Done(StepReport { note, held_off, incomplete_transaction, ..report })
+                StepEnd::Done(StepReport {
+                    note,
+                    held_off,
+                    incomplete_transaction,
+                    fence: Some(self.fence),
+                    ..report
+                })
             }
             other => other,
         }

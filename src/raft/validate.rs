@@ -214,6 +214,9 @@ fn check_membership(members: &Membership<u64, NodeInfo>) -> Validation {
     if configs.is_empty() {
         return Err(BadContent("the membership has no voters".to_owned()));
     }
+    if configs.iter().any(|voters| voters.is_empty()) {
+        return Err(BadContent("the membership is invalid: one of its sets of voters is empty".to_owned()));
+    }
     let nodes: std::collections::BTreeMap<u64, NodeInfo> =
         members.nodes().map(|(id, node)| (*id, node.clone())).collect();
     Membership::new(configs, nodes)

@@ -11,7 +11,7 @@ use quorate::{
         step::{Action, Step, StepEnd},
         structure::Target,
     },
-    daemon::ports::{
+    daemon::base::ports::{
         Delegation, Peers as _,
         peers::{GrpcPeers, encode},
     },

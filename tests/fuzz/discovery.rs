@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use quorate::{
     core::analysis::observation::{Observation, ProbeResult},
-    daemon::{
+    daemon::observe::{
         discovery::{DiscoverError, Discovery},
         observer::watch::Watch,
     },

@@ -20,12 +20,12 @@ use quorate::{
     },
     daemon::{
         actors::{self, Actors},
-        peer::service::PeerApi,
-        ports::{
+        base::ports::{
             Ports, Probe, Servers,
             host::SystemHost,
             peers::{GrpcPeers, encode},
         },
+        exchange::peer::service::PeerApi,
     },
     executor::Permit,
     model::{

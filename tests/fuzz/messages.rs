@@ -12,7 +12,7 @@ use quorate::{
         replicated::{Change, Outcome},
         step::{Action, Step, StepEnd, StepReport},
     },
-    daemon::ports::peers::{decode, encode},
+    daemon::base::ports::peers::{decode, encode},
     model::{
         gtid::GtidSet,
         server::{Flavor, ServerId},

@@ -1,5 +1,5 @@
 //! Tests the output and exit codes of the subcommands, by running the real binary against a fake node.
-//! To regenerate the golden files, run `UPDATE_GOLDENS=1 cargo test --test cli_output` and review the diff.
+//! To regenerate the golden files, run `UPDATE_GOLDENS=1 cargo test --test interfaces cli_output` and review the diff.
 
 mod drill;
 mod failures;

@@ -52,23 +52,24 @@ const NEVER_IN_CORE: &[&str] = &[
     "tracing::",
 ];
 
+/// The folders of `daemon`, each of which may import only those before it.
+const DAEMON_LAYERS: &[&str] = &["base", "observe", "act", "lead", "exchange", "actors", "serve", "process"];
+
 /// The actors of `daemon`. The simulation runs these same files with its own ports.
 const ACTORS: &[&str] = &[
     "actors",
-    "discovery",
-    "driver",
-    "fencer",
-    "group",
-    "leader",
-    "observer",
-    "peer",
-    "reconciler",
-    "reporter",
-    "context",
+    "base/context",
+    "base/group",
+    "observe/discovery",
+    "observe/observer",
+    "act/driver",
+    "act/fencer",
+    "lead",
+    "exchange",
 ];
 
 /// Files below the actors that the simulation does not run, because they use gRPC.
-const DAEMON_ONLY: &[&str] = &["daemon/peer/service"];
+const DAEMON_ONLY: &[&str] = &["daemon/exchange/peer/service"];
 
 /// Code that actors may reach only through `daemon::ports`, so that a simulation is deterministic: Raft,
 /// sessions, connections, clocks, timers, untracked tasks, randomness and hash order.
@@ -139,9 +140,12 @@ fn sources() -> Vec<Source> {
         .into_iter()
         .map(|path| {
             let inside = path.strip_prefix(&src).expect("found there").to_string_lossy().replace(".rs", "");
-            let part = inside.split('/').next().unwrap_or_default().to_owned();
+            let part =
+                inside.replace("core/mutant", "mutant").split('/').next().unwrap_or_default().to_owned();
             let text = fs::read_to_string(&path).expect("a source file");
-            Source { code: without_comments(&text), part, path, text }
+            // The crates are modules of `quorate` too.
+            let code = without_comments(&text).replace("quorate_model::", "crate::model::");
+            Source { code, part, path, text }
         })
         .collect();
     assert!(sources.len() > 40, "the sources were not found");
@@ -212,8 +216,7 @@ fn items(group: &str) -> Vec<String> {
 
 #[test]
 fn use_trees_are_read() {
-    let code =
-        "use crate::{a::{b, c::d}, e};\nlet x = crate::borders::f::G::new(); pub(crate) use other_crate::z;";
+    let code = "use crate::{a::{b, c::d}, e};\nlet x = crate::f::G::new(); pub(crate) use other_crate::z;";
     let paths: Vec<String> = crate_paths(code, "crate").into_iter().collect();
     assert_eq!(paths, ["a::b", "a::c", "e", "f::G"]);
 }
@@ -222,7 +225,7 @@ fn use_trees_are_read() {
 fn imports_match_the_architecture_table() {
     let (table, mut broken, mut used) = (allowed_imports(), Vec::new(), BTreeSet::new());
     let parts: BTreeSet<&str> = table.iter().map(|(part, _)| part.as_str()).chain(["proto"]).collect();
-    for source in sources().iter().filter(|s| s.part != "lib" && s.part != "compat") {
+    for source in sources().iter().filter(|s| !["lib", "compat", "stamp"].contains(&s.part.as_str())) {
         let Some((part, allowed)) = table.iter().find(|(part, _)| *part == source.part) else {
             broken.push(format!("{}: `{}` is not a module in the table", source.path.display(), source.part));
             continue;
@@ -230,7 +233,8 @@ fn imports_match_the_architecture_table() {
         let name = if source.part == "main" { "quorate" } else { "crate" };
         for path in crate_paths(&source.code, name) {
             let to = path.split("::").next().unwrap_or_default();
-            if to == part || !parts.contains(to) {
+            // In the crate `core`, `crate::publish` is its own module.
+            if to == part || !parts.contains(to) || (part == "core" && to == "publish") {
                 continue;
             }
             match allowed.iter().find(|import| path == **import || path.starts_with(&format!("{import}::"))) {
@@ -262,7 +266,9 @@ fn core_layers_import_only_lower_layers() {
         let Some(layer_name) = inside.iter().next().map(|name| name.to_string_lossy().into_owned()) else {
             continue;
         };
-        if layer_name == "samples" || inside.iter().any(|name| name == "tests") {
+        if ["samples", "lib", "compat", "legacy"].contains(&layer_name.as_str())
+            || inside.iter().any(|name| name == "tests")
+        {
             continue;
         }
         let Some(own) = layers.iter().position(|layer| *layer == layer_name) else {
@@ -272,7 +278,7 @@ fn core_layers_import_only_lower_layers() {
         seen.insert(own);
         let code = source.code.split("#[cfg(test)]").next().unwrap_or_default();
         for path in crate_paths(code, "crate") {
-            let to = path.strip_prefix("core::").unwrap_or_default();
+            let to = path.split("::").next().unwrap_or_default();
             if layers.iter().position(|layer| *layer == to).is_some_and(|at| at > own) {
                 broken.push(format!("{} imports {path}", source.path.display()));
             }
@@ -280,6 +286,52 @@ fn core_layers_import_only_lower_layers() {
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
     assert_eq!(seen.len(), layers.len(), "a layer without a source");
+}
+
+#[test]
+fn daemon_folders_import_only_earlier_folders() {
+    let layer = |name: &str| DAEMON_LAYERS.iter().position(|layer| *layer == name);
+    let mut broken = Vec::new();
+    for source in sources() {
+        let Ok(inside) =
+            source.path.strip_prefix(root().join("src/daemon")).map(|path| path.with_extension(""))
+        else {
+            continue;
+        };
+        let folder = inside.iter().next().unwrap_or_default().to_string_lossy();
+        if folder == "tests" {
+            continue;
+        }
+        let own = layer(&folder).unwrap_or_else(|| panic!("`daemon::{folder}` is not a listed folder"));
+        let paths = crate_paths(&source.code, "crate");
+        let imported = paths.iter().filter_map(|path| path.strip_prefix("daemon::"));
+        let wrong = imported.filter(|to| layer(to).is_none_or(|at| at > own));
+        broken.extend(wrong.map(|to| format!("{} imports daemon::{to}", source.path.display())));
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+/// Messages may be reworded at any time, and may come from a node of another version.
+#[test]
+fn only_the_legacy_file_searches_sentences() {
+    let fields = ["note", "text", "why", "outcome", "reason", "message", "how", "what"];
+    let methods = ["contains", "starts_with", "ends_with", "strip_prefix", "split_once", "find"];
+    let mut broken = Vec::new();
+    for source in sources().iter().filter(|source| ["core", "daemon", "api"].contains(&source.part.as_str()))
+    {
+        if source.path.ends_with("legacy.rs") || source.path.to_string_lossy().contains("tests") {
+            continue;
+        }
+        let code: String =
+            source.code.split("#[cfg(test)]").next().unwrap_or_default().split_whitespace().collect();
+        let searches = fields.iter().flat_map(|field| methods.map(|method| format!(".{field}.{method}(")));
+        broken.extend(
+            searches
+                .filter(|search| code.contains(search))
+                .map(|search| format!("{} has `{search}`", source.path.display())),
+        );
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
 #[test]
@@ -322,9 +374,7 @@ fn actors_do_io_only_through_ports() {
     let (mut broken, mut actors, mut elsewhere) = (Vec::new(), 0, BTreeSet::new());
     for source in sources() {
         let path = source.path.strip_prefix(root().join("src")).expect("a source").with_extension("");
-        let mut parts = path.iter().map(|part| part.to_string_lossy());
-        let in_daemon = parts.next().is_some_and(|first| first == "daemon");
-        let actor = in_daemon && parts.next().is_some_and(|name| ACTORS.contains(&name.as_ref()));
+        let actor = ACTORS.iter().any(|actor| path.starts_with(Path::new("daemon").join(actor)));
         // A test's fakes implement the ports.
         let actor = actor && !path.ends_with("tests/fakes");
         let mut found: Vec<&str> =
@@ -369,7 +419,7 @@ fn files_have_a_module_comment_and_stay_short() {
         }
         let lines = source.text.lines().count();
         // `compat` is one flat list of forwarding methods, which splitting would not make clearer.
-        if lines > MAX_LINES && source.part != "compat" {
+        if lines > MAX_LINES && !source.path.ends_with("compat.rs") {
             broken.push(format!("{} has {lines} lines", source.path.display()));
         }
         if source.path.ends_with("mod.rs") {
@@ -407,6 +457,10 @@ fn ring_is_the_only_provider_of_cryptography() {
 #[test]
 fn the_product_does_not_depend_on_the_chaos_harness() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the manifest");
-    let dependencies = manifest.split("[dependencies]").nth(1).expect("it has dependencies");
+    let dependencies = manifest
+        .split("[dependencies]")
+        .nth(1)
+        .and_then(|rest| rest.split("\n[").next())
+        .expect("it has dependencies");
     assert!(!dependencies.lines().any(|line| line.starts_with("chaos")), "the product depends on its rig");
 }

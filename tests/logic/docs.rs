@@ -2,7 +2,7 @@
 //! every command in it parses, and every link resolves.
 //!
 //! The reference is generated from the code, between `<!-- made: NAME -->` and `<!-- end -->`.
-//! `QUORATE_DOCS=write cargo test --test docs` regenerates it.
+//! `QUORATE_DOCS=write cargo test --test logic docs` regenerates it.
 
 mod api;
 mod cli;

@@ -5,4 +5,5 @@ mod analysis_cases;
 mod answers;
 mod borders;
 mod docs;
+mod released_paths;
 mod state_properties;

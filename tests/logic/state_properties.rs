@@ -15,13 +15,16 @@ use proptest::{
 use quorate::{
     core::{
         analysis::Class,
+        plan::outage::reported_lost,
         replicated::{Change, Changed, Outcome, State, state::FEATURE_LEVEL},
     },
     model::server::ClusterId,
     raft::SnapshotImage,
 };
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
 
-use test_support::commands::{Draw, Entry, log};
+use test_support::commands::{Draw, Entry, VARIANTS, log, variant};
 
 /// Returns a configuration with a fixed seed and `cases` cases, unless the environment overrides them.
 fn fixed_seed_config(cases: u32) -> Config {
@@ -136,6 +139,31 @@ proptest! {
     }
 
     #[test]
+    fn rewording_every_message_changes_no_outcome(draws in draws(100)) {
+        let start = State { feature_level: FEATURE_LEVEL, ..State::default() };
+        let (mut state, mut reworded) = (start.clone(), start);
+        for (index, draw) in (1..).zip(&draws) {
+            let entry = draw.entry(&state, index);
+            let other = match &entry {
+                Entry::Command(command) => Entry::Command(with_sentences(command, &|text| text.to_uppercase())),
+                voters => voters.clone(),
+            };
+            let stable = |outcome| match outcome {
+                Outcome::Refused(refusal) => Err(refusal.reason()),
+                done => Ok(done),
+            };
+            prop_assert_eq!(stable(entry.apply(&mut state, index)), stable(other.apply(&mut reworded, index)));
+            reworded.audit.iter_mut().for_each(|entry| entry.text = entry.text.to_uppercase());
+        }
+        prop_assert_eq!(reported_lost(&state), reported_lost(&reworded));
+        for (one, other) in state.audit.iter().zip(&reworded.audit) {
+            prop_assert_eq!((one.subject(), state.change_outcome(one)), (other.subject(), reworded.change_outcome(other)));
+        }
+        let bare = |state: &State| serde_json::to_string(&State { requests: [].into(), ..state.clone() }).unwrap().to_uppercase();
+        prop_assert_eq!(bare(&state), bare(&reworded));
+    }
+
+    #[test]
     fn every_command_survives_serialization(draws in draws(60)) {
         for entry in log(&draws) {
             let Entry::Command(command) = entry else { continue };
@@ -144,6 +172,36 @@ proptest! {
             prop_assert_eq!(read, command);
         }
     }
+}
+
+/// Returns a copy in which every field that holds a sentence has been rewritten.
+fn with_sentences<T: Serialize + DeserializeOwned>(value: &T, rewrite: &dyn Fn(&str) -> String) -> T {
+    fn visit(key: &str, value: &mut Value, rewrite: &dyn Fn(&str) -> String) {
+        let sentences = [
+            "why",
+            "text",
+            "reason",
+            "outcome",
+            "said",
+            "what",
+            "wish",
+            "comment",
+            "how",
+            "failure",
+            "incomplete",
+            "description",
+            "message",
+        ];
+        match value {
+            Value::String(text) if sentences.contains(&key) => *text = rewrite(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| visit("", item, rewrite)),
+            Value::Object(fields) => fields.iter_mut().for_each(|(key, field)| visit(key, field, rewrite)),
+            _ => {}
+        }
+    }
+    let mut json = serde_json::to_value(value).unwrap();
+    visit("", &mut json, rewrite);
+    serde_json::from_value(json).unwrap()
 }
 
 /// Sets an entry's times and durations to about `u64::MAX`, where additions overflow.
@@ -211,6 +269,9 @@ fn the_logs_reach_every_phase_and_most_refusals() {
             if state.recoveries.values().any(|r| r.supersedes.is_some()) {
                 seen.insert("superseded".into());
             }
+            if let Entry::Command(command) = &entry {
+                seen.insert(variant(&command.change).to_owned());
+            }
             match (outcome, &entry) {
                 (Outcome::Refused(refusal), _) => seen.insert(refusal.reason().to_owned()),
                 (_, Entry::Command(command)) => seen.insert(command.change.name().to_owned()),
@@ -263,6 +324,7 @@ fn the_logs_reach_every_phase_and_most_refusals() {
         "follow_primary",
         "confirm_member",
     ];
-    let missing: Vec<&str> = wanted.into_iter().filter(|name| !seen.contains(*name)).collect();
+    let missing: Vec<&str> =
+        wanted.iter().chain(VARIANTS).copied().filter(|name| !seen.contains(*name)).collect();
     assert!(missing.is_empty(), "the logs never reach {missing:?}");
 }

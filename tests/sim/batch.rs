@@ -1,9 +1,11 @@
 //! Runs many seeds on the requested number of threads and summarizes the results.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     panic::AssertUnwindSafe,
     process::ExitCode,
+    sync::Once,
     sync::{
         Mutex,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -122,8 +124,19 @@ fn run(batch: Batch) -> bool {
 /// were equal.
 fn maybe_twice(options: ScenarioOptions, seed: u64) -> (Report, bool) {
     let twice = seed.is_multiple_of(twice_every(options.tier));
-    let report = run_seed(options, seed, twice);
+    let mut report = run_seed(options, seed, twice);
     let deterministic = !twice || run_seed(options, seed, true).lines == report.lines;
+    if twice && options.tier == Tier::A {
+        let reworded =
+            run_catching_panics(seed, &Scenario { rewords: true, ..generate::scenario(options, seed) }, true);
+        let times = |report: &Report| {
+            report.lines.iter().map(|line| line.chars().take(9).collect()).collect::<Vec<String>>()
+        };
+        if times(&reworded) != times(&report) || reworded.counts != report.counts {
+            let what = "the run differs when the results of its steps are reworded".to_owned();
+            report.violations.push(Violation { at: 0, check: "no decision reads a sentence".into(), what });
+        }
+    }
     (report, deterministic)
 }
 
@@ -135,16 +148,22 @@ pub fn run_seed(options: ScenarioOptions, seed: u64, keep_timeline: bool) -> Rep
     }
 }
 
-/// Runs a scenario and turns a panic into a violation, so that the batch continues and the seed is reported.
+/// Runs a scenario and turns a panic of any task into a violation, so that the batch continues and the seed is reported.
 pub fn run_catching_panics(seed: u64, scenario: &Scenario, keep_timeline: bool) -> Report {
+    // The runtime catches the panics of tasks, so only the hook sees all of them. A run has one thread.
+    thread_local!(static FIRST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) });
+    static INSTALL_HOOK: Once = Once::new();
+    INSTALL_HOOK.call_once(|| {
+        let print = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            FIRST_PANIC.with_borrow_mut(|first| *first = first.take().or_else(|| Some(panic.to_string())));
+            print(panic);
+        }));
+    });
     let ran = std::panic::catch_unwind(AssertUnwindSafe(|| run::run(seed, scenario, keep_timeline)));
-    ran.unwrap_or_else(|panic| {
-        let what = panic.downcast_ref::<String>().cloned();
-        let what = what.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        let what = what.unwrap_or_else(|| "a panic without a message".into());
-        let violations = vec![Violation { at: 0, check: PANIC.into(), what }];
-        Report { seed, violations, ..Report::default() }
-    })
+    let mut report = ran.unwrap_or_else(|_| Report { seed, ..Report::default() });
+    report.violations.extend(FIRST_PANIC.take().map(|what| Violation { at: 0, check: PANIC.into(), what }));
+    report
 }
 
 fn add_report(options: ScenarioOptions, totals: &mut Totals, report: Report, deterministic: bool) {

@@ -1,7 +1,7 @@
 //! Checkers for the promises and invariants, one per file, all fed the same events. Each checker keeps its
 //! own record of what happened and does not rely on the product's judgement.
 //!
-//! Each file's head comment states the property that it checks. P1 to P12 are the promises in
+//! Each file's head comment states the property that it checks. P1 to P18 are the promises in
 //! docs/ARCHITECTURE.md. Labels such as `I7` (a safety invariant) and `L3` (a liveness property) only
 //! identify a checker in file names and reports.
 //!
@@ -22,12 +22,19 @@ mod l3_refusals;
 mod one_leader;
 mod p10_log_time;
 mod p11_identity;
+mod p13_only_copy;
+mod p14_refused;
+mod p15_diverged;
+pub mod p16_resumes;
+mod p17_deliberate;
+mod p18_fleet;
 mod p1_permitted;
 mod p2_majority;
 mod p3_one_slot;
 mod p4_begins_fresh;
 mod p4_ends_once;
 mod p4_one_owner;
+mod p4_procedures_end;
 mod p5_barriers;
 mod p6_acknowledged;
 mod p7_undone;
@@ -40,7 +47,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use super::{trace::Event, world::World};
+use super::{scenario::Kind, trace::Event, world::World};
 
 /// One promise or invariant.
 pub trait Check: Send {
@@ -65,9 +72,9 @@ pub struct Violation {
     pub what: String,
 }
 
-/// Returns all checkers.
-pub fn all() -> Vec<Box<dyn Check>> {
-    vec![
+/// Returns the checkers for a kind of scenario. Some assume that there is only one cluster.
+pub fn all(kind: Kind) -> Vec<Box<dyn Check>> {
+    let mut checks: Vec<Box<dyn Check>> = vec![
         Box::<p3_one_slot::OneRecovery>::default(),
         Box::<p4_ends_once::EndsOnce>::default(),
         Box::<p4_begins_fresh::BeginsFresh>::default(),
@@ -77,24 +84,36 @@ pub fn all() -> Vec<Box<dyn Check>> {
         Box::<p9_proposals::Proposals>::default(),
         Box::new(p9_reads::Reads),
         Box::<p10_log_time::LogTime>::default(),
-        Box::<p11_identity::IdentityNotAddress>::default(),
         Box::<i7_switches::Switches>::default(),
         Box::new(i10_same_state::SameState),
-        Box::new(converges::Converges),
-        Box::new(desired_state::DesiredState),
         Box::<p1_permitted::Permitted>::default(),
         Box::new(p2_majority::Majority),
         Box::<p5_barriers::Barriers>::default(),
+        Box::<i16_relay_log::RelayLog>::default(),
+        Box::<p13_only_copy::OnlyCopy>::default(),
+        Box::<p14_refused::Refused>::default(),
+    ];
+    let of_one_cluster: Vec<Box<dyn Check>> = vec![
+        Box::<p11_identity::IdentityNotAddress>::default(),
+        Box::new(converges::Converges),
+        Box::new(desired_state::DesiredState),
         Box::<p6_acknowledged::Acknowledged>::default(),
         Box::<p7_undone::Undone>::default(),
         Box::<p8_fail_static::FailStatic>::default(),
         Box::<i11_one_writable::OneWritable>::default(),
         Box::<i14_candidate::Candidate>::default(),
-        Box::<i16_relay_log::RelayLog>::default(),
         Box::<i19_rejoined::Rejoined>::default(),
         Box::<false_failover::FalseFailover>::default(),
         Box::<l3_refusals::Refusals>::default(),
-    ]
+        Box::new(p4_procedures_end::ProceduresEnd),
+        Box::new(p15_diverged::Diverged),
+        Box::<p17_deliberate::Deliberate>::default(),
+    ];
+    match kind {
+        Kind::Fleet => checks.push(Box::<p18_fleet::Limits>::default()),
+        _ => checks.extend(of_one_cluster),
+    }
+    checks
 }
 
 impl World {
@@ -117,5 +136,6 @@ impl World {
                 self.violations.push(Violation { at: self.now, check: check.id().into(), what });
             }
         }
+        self.checks = checks;
     }
 }

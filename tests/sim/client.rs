@@ -1,7 +1,7 @@
 //! Simulated database clients. Each writes uniquely numbered rows to any server that accepts them, and
 //! records what was acknowledged. Clients know nothing of Quorate: they try the servers in turn.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use super::{
     fleet::{Account, Answer, ConnectResult, ServerNo, Statement},
@@ -16,6 +16,8 @@ const CLIENT_TIMEOUT_MS: u64 = 1_500;
 
 struct Client {
     server: usize,
+    /// The servers of its cluster.
+    servers: Range<usize>,
     connection: Option<LineNo>,
     /// Attempt counter. A response to an older attempt is recorded but has no other effect.
     attempt: u64,
@@ -48,9 +50,9 @@ impl Clients {
 }
 
 impl World {
-    /// Starts a client that tries `server` first and waits `pause_ms` between writes.
-    pub fn start_client(&mut self, number: u32, server: usize, pause_ms: u64) {
-        let client = Client { server, connection: None, attempt: 0, pause_ms };
+    /// Starts a client that tries these servers in turn and waits `pause_ms` between writes.
+    pub fn start_client(&mut self, number: u32, servers: Range<usize>, pause_ms: u64) {
+        let client = Client { server: servers.start, servers, connection: None, attempt: 0, pause_ms };
         self.clients.clients.insert(number, client);
         self.client_attempt(number, 0);
     }
@@ -106,10 +108,11 @@ impl World {
 
     /// Switches the client to the next server after an error or a timeout.
     fn client_tries_next_server(&mut self, number: u32, attempt: u64) {
-        let servers = self.fleet.servers().len();
         let Some(client) = self.client(number, attempt) else { return };
         client.attempt += 1;
-        client.server = (client.server + 1) % servers;
+        client.server = Some(client.server + 1)
+            .filter(|next| client.servers.contains(next))
+            .unwrap_or(client.servers.start);
         let (attempt, pause) = (client.attempt, client.pause_ms);
         if let Some(line) = client.connection.take() {
             self.close_connection(line);

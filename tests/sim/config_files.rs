@@ -4,8 +4,7 @@
 
 use super::{
     fleet::{Config, SemiSyncSource},
-    real::Tier,
-    regressions::regression_seeds,
+    regressions::is_known,
     rng::Rng,
     scenario::Scenario,
 };
@@ -50,9 +49,7 @@ impl SemiSyncLines {
 pub fn vary(seed: u64, scenario: &mut Scenario) {
     use SemiSyncLines::{Absent, BothSides, BothSidesDefaultTimeout, FirstRole, ReplicaSide};
     let mut rng = Rng::new(seed, "configuration files");
-    let is_regression =
-        [Tier::A, Tier::B].into_iter().flat_map(regression_seeds).any(|(known, _)| known == seed);
-    if is_regression || rng.chance(33) {
+    if is_known(seed) || rng.chance(33) {
         return;
     }
     for server in &mut scenario.servers {

@@ -4,8 +4,14 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use quorate::core::{
+    analysis::Code,
     refusal::Refusal,
-    replicated::{Change, Ending, Outcome, RecoveryKind},
+    replicated::{
+        Change, Command, Ending, Outcome, RecoveryKind,
+        drain::DrainUpdate,
+        drill::DrillChange,
+        reseed::{ReseedEnding, ReseedUpdate},
+    },
 };
 use serde::{Deserialize, Serialize};
 
@@ -57,9 +63,22 @@ pub const STATES: &[&str] = &[
 ];
 
 /// States that only tier A reaches. Only there can a leader's other proposals overtake a recovery start (as
-/// in the multi-threaded daemon), and only there do server identities change.
-pub const MODEL_STATES: &[&str] =
-    &["verdict withdrawn while a start was proposed", "identity changed", "identity changed mid-recovery"];
+/// in the multi-threaded daemon), and only there do server identities change and procedures run.
+pub const MODEL_STATES: &[&str] = &[
+    "verdict withdrawn while a start was proposed",
+    "identity changed",
+    "identity changed mid-recovery",
+    "primary lost for good",
+    "drain done",
+    "drain failed",
+    "drain taken over",
+    "drill ended",
+    "reseed done",
+    "errant transactions saved",
+    "stalled primary replaced",
+    "rewind recorded",
+    "datacenter exempt",
+];
 
 /// States that only tier B reaches, or that mean something else in tier A.
 pub const RAFT_STATES: &[&str] = &[
@@ -118,8 +137,9 @@ impl World {
             }
         }
         let running = self.is_recovery_running();
-        if let Some((change, _)) = applied_change(event) {
-            self.count_change(event, change);
+        if let Some((_, command, _)) = applied_command(event) {
+            self.count_change(event, &command.change);
+            self.procedure_state(command).into_iter().for_each(|state| self.counts.record(state));
         }
         let reached = match event {
             Event::Committed { entry, outcome: Some(Outcome::Refused(refusal)), .. } => {
@@ -192,6 +212,34 @@ impl World {
     fn recovery_owner(&self) -> Option<u64> {
         let slot = self.group.state.clusters.values().find_map(|cluster| cluster.slot)?;
         self.group.state.recoveries.get(&slot).map(|recovery| recovery.owner.0)
+    }
+
+    fn procedure_state(&self, command: &Command) -> Option<&'static str> {
+        let state = &self.group.state;
+        Some(match &command.change {
+            Change::UpdateDrain { drain, update } => match &**update {
+                DrainUpdate::End { .. } if state.drains.get(drain)?.term < command.term => "drain taken over",
+                DrainUpdate::End { failure: None, .. } => "drain done",
+                DrainUpdate::End { .. } => "drain failed",
+                _ => return None,
+            },
+            Change::RecordDrill { change, .. } if matches!(**change, DrillChange::Finish { .. }) => {
+                "drill ended"
+            }
+            Change::UpdateReseed { update, .. } => match **update {
+                ReseedUpdate::End { ending: ReseedEnding::Done, .. } => "reseed done",
+                ReseedUpdate::Saved { .. } => "errant transactions saved",
+                _ => return None,
+            },
+            Change::Publish { recovery }
+                if state.recoveries.get(recovery)?.code == Some(Code::PrimaryCannotCommit) =>
+            {
+                "stalled primary replaced"
+            }
+            Change::RecordRewind { .. } => "rewind recorded",
+            Change::RecordOutage { .. } => "datacenter exempt",
+            _ => return None,
+        })
     }
 
     fn count_change(&mut self, event: &Event, change: &Change) {

@@ -12,7 +12,7 @@ use quorate::{
         step::{Step, StepEnd},
         structure::Target,
     },
-    daemon::ports::{
+    daemon::base::ports::{
         Host, Probe, Servers,
         copier::{Copier, CopySettings},
     },
@@ -144,6 +144,33 @@ impl Servers for SimServers {
         .boxed()
     }
 
+    /// Answers the queries for the GTID set with which the current binlog file begins.
+    fn query<'a>(
+        &'a self,
+        address: &'a Address,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+        async move {
+            self.environment.query(address, Statement::Ping).await.map_err(|error| error.to_string())?;
+            let at_start = self.environment.sim.with(|world| {
+                world
+                    .fleet
+                    .server(world.server_at(address).expect("it has just responded"))
+                    .executed_at_start
+                    .to_string()
+            });
+            let row: &[&str] = match sql {
+                "SHOW BINARY LOG STATUS" | "SHOW MASTER STATUS" => &["binlog.000002", "4", "", ""],
+                "SHOW BINLOG EVENTS IN 'binlog.000002' LIMIT 1,1" => {
+                    &["binlog.000002", "4", "Previous_gtids", "1", "9", &at_start]
+                }
+                other => panic!("the query is not simulated: {other}"),
+            };
+            Ok(row.iter().map(|value| Some((*value).to_owned())).collect())
+        }
+        .boxed()
+    }
+
     fn save_transactions(
         &self,
         address: &Address,
@@ -200,9 +227,26 @@ impl Servers for SimServers {
             let run = executor.run(&permit, &step, deadline);
             let end = CURRENT_STEP.scope((permit.clone(), step.clone()), run).await;
             let ended = Event::StepEnded { node, step, permit: PermitInfo::from(&permit), end: end.clone() };
-            sim.with(|world| world.record_event(ended));
-            end
+            let rewords = sim.with(|world| {
+                world.record_event(ended);
+                world.rewords
+            });
+            if rewords { reword(end) } else { end }
         }
         .boxed()
     }
+}
+
+/// Replaces the sentences of a result by others. Sentences that differed still differ.
+fn reword(mut end: StepEnd) -> StepEnd {
+    let texts = match &mut end {
+        StepEnd::Done(report) => [Some(&mut report.note), report.held_off.as_mut()],
+        StepEnd::Refused { why } | StepEnd::Unknown { why } => [Some(why), None],
+    };
+    let swap_case =
+        |c: char| if c.is_ascii_lowercase() { c.to_ascii_uppercase() } else { c.to_ascii_lowercase() };
+    for text in texts.into_iter().flatten() {
+        *text = text.chars().map(swap_case).collect();
+    }
+    end
 }

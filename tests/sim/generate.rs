@@ -12,7 +12,9 @@ use super::{
     config_files::{self, SemiSyncLines},
     fault::{Fault, NodeSelector, PlannedFault, Point, ServerSelector, When},
     fleet::Kill,
+    fleets,
     operator::Operation,
+    procedures,
     raft::Timing,
     real::{Tier, fault::RaftFault},
     rng::Rng,
@@ -21,7 +23,7 @@ use super::{
 };
 
 /// Fault-free period at the start, in which the cluster is adopted and probed.
-const WARM_UP_MS: u64 = 6_000;
+pub const WARM_UP_MS: u64 = 6_000;
 /// Length of the phase with faults.
 const FAULTY_MS: u64 = 60_000;
 /// Length of the phase after all faults have ended.
@@ -30,6 +32,14 @@ const HEALED_MS: u64 = 45_000;
 /// Returns the scenario of a seed. Tier B uses the same base scenario, with added Raft faults and more
 /// frequent snapshots.
 pub fn scenario(options: ScenarioOptions, seed: u64) -> Scenario {
+    let is_fleet =
+        options.kind.map_or(seed % 16 == 10 && !regressions::is_known(seed), |kind| kind == Kind::Fleet);
+    if is_fleet {
+        return Scenario {
+            tier: options.tier,
+            ..fleets::scenario(seed, base_scenario(seed, Some(Kind::Flap)))
+        };
+    }
     let mut scenario = base_scenario(seed, options.kind);
     config_files::vary(seed, &mut scenario);
     vary_servers(seed, &mut scenario);
@@ -38,6 +48,7 @@ pub fn scenario(options: ScenarioOptions, seed: u64) -> Scenario {
         scenario.faults.extend(combinations::identities(seed, &scenario));
         scenario.faults.extend(backups::faults(seed, &scenario));
         scenario.operations.extend(topology_changes::topology_changes(seed, &scenario));
+        procedures::add(seed, &mut scenario);
     } else {
         let rng = &mut Rng::new(seed, "faults of Raft");
         scenario.tier = options.tier;
@@ -60,9 +71,21 @@ fn vary_servers(seed: u64, scenario: &mut Scenario) {
     scenario.persists = scenario.flavor == Flavor::MySql && rng.chance(50);
     scenario.policy.failover_stalled_commits_ms = *rng.pick(&[0, 5_000, 15_000]);
     if scenario.kind == Kind::Storm && rng.chance(15) {
-        let when = When::At(WARM_UP_MS + rng.range(0, 30_000));
-        let fault = Fault::StallServer(ServerSelector::Primary);
-        scenario.faults.push(PlannedFault { when, for_ms: rng.range(4_000, 25_000), fault });
+        let (at, for_ms) = (WARM_UP_MS + rng.range(0, 30_000), rng.range(4_000, 25_000));
+        scenario.faults.push(PlannedFault {
+            when: When::At(at),
+            for_ms,
+            fault: Fault::StallServer(ServerSelector::Primary),
+        });
+        // The replicas lack the last transactions before the stall.
+        for replica in (0..scenario.servers.len() - 1).filter(|_| seed.is_multiple_of(3)) {
+            let fault = Fault::CutServers(ServerSelector::Primary, ServerSelector::Other(replica));
+            scenario.faults.push(PlannedFault {
+                when: When::At(at.saturating_sub(1_500).max(WARM_UP_MS)),
+                for_ms,
+                fault,
+            });
+        }
     }
 }
 
@@ -146,6 +169,7 @@ fn base_scenario(seed: u64, kind: Option<Kind>) -> Scenario {
         across_datacenters: false,
         large_transaction_ms: 0,
         persists: false,
+        rewords: false,
         timing,
         latencies_ms: (*rng.pick(&[0, 1]), far, *rng.pick(&[0, 0, 1, 10])),
         snapshot_every: *rng.pick(&[(20, 5), (50, 10), (400, 50), (5_000, 2_000)]),
@@ -229,7 +253,7 @@ fn faults(kind: Kind, semi_sync: bool, servers: usize, datacenters: u8, rng: &mu
             let count = rng.range(3, 7);
             (0..count).map(|_| observer_fault(rng)).collect()
         }
-        Kind::Flap => {
+        Kind::Flap | Kind::Fleet => {
             let period = *rng.pick(&[300, 1_000, 3_000]);
             let flap = Fault::FlapServer(ServerSelector::Server(0), period);
             let whole = PlannedFault { when: When::At(WARM_UP_MS), for_ms: FAULTY_MS, fault: flap };

@@ -2,7 +2,7 @@
 //! as one line of JSON.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     process::ExitCode,
     sync::{
         Mutex,
@@ -12,7 +12,7 @@ use std::{
 
 use quorate::mutant;
 
-use super::{args::Hunt, batch, check, check::Violation, run, world::POISON};
+use super::{args::Hunt, batch, check, check::Violation, run, scenario::Kind, world::POISON};
 
 /// The result of one seed.
 struct SeedResult {
@@ -52,7 +52,8 @@ pub fn run(hunt: &Hunt) -> ExitCode {
 }
 
 fn checks() -> Vec<&'static str> {
-    check::all().iter().map(|check| check.id()).collect()
+    let all = [Kind::Storm, Kind::Fleet].into_iter().flat_map(check::all).map(|check| check.id());
+    all.chain([check::p16_resumes::ID]).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Builds the JSON summary. For each check it has the first failing seed, and the seeds and simulated minutes

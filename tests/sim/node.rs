@@ -15,7 +15,7 @@ use super::{
 };
 use quorate::daemon::{
     actors::{self, Actors},
-    ports::{Host, Ports},
+    base::ports::{Host, Ports},
 };
 use quorate::executor::StallDetector;
 

@@ -14,13 +14,14 @@ use quorate::{
     },
     daemon::{
         actors::Actors,
-        leader::{Message, StartError, start},
+        lead::leader::{Message, StartError, start},
     },
 };
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     host::Tasks,
+    procedures::{self, Procedure},
     topology_changes::{TopologyChange, plan_change},
     trace::Event,
     world::{Sim, World},
@@ -46,6 +47,7 @@ pub enum Operation {
     Maintenance(u64),
     /// Replicas are moved.
     Arrange(TopologyChange),
+    Procedure(Procedure),
 }
 
 impl World {
@@ -59,9 +61,11 @@ impl World {
         let request = format!("request-{}", self.operations);
         for _ in 0..=u32::from(send_twice) {
             let node = *self.rng.pick(&running);
-            // The API forwards switchovers and forced failovers to the leader.
+            // The API forwards these to the leader.
             let node = match operation {
-                Operation::Switchover | Operation::Force => self.leader().unwrap_or(node),
+                Operation::Switchover | Operation::Force | Operation::Procedure(_) => {
+                    self.leader().unwrap_or(node)
+                }
                 _ => node,
             };
             let Some(process) = self.process(node) else { continue };
@@ -105,16 +109,16 @@ async fn send_request(sim: Sim, tasks: Arc<Tasks>, actors: Actors, operation: Op
 
 async fn change(sim: &Sim, actors: &Actors, operation: Operation, request: &str) -> Result<Answer, String> {
     let none = "there is no cluster yet";
-    let requested = match operation {
-        Operation::Arrange(requested) => {
-            let cluster = sim.try_with(World::cluster_id).flatten().ok_or(none)?;
-            match plan_change(actors, &cluster, requested).await {
-                Err(refusal) => return Ok(Answer::Refused(refusal.to_string())),
-                Ok(None) => return Ok(Answer::Done(None, "nothing to do".into())),
-                Ok(Some(change)) => change,
-            }
-        }
-        _ => sim.try_with(|world| world.change_of(operation)).flatten().ok_or(none)?,
+    let cluster = sim.try_with(World::cluster_id).flatten().ok_or(none)?;
+    let planned = match operation {
+        Operation::Arrange(requested) => plan_change(actors, &cluster, requested).await,
+        Operation::Procedure(requested) => procedures::plan(actors, &cluster, requested).await,
+        _ => Ok(Some(sim.try_with(|world| world.change_of(operation)).flatten().ok_or(none)?)),
+    };
+    let requested = match planned {
+        Err(refusal) => return Ok(Answer::Refused(refusal.to_string())),
+        Ok(None) => return Ok(Answer::Done(None, "nothing to do".into())),
+        Ok(Some(change)) => change,
     };
     let submitted = actors.tools.group.submit(requested, "operator", Some(request.to_owned()));
     let until = Instant::now() + RESPONSE_TIMEOUT;
@@ -195,7 +199,9 @@ impl World {
                 for_ms: Some(for_ms).filter(|ms| *ms > 0),
                 why,
             },
-            Operation::Switchover | Operation::Force | Operation::Arrange(_) => return None,
+            Operation::Switchover | Operation::Force | Operation::Arrange(_) | Operation::Procedure(_) => {
+                return None;
+            }
         })
     }
 }

@@ -12,8 +12,8 @@ use quorate::{
         step::StepEnd,
     },
     daemon::{
-        peer::PeerHandler,
-        ports::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, VerdictTime},
+        base::ports::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, VerdictTime},
+        exchange::peer::PeerHandler,
     },
     model::server::ClusterId,
 };

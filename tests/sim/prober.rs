@@ -10,7 +10,7 @@ use std::{
 
 use super::last_seen::LastSeen;
 use quorate::{
-    daemon::ports::Probe,
+    daemon::base::ports::Probe,
     probe::{Outcome, ProbeEvent, ProbeSchedule, ProbeSettings, ProbeTarget, Silence},
 };
 use quorate::{probe::CommitSampler, session::Reading};
@@ -550,7 +550,7 @@ fn read(answer: Result<Answer, String>, sampler: Option<&mut CommitSampler>) -> 
             Outcome::Answered {
                 facts: Box::new(reading.facts),
                 lacking: reading.lacking,
-                commits: reading.commits.map(Into::into),
+                commits: reading.commits,
             }
         }
     }

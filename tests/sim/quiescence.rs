@@ -33,6 +33,9 @@ impl World {
         self.now >= self.last_activity_at + QUIET_MS
             && !state.orders.values().any(|order| waits(&order.stage))
             && state.clusters.values().all(|cluster| cluster.witness.as_ref().is_none_or(|w| w.settled))
+            && state.drains.values().all(|drain| !drain.is_running())
+            && state.drills.running.is_empty()
+            && state.running_reseeds().next().is_none()
             && converges::check_strictly(self, RECENT_WRITE_MS).is_ok()
             && desired_state::check_semi_sync_restored(self).is_ok()
     }

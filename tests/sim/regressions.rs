@@ -12,6 +12,11 @@ pub fn regression_seeds(tier: Tier) -> Vec<(u64, &'static str)> {
     }
 }
 
+/// Returns whether the seed is a regression seed of either tier.
+pub fn is_known(seed: u64) -> bool {
+    [BARE, FULL, RAFT].concat().iter().any(|(known, _)| *known == seed)
+}
+
 /// Returns whether this regression seed runs without added backups, topology changes and fault combinations.
 pub fn is_bare(seed: u64) -> bool {
     BARE.iter().any(|(known, _)| *known == seed)

@@ -2,6 +2,7 @@
 //! values from a seed.
 
 use quorate::model::{policy::Policy, server::Flavor};
+use std::ops::Range;
 
 use super::{
     config_files::SemiSyncLines, fault::PlannedFault, operator::Operation, raft::Timing, real::Tier,
@@ -17,12 +18,14 @@ pub enum Kind {
     Observers,
     /// One link flaps throughout. At most one promotion may happen.
     Flap,
+    /// Several clusters fail at once, against the queue and the circuit breaker.
+    Fleet,
 }
 
 impl Kind {
     /// Parses a name from the command line.
     pub fn named(name: &str) -> Option<Self> {
-        [Self::Storm, Self::Observers, Self::Flap].into_iter().find(|kind| kind.name() == name)
+        [Self::Storm, Self::Observers, Self::Flap, Self::Fleet].into_iter().find(|kind| kind.name() == name)
     }
 
     /// Returns the name used on the command line.
@@ -31,6 +34,7 @@ impl Kind {
             Self::Storm => "storm",
             Self::Observers => "observers",
             Self::Flap => "flap",
+            Self::Fleet => "fleet",
         }
     }
 }
@@ -67,7 +71,7 @@ pub struct NodePlan {
 #[derive(Debug, Clone)]
 pub struct ServerPlan {
     pub datacenter: u8,
-    /// Index of the initial source.
+    /// Index of the initial source. A server without one is the primary of a cluster, and its members follow it.
     pub source: Option<usize>,
     /// Time that the applier needs per transaction.
     pub apply_ms: u64,
@@ -114,4 +118,15 @@ pub struct Scenario {
     pub operations: Vec<(u64, Operation)>,
     /// Each client's interval between writes, in milliseconds.
     pub clients: Vec<u64>,
+    /// Whether the sentences in the results of steps are replaced by others.
+    pub rewords: bool,
+}
+
+impl Scenario {
+    /// Returns the servers of each cluster.
+    pub fn clusters(&self) -> Vec<Range<usize>> {
+        let primaries = (0..self.servers.len()).filter(|at| self.servers[*at].source.is_none());
+        let bounds: Vec<usize> = primaries.chain([self.servers.len()]).collect();
+        bounds.windows(2).map(|pair| pair[0]..pair[1]).collect()
+    }
 }

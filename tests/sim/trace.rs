@@ -314,8 +314,12 @@ fn describe_payload(payload: &EntryPayload) -> String {
         Change::AdvanceOrder { order, stage } => format!(" order {order}: {stage:?}"),
         Change::ReportVerdict { verdict } => format!(" node {} reports {}", verdict.node, verdict.label()),
         Change::SetDurability { durability, .. } => format!(" {durability:?}"),
+        Change::UpdateReseed { update, .. } => format!(" {update:?}"),
+        Change::UpdateDrain { drain, update } => format!(" drain {drain}: {update:?}"),
+        Change::RecordDrill { change, .. } => format!(" {change:?}"),
+        Change::StartOperation(start) => format!(" {}", start.wish),
         Change::UpdateMembers { why, .. } => format!(" {why}"),
-        Change::Note { text, .. } => format!(" {text}"),
+        Change::Note { text, .. } | Change::NoteAbout { text, .. } => format!(" {text}"),
         _ => String::new(),
     };
     format!("{} by {} (log time {}){details}", command.change.name(), command.by, command.at_ms)

@@ -109,6 +109,8 @@ pub struct World {
     pub operations: u64,
     /// Whether the nodes inspect grants and persisted variables, and can therefore persist settings.
     pub inspects: bool,
+    /// Whether the sentences in the results of steps are replaced by others.
+    pub rewords: bool,
     /// The transactions that reseeds have saved to files.
     pub saved: BTreeSet<TxnId>,
     /// Coverage counters.
@@ -340,12 +342,13 @@ impl Sim {
             replacing: None,
             operations: 0,
             inspects: false,
+            rewords: false,
             saved: BTreeSet::new(),
             errant: BTreeMap::new(),
             chained: BTreeSet::new(),
             impostors: Impostors::default(),
             trace: Trace::default(),
-            checks: super::check::all(),
+            checks: Vec::new(),
             violations: Vec::new(),
             polls: 0,
         };

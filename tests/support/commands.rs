@@ -1,7 +1,10 @@
 //! Generates random commands. Each starts as a few random numbers and is then fitted to the current state, so
 //! that enough commands succeed to reach deep states.
 
+mod variants;
+
 use std::collections::BTreeMap;
+pub use variants::{VARIANTS, variant};
 
 use proptest::prelude::*;
 use quorate::{
@@ -13,10 +16,7 @@ use quorate::{
             command::{AckScope, StartCanaryCheck, StartRecovery},
             recovery::{Revoked, Waiver},
         },
-        structure::{
-            Cluster, Durability, Member, MemberState, rejoin_tasks::RejoinTaskStage,
-            retirement::RetirementCause, rewinds::Rewind,
-        },
+        structure::{Cluster, Durability, Member, MemberState, rejoin_tasks::RejoinTaskStage},
     },
     model::{
         gtid::GtidSet,
@@ -144,7 +144,13 @@ impl Draw {
             | Change::BeginUndo { recovery, .. }
             | Change::RecordIntent { recovery }
             | Change::Publish { recovery }
+            | Change::TakeBack { recovery, .. }
             | Change::FinishRecovery { recovery, .. } => owner_of(recovery),
+            Change::AdvanceOperation { operation, .. }
+            | Change::UndoOperation { operation, .. }
+            | Change::FinishOperation { operation, .. } => {
+                state.operations.get(operation).map(|operation| operation.owner)
+            }
             _ => None,
         };
         let other = (u64::from(self.extra % 4) + 1, u64::from(self.extra % 5) + 1);
@@ -156,6 +162,14 @@ impl Draw {
 
     fn change(&self, state: &State) -> Change {
         let Some(cluster) = self.cluster(state) else { return self.adopt() };
+        match self.step_ms >> 24 {
+            0..64 => variants::generate(self, state, cluster),
+            _ => self.common_change(state, cluster),
+        }
+    }
+
+    /// Builds one of the commands that lead to a recovery and through it.
+    fn common_change(&self, state: &State, cluster: &Cluster) -> Change {
         match self.kind {
             0..=9 => self.adopt(),
             10..=29 => {
@@ -487,38 +501,7 @@ impl Draw {
         let any =
             state.recoveries.keys().nth(usize::from(self.extra) % state.recoveries.len().max(1)).copied();
         let recovery = any.unwrap_or(id);
-        let (name, server_id) =
-            (cluster.id.clone(), cluster.members.keys().next_back().cloned().unwrap_or_else(|| server(9, 9)));
-        match self.sort % 15 {
-            12 => {
-                let none = GtidSet::empty(cluster.flavor);
-                let holders = cluster.members.keys().take(2).cloned().collect();
-                let rewind = Box::new(Rewind { lost: none.clone(), kept: none, holders, is_accepted: false });
-                Change::RecordRewind {
-                    cluster: name,
-                    generation: cluster.generation,
-                    server: server_id,
-                    rewind,
-                }
-            }
-            13 => Change::RecordLateWrites { recovery, late: GtidSet::empty(cluster.flavor) },
-            14 => Change::ReplacePrimary {
-                cluster: name,
-                epoch: cluster.epoch,
-                primary: server_id,
-                why: "declared".into(),
-            },
-            8 => Change::RetireAcker {
-                cluster: name,
-                epoch: cluster.epoch,
-                server: server_id,
-                cause: RetirementCause::Silent,
-            },
-            9 => Change::EndRetirement { cluster: name, server: server_id },
-            10 => Change::RecordDuplicate { cluster: name, server: server_id, duplicate: None },
-            11 => {
-                Change::RecordUnprotectedWrites { order: state.orders.keys().next().copied().unwrap_or(id) }
-            }
+        match self.sort % 8 {
             0 => Change::Publish { recovery },
             1 => Change::RecordIntent { recovery },
             2 => self.finish(cluster, recovery),

@@ -5,7 +5,7 @@
 //! the network through [`Net`]. Statements and faults are queued with their time and processed in
 //! [`Fleet::advance`].
 //!
-//! `tests/live_fleet` compares the model with real servers of both flavors. It does not cover what cannot be
+//! `tests/live/fleet` compares the model with real servers of both flavors. It does not cover what cannot be
 //! produced there on demand: a hanging disk, a power failure, one-way partitions, delays between servers,
 //! clean shutdowns, delayed and slow appliers, purged binlogs, `relay_log_recovery`, servers without
 //! semi-sync plug-ins, `log_bin` off, incomplete transactions, persisted variables, CLONE. Simplifications:

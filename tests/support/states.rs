@@ -2,7 +2,7 @@
 
 use quorate::{
     core::{
-        replicated::StepRecord,
+        replicated::{StepRecord, recovery::StepResult},
         structure::{Member, MemberState, Target},
     },
     model::{
@@ -53,6 +53,7 @@ pub fn step() -> StepRecord {
         server: "db00:3306".into(),
         node: 1,
         outcome: "done".into(),
+        result: Some(StepResult::Done),
         at_ms: 3,
         took_ms: 4,
     }

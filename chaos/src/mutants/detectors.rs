@@ -8,7 +8,7 @@ pub enum Detector {
     /// Any check of the simulation.
     Sim,
     Test {
-        /// `lib`, or a target under `tests/`.
+        /// `lib`, `core`, or a target under `tests/`.
         target: &'static str,
         /// The full name of the test in that target.
         name: &'static str,
@@ -45,27 +45,31 @@ const fn lib(name: &'static str) -> Detector {
     Detector::Test { target: "lib", name }
 }
 
-const fn live_executor(name: &'static str) -> Detector {
-    Detector::Test { target: "live_executor", name }
+const fn core(name: &'static str) -> Detector {
+    Detector::Test { target: "core", name }
+}
+
+const fn live(name: &'static str) -> Detector {
+    Detector::Test { target: "live", name }
 }
 
 const fn entry(mutant: &'static str, detectors: &'static [Detector]) -> MutantEntry {
     MutantEntry { mutant, detectors }
 }
 
-/// All mutants, in the order of `src/mutant.rs`.
+/// All mutants, in the order of `src/core/mutant.rs`.
 pub const MUTANTS: &[MutantEntry] = &[
-    entry("permit-not-checked", &[live_executor("bounds::mysql::an_expired_permit_sends_nothing")]),
+    entry("permit-not-checked", &[live("executor::bounds::mysql::an_expired_permit_sends_nothing")]),
     entry(
         "permit-outlives-pause",
         &[
             lib("executor::stall_detector::tests::stall_is_detected_before_and_after_the_next_heartbeat"),
-            live_executor("bounds::mysql::a_permit_from_before_a_pause_sends_nothing"),
+            live("executor::bounds::mysql::a_permit_from_before_a_pause_sends_nothing"),
         ],
     ),
     entry(
         "younger-session-lent",
-        &[live_executor("bounds::mysql::a_session_younger_than_the_permit_sends_nothing")],
+        &[live("executor::bounds::mysql::a_session_younger_than_the_permit_sends_nothing")],
     ),
     entry(
         "session-not-confirmed",
@@ -86,11 +90,14 @@ pub const MUTANTS: &[MutantEntry] = &[
     entry("quorum-counts-reporters", &[Detector::Sim]),
     entry(
         "stale-verdict-accepted",
-        &[lib("core::agreement::tests::stale_outdated_blind_and_foreign_verdicts_do_not_count")],
+        &[core("agreement::tests::stale_outdated_blind_and_foreign_verdicts_do_not_count")],
     ),
     entry(
         "replicas-not-heard",
-        &[Detector::Test { target: "analysis_cases", name: "scenarios::every_scenario_table_matches" }],
+        &[Detector::Test {
+            target: "logic",
+            name: "analysis_cases::scenarios::every_scenario_table_matches",
+        }],
     ),
     entry("switchover-holds-no-slot", &[Detector::Sim]),
     entry("block-too-short", &[Detector::Sim]),
@@ -99,8 +106,8 @@ pub const MUTANTS: &[MutantEntry] = &[
     entry(
         "downtime-ignored-after-restart",
         &[Detector::Test {
-            target: "state_properties",
-            name: "a_snapshot_and_the_rest_of_the_log_are_the_whole_log",
+            target: "logic",
+            name: "state_properties::a_snapshot_and_the_rest_of_the_log_are_the_whole_log",
         }],
     ),
     entry("cluster-switch-ignored", &[Detector::Sim]),
@@ -111,18 +118,18 @@ pub const MUTANTS: &[MutantEntry] = &[
     ),
     entry(
         "decided-anew-by-successor",
-        &[lib("core::operation::promotion::tests::next_leader_promotes_the_committed_candidate")],
+        &[core("operation::promotion::tests::next_leader_promotes_the_committed_candidate")],
     ),
     entry("end-not-audited", &[Detector::Sim]),
     entry(
         "unknown-taken-for-no",
-        &[lib(
-            "core::operation::promotion::tests::fences::rollback_lasts_until_the_old_primary_is_read_as_writable",
+        &[core(
+            "operation::promotion::tests::fences::rollback_lasts_until_the_old_primary_is_read_as_writable",
         )],
     ),
     entry(
         "step-rerun-not-idempotent",
-        &[live_executor("mysql::a_replica_is_revoked_drained_detached_and_made_writable")],
+        &[live("executor::mysql::a_replica_is_revoked_drained_detached_and_made_writable")],
     ),
     entry("fence-after-promote", &[Detector::Sim]),
     entry("drain-skipped", &[Detector::Sim]),
@@ -133,74 +140,66 @@ pub const MUTANTS: &[MutantEntry] = &[
     entry(
         "others-left-at-stop",
         &[
-            live_executor("sessions::mysql::a_receiver_that_was_stopped_is_not_started_by_another_node"),
-            live_executor("sessions::mariadb::a_receiver_that_was_stopped_is_not_started_by_another_node"),
+            live("executor::sessions::mysql::a_receiver_that_was_stopped_is_not_started_by_another_node"),
+            live("executor::sessions::mariadb::a_receiver_that_was_stopped_is_not_started_by_another_node"),
         ],
     ),
     entry(
         "candidate-by-executed-set",
-        &[lib("core::operation::promotion::tests::replica_that_received_most_is_promoted")],
+        &[core("operation::promotion::tests::replica_that_received_most_is_promoted")],
     ),
     entry(
         "first-slow-stop-wins",
-        &[lib("core::operation::promotion::tests::first_slow_stop_to_end_is_not_preferred")],
+        &[core("operation::promotion::tests::first_slow_stop_to_end_is_not_preferred")],
     ),
     entry(
         "one-acker-too-few-revoked",
-        &[lib("core::plan::choose::tests::semi_sync_demands_all_ackers_but_k_minus_one")],
+        &[core("plan::choose::tests::semi_sync_demands_all_ackers_but_k_minus_one")],
     ),
     entry(
         "shrunk-set-accepted",
-        &[lib("core::plan::choose::tests::an_acker_whose_set_shrank_counts_as_unreached")],
+        &[core("plan::choose::tests::an_acker_whose_set_shrank_counts_as_unreached")],
     ),
     entry(
         "restarted-acker-trusted",
-        &[lib(
-            "core::plan::choose::tests::a_restarted_acker_counts_as_unreachable_until_it_was_seen_caught_up",
-        )],
+        &[core("plan::choose::tests::a_restarted_acker_counts_as_unreachable_until_it_was_seen_caught_up")],
     ),
     entry(
         "rejoining-acker-not-listed",
-        &[lib(
-            "core::replicated::apply::rejoin_tasks::tests::a_rejoining_server_is_recorded_as_an_acker_first",
-        )],
+        &[core("replicated::apply::rejoin_tasks::tests::a_rejoining_server_is_recorded_as_an_acker_first")],
     ),
     entry(
         "shortened-primary-opened",
-        &[lib(
-            "core::plan::watermarks::tests::an_old_primary_that_lost_its_own_transactions_stays_read_only",
-        )],
+        &[core("plan::watermarks::tests::an_old_primary_that_lost_its_own_transactions_stays_read_only")],
     ),
     entry(
         "shortened-candidate-promoted",
-        &[live_executor("fence::mysql::a_candidate_that_lost_what_it_must_hold_takes_no_writes")],
+        &[live("executor::fence::mysql::a_candidate_that_lost_what_it_must_hold_takes_no_writes")],
     ),
     entry(
         "switchover-without-equality",
-        &[lib("core::plan::choose::tests::a_switchover_waits_for_all_that_the_fenced_primary_holds")],
+        &[core("plan::choose::tests::a_switchover_waits_for_all_that_the_fenced_primary_holds")],
     ),
     entry(
         "loss-not-named",
-        &[lib(
-            "core::operation::promotion::tests::transactions_that_no_replica_received_are_recorded_as_lost",
-        )],
+        &[core("operation::promotion::tests::transactions_that_no_replica_received_are_recorded_as_lost")],
     ),
     entry(
         "semi-sync-timeout-ignored",
-        &[lib("core::plan::durability::tests::only_a_source_that_waits_for_ever_for_enough_ackers_protects")],
+        &[core("plan::durability::tests::only_a_source_that_waits_for_ever_for_enough_ackers_protects")],
     ),
     entry(
         "dry-run-that-acts",
         &[Detector::Test {
-            target: "api_grpc",
-            name: "mutations::validating_tells_the_effects_and_changes_nothing",
+            target: "interfaces",
+            name: "api_grpc::mutations::validating_tells_the_effects_and_changes_nothing",
         }],
     ),
     entry("refusal-told-once", &[Detector::Sim]),
     entry(
         "undo-forgets-unknown-stops",
-        &[lib(
-            "core::operation::promotion::tests::semi_sync_failover_is_rolled_back_if_too_many_ackers_are_unreachable",
+        &[core(
+            "operation::promotion::tests::semi_sync_failover_is_rolled_back_if_too_many_ackers_are_unreachable",
         )],
     ),
     entry("returned-primary-left-writable", &[Detector::Sim]),
@@ -218,17 +217,17 @@ pub const MUTANTS: &[MutantEntry] = &[
     ),
     entry(
         "request-id-not-deduplicated",
-        &[Detector::Test { target: "state_properties", name: "every_law_holds_after_every_command" }],
+        &[Detector::Test { target: "logic", name: "state_properties::every_law_holds_after_every_command" }],
     ),
     entry("request-id-not-forwarded", &[Detector::Sim]),
     entry("log-time-from-wall-clock", &[Detector::Sim]),
     entry(
         "changed-server-promoted",
-        &[Detector::Test { target: "state_properties", name: "every_law_holds_after_every_command" }],
+        &[Detector::Test { target: "logic", name: "state_properties::every_law_holds_after_every_command" }],
     ),
     entry(
         "identity-not-checked",
-        &[live_executor("bounds::mysql::another_server_under_that_address_is_refused"), Detector::Sim],
+        &[live("executor::bounds::mysql::another_server_under_that_address_is_refused"), Detector::Sim],
     ),
     entry("stranger-believed", &[Detector::Sim]),
     entry("errant-server-promoted", &[Detector::Sim]),
@@ -236,10 +235,26 @@ pub const MUTANTS: &[MutantEntry] = &[
     entry("timeout-is-death", &[Detector::Sim]),
     entry(
         "urgent-round-not-awaited",
-        &[lib("core::agreement::tests::soft_evidence_needs_a_finished_urgent_round_on_each_node")],
+        &[core("agreement::tests::soft_evidence_needs_a_finished_urgent_round_on_each_node")],
     ),
     entry(
         "saturated-is-dead",
-        &[Detector::Test { target: "analysis_cases", name: "scenarios::every_scenario_table_matches" }],
+        &[Detector::Test {
+            target: "logic",
+            name: "analysis_cases::scenarios::every_scenario_table_matches",
+        }],
     ),
+    entry("backoff-outlasts-cause", &[Detector::Sim]),
+    entry("incomplete-transaction-unseen", &[Detector::Sim]),
+    entry("waiting-commits-not-fenced", &[Detector::Sim]),
+    entry("fenced-before-decision", &[Detector::Sim]),
+    entry("rewind-not-recorded", &[Detector::Sim]),
+    entry("stopped-replica-started", &[Detector::Sim]),
+    entry("outage-without-evidence", &[Detector::Sim]),
+    entry("breaker-ignored", &[Detector::Sim]),
+    entry("queue-unlimited", &[Detector::Sim]),
+    entry("direct-with-semi-sync", &[Detector::Sim]),
+    entry("semi-sync-not-restored", &[Detector::Sim]),
+    entry("errant-erased-unsaved", &[Detector::Sim]),
+    entry("drain-abandoned", &[Detector::Sim]),
 ];

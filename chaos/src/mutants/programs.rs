@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use crate::{harness_error::harness_failure, paths, targets};
 
-/// Environment variable that selects the mutant (`src/mutant.rs`).
+/// Environment variable that selects the mutant (`src/core/mutant.rs`).
 const VARIABLE: &str = "QUORATE_MISTAKE";
 /// The simulation.
 const SIM: &str = "sim";

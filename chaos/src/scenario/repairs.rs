@@ -11,7 +11,8 @@ use crate::{
     test_env::{TestEnv, millis},
     wait,
 };
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 pub const ALL: &[Scenario] = &[
@@ -57,6 +58,12 @@ pub const ALL: &[Scenario] = &[
     )
     .losing_nothing()
     .with_topology(|shape| (shape.replicas, shape.second_tier_replicas) = (3, 2)),
+    Scenario::new(
+        "drain-outlives-leader",
+        "The client and the leader die while the primary is being drained: the next leader finishes the drain",
+        |env| Box::pin(drain_outlives_leader(env)),
+    )
+    .losing_nothing(),
 ];
 
 /// The timeout for repairs. It is generous, because the scenarios check results and not durations.
@@ -226,6 +233,28 @@ async fn isolated(env: &mut TestEnv<'_>) -> Result<()> {
         return firewall::heal(cuts);
     }
     env.old_primary_returns(1, async |_| firewall::heal(cuts).map(|()| Some(Instant::now()))).await
+}
+
+async fn drain_outlives_leader(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    let (old, frozen, leader) = (env.primary(), env.topology.server(4), env.group.leader().await?);
+    let since = env.mark_fault();
+    env.confirm_fault();
+    // The drain waits for this replica's facts for three seconds, which is longer than its client lives.
+    frozen.signal(Signal::STOP)?;
+    let args = ["drain", &old.address(), "--for", "10m", "--why", "a new disk"];
+    let (code, output) = env.group.run(&env.group.endpoints(), &args, 2).await?;
+    env.group.node(leader).kill().await?;
+    frozen.signal(Signal::CONT)?;
+    ensure!(code == 124, "the client ended by itself: {output}");
+    env.await_recovery(&[], since).await?;
+    let done = format!("drain {}: done", old.address());
+    wait::until("the drain to end", REPAIR_TIMEOUT, async || {
+        env.group.events().await.ok()?.iter().any(|event| event["text"] == *done).then_some(())
+    })
+    .await?;
+    ensure!(env.primary().number != old.number, "the drained server is still the primary");
+    Ok(())
 }
 
 async fn evacuated(env: &mut TestEnv<'_>) -> Result<()> {

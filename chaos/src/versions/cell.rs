@@ -78,7 +78,8 @@ impl Cell {
         command.args(["--pdeathsig", "TERM", "timeout", "--verbose", "--kill-after=10s", TIME_LIMIT]);
         command.current_dir(paths::root()).env(flavor.variable(), &self.server);
         if let Test::Live(target) = self.test {
-            command.arg(programs.live.get(target).context("cargo built no such test")?);
+            command.arg(programs.live.get("live").context("cargo built no such test")?);
+            command.arg(format!("{}::", target.trim_start_matches("live_")));
             command.args(["--test-threads=1", "--nocapture"]).env(LIVE_FLAVOR_VARIABLE, flavor.name());
         } else {
             let scenario = Scenario::named(self.test.name()).context("no such scenario")?;

@@ -20,7 +20,7 @@ impl Programs {
     /// Builds what these tests need.
     pub fn build(tests: &[Test]) -> Result<Programs> {
         let targets: Vec<&str> =
-            tests.iter().filter(|test| matches!(test, Test::Live(_))).map(|test| test.name()).collect();
+            tests.iter().filter(|test| matches!(test, Test::Live(_))).map(|_| "live").collect();
         let mut live = if targets.is_empty() { BTreeMap::new() } else { build_tests(&targets)? };
         // Cargo builds the binary along with the tests. A separate build would use other features, and so
         // compile it again.

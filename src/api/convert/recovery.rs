@@ -7,7 +7,7 @@ use crate::{
         replicated::{
             Ending, Phase, Recovery, RecoveryKind, State,
             observation::Observation,
-            recovery::{StepRecord, Waiver},
+            recovery::{StepRecord, StepResult, Waiver},
         },
     },
     proto::v1 as pb,
@@ -160,6 +160,12 @@ fn step(step: &StepRecord) -> pb::StepRecord {
         server: step.server.clone(),
         node: step.node,
         outcome: step.outcome.clone(),
+        result: match step.result() {
+            StepResult::Done => "done",
+            StepResult::Failed => "failed",
+            StepResult::Unknown => "unknown",
+        }
+        .to_owned(),
         at_ms: step.at_ms,
         took_ms: step.took_ms,
     }

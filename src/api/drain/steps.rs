@@ -1,4 +1,5 @@
-//! The steps that drain or return the servers of one cluster.
+//! Plans the drain or the return of the servers of one cluster. In a group whose feature level has no record of
+//! drains, it also carries them out.
 //!
 //! Every step is committed under a request id that is derived from the client's, so the log records how far a
 //! request has got. When the request is repeated, on this leader or a later one, the steps that the log
@@ -10,10 +11,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::{
-    Action, DrainOptions, Request, Target,
-    tasks::{self, Progress},
-};
+use super::{Action, DrainOptions, Request, Target, tasks::Progress};
 use crate::{
     api::{
         arrange,
@@ -23,7 +21,7 @@ use crate::{
         status::{error_info, status_as_message},
     },
     core::{
-        plan::acker_placement,
+        plan::{acker_placement, drain::still_an_acker},
         replicated::{Change, EventKind, Outcome, RecoveryKind, State},
     },
     model::{facts::RESTART_DETECTABLE_UPTIME_S, policy::PromotionRule, server::ServerId},
@@ -68,7 +66,7 @@ impl ClusterRun<'_> {
         if self.request.dry_run {
             return Attempt { run: self, number: 0 }.plan().await;
         }
-        let _cluster_lock = tasks::lock_cluster(&self.target.cluster).await?;
+        let _cluster_lock = self.dispatcher.requests.drains.lock_cluster(&self.target.cluster).await?;
         let backend = &self.dispatcher.backend;
         for _ in 0..RESUME_LIMIT {
             match self.resume().await {
@@ -266,10 +264,7 @@ impl Attempt<'_> {
         };
         lists::wait(self.run.dispatcher, LEAVE_RECORD_WAIT_MS, |state| recorded(state).is_empty()).await?;
         for address in self.run.dispatcher.read_state(recorded) {
-            let note = format!(
-                "{address} still counts as a semi-sync replica. If its host is switched off now, it blocks \
-                 failovers until you run `quorate retire {address}`"
-            );
+            let note = still_an_acker(&address);
             self.run.report(|cluster| match &mut cluster.operation {
                 Some(operation) => operation.notes.push(note),
                 None => cluster.notes.push(note),

@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use super::{derive::PrimaryView, members::server::format_duration};
 use quorate_model::commits::{CommitQueue, CommittingSession};
 
-/// The prefix of the note that a fence records when running statements blocked `read_only` and it
-/// disconnected the clients instead.
-pub const FENCE_WAS_BLOCKED: &str = "read-only was blocked";
+#[doc(hidden)]
+pub use crate::legacy::FENCE_WAS_BLOCKED;
 
 /// How long a small transaction may take to commit before it counts as stalled, milliseconds.
 const STALLED_AFTER_MS: u64 = 2_000;

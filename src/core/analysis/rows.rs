@@ -299,6 +299,9 @@ fn paused(d: &PrimaryView<'_>) -> bool {
 // Released names, kept for compatibility.
 #[doc(hidden)]
 #[deprecated = "renamed"]
+pub use self::code_info as row;
+#[doc(hidden)]
+#[deprecated = "renamed"]
 pub use self::{CodeInfo as Meaning, all_code_info as meanings, code_info as meaning};
 
 #[cfg(test)]

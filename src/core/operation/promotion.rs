@@ -366,6 +366,7 @@ impl PromotionMachine {
             step: step.action.name().into(),
             server: step.target.address.to_string(),
             node: context.node,
+            result: Some(end.into()),
             outcome: end.to_string().chars().take(300).collect(),
             at_ms: began_ms.saturating_sub(self.started_ms),
             took_ms: context.now_ms.saturating_sub(began_ms),

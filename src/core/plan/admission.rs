@@ -9,6 +9,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use crate::mutant::{Mutant, is_injected};
 use crate::replicated::{Phase, Recovery, RecoveryKind};
 use quorate_model::server::ClusterId;
 
@@ -92,7 +93,8 @@ impl Admission {
         if self.places.len() >= limit {
             self.places.retain(|_, since_ms| now_ms.saturating_sub(*since_ms) < PLACE_HELD_MS);
         }
-        (self.places.len() < limit).then(|| (cluster.clone(), rank.demand))
+        (self.places.len() < limit || is_injected(Mutant::QueueUnlimited))
+            .then(|| (cluster.clone(), rank.demand))
     }
 
     pub fn take_place(&mut self, cluster: &ClusterId, now_ms: u64) {

@@ -34,7 +34,7 @@ pub fn choose(
         let facts = inputs.facts.get(server);
         let fits = state
             .check_canary_replica(cluster, server, &candidate)
-            .and_then(|()| check_can_restart(facts, &member.channel));
+            .and_then(|()| check_can_restart(facts, &member.channel).map_err(|why| why.to_string()));
         match fits {
             // A replica that does not acknowledge commits is preferred, because restarting it cannot delay
             // clients.
@@ -52,22 +52,39 @@ fn is_acker(cluster: &Cluster, server: &ServerId) -> bool {
     matches!(&cluster.durability, crate::structure::Durability::SemiSync { ackers, .. } if ackers.contains(server))
 }
 
+/// Why a replica's receiver cannot be restarted safely.
+#[derive(Debug, thiserror::Error)]
+enum CannotRestart {
+    #[error("it is unreachable")]
+    Unreachable,
+    #[error("it is a binlog server, which cannot be stopped while its source is silent")]
+    BinlogServer,
+    #[error("it is not a replica")]
+    NotReplica,
+    #[error("its IO thread is not running")]
+    ReceiverStopped,
+    #[error("its SQL thread is not running")]
+    ApplierStopped,
+    #[error("it has not applied its whole relay log")]
+    Behind,
+}
+
 /// Checks that the replica's receiver can be restarted safely: both threads run, and the relay log is
 /// applied.
-fn check_can_restart(facts: Option<&ServerFacts>, channel: &str) -> Result<(), String> {
-    let facts = facts.ok_or("it is unreachable")?;
+fn check_can_restart(facts: Option<&ServerFacts>, channel: &str) -> Result<(), CannotRestart> {
+    let facts = facts.ok_or(CannotRestart::Unreachable)?;
     if facts.version.is_binlog_server() {
-        return Err("it is a binlog server, which cannot be stopped while its source is silent".into());
+        return Err(CannotRestart::BinlogServer);
     }
-    let channel = facts.channels.iter().find(|c| c.name == channel).ok_or("it is not a replica")?;
+    let channel = facts.channels.iter().find(|c| c.name == channel).ok_or(CannotRestart::NotReplica)?;
     if channel.receiver != Receiver::Running {
-        return Err("its IO thread is not running".into());
+        return Err(CannotRestart::ReceiverStopped);
     }
     if !channel.applier_running || channel.applier_error.is_some() {
-        return Err("its SQL thread is not running".into());
+        return Err(CannotRestart::ApplierStopped);
     }
     if !facts.executed.contains(&channel.received) {
-        return Err("it has not applied its whole relay log".into());
+        return Err(CannotRestart::Behind);
     }
     Ok(())
 }

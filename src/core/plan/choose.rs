@@ -195,7 +195,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
     for member in cluster.members.values().filter(|m| m.server != recovery.old_primary.server) {
         match eligible(state, cluster, recovery, member, inputs) {
             Ok(candidate) => candidates.push(candidate),
-            Err(why) => considered.push(not_chosen(member, why)),
+            Err(why) => considered.push(not_chosen(member, why.to_string())),
         }
     }
     // `held` is what the candidate should have: all transactions of the replicas that count.

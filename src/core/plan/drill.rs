@@ -15,7 +15,7 @@ use crate::{
         Ending, OperationStatus, Recovery, RecoveryKind, State,
         drill::{DrillPhase, DrillVerdict, PhaseResult, RunningDrill},
     },
-    structure::{Cluster, MemberState},
+    structure::{Cluster, Member, MemberState, desired::SemiSyncGoal},
 };
 use quorate_model::{facts::ServerFacts, policy::PromotionRule, server::ServerId};
 
@@ -74,6 +74,16 @@ pub fn obstacles(state: &State, cluster: &Cluster, facts: &BTreeMap<ServerId, Se
     };
     found.push(format!("the drill could not switch back to {}: {obstacle}", primary.address));
     found
+}
+
+/// Returns the addresses of the members that `quorate check` reports because they have not been seen to start.
+#[doc(hidden)]
+pub fn unseen_starts(cluster: &Cluster) -> Vec<String> {
+    let is_unseen = |member: &&Member| {
+        matches!(cluster.desired.semi_sync, SemiSyncGoal::On { .. })
+            && cluster.starts.servers.get(&member.server).is_none_or(|start| start.read_only != Some(false))
+    };
+    cluster.may_start_writable().filter(is_unseen).map(|member| member.address.to_string()).collect()
 }
 
 /// Returns the delay of each delayed replica, in seconds.

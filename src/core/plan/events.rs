@@ -347,6 +347,7 @@ mod tests {
         let found = planned_move(&state, &old).expect("it is to be moved");
         assert_eq!((found.recovery, found.events[0].to_string().as_str()), (5, "app.nightly"));
         let record = StepRecord {
+            result: None,
             step: STEP.into(),
             server: "db2:3306".into(),
             node: 1,

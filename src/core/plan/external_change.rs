@@ -167,4 +167,7 @@ mod tests;
 // Released names, kept for compatibility.
 #[doc(hidden)]
 #[deprecated = "renamed"]
+pub use self::detect as judge;
+#[doc(hidden)]
+#[deprecated = "renamed"]
 pub use self::{ExternalChange as Outside, detect as changed_by_others};

@@ -4,6 +4,7 @@
 //! decided from the probes before the failover starts, and more strictly than for a dead primary (P7).
 
 use super::readiness::{self, Probes};
+use crate::mutant::{Mutant, is_injected};
 use crate::{refusal::Refusal, replicated::State, structure::Cluster};
 use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
 
@@ -11,6 +12,9 @@ use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
 /// transaction that the primary has committed and can still send.
 #[doc(hidden)]
 pub fn refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
+    if is_injected(Mutant::FencedBeforeDecision) {
+        return None;
+    }
     let decision = match readiness::predicted_decision(state, cluster, probes)? {
         Ok(decision) => decision,
         Err(refusal) => return Some(refusal),

@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
+use crate::mutant::{Mutant, is_injected};
 use crate::{
     replicated::{Recovery, State, state::READINESS_LEVEL},
     structure::{Cluster, desired::StoppedThreads},
@@ -35,7 +36,7 @@ impl fmt::Display for ManualState {
 pub fn recorded(cluster: &Cluster, server: &ServerId) -> Option<ManualState> {
     if cluster.primary.as_ref() == Some(server) {
         None
-    } else if cluster.desired.stopped.contains_key(server) {
+    } else if cluster.desired.stopped.contains_key(server) && !is_injected(Mutant::StoppedReplicaStarted) {
         Some(ManualState::Stopped)
     } else {
         let start = cluster.starts.servers.get(server);

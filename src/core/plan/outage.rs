@@ -4,23 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::readiness::Probes;
+use crate::mutant::{Mutant, is_injected};
 use crate::{
     analysis::{
         ReplicaEvidence,
         derive::PrimaryView,
         problem::{NO_SERVERS, View},
     },
-    replicated::{EventKind, State, breaker::EXEMPT_FOR_MS},
+    legacy::{BACK, DATACENTER, LOST},
+    replicated::{EventKind, State, audit::EventSubject, breaker::EXEMPT_FOR_MS},
     structure::Member,
 };
 use quorate_model::server::{ClusterId, ServerId};
 
 /// The maximum number of servers that an alert names. The rest are only counted.
 const NAMED_MAX: usize = 10;
-// These markers identify the alerts in the stored audit log, also those of earlier releases, and must not
-// change.
-const LOST: &str = " is lost: ";
-const BACK: &str = " is back: ";
 
 /// The servers and nodes in one datacenter, each with whether it is reachable.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -92,6 +90,7 @@ pub fn is_confirmed_by_replicas(
     let count =
         |wanted| replicas.iter().filter(|(server, sign)| **sign == wanted && !is_inside(server)).count();
     count(ReplicaEvidence::Lost) > count(ReplicaEvidence::Connected)
+        || is_injected(Mutant::OutageWithoutEvidence)
 }
 
 /// Returns the alert text for a lost datacenter.
@@ -102,7 +101,7 @@ pub fn lost_alert(name: &str, site: &Site) -> String {
         1 => format!(", nor does node {}", nodes[0]),
         _ => format!(", nor do nodes {}", nodes.join(", ")),
     };
-    format!("datacenter {name}{LOST}{}{nodes}", unreachable_text(site.servers.keys().cloned()))
+    format!("{DATACENTER}{name}{LOST}{}{nodes}", unreachable_text(site.servers.keys().cloned()))
 }
 
 /// Returns a clause that lists unreachable servers.
@@ -124,19 +123,17 @@ pub fn back_alert(name: &str, site: &Site) -> String {
 
 /// Returns the alert text for a datacenter in which `reachable` of the `servers` respond again.
 pub(crate) fn back_text(name: &str, reachable: usize, servers: usize) -> String {
-    format!("datacenter {name}{BACK}{reachable} of {servers} servers are reachable")
+    format!("{DATACENTER}{name}{BACK}{reachable} of {servers} servers are reachable")
 }
 
 /// Returns the datacenters that were reported lost and have not been reported back since.
 pub fn reported_lost(state: &State) -> BTreeSet<String> {
     let mut lost = BTreeSet::new();
-    for entry in state.audit.iter().filter(|entry| entry.kind == EventKind::Alert && entry.cluster.is_none())
-    {
-        let Some(text) = entry.text.strip_prefix("datacenter ") else { continue };
-        if let Some((name, _)) = text.split_once(LOST) {
-            lost.insert(name.to_owned());
-        } else if let Some((name, _)) = text.split_once(BACK) {
-            lost.remove(name);
+    for entry in state.audit.iter().filter(|entry| entry.kind == EventKind::Alert) {
+        match entry.subject() {
+            Some(EventSubject::DatacenterLost(name)) => drop(lost.insert(name)),
+            Some(EventSubject::DatacenterBack(name)) => drop(lost.remove(&name)),
+            _ => {}
         }
     }
     lost
@@ -192,6 +189,7 @@ mod tests {
         let mut state = State::default();
         let mut report = |text: String| {
             state.audit.push_back(AuditEntry {
+                subject: None,
                 index: 1,
                 part: 0,
                 at_ms: 0,

@@ -241,3 +241,6 @@ pub(crate) fn removes_channel_late(kind: RecoveryKind, candidate: &Target) -> bo
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::PreviewRequest as Previewed;
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::PreviewRequest as Wish;

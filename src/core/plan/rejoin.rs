@@ -168,6 +168,9 @@ fn errant(returned: &ServerFacts, primary: &ServerFacts) -> GtidSet {
 // Released names, kept for compatibility.
 #[doc(hidden)]
 #[deprecated = "renamed"]
+pub use self::compare as judge;
+#[doc(hidden)]
+#[deprecated = "renamed"]
 pub use self::{
     Comparison as Return, FATAL_SOURCE_ERRORS as SOURCE_REFUSES,
     channel_from_other_source as follows_another, permanent_refusal as refused_for_good,
@@ -232,6 +235,7 @@ mod tests {
         for (outcome, missed) in [("done", false), ("refused: no session", true), ("done", true)] {
             let (step, server, outcome) = ("point".into(), "db3:3306".into(), outcome.into());
             recovery.steps.push(crate::replicated::StepRecord {
+                result: None,
                 step,
                 server,
                 outcome,

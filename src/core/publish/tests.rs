@@ -40,6 +40,7 @@ fn state_after_failover() -> (State, AuditEntry) {
         ..samples::recovery(Flavor::MySql)
     };
     let entry = AuditEntry {
+        subject: None,
         index: 42,
         part: 1,
         at_ms: 5,

@@ -14,6 +14,7 @@ use crate::{
     plan::outage::{self, Site},
     replicated::{
         Change, EventKind,
+        audit::EventSubject,
         state::{FEATURE_LEVEL, OWNERSHIP_MARKER_LEVEL},
     },
     structure::Member,
@@ -65,8 +66,9 @@ pub(super) fn expiry(cx: &GroupContext<'_>) -> Vec<Finding> {
     due.map(|at_ms| Finding::new(Task::Propose(Change::Tick)).version(at_ms)).into_iter().collect()
 }
 
-fn alert(text: String) -> Task {
-    Task::Propose(Change::Note { kind: EventKind::Alert, cluster: None, server: None, text })
+fn alert(cx: &GroupContext<'_>, subject: EventSubject, text: String) -> Task {
+    let note = Change::Note { kind: EventKind::Alert, cluster: None, server: None, text };
+    Task::Propose(note.about(subject, cx.state.feature_level))
 }
 
 /// Finds datacenters of which the leader reaches no server, and those that were reported lost and answer again.
@@ -77,7 +79,11 @@ pub(super) fn datacenters(cx: &GroupContext<'_>) -> Vec<Finding> {
         let Count { servers, unreachable } = datacenter.total;
         let is_reachable = unreachable < servers;
         let task = match (is_reachable, reported.contains(name)) {
-            (true, true) => alert(outage::back_text(name, servers - unreachable, servers)),
+            (true, true) => alert(
+                cx,
+                EventSubject::DatacenterBack(name.clone()),
+                outage::back_text(name, servers - unreachable, servers),
+            ),
             (false, false) => Task::AskProblems(asked_clusters(datacenter).cloned().collect()),
             _ => return None,
         };
@@ -118,5 +124,6 @@ pub(super) fn confirm_outage(cx: &GroupContext<'_>, name: &str, response: Respon
     let servers =
         datacenter.clusters.keys().flat_map(members_of).map(|member| (member.address.to_string(), false));
     let site = Site { servers: servers.collect(), nodes };
-    site.is_lost().then(|| alert(outage::lost_alert(name, &site)))
+    site.is_lost()
+        .then(|| alert(cx, EventSubject::DatacenterLost(name.to_owned()), outage::lost_alert(name, &site)))
 }

@@ -18,6 +18,7 @@ use crate::{
         recognise::{self, IdentityMatch},
     },
 };
+use crate::{legacy::QUERY_ALERT, replicated::audit::EventSubject};
 use quorate_model::{
     address::Address,
     facts::{ListedReplica, Receiver, ServerFacts},
@@ -33,9 +34,6 @@ const MOVED_AFTER_MS: u64 = 10_000;
 const LISTED_MAX: usize = 1_000;
 /// The longest error text of a server that is kept.
 const ERROR_MAX: usize = 200;
-/// The text by which the alert about a failing `datacenter_query` is recognised in the audit log. Earlier
-/// releases wrote it too, so it must not change.
-const QUERY_ALERT_MARKER: &str = "(policy datacenter_query)";
 
 fn update(cx: &Context<'_>, members: Vec<Member>, why: String) -> Task {
     let (cluster, generation) = (cx.cluster.id.clone(), cx.cluster.generation);
@@ -303,16 +301,12 @@ pub(super) fn record_datacenters(cx: &Context<'_>, _subject: &str, response: Res
     }
     // A wrong query fails on every server, so there is one alert for each change of the policy.
     let mut since_policy = cx.state.audit.iter().rev().take_while(|entry| entry.kind != EventKind::Policy);
-    let (address, why) =
-        failure.filter(|_| !since_policy.any(|entry| entry.text.contains(QUERY_ALERT_MARKER)))?;
-    let text = format!(
-        "{address} did not report its datacenter {QUERY_ALERT_MARKER}: {}",
-        sanitize_text(&why, ERROR_MAX)
-    );
-    Some(Task::Propose(Change::Note {
-        kind: EventKind::Alert,
-        cluster: None,
-        server: Some(address.to_string()),
-        text,
-    }))
+    let (address, why) = failure.filter(|_| {
+        !since_policy.any(|entry| entry.subject() == Some(EventSubject::DatacenterQueryFailed))
+    })?;
+    let text =
+        format!("{address} did not report its datacenter {QUERY_ALERT}: {}", sanitize_text(&why, ERROR_MAX));
+    let note =
+        Change::Note { kind: EventKind::Alert, cluster: None, server: Some(address.to_string()), text };
+    Some(Task::Propose(note.about(EventSubject::DatacenterQueryFailed, cx.state.feature_level)))
 }

@@ -11,6 +11,7 @@ use super::{
     intent::{Response, Task},
     rules::Finding,
 };
+use crate::mutant::{Mutant, is_injected};
 use crate::{
     analysis::observation::Discontinuity,
     plan::rejoin::FATAL_SOURCE_ERRORS,
@@ -25,7 +26,9 @@ use quorate_model::{
 
 /// Returns the primary, unless its rewind is on record already.
 fn unsuspected_primary<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts)> {
-    let (primary, facts) = cx.primary().filter(|_| cx.state.feature_level >= READINESS_LEVEL)?;
+    let (primary, facts) = cx
+        .primary()
+        .filter(|_| cx.state.feature_level >= READINESS_LEVEL && !is_injected(Mutant::RewindNotRecorded))?;
     let recorded = cx.cluster.rewinds.get(&primary.server);
     recorded.is_none_or(|rewind| rewind.is_accepted).then_some((primary, facts))
 }

@@ -5,6 +5,7 @@ use super::{
     intent::{AfterStep, Task},
     rules::Finding,
 };
+use crate::mutant::{Mutant, is_injected};
 use crate::{
     plan::{
         acker_placement,
@@ -110,6 +111,9 @@ fn adopt_ackers(cx: &Context<'_>, desired: &mut Desired) {
 
 /// Finds a primary whose source side of semi-sync differs from the desired state.
 pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
+    if is_injected(Mutant::SemiSyncNotRestored) {
+        return Vec::new();
+    }
     let (Some(desired), Some((primary, facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
     let goal = desired.semi_sync;
     if goal.is_met_by(&facts.semi_sync) {

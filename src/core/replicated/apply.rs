@@ -3,14 +3,14 @@
 //!
 //! The sentences that `apply` stores may be reworded between versions, because the state hash leaves them
 //! out. The number and the kinds of the events that a command records must not change, because sink cursors
-//! refer to them. Two kinds of text do affect decisions and must stay as they are: the `operation ID` prefix
-//! of an operation's events, and the reasons in `Durability::Unprotected`, which are compared.
+//! refer to them.
 
 mod ackers;
 mod canary;
 mod cluster_policy;
 mod decisions;
 mod desired;
+mod drains;
 mod drills;
 mod invariants;
 mod locks;
@@ -32,7 +32,7 @@ mod start_checks;
 mod tags;
 
 use super::{
-    audit::{AuditEntry, EventKind},
+    audit::{AuditEntry, EventKind, EventSubject},
     command::{Change, Command, Outcome},
     state::{REQUESTS_KEPT, State},
 };
@@ -200,6 +200,13 @@ impl State {
                 self.audit(context, *kind, cluster.as_ref(), server.clone(), None, text.clone());
                 Ok(Applied::default())
             }
+            Change::NoteAbout { kind, subject, cluster, server, text } => {
+                self.audit(context, *kind, cluster.as_ref(), server.clone(), None, text.clone());
+                self.set_event_subject(subject.clone());
+                Ok(Applied::default())
+            }
+            Change::StartDrain(start) => self.start_drain(context, start),
+            Change::UpdateDrain { drain, update } => self.update_drain(context, *drain, update),
             Change::Tick => Ok(Applied::default()),
             Change::RaiseFeatureLevel { level } | Change::FinishUpgrade { level } => {
                 self.raise_feature_level(context, *level);
@@ -273,8 +280,16 @@ impl State {
             recovery,
             by: context.command.by.clone(),
             text,
+            subject: None,
         });
         context.part += 1;
+    }
+
+    /// Sets the subject of the event that was recorded last.
+    fn set_event_subject(&mut self, subject: EventSubject) {
+        if let Some(entry) = self.audit.back_mut() {
+            entry.subject = Some(subject);
+        }
     }
 }
 

@@ -141,4 +141,33 @@ pub struct AuditEntry {
     pub by: String,
     /// A human-readable description.
     pub text: String,
+    /// Absent in the events of earlier releases. Read it through [`Self::subject`].
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<EventSubject>,
+}
+
+/// What an event is about, where a later decision needs to know that.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EventSubject {
+    Operation(u64),
+    HealthyVerdict,
+    DatacenterLost(String),
+    DatacenterBack(String),
+    /// A server could not run the policy's `datacenter_query`.
+    DatacenterQueryFailed,
+    /// An automatic recovery was refused, with the stable reason and its explanation.
+    Refusal {
+        reason: String,
+        why: String,
+    },
+}
+
+impl AuditEntry {
+    #[doc(hidden)]
+    pub fn subject(&self) -> Option<EventSubject> {
+        self.subject.clone().or_else(|| crate::legacy::event_subject(self))
+    }
 }

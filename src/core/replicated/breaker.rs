@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::state::{FLEET_LEVEL, State};
+use crate::mutant::{Mutant, is_injected};
 use crate::{
     agreement::majority,
     refusal::Refusal,
@@ -77,6 +78,7 @@ impl State {
     /// Returns whether the breaker has reached its limit once `pending` more failovers have been counted.
     pub fn is_breaker_full(&self, pending: usize) -> bool {
         (self.starts.len() + pending) as u64 >= u64::from(self.breaker_limit())
+            && !is_injected(Mutant::BreakerIgnored)
     }
 
     /// Returns the refusal if the circuit breaker prevents an automatic failover of a cluster.

@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::starts::{StartCanaryCheck, StartOperation, StartRecovery};
 use super::{
-    audit::EventKind,
+    audit::{EventKind, EventSubject},
     breaker::UnreachableServers,
+    drain::{DrainUpdate, StartDrain},
     drill::DrillChange,
     observation::ObservedFailure,
     recovery::{Decision, Ending, StepRecord},
@@ -398,6 +399,21 @@ pub enum Change {
     RecordLateWrites { recovery: u64, late: GtidSet },
     /// Like `FollowPrimary`, for an old primary that does not follow the new one. It gets a rejoin task.
     ReplacePrimary { cluster: ClusterId, epoch: u64, primary: ServerId, why: String },
+    /// Like `Note`, for an event that later decisions refer to.
+    #[doc(hidden)]
+    NoteAbout {
+        kind: EventKind,
+        subject: EventSubject,
+        cluster: Option<ClusterId>,
+        server: Option<String>,
+        text: String,
+    },
+    /// Starts draining servers, or returning them to service.
+    #[doc(hidden)]
+    StartDrain(Box<StartDrain>),
+    /// Records the progress of a drain or a return.
+    #[doc(hidden)]
+    UpdateDrain { drain: u64, update: Box<DrainUpdate> },
 }
 
 /// The result of delivering an event to a sink.
@@ -458,3 +474,6 @@ impl fmt::Display for Command {
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::{DeliveryStatus as Told, REPAIR_LEVEL as MENDING_LEVEL, StartCanaryCheck as CallWitness};
+#[doc(hidden)]
+#[deprecated = "moved"]
+pub use crate::structure::Switch;

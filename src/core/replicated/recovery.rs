@@ -22,10 +22,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::special::{CatchUp, SpecialCases};
+use crate::step::StepEnd;
 use crate::{
     agreement::DatedVerdict,
     analysis::{Class, Code},
-    refusal::Considered,
     structure::{Target, rejoin_tasks::count_transactions},
 };
 use quorate_model::{
@@ -171,6 +171,42 @@ pub struct StepRecord {
     /// Milliseconds since the start of the recovery, measured on the node that ran the step.
     pub at_ms: u64,
     pub took_ms: u64,
+    /// Absent in the records of earlier releases. Read it through [`Self::result`].
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<StepResult>,
+}
+
+/// How a recorded step ended.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StepResult {
+    Done,
+    Failed,
+    /// The step may have taken effect.
+    Unknown,
+}
+
+impl From<&StepEnd> for StepResult {
+    fn from(end: &StepEnd) -> Self {
+        match end {
+            StepEnd::Done(_) => Self::Done,
+            StepEnd::Refused { .. } => Self::Failed,
+            StepEnd::Unknown { .. } => Self::Unknown,
+        }
+    }
+}
+
+impl StepRecord {
+    #[doc(hidden)]
+    pub fn result(&self) -> StepResult {
+        self.result.unwrap_or_else(|| crate::legacy::step_result(&self.outcome))
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.result() == StepResult::Done
+    }
 }
 
 /// An operator's acknowledgement of a recovery.
@@ -353,6 +389,11 @@ impl Recovery {
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::RecoveryKind as Kind;
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use crate::agreement::DatedVerdict as Testimony;
+#[doc(hidden)]
+pub use crate::refusal::Considered;
 
 #[cfg(test)]
 mod tests {

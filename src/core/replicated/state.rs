@@ -9,6 +9,7 @@ use super::{
     audit::AuditEntry,
     breaker::Outage,
     command::Outcome,
+    drain::Drain,
     drill::Drills,
     index::Indexes,
     observation::Observation,
@@ -62,8 +63,8 @@ pub const FLEET_LEVEL: u32 = 9;
 /// From this level on servers can be reseeded, and drills are recorded.
 pub const RESEED_LEVEL: u32 = 10;
 
-/// From this level on the backoff of a refused failover ends with its cause, and replicas that are out of service
-/// leave the record of ackers.
+/// From this level on the backoff of a refused failover ends with its cause, replicas that are out of service
+/// leave the record of ackers, and drains are recorded.
 pub const READINESS_LEVEL: u32 = 11;
 
 /// Tag names with their values. A tag without a value has an empty string.
@@ -181,6 +182,10 @@ pub struct State {
     /// Reseeds, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reseeds: BTreeMap<u64, Reseed>,
+    /// Drains and returns, by id.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub drains: BTreeMap<u64, Drain>,
     /// Derived data that speeds up lookups. It is no part of the replicated state.
     #[doc(hidden)]
     #[serde(skip)]
@@ -222,6 +227,7 @@ impl Default for State {
             outages: BTreeMap::new(),
             drills: Drills::default(),
             reseeds: BTreeMap::new(),
+            drains: BTreeMap::new(),
             indexes: Indexes::default(),
         }
     }
@@ -248,7 +254,11 @@ impl State {
     /// stable reason.
     fn without_sentences(&self) -> Self {
         let mut state = self.clone();
-        state.audit.iter_mut().for_each(|entry| entry.text.clear());
+        // An entry that an earlier release has applied lacks the typed form of its sentence.
+        state.audit.iter_mut().for_each(|entry| (entry.text, entry.subject) = (String::new(), None));
+        let of_recoveries = state.recoveries.values_mut().flat_map(|recovery| &mut recovery.steps);
+        let of_operations = state.operations.values_mut().flat_map(|operation| &mut operation.steps);
+        of_recoveries.chain(of_operations).for_each(|step| step.result = None);
         state.recoveries.values_mut().for_each(|recovery| recovery.reason.clear());
         for operation in state.operations.values_mut() {
             match &mut operation.course {
@@ -291,6 +301,9 @@ impl State {
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::{Cooldown as Block, OWNERSHIP_MARKER_LEVEL as MARKS_LEVEL};
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use crate::structure::Suspension as Pause;
 
 #[cfg(test)]
 mod tests {

@@ -11,7 +11,7 @@ use crate::{
         samples,
         step::{Action, Step, StepEnd},
     },
-    daemon::{actors, peer::PeerHandler, ports::Delegation},
+    daemon::{actors, base::ports::Delegation, exchange::peer::PeerHandler},
     model::{gtid::GtidSet, server::Flavor},
 };
 

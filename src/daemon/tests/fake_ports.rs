@@ -30,7 +30,7 @@ use crate::{
         step::{Step, StepEnd, StepReport},
         structure::Target,
     },
-    daemon::ports::{
+    daemon::base::ports::{
         Delegation, HookResult, Host, LeaderTimestamp, Log, Peers, Ports, Probe, Servers, VerdictTime,
     },
     executor::Permit,

@@ -15,8 +15,8 @@ use crate::{
         replicated::{Change, EventKind, state::FEATURE_LEVEL},
     },
     daemon::{
-        context::NodeContext,
-        publisher::{SinkTransport, publish},
+        act::publisher::{SinkTransport, publish},
+        base::context::NodeContext,
     },
     model::{
         policy::Policy,
@@ -82,7 +82,7 @@ fn publish_event(fakes: &FakePorts) -> u64 {
     let cluster = Some(ClusterId("c".into()));
     let text = "db2 is the primary".to_owned();
     fakes.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text });
-    *crate::daemon::ports::Log::applied(fakes).borrow()
+    *crate::daemon::base::ports::Log::applied(fakes).borrow()
 }
 
 fn start_with_commands(names: &[&str]) -> (Arc<FakePorts>, Arc<RecordingTransport>) {
@@ -99,7 +99,7 @@ fn failing_sinks(fakes: &FakePorts) -> Vec<String> {
     let reader = &mut |state: &crate::core::replicated::State| {
         names = state.clusters.values().flat_map(|cluster| cluster.untold.keys().cloned()).collect();
     };
-    crate::daemon::ports::Log::look(fakes, reader);
+    crate::daemon::base::ports::Log::look(fakes, reader);
     names
 }
 

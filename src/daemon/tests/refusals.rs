@@ -10,7 +10,7 @@ use crate::{
         replicated::{Change, Ending, Outcome},
         samples,
     },
-    daemon::ports::HookResult,
+    daemon::base::ports::HookResult,
     model::{policy::Policy, server::Flavor},
 };
 

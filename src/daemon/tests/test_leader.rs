@@ -7,7 +7,7 @@ use crate::{
     core::{analysis::Verdict, samples},
     daemon::{
         actors,
-        leader::{LeaderHandle, Message},
+        lead::leader::{LeaderHandle, Message},
     },
 };
 

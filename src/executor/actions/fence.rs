@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     core::{
-        analysis::commit_stall::FENCE_WAS_BLOCKED,
+        legacy::FENCE_WAS_BLOCKED,
         plan::watermarks,
         step::{StepEnd, StepReport},
     },
@@ -67,6 +67,7 @@ async fn handle_remaining_writers(
 ) -> Result<bool, StepEnd> {
     let Some((prepared, running)) = results.split_first() else { return Ok(false) };
     if let Some(prepared) = sessions::prepared_xa(run, prepared).await {
+        run.fence.has_prepared_xa = true;
         run.note(prepared);
     }
     let is_replica = facts.channels.iter().any(|channel| channel.receiver != Receiver::Stopped);
@@ -186,9 +187,13 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
             );
         }
         Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {
+            if is_injected(Mutant::WaitingCommitsNotFenced) {
+                return Err(run.unknown("commits are waiting".to_owned()));
+            }
             run.note("commits were waiting for a semi-sync acknowledgement");
         }
         Err(BatchError::Statement(_, error)) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
+            run.fence.was_blocked = true;
             run.note(format!("{FENCE_WAS_BLOCKED}: {error}"));
         }
         Err(failure) => return Err(run.fail(failure)),

@@ -72,7 +72,8 @@ mod tests {
 
     #[tokio::test]
     async fn lines_arrive_while_the_program_runs_and_it_can_clean_up_when_stopped() {
-        let script = "trap 'echo stopped >&2; exit 7' TERM; printf 'one \\r\\n'; read line";
+        // The shell would not run the trap if the signal arrived just before a blocking `read`.
+        let script = "trap 'echo stopped >&2; exit 7' TERM; printf 'one \\r\\n'; while :; do :; done";
         let arguments = vec!["-c".to_owned(), script.to_owned()];
         let program = Program { path: "/bin/sh".into(), arguments, ..Program::default() };
         let (mut lines, has_started) = (Vec::new(), Notify::new());

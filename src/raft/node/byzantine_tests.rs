@@ -39,7 +39,8 @@ fn append(entries: Vec<Entry>) -> Append {
     }
 }
 
-/// Builds a membership by decoding bytes, which bypasses openraft's checks.
+/// Builds a membership by decoding bytes, which bypasses most of openraft's checks. A message with a voter that has
+/// no address does not even decode.
 fn membership(configs: &[&[u64]], nodes: &[u64]) -> Membership<u64, NodeInfo> {
     #[derive(Serialize)]
     struct Raw {
@@ -146,11 +147,6 @@ async fn invalid_append_requests_are_rejected_with_a_reason() {
         ),
         ("no voters", append(vec![members(&[], &[1, 2])]), "has no voters"),
         ("empty voter set", append(vec![members(&[&[1, 2], &[]], &[1, 2])]), "the membership is invalid"),
-        (
-            "voters without address",
-            append(vec![members(&[&[1, 2, 3]], &[1, 2])]),
-            "the membership is invalid",
-        ),
         ("undecodable command", append(vec![same_version]), "cannot decode a command proposed by quorate"),
         ("a huge command", append(vec![huge]), "log entry 1: the command is too large"),
     ];

@@ -15,7 +15,7 @@ const TONES = {
 const FOLDED_LENGTH = 12
 
 /** Returns whether an event only says that a node finds the primary healthy. Earlier releases wrote "says healthy". @param {AuditEvent} event */
-export const isRoutine = event => event.kind === 'verdict' && /^node \d+ (reports the primary as|says) healthy$/.test(event.text)
+export const isRoutine = event => event.routine
 
 /** @param {{ event: AuditEvent, brief?: boolean }} props `brief` omits the cluster name. */
 export const EventRow = ({ event, brief }) => html`<div class="row event ${TONES[event.kind] ?? ''}">

@@ -54,7 +54,7 @@ export function writeDowntime(record) {
       : { level: 'good', answer: 'Not at all', detail: 'The switchover was cancelled before it paused writes.' }
   }
   // Each node times its steps with its own clock, so only the total is comparable after a change of leader.
-  const isTimed = (/** @type {StepRecord} */ step) => ['make_writable', 'promote'].includes(step.step) && step.server === promoted && step.outcome.startsWith('done')
+  const isTimed = (/** @type {StepRecord} */ step) => ['make_writable', 'promote'].includes(step.step) && step.server === promoted && step.result === 'done'
   const writable = steps.every(step => step.node === steps[0].node) ? steps.findLast(isTimed) : undefined
   const until = writable ? writable.at_ms + writable.took_ms : record.took_ms
   if (isSwitchover) {

@@ -72,8 +72,7 @@ function Steps({ steps }) {
   return html`<div class="sheet scrolls" tabindex="0" role="region" aria-label="Steps"><table class="steps">
     <thead><tr><th class="number">Start</th><th>Step</th><th>Server</th><th class="number">Duration</th><th class="wide">0 to ${formatDuration(total)}</th><th>Outcome</th></tr></thead>
     <tbody>${ordered.map(step => {
-      const [word] = step.outcome.split(':')
-      return html`<tr class=${word === 'done' ? '' : word === 'unknown' ? 'warn' : 'bad'}>
+      return html`<tr class=${step.result === 'done' ? '' : step.result === 'unknown' ? 'warn' : 'bad'}>
         <td class="number">${formatDuration(step.at_ms)}</td><td class="step">${STEP_LABELS[step.step] ?? step.step.replaceAll('_', ' ')}</td><td class="name">${step.server}</td><td class="number">${formatDuration(step.took_ms)}</td>
         <td class="wide"><i class="bar" style=${{ marginLeft: share(step.at_ms), width: share(step.took_ms) }}></i></td><td>${withCode(step.outcome)}</td>
       </tr>`

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use quorate::{
     api::backend::Backend,
     core::replicated::{Change, observation::Observation},
-    daemon::observe_mode::observe,
+    daemon::serve::observe_mode::observe,
 };
 use tokio::time::{sleep, timeout};
 

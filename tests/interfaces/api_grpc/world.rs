@@ -97,6 +97,7 @@ impl Log {
         log.apply(Change::RecordIntent { recovery: id });
         log.apply(Change::Publish { recovery: id });
         let step = |step: &str, server: &str, at_ms, outcome: &str| StepRecord {
+            result: None,
             step: step.into(),
             server: server.into(),
             node: 1,

@@ -8,7 +8,7 @@ use quorate::{
         publish::Notification,
         replicated::{AuditEntry, EventKind, State},
     },
-    daemon::publisher::{SinkEndpoints, SinkTransport},
+    daemon::act::publisher::{SinkEndpoints, SinkTransport},
     model::sinks::{Primary, Sink},
     publish::DeliveryError,
     wire::Pems,
@@ -48,6 +48,7 @@ fn sink(to: Value) -> Sink {
 fn event(text: &str) -> Notification {
     let (kind, by, text) = (EventKind::Alert, "quorate".to_owned(), text.to_owned());
     let entry = AuditEntry {
+        subject: None,
         index: 7,
         part: 0,
         at_ms: 0,

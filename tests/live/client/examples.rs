@@ -75,12 +75,12 @@ impl Drop for Watch {
     }
 }
 
-/// Returns the Rust example. `scripts/test` has already built it, but `cargo test --test live_client` has not.
+/// Returns the Rust example. `scripts/test` has already built it, but `cargo test --test live` has not.
 fn rust_example() -> PathBuf {
     let program = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("examples").join("client");
     if !program.exists() {
         let mut build = Command::new(env!("CARGO"));
-        build.args(["build", "--example", "client"]).current_dir(ROOT);
+        build.args(["build", "--package", "quorate-example", "--example", "client"]).current_dir(ROOT);
         assert!(build.status().unwrap().success(), "the Rust example does not build");
     }
     program

@@ -296,5 +296,5 @@ async fn prepared_xa_transactions_are_named(install: Install) {
         coordinator.query_drop(sql).await.expect(sql);
     }
     let report = done(run(&executor, &target, Action::MakeReadOnly { lock_wait_s: 1 }).await);
-    assert!(!report.note.contains(PREPARED_XA), "{}", report.note);
+    assert!(!report.fence_findings().has_prepared_xa, "{}", report.note);
 }

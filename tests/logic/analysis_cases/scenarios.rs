@@ -1,6 +1,6 @@
 //! Scenario tables: text files that give observed facts and the expected problems. Each problem code has a
 //! file, `tests/scenarios/analysis/CODE.txt`, with scenarios that produce the code and near misses that do
-//! not. `UPDATE=1 cargo test --test analysis_cases` rewrites the expected results; review the diff
+//! not. `UPDATE=1 cargo test --test logic analysis_cases` rewrites the expected results; review the diff
 //! afterwards.
 //!
 //! ```text

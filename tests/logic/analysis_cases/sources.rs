@@ -8,7 +8,7 @@ use quorate::{
         ReplicaEvidence,
         observation::{Observation, ProbeResult},
     },
-    daemon::observer::watch::Watch,
+    daemon::observe::observer::watch::Watch,
     model::{
         address::Address,
         facts::{Channel, Receiver, ServerFacts},

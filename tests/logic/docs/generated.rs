@@ -62,7 +62,7 @@ fn between(page: &str, begin: &str, end: &str, new: &str) {
     };
     panic!(
         "{page}: the generated text after `{}` is out of date.\n{}{}\
-         To regenerate it, run: QUORATE_DOCS=write cargo test --test docs",
+         To regenerate it, run: QUORATE_DOCS=write cargo test --test logic docs",
         begin.trim(),
         differs(old, new, "-"),
         differs(new, old, "+")

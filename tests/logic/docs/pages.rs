@@ -108,7 +108,7 @@ fn every_page_that_is_cited_exists() {
                 }
                 false => Path::new(&root()).join("docs").join(name).exists(),
             };
-            if !exists && !file.starts_with("tests/docs/") {
+            if !exists && !file.starts_with("tests/logic/docs/") {
                 missing.insert(format!("{file}: docs/{name}"));
             }
         }

@@ -12,7 +12,7 @@ const SHORT: [&str; 6] = ["DOWNTIME", "MAINTENANCE", "OUTDATED", "OVERLOADED", "
 fn the_table_of_refusals_matches_the_code() {
     let source = files("src/api", ".rs").iter().map(read).collect::<String>()
         + &read("src/core/refusal.rs")
-        + &read("src/daemon/leader/admission.rs");
+        + &read("src/daemon/lead/leader/admission.rs");
     let mut reasons: Vec<&str> = source
         .split('"')
         .filter(|word| word.contains('_') || SHORT.contains(word))

@@ -32,7 +32,7 @@ pub fn check(
     step.log_time_never_decreases()?;
     step.only_the_lock_holder_runs_in_a_cluster()?;
     step.epochs_and_generations_only_grow(entry)?;
-    step.recoveries_make_only_legal_transitions()?;
+    step.recoveries_make_only_legal_transitions(entry)?;
     step.primaries_are_members_without_rejoin_tasks()?;
     step.servers_and_cluster_names_are_unique()?;
     step.histories_are_bounded_and_in_order()?;
@@ -149,7 +149,7 @@ impl Transition<'_> {
         Ok(())
     }
 
-    fn recoveries_make_only_legal_transitions(&self) -> CheckResult {
+    fn recoveries_make_only_legal_transitions(&self, entry: &Entry) -> CheckResult {
         for (id, new) in &self.after.recoveries {
             let Some(old) = self.before.recoveries.get(id) else {
                 ensure(
@@ -165,8 +165,10 @@ impl Transition<'_> {
                     | (Phase::Intent, Phase::Published | Phase::Ended)
                     | (Phase::Published, Phase::Ended)
             );
+            let is_taken_back = (old.phase, new.phase) == (Phase::Intent, Phase::Decided)
+                && matches!(entry, Entry::Command(Command { change: Change::TakeBack { .. }, .. }));
             ensure(
-                old.phase == new.phase || legal,
+                old.phase == new.phase || legal || is_taken_back,
                 format!("recovery {id} went from {:?} to {:?}", old.phase, new.phase),
             )?;
             ensure(

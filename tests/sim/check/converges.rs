@@ -4,7 +4,6 @@
 
 use quorate::{
     core::{
-        plan::rejoin::FATAL_SOURCE_ERRORS,
         replicated::{Ending, Job, Operation, OperationStatus, Recovery},
         structure::{Durability, Member, MemberState},
     },
@@ -49,7 +48,7 @@ impl Check for Converges {
                 if recovery.is_rolling_back() { ", rolling back" } else { "" }
             ));
         }
-        if needs_operator(world) {
+        if needs_operator(world) && world.shows_critical_problem() {
             return Ok(());
         }
         let Some(primary) = world.primary() else { return Err("the cluster has no primary".into()) };
@@ -58,7 +57,7 @@ impl Check for Converges {
             return Err(format!("the primary, server {}, is not writable", primary.0));
         }
         others_are_read_only(world, primary)?;
-        if lost_binlog_tail(world, primary) {
+        if awaits_decision_on_rewind(world) {
             return Ok(());
         }
         // An acknowledgement that was lost on a flapping link at every attempt is retransmitted after up to
@@ -66,11 +65,8 @@ impl Check for Converges {
         let idle = world.clients.last_ack_at(primary).is_none_or(|at| at + FINAL_WINDOW_MS < world.now);
         let since = world.now.saturating_sub(FINAL_WINDOW_MS);
         let ack_delayed = server.semi.source_enabled && world.fleet.was_ack_delayed(primary, since);
-        if idle
-            && !ack_delayed
-            && !awaits_replica_reconnect(world, primary)
-            && !has_too_few_ackers(world, primary)
-        {
+        let needs_ackers = has_too_few_ackers(world, primary) && world.shows_critical_problem();
+        if idle && !ack_delayed && !awaits_replica_reconnect(world, primary) && !needs_ackers {
             return Err(format!("the primary, server {}, has not acknowledged a write recently", primary.0));
         }
         check_operations_ended(world)?;
@@ -94,28 +90,18 @@ fn needs_operator(world: &World) -> bool {
     ends.take_while(|ending| *ending != Ending::Succeeded).any(|ending| ending == Ending::Failed)
 }
 
-/// Returns whether the primary lost the end of its binlog in a power failure with `sync_binlog=0`. It then
-/// has fewer transactions than its replicas, which stop replicating. Quorate reports this, and an operator
-/// must decide.
-fn lost_binlog_tail(world: &World, primary: ServerNo) -> bool {
-    let server = world.fleet.server(primary);
-    let primary_gtids = server.log.executed_as_read();
-    // Once the primary writes again, it reuses GTIDs for different transactions. The replicas then refuse to
-    // replicate or, on MariaDB, skip the reused GTIDs and never acknowledge them.
-    let has_diverged = |other: &crate::fleet::SimServer| {
-        let replicated_gtids = other.log.executed_as_read().written_by(&server.spec.identity());
-        let refused = |error: &Option<(u32, String)>| {
-            error.as_ref().is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))
-        };
-        !primary_gtids.contains(&replicated_gtids)
-            || other.channels.iter().any(|channel| refused(&channel.receiver_error))
-            || other
-                .log
-                .entries()
-                .iter()
-                .any(|entry| entry.txn.server_id == server.spec.server_id && !server.holds(entry.txn.id))
-    };
-    server.spec.sync_binlog == 0 && world.fleet.servers().iter().any(has_diverged)
+/// Returns whether Quorate reports that a primary has lost transactions, and a power failure has really caused that.
+/// An operator must then decide which history to keep.
+fn awaits_decision_on_rewind(world: &World) -> bool {
+    let rewound = world
+        .group
+        .state
+        .clusters
+        .values()
+        .filter_map(|cluster| cluster.members.get(cluster.unresolved_rewind()?.0));
+    let mut servers =
+        rewound.filter_map(|member| world.server_at(&member.address)).map(|no| world.fleet.server(no));
+    servers.any(|server| server.spec.sync_binlog == 0 && server.power_failed_ms.is_some())
 }
 
 /// Returns whether the primary waits for more acknowledgements than its replicas in service can give, which
@@ -282,15 +268,6 @@ fn check_repointed_sources(world: &World, primary: ServerNo) -> Result<(), Strin
             continue;
         };
         let Some(server_no) = world.server_at(&member.address) else { continue };
-        // If the recovery record names the replica, the simulated operator first waits until it has applied
-        // its relay log.
-        let is_reported =
-            state.recoveries.values().any(|r| r.reason.contains(&format!("point on {} ", member.address)));
-        let is_pending_or_repointed =
-            |channel: &Channel| !channel.relay.is_empty() || channel.options.source == *address;
-        if is_reported && world.fleet.server(server_no).channels.iter().any(is_pending_or_repointed) {
-            continue;
-        }
         let is_moving = |operation: &Operation| {
             !operation.course.ended() && operation.changed_servers().any(|changed| changed == id)
         };

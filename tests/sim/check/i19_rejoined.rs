@@ -65,6 +65,8 @@ impl Check for Rejoined {
         // Errors 1236 and 13114 mean that the source cannot send the binlog that the replica asks for.
         let is_refused =
             server.channels.iter().any(|channel| matches!(channel.receiver_error, Some((1236 | 13_114, _))));
+        // A primary that was reseeded has no binlogs from before its copy.
+        let is_refused = is_refused || !executed.contains(primary.log.purged());
         match stage {
             RejoinTaskStage::Quarantined { errant, .. }
                 if errant.is_empty() && lost.is_empty() && !is_refused =>

@@ -41,6 +41,8 @@ impl Check for Refusals {
         self.handled = is_start_or_refusal(event) || (self.handled && !failure_over);
         if let Event::OperatorResponse { request, after_ms, refused: true, what, .. } = event
             && *after_ms > REFUSAL_LIMIT_MS
+            // The plan of a procedure waits for servers that do not respond.
+ && !what.starts_with("Procedure")
             && self.stable.is_some_and(|(_, since)| at - since >= *after_ms)
         {
             return Err(format!("{request} was refused only after {after_ms} ms: {what}"));
@@ -86,7 +88,12 @@ fn is_healthy_verdict(event: &Event) -> bool {
 fn is_start_or_refusal(event: &Event) -> bool {
     let Event::Committed { entry, .. } = event else { return false };
     let EntryPayload::Command(command) = &entry.payload else { return false };
-    matches!(command.change, Change::StartRecovery(_) | Change::Note { kind: EventKind::RecoveryRefused, .. })
+    matches!(
+        command.change,
+        Change::StartRecovery(_)
+            | Change::Note { kind: EventKind::RecoveryRefused, .. }
+            | Change::NoteAbout { kind: EventKind::RecoveryRefused, .. }
+    )
 }
 
 /// Returns whether the primary is down or shutting down. Nodes notice a shutdown and may log a refusal before

@@ -26,7 +26,8 @@ impl Check for Permitted {
 
     fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         if let Some((index, command, _)) = applied_command(event)
-            && authorizes_steps(&command.change)
+            // The end of a reseed may start an operation.
+&& (authorizes_steps(&command.change) || world.group.state.operations.contains_key(&index))
         {
             self.allowed.insert(index);
         }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate::model::facts::Receiver;
 use quorate::{
     core::{
         replicated::{Change, Phase, Recovery, RecoveryKind},
@@ -38,6 +39,10 @@ pub struct Barriers {
     /// By recovery and server: the executed set, if the stop of the receiver found the relay log applied and no
     /// lock that blocks writes.
     drained_at_stop: BTreeMap<(u64, ServerId), GtidSet>,
+    /// By recovery: the servers whose applier was found waiting for the rest of a transaction.
+    incomplete: BTreeSet<(u64, ServerId)>,
+    /// By recovery: the servers that were read with their receivers already stopped.
+    found_stopped: BTreeSet<(u64, ServerId)>,
     /// Servers that were repointed, by recovery.
     repointed: BTreeMap<u64, BTreeSet<ServerId>>,
 }
@@ -117,6 +122,13 @@ impl Barriers {
 
     fn on_step_done(&mut self, step: &Step, permit: &PermitInfo, report: &StepReport) {
         let Ok(recovery) = permit.recovery.parse() else { return };
+        let key = || (recovery, step.target.server.clone());
+        self.incomplete.extend(report.incomplete_transaction.is_some().then(key));
+        let is_stopped = report
+            .facts
+            .as_ref()
+            .is_some_and(|facts| facts.channels.iter().all(|channel| channel.receiver == Receiver::Stopped));
+        self.found_stopped.extend(is_stopped.then(key));
         match (&step.action, &report.facts) {
             (Action::Promote { test_row: Some(_), .. }, _) => {
                 self.done.insert((recovery, "verify_write", step.target.server.clone()));
@@ -153,7 +165,16 @@ impl Barriers {
             let cleared = (id, "kill_predecessors", server.clone());
             self.begun.contains(&cleared) && !self.done.contains(&cleared)
         };
-        let missed = |server: &ServerId| !self.tried(id, "stop_receiver", server) && !barred(server);
+        // A server that an operator has set aside is read first.
+        let is_unread = |server: &ServerId| {
+            self.tried(id, "read_facts", server) && !self.done.contains(&(id, "read_facts", server.clone()))
+        };
+        let missed = |server: &ServerId| {
+            !self.tried(id, "stop_receiver", server)
+                && !barred(server)
+                && !is_unread(server)
+                && !self.found_stopped.contains(&(id, server.clone()))
+        };
         match recovery.revoked.iter().find(|revoked| missed(&revoked.target.server)) {
             None => Ok(()),
             Some(missed) => Err(format!("the receiver of {} was never stopped", missed.target.address)),
@@ -212,7 +233,7 @@ impl Barriers {
                 if statements.iter().any(points_back) {
                     Ok(())
                 } else {
-                    check_may_be_repointed(recovery, target)
+                    self.check_may_be_repointed(recovery, target)
                 }
             }
             _ => Ok(()),
@@ -264,19 +285,27 @@ fn check_may_become_writable(
     }
 }
 
-/// Checks that a replica is repointed only after the publication or in a rollback. Semi-sync replicas and the
-/// recipients of a catch-up may be repointed as soon as the candidate is chosen.
-fn check_may_be_repointed(recovery: &Recovery, target: &ServerId) -> Result<(), String> {
-    let acker = recovery
-        .decision
-        .as_ref()
-        .is_some_and(|decision| decision.ackers.iter().any(|acker| &acker.target.server == target));
-    let published = recovery.phase >= Phase::Published;
-    let is_rolling_back = recovery.undo.is_some();
-    let mut catch_ups = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
-    let catches_up = catch_ups.any(|catch_up| &catch_up.recipient == target);
-    match published || is_rolling_back || ((acker || catches_up) && recovery.phase >= Phase::Decided) {
-        true => Ok(()),
-        false => Err(format!("re-pointed in phase {:?}", recovery.phase)),
+impl Barriers {
+    /// Checks that a replica is repointed only after the publication or in a rollback. Semi-sync replicas and the
+    /// recipients of a catch-up may be repointed as soon as the candidate is chosen. So may a candidate with an
+    /// incomplete transaction, which is rolled back when its receiver reaches another source.
+    fn check_may_be_repointed(&self, recovery: &Recovery, target: &ServerId) -> Result<(), String> {
+        let acker = recovery
+            .decision
+            .as_ref()
+            .is_some_and(|decision| decision.ackers.iter().any(|acker| &acker.target.server == target));
+        let is_incomplete = self.incomplete.contains(&(recovery.id, target.clone()))
+            && recovery.decision.as_ref().is_some_and(|decision| decision.candidate.server == *target);
+        let published = recovery.phase >= Phase::Published;
+        let is_rolling_back = recovery.undo.is_some();
+        let mut catch_ups = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
+        let catches_up = catch_ups.any(|catch_up| &catch_up.recipient == target);
+        match published
+            || is_rolling_back
+            || ((acker || catches_up || is_incomplete) && recovery.phase >= Phase::Decided)
+        {
+            true => Ok(()),
+            false => Err(format!("re-pointed in phase {:?}", recovery.phase)),
+        }
     }
 }

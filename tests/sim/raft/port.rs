@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate::{
     core::replicated::{Change, Command, State},
-    daemon::ports::Log,
+    daemon::base::ports::Log,
     raft::{Committed, Leadership, Membership, NodeInfo, ProposeError, ReadError},
 };
 use tokio::{

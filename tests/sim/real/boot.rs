@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use quorate::{
     daemon::{
         actors,
-        ports::{Host, Ports},
+        base::ports::{Host, Ports},
     },
     raft::{OpenError, Options, Profile, Raft, ports},
 };

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate::{
     core::replicated::{Command, State},
-    daemon::ports::Log,
+    daemon::base::ports::Log,
     raft::{Committed, Leadership, Membership, ProposeError, Raft, ReadError},
 };
 use tokio::{sync::watch, time::Instant};

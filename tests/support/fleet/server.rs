@@ -96,6 +96,8 @@ pub struct SimServer {
     pub stalled: bool,
     /// When the process started.
     pub started_ms: u64,
+    /// The GTID set when the process started, with which its first binlog file begins.
+    pub executed_at_start: GtidSet,
     pub switches: Switches,
     pub semi: SemiSync,
     /// The server's data.
@@ -140,6 +142,7 @@ impl SimServer {
             machine_off: false,
             stalled: false,
             started_ms: 0,
+            executed_at_start: GtidSet::empty(spec.flavor),
             switches: Switches::default(),
             semi: SemiSync::default(),
             log: Log::new(&spec),
@@ -271,6 +274,7 @@ impl SimServer {
         self.started_ms = now_ms;
         let power_failed = std::mem::take(&mut self.power_failed);
         self.log.recover();
+        self.executed_at_start = self.log.executed_as_read();
         self.configure();
         let (flavor, config) = (self.spec.flavor, self.boot_config());
         self.clone.iter_mut().for_each(|report| report.is_restarted = true);

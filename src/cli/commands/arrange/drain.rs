@@ -138,8 +138,8 @@ fn explain_old_version(status: Status) -> Status {
     }
 }
 
-/// Repeats the request until the leader has finished it. After a change of leader, the repetition also makes
-/// the new leader resume it.
+/// Repeats the request until the leader has finished it. Below feature level 11, the repetition also makes
+/// a new leader resume it.
 async fn follow(
     session: &mut Session,
     out: &Printer,
@@ -161,7 +161,7 @@ async fn follow(
                     matches!(error.exit, EXIT_UNREACHABLE | EXIT_NO_LEADER) || error.reason == "FATE_UNKNOWN";
                 if !is_transient || last_response.elapsed() > UNREACHABLE_TIMEOUT {
                     let text = format!(
-                        "the command was started, but its result is unknown; repeat it to finish it ({})",
+                        "the command was started, but its result is unknown; repeat it to make sure ({})",
                         error.text
                     );
                     return Err(CliError { text, ..error });

@@ -9,6 +9,7 @@
 //! look like a server without a source to the next leader, which could then neither promote nor restore it.
 //! The log gets the same entries as with separate steps, so any leader can resume the recovery.
 
+use crate::mutant::{Mutant, is_injected};
 use crate::{
     operation::promotion::{
         Context, Effect, PromotionMachine, Stage, StepPurpose, make_writable::DETACH_TIMEOUT_MS,
@@ -43,8 +44,8 @@ impl PromotionMachine {
                 && facts.channel(&decision.channel).is_some_and(|channel| channel.applier_running)
         };
         self.stage == Stage::Revoke
-            && self.recovery.semi_sync.is_none()
-            && decision.semi_sync_acks.is_none()
+            && (self.recovery.semi_sync.is_none() && decision.semi_sync_acks.is_none()
+                || is_injected(Mutant::DirectWithSemiSync))
             && decision.catch_up().is_none()
             && context.now_ms.saturating_sub(self.stage_entered_ms) <= DRAINED_READING_MS
             && !self.incomplete.was_seen_on(candidate)

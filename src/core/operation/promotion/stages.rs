@@ -14,7 +14,7 @@ use crate::{
         recovery::{Decision, Ending, RecoveryKind, Revoked, Waiver},
         state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
-    step::{Action, PREPARED_XA, SourceOptions, Step, StepEnd},
+    step::{Action, SourceOptions, Step, StepEnd},
     structure::Target,
 };
 use quorate_model::{gtid::GtidSet, server::ServerId};
@@ -315,6 +315,7 @@ impl PromotionMachine {
         }
         match end {
             StepEnd::Done(report) => {
+                let has_prepared_xa = report.fence_findings().has_prepared_xa;
                 let Some(facts) = report.facts else {
                     return self.start_undo("the old primary's GTID set could not be read".into(), context);
                 };
@@ -322,7 +323,7 @@ impl PromotionMachine {
                 // applies.
                 let is_waived = self.recovery.waived.contains(&Waiver::PreparedXa)
                     || context.state.feature_level < DESIRED_STATE_LEVEL;
-                if report.note.contains(PREPARED_XA) && !is_waived {
+                if has_prepared_xa && !is_waived {
                     return self.start_undo(format!("the primary has {}", report.note), context);
                 }
                 self.inputs.old_primary = Some(facts.executed.clone());

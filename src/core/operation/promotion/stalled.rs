@@ -4,7 +4,7 @@
 //! commits succeeded. So the fence comes first and disconnects them. Only then are the receivers stopped.
 
 use crate::{
-    analysis::{Code, commit_stall::FENCE_WAS_BLOCKED},
+    analysis::Code,
     operation::promotion::{Context, Effect, PromotionMachine},
     replicated::recovery::{Recovery, RecoveryKind},
     step::StepEnd,
@@ -31,7 +31,7 @@ impl PromotionMachine {
     pub(super) fn stop_receivers_after_disconnect(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let ends = || self.fence_results.values();
         let clients_disconnected =
-            ends().any(|end| matches!(end, StepEnd::Done(report) if report.note.contains(FENCE_WAS_BLOCKED)));
+            ends().any(|end| matches!(end, StepEnd::Done(report) if report.fence_findings().was_blocked));
         let waited_ms = context.now_ms.saturating_sub(self.stage_entered_ms);
         if !clients_disconnected
             && self.fences.any_pending()

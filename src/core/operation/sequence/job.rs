@@ -4,6 +4,7 @@ use super::{
     ActionResult, FixedSequence, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequence, SequenceContext,
     by_gtid::GtidMove, by_position::PositionMove, facts,
 };
+use crate::legacy::DONE;
 use crate::{
     plan::arrange::rules::CATCH_UP_S,
     replicated::{Job, JobKind, State},
@@ -47,10 +48,10 @@ pub fn sequence_for(
 /// Returns the history text for a finished job. `note` is the summary that its sequence ended with.
 pub fn describe_result(job: &Job, note: &str) -> String {
     match &job.deed {
-        JobKind::Tend { chore, .. } if note.is_empty() => format!("done: {chore}"),
-        JobKind::Tend { chore, .. } => format!("done: {chore}: {note}"),
-        JobKind::Leave { .. } => "done: detached from its source".to_owned(),
-        JobKind::Follow { .. } => format!("done: {note}"),
+        JobKind::Tend { chore, .. } if note.is_empty() => format!("{DONE}: {chore}"),
+        JobKind::Tend { chore, .. } => format!("{DONE}: {chore}: {note}"),
+        JobKind::Leave { .. } => format!("{DONE}: detached from its source"),
+        JobKind::Follow { .. } => format!("{DONE}: {note}"),
     }
 }
 

@@ -60,6 +60,21 @@ impl ClusterReading {
         }
     }
 
+    /// Starts a reading that notices the operations which end during it.
+    #[doc(hidden)]
+    pub fn begin_now(state: &State, cluster: &ClusterId) -> Result<Self, Refusal> {
+        Ok(Self { since_ms: state.log_time_ms, ..Self::begin(state.find_cluster(&cluster.0)?) })
+    }
+
+    /// Returns whether no automatic repair of the cluster has run since the reading began.
+    #[doc(hidden)]
+    pub fn is_free_of_repairs(&self, state: &State) -> bool {
+        state
+            .active_operations(&self.cluster)
+            .chain(self.overtaken_by(state))
+            .all(|operation| !operation.each)
+    }
+
     /// Returns the cluster's operations that ended while the servers were being read.
     pub fn overtaken_by<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Operation> {
         let ended_since =

@@ -9,6 +9,7 @@ use super::{
     position,
     topology::{ClusterTopology, TopologyEntry},
 };
+use crate::mutant::{Mutant, is_injected};
 use crate::{
     plan::applied::{has_delayed_relay_log, is_applied, stop_would_strand},
     structure::{Cluster, MemberState},
@@ -71,7 +72,8 @@ pub fn unshared_selection(
     facts: &ServerFacts,
     primary: &ServerFacts,
 ) -> ExportSelection {
-    let mut selection = errant_selection(facts, primary);
+    let mut selection =
+        errant_selection(if is_injected(Mutant::ErrantErasedUnsaved) { primary } else { facts }, primary);
     for rewind in cluster.primary.iter().flat_map(|primary| cluster.rewinds_between(server, primary)) {
         selection.wanted.merge(&rewind.disputed_on(facts));
         selection.shared = selection.shared.intersection(&rewind.kept);

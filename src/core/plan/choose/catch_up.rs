@@ -147,14 +147,30 @@ fn donor<'a>(
     Some(Donor { member, facts, channel, holds: holds.subtract(&errant), errant })
 }
 
-/// Returns what `candidate` can fetch from `donor`, or `None` if the donor holds nothing more. The error
-/// completes the sentence "it cannot catch up from DONOR, ...".
+/// Why a replica cannot pass on its transactions. It completes the sentence "it cannot catch up from DONOR, ...".
+#[derive(Debug, thiserror::Error)]
+enum UnusableDonor {
+    #[error("whose SQL thread stopped with error {0}")]
+    ApplierFailed(u32),
+    #[error("which would also send its errant transactions {0}")]
+    Errant(GtidSet),
+    #[error("which has purged {0} from its binlogs")]
+    Purged(GtidSet),
+    #[error("which already failed as a donor ({0})")]
+    FailedBefore(String),
+    #[error("which does not write replicated transactions to its binlog with GTIDs")]
+    NotLogging,
+    #[error("whose replication or binlog filters leave changes out")]
+    Filtered,
+}
+
+/// Returns what `candidate` can fetch from `donor`, or `None` if the donor holds nothing more.
 fn offer(
     recovery: &Recovery,
     inputs: &DecisionInputs,
     donor: &Donor<'_>,
     candidate: &Candidate<'_>,
-) -> Result<Option<CatchUp>, String> {
+) -> Result<Option<CatchUp>, UnusableDonor> {
     let Donor { member, facts, channel, .. } = donor;
     // MariaDB sends only what comes after the candidate's position.
     let not_yet_sent = |set: &GtidSet| {
@@ -172,18 +188,18 @@ fn offer(
     if let Some((number, _)) = channel.applier_error.as_ref().filter(|_| !channel.applier_running) {
         missing = missing.intersection(&facts.executed);
         if not_yet_sent(&missing).is_empty() {
-            return Err(format!("whose SQL thread stopped with error {number}"));
+            return Err(UnusableDonor::ApplierFailed(*number));
         }
     }
     let flavor = facts.identity.flavor;
     let skipped = not_yet_sent(&donor.errant);
     if !skipped.is_empty() && (flavor == Flavor::MariaDb || !errant::are_few(&skipped)) {
-        return Err(format!("which would also send its errant transactions {skipped}"));
+        return Err(UnusableDonor::Errant(skipped));
     }
     // MariaDB's purged set is not read during a failover. There the donor refuses the connection instead.
     let purged = facts.has_purged_for(&candidate.reported).filter(|_| flavor == Flavor::MySql);
     if let Some(purged) = purged.map(|purged| purged.subtract(&skipped)).filter(|purged| !purged.is_empty()) {
-        return Err(format!("which has purged {purged} from its binlogs"));
+        return Err(UnusableDonor::Purged(purged));
     }
     let must_apply = !facts.executed.contains(&missing);
     let changes_channel = must_apply && (channel.delay_s > 0 || start_would_lose(flavor, facts, channel));
@@ -201,21 +217,25 @@ fn offer(
 
 /// Checks that the donor's binlog contains everything that it receives, and that it has not failed as a donor
 /// before.
-fn check_can_serve(recovery: &Recovery, inputs: &DecisionInputs, donor: &Donor<'_>) -> Result<(), String> {
+fn check_can_serve(
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+    donor: &Donor<'_>,
+) -> Result<(), UnusableDonor> {
     let (server, facts) = (&donor.member.server, donor.facts);
     let mut earlier = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
     if let Some(why) =
         earlier.find_map(|tried| tried.abandoned.as_ref().filter(|_| tried.donor.server == *server))
     {
-        return Err(format!("which already failed as a donor ({why})"));
+        return Err(UnusableDonor::FailedBefore(why.clone()));
     }
     if !facts.gtid_on || !facts.log_bin || !facts.log_replica_updates {
-        return Err("which does not write replicated transactions to its binlog with GTIDs".into());
+        return Err(UnusableDonor::NotLogging);
     }
     let unlogged = inputs.unlogged.get(server);
     let logs_less = unlogged.is_some() && unlogged != inputs.unlogged.get(&recovery.old_primary.server);
     match donor.channel.filtered || logs_less {
-        true => Err("whose replication or binlog filters leave changes out".into()),
+        true => Err(UnusableDonor::Filtered),
         false => Ok(()),
     }
 }

@@ -17,99 +17,143 @@ use crate::{
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::PromotionRule};
 
-/// Checks the conditions that every candidate must meet. The error is the reason shown to the operator.
+/// Why a server cannot be promoted.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Ineligible {
+    #[error("its identity changed ({0}); confirm it first")]
+    IdentityChanged(String),
+    #[error("quarantined: {0}")]
+    Quarantined(String),
+    #[error("quarantined: has transactions that the primary lacks ({0})")]
+    Diverged(String),
+    #[error("it is a former primary that has not rejoined")]
+    NotRejoined,
+    #[error("it was chosen earlier and then abandoned: {0}")]
+    PassedOver(String),
+    #[error("it is a binlog server, and holds no data")]
+    BinlogServer,
+    #[error("policy `never_promote` lists it")]
+    NeverPromoted,
+    #[error("its promotion rule is must_not")]
+    MustNot,
+    #[error("it is left alone: {0}")]
+    LeftAlone(String),
+    #[error("it has {0} sources; multi-source servers are never promoted")]
+    MultiSource(usize),
+    #[error("{0}")]
+    NotDirect(String),
+    #[error("it is unreachable")]
+    Unreachable,
+    #[error("it is unreachable, or its IO thread was not confirmed stopped, so its transactions are unknown")]
+    Unread,
+    #[error("it is not a replica")]
+    NotReplica,
+    #[error("it does not replicate by GTID")]
+    NoGtid,
+    #[error(
+        "it does not write replicated transactions to its binlog (log_bin and log_replica_updates must be on)"
+    )]
+    NotLogging,
+    #[error("it has replication filters, so its data is incomplete")]
+    Filtered,
+    #[error("its SQL thread has failed: error {number}, {text}")]
+    ApplierFailed { number: u32, text: String },
+    #[error("it cannot be made writable now: {0}")]
+    WritesBlocked(String),
+    #[error("it is a delayed replica ({delay_s} s){}", if *.may_be_donor { AS_DONOR } else { "" })]
+    Delayed { delay_s: u64, may_be_donor: bool },
+    #[error("{0}")]
+    InDowntime(String),
+    #[error("it has lost transactions that it had before ({0})")]
+    LostTransactions(String),
+}
+
+const AS_DONOR: &str =
+    "; if no other replica has the latest transactions, its delay is suspended until it has passed them on";
+
+/// Checks the conditions that every candidate must meet.
 pub(super) fn eligible<'a>(
     state: &State,
     cluster: &'a Cluster,
     recovery: &Recovery,
     member: &'a Member,
     inputs: &'a DecisionInputs,
-) -> Result<Candidate<'a>, String> {
+) -> Result<Candidate<'a>, Ineligible> {
     match &member.state {
         MemberState::Normal => {}
         _ if is_injected(Mutant::ChangedServerPromoted) => {}
         MemberState::Changed { what } => {
-            return Err(format!("its identity changed ({what}); confirm it first"));
+            return Err(Ineligible::IdentityChanged(what.clone()));
         }
         MemberState::Quarantined { errant, why } if errant.is_empty() => {
-            return Err(format!("quarantined: {why}"));
+            return Err(Ineligible::Quarantined(why.clone()));
         }
         MemberState::Quarantined { errant, .. } => {
-            return Err(format!("quarantined: has transactions that the primary lacks ({errant})"));
+            return Err(Ineligible::Diverged(errant.clone()));
         }
-        MemberState::Replaced => return Err("it is a former primary that has not rejoined".into()),
+        MemberState::Replaced => return Err(Ineligible::NotRejoined),
     }
     if let Some(passed) = recovery.passed_over.iter().find(|p| p.server == member.server) {
-        return Err(format!("it was chosen earlier and then abandoned: {}", passed.why));
+        return Err(Ineligible::PassedOver(passed.why.clone()));
     }
     if member.is_binlog_server() {
-        return Err("it is a binlog server, and holds no data".into());
+        return Err(Ineligible::BinlogServer);
     }
     let rule = state.rule_of(&member.server);
     if rule == PromotionRule::MustNot {
         return Err(match state.is_never_promoted(&member.server) {
-            true => "policy `never_promote` lists it".into(),
-            false => "its promotion rule is must_not".into(),
+            true => Ineligible::NeverPromoted,
+            false => Ineligible::MustNot,
         });
     }
     if let Some(manual) = left_alone::manual_state(state, recovery, inputs, &member.server) {
-        return Err(format!("it is left alone: {manual}"));
+        return Err(Ineligible::LeftAlone(manual.to_string()));
     }
     // A recovery does not read multi-source servers or most indirect replicas, so for these, missing facts do
     // not mean that they are down.
     let facts = inputs.facts.get(&member.server);
     let sources = facts.map_or(0, |facts| facts.channels.len()).max(member.channels as usize);
     if sources > 1 {
-        return Err(format!("it has {sources} sources; multi-source servers are never promoted"));
+        return Err(Ineligible::MultiSource(sources));
     }
     let is_direct = member.source.as_ref() == Some(&recovery.old_primary.server);
     if facts.is_none() && !is_direct && second_tier::source(cluster, recovery, member).is_none() {
-        return Err(second_tier::not_direct_text(cluster, member));
+        return Err(Ineligible::NotDirect(second_tier::not_direct_text(cluster, member)));
     }
     let Some(facts) = facts else {
         return Err(match recovery.kind {
-            RecoveryKind::Switchover => "it is unreachable".into(),
-            _ => "it is unreachable, or its IO thread was not confirmed stopped, so its transactions \
-                 are unknown"
-                .into(),
+            RecoveryKind::Switchover => Ineligible::Unreachable,
+            _ => Ineligible::Unread,
         });
     };
     let Some(channel) = facts.channels.first() else {
-        return Err("it is not a replica".into());
+        return Err(Ineligible::NotReplica);
     };
     if !is_direct && let Some(why) = second_tier::obstacle(cluster, recovery, member, inputs) {
-        return Err(why);
+        return Err(Ineligible::NotDirect(why));
     }
     if !facts.gtid_on || !channel.by_gtid {
-        return Err("it does not replicate by GTID".into());
+        return Err(Ineligible::NoGtid);
     }
     if !facts.log_bin || !facts.log_replica_updates {
-        return Err("it does not write replicated transactions to its binlog (log_bin and \
-             log_replica_updates must be on)"
-            .into());
+        return Err(Ineligible::NotLogging);
     }
     if channel.filtered {
-        return Err("it has replication filters, so its data is incomplete".into());
+        return Err(Ineligible::Filtered);
     }
     if let Some((number, text)) = applied::applier_failure(facts, channel) {
-        return Err(format!("its SQL thread has failed: error {number}, {text}"));
+        return Err(Ineligible::ApplierFailed { number: number.to_owned(), text: text.to_owned() });
     }
     if let (RecoveryKind::Switchover, Some(why)) = (recovery.kind, inputs.held_off.get(&member.server)) {
-        return Err(format!("it cannot be made writable now: {why}"));
+        return Err(Ineligible::WritesBlocked(why.clone()));
     }
     // A donor's delay may be suspended at the moment.
     let suspended = recovery.decision.as_ref().and_then(|d| d.special.delay_to_restore(&member.server));
     let delay_s = channel.delay_s.max(suspended.unwrap_or(0));
     if delay_s > 0 {
-        let as_donor =
-            match recovery.kind != RecoveryKind::Switchover && state.feature_level >= DESIRED_STATE_LEVEL {
-                true => {
-                    "; if no other replica has the latest transactions, its delay is suspended until it \
-                 has passed them on"
-                }
-                false => "",
-            };
-        return Err(format!("it is a delayed replica ({delay_s} s){as_donor}"));
+        let may_be_donor =
+            recovery.kind != RecoveryKind::Switchover && state.feature_level >= DESIRED_STATE_LEVEL;
+        return Err(Ineligible::Delayed { delay_s, may_be_donor });
     }
     // A switchover can keep the current primary, so a server in downtime is not even a last resort unless the
     // operator names it.
@@ -117,7 +161,7 @@ pub(super) fn eligible<'a>(
         && recovery.to.as_ref() != Some(&member.server)
         && let Some(downtime) = last_resort::downtime(state, &member.server)
     {
-        return Err(downtime);
+        return Err(Ineligible::InDowntime(downtime));
     }
     let reported = match is_injected(Mutant::CandidateByExecutedSet) {
         true => facts.executed.clone(),
@@ -125,7 +169,7 @@ pub(super) fn eligible<'a>(
     };
     let implied = implied_by_position(recovery, facts, inputs);
     if let Some(lost) = watermarks::lost_transactions(inputs.marks.get(&member.server), facts, &implied) {
-        return Err(format!("it has lost transactions that it had before ({lost})"));
+        return Err(Ineligible::LostTransactions(lost.to_string()));
     }
     let mut held = reported.clone();
     held.merge(&implied);

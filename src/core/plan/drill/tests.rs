@@ -101,6 +101,7 @@ impl World {
         }
         self.cluster().primary = Some(id(n));
         let step = |step: &str, at_ms| StepRecord {
+            result: None,
             step: step.into(),
             server: String::new(),
             node: 1,

@@ -61,8 +61,7 @@ impl Circumstances {
 /// Returns whether a recovery failed, even temporarily, to repoint a replica away from the `old` primary. The
 /// `harmless` ones do not count.
 pub(super) fn missed_a_replica(recovery: &Recovery, old: &Target, harmless: &[&Member]) -> bool {
-    let mut failed =
-        recovery.steps.iter().filter(|step| step.step == "point" && !step.outcome.starts_with("done"));
+    let mut failed = recovery.steps.iter().filter(|step| step.step == "point" && !step.is_done());
     let mut left =
         recovery.left_behind.iter().map(|(server, _)| server).filter(|server| **server != old.server);
     left.any(|server| harmless.iter().all(|member| member.server != *server))

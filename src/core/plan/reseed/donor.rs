@@ -10,8 +10,10 @@ use crate::{
     structure::{Cluster, Member, MemberState},
 };
 use quorate_model::{
+    address::Address,
     copy::CopyAccess,
     facts::ServerFacts,
+    gtid::GtidSet,
     server::{Flavor, ServerId, Version},
 };
 
@@ -39,6 +41,57 @@ pub struct DonorChoice<'a> {
     pub considered: Vec<Considered>,
 }
 
+/// Why a member cannot be the donor.
+#[derive(Debug, thiserror::Error)]
+enum Unsuitable {
+    #[error("it is not in service")]
+    OutOfService,
+    #[error("it is a binlog server, which holds no data")]
+    BinlogServer,
+    #[error("it does not respond")]
+    Unreachable,
+    #[error("the primary does not respond")]
+    PrimaryUnreachable,
+    #[error("it is in downtime")]
+    InDowntime,
+    #[error("its GTIDs {0} may stand for other transactions on the primary")]
+    Disputed(GtidSet),
+    #[error("it runs {donor}, whose data files {recipient} cannot use")]
+    OtherVersion { donor: Version, recipient: String },
+    #[error("it is not replicating by GTID")]
+    NoGtid,
+    #[error("it has several sources")]
+    MultiSource,
+    #[error("it has replication filters")]
+    Filtered,
+    #[error("it is a delayed replica")]
+    Delayed,
+    #[error("it has errant transactions ({0})")]
+    Errant(GtidSet),
+    #[error("it lags by {0} s")]
+    Lagging(u64),
+    #[error("it has not applied {0}, which the primary has purged")]
+    LacksPurged(GtidSet),
+    #[error("it has not applied {0}, which a source would never send to the server that wrote them")]
+    LacksRecipientsWrites(GtidSet),
+    #[error("its source {0} has filters or does not respond")]
+    DoubtfulSource(Address),
+    #[error("it has {name}={donor}, and the recipient has {recipient}")]
+    OtherSetting { name: String, donor: String, recipient: String },
+    #[error("it runs scheduled events, and Quorate needs `GRANT EVENT ON *.*` to disable them on the copy")]
+    RunsEvents,
+    #[error("it has encrypted tablespaces, and the recipient has no keyring")]
+    Encrypted,
+    #[error("its plugins and tables could not be read")]
+    Uninspected,
+    #[error("{NO_CLONE_PLUGIN}")]
+    NoClonePlugin,
+    #[error("Quorate's account needs `GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.*`")]
+    MissingGrants,
+    #[error("CLONE copies only InnoDB tables, so {} would arrive empty; convert them to InnoDB", .0.join(", "))]
+    NotInnoDb(Vec<String>),
+}
+
 /// Returns the best donor, or why there is none.
 pub fn choose<'a>(
     state: &State,
@@ -54,7 +107,7 @@ pub fn choose<'a>(
     let candidates = cluster.members.values().filter(|member| {
         member.server != recipient.server && request.only.is_none_or(|only| *only == member.server)
     });
-    let checked: Vec<(&Member, Result<(), String>)> =
+    let checked: Vec<(&Member, Result<(), Unsuitable>)> =
         candidates.map(|member| (member, check(state, cluster, request, member, readings))).collect();
     let rank = |member: &&Member| {
         let failures = request.failed.iter().filter(|failed| ***failed == member.server).count();
@@ -70,7 +123,7 @@ pub fn choose<'a>(
         let reasons = reasons.reduce(|all, more| format!("{all}. {more}"));
         return Err(reasons.unwrap_or_else(|| "the cluster has no member that could be the donor".into()));
     };
-    let describe = |(member, result): (&Member, Result<(), String>)| {
+    let describe = |(member, result): (&Member, Result<(), Unsuitable>)| {
         let chosen = member.server == donor.server;
         let preference = match (chosen, is_primary(member)) {
             (true, _) if request.only.is_some() => "it was requested",
@@ -79,7 +132,7 @@ pub fn choose<'a>(
             (false, true) => "it is the primary",
             (false, false) => "another replica was preferred, by datacenter, lag or address",
         };
-        let why = result.err().unwrap_or_else(|| preference.to_owned());
+        let why = result.err().map_or_else(|| preference.to_owned(), |why| why.to_string());
         Considered { server: member.server.clone(), address: member.address.to_string(), chosen, why }
     };
     Ok(DonorChoice { donor, considered: checked.into_iter().map(describe).collect() })
@@ -91,27 +144,27 @@ fn check(
     request: &DonorRequest<'_>,
     member: &Member,
     readings: &Readings,
-) -> Result<(), String> {
+) -> Result<(), Unsuitable> {
     let server = &member.server;
     let is_out_of_service = member.state != MemberState::Normal
         || state.rejoin_task_of(server).is_some()
         || state.reseed_holding(server).is_some();
     if is_out_of_service {
-        return Err("it is not in service".into());
+        return Err(Unsuitable::OutOfService);
     }
     if member.is_binlog_server() {
-        return Err("it is a binlog server, which holds no data".into());
+        return Err(Unsuitable::BinlogServer);
     }
-    let facts = readings.members.get(server).ok_or("it does not respond")?;
-    let (primary, primary_facts) = readings.primary(cluster).ok_or("the primary does not respond")?;
+    let facts = readings.members.get(server).ok_or(Unsuitable::Unreachable)?;
+    let (primary, primary_facts) = readings.primary(cluster).ok_or(Unsuitable::PrimaryUnreachable)?;
     if primary.server != *server {
         if request.only.is_none() && state.downtimes.contains_key(server) {
-            return Err("it is in downtime".into());
+            return Err(Unsuitable::InDowntime);
         }
         check_replica(request, facts, primary_facts)?;
         check_sources(cluster, member, readings)?;
         if let Some(disputed) = cluster.disputed(server, facts, &primary.server) {
-            return Err(format!("its GTIDs {disputed} may stand for other transactions on the primary"));
+            return Err(Unsuitable::Disputed(disputed));
         }
     }
     let recipient = match &readings.recipient {
@@ -120,7 +173,7 @@ fn check(
     };
     if recipient.as_ref().is_none_or(|version| !is_compatible(cluster.flavor, &facts.version, version)) {
         let recipient = recipient.map_or_else(|| "an unknown version".to_owned(), |version| version.text);
-        return Err(format!("it runs {}, whose data files {recipient} cannot use", facts.version));
+        return Err(Unsuitable::OtherVersion { donor: facts.version.clone(), recipient });
     }
     if let Some(donor) = readings.access.get(&member.address)
         && let Some(recipient) = readings.access.get(&request.recipient.address)
@@ -138,33 +191,33 @@ fn check_replica(
     request: &DonorRequest<'_>,
     facts: &ServerFacts,
     primary: &ServerFacts,
-) -> Result<(), String> {
+) -> Result<(), Unsuitable> {
     let channel = match &facts.channels[..] {
         [channel] if channel.replicates() && channel.by_gtid => channel,
-        [] | [_] => return Err("it is not replicating by GTID".into()),
-        _ => return Err("it has several sources".into()),
+        [] | [_] => return Err(Unsuitable::NoGtid),
+        _ => return Err(Unsuitable::MultiSource),
     };
     let errant = rules::errant(facts, primary);
     let own = facts.executed.missing_own_writes(&request.recipient.identity, &primary.executed);
     Err(if channel.filtered {
-        "it has replication filters".to_owned()
+        Unsuitable::Filtered
     } else if channel.delay_s > 0 {
-        "it is a delayed replica".to_owned()
+        Unsuitable::Delayed
     } else if !errant.is_empty() {
-        format!("it has errant transactions ({errant})")
+        Unsuitable::Errant(errant)
     } else if let Some(lag_s) = channel.lag_s.filter(|lag_s| *lag_s > LAG_MAX_S && request.only.is_none()) {
-        format!("it lags by {lag_s} s")
+        Unsuitable::Lagging(lag_s)
     } else if let Some(purged) = primary.has_purged_for(&facts.executed) {
-        format!("it has not applied {purged}, which the primary has purged")
+        Unsuitable::LacksPurged(purged)
     } else if !own.is_empty() {
-        format!("it has not applied {own}, which a source would never send to the server that wrote them")
+        Unsuitable::LacksRecipientsWrites(own)
     } else {
         return Ok(());
     })
 }
 
 /// Checks that no intermediate source filters what reaches the member.
-fn check_sources(cluster: &Cluster, member: &Member, readings: &Readings) -> Result<(), String> {
+fn check_sources(cluster: &Cluster, member: &Member, readings: &Readings) -> Result<(), Unsuitable> {
     let source_of = |member: &&Member| cluster.members.get(member.source.as_ref()?);
     let sources = successors(source_of(&member), source_of).take(cluster.members.len());
     for source in sources.take_while(|source| cluster.primary.as_ref() != Some(&source.server)) {
@@ -173,7 +226,7 @@ fn check_sources(cluster: &Cluster, member: &Member, readings: &Readings) -> Res
                 || facts.routine.as_ref().is_some_and(|routine| !routine.unlogged.is_empty())
         };
         if readings.members.get(&source.server).is_none_or(filters) {
-            return Err(format!("its source {} has filters or does not respond", source.address));
+            return Err(Unsuitable::DoubtfulSource(source.address.clone()));
         }
     }
     Ok(())
@@ -188,38 +241,36 @@ fn is_compatible(flavor: Flavor, one: &Version, other: &Version) -> bool {
 }
 
 /// Checks that the recipient could open the donor's data files, and would not run its events.
-fn check_settings(donor: &CopyAccess, recipient: &CopyAccess) -> Result<(), String> {
+fn check_settings(donor: &CopyAccess, recipient: &CopyAccess) -> Result<(), Unsuitable> {
     for (name, value) in &donor.file_settings {
         if let Some(other) = recipient.file_settings.get(name).filter(|other| *other != value) {
-            return Err(format!("it has {name}={value}, and the recipient has {other}"));
+            return Err(Unsuitable::OtherSetting {
+                name: name.to_string(),
+                donor: value.clone(),
+                recipient: other.clone(),
+            });
         }
     }
     let has_scheduler = recipient.settings.as_ref().is_some_and(|settings| settings.is_scheduler_on);
     if donor.runs_events && has_scheduler && !donor.grants.has("EVENT") {
-        return Err(
-            "it runs scheduled events, and Quorate needs `GRANT EVENT ON *.*` to disable them on the copy"
-                .into(),
-        );
+        return Err(Unsuitable::RunsEvents);
     }
     match donor.is_encrypted && !recipient.has_keyring {
-        true => Err("it has encrypted tablespaces, and the recipient has no keyring".into()),
+        true => Err(Unsuitable::Encrypted),
         false => Ok(()),
     }
 }
 
-fn check_clone(access: Option<&CopyAccess>) -> Result<(), String> {
-    let access = access.ok_or("its plugins and tables could not be read")?;
+fn check_clone(access: Option<&CopyAccess>) -> Result<(), Unsuitable> {
+    let access = access.ok_or(Unsuitable::Uninspected)?;
     if !access.has_clone_plugin {
-        return Err(NO_CLONE_PLUGIN.into());
+        return Err(Unsuitable::NoClonePlugin);
     }
     if !access.grants.has("BACKUP_ADMIN") || !access.sees_all_tables() {
-        return Err("Quorate's account needs `GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.*`".into());
+        return Err(Unsuitable::MissingGrants);
     }
     match access.non_innodb_tables.is_empty() {
         true => Ok(()),
-        false => Err(format!(
-            "CLONE copies only InnoDB tables, so {} would arrive empty; convert them to InnoDB",
-            access.non_innodb_tables.join(", ")
-        )),
+        false => Err(Unsuitable::NotInnoDb(access.non_innodb_tables.clone())),
     }
 }

@@ -90,7 +90,7 @@ impl State {
                     && matches!(job.deed, JobKind::Tend { chore: ServerCommand::ReadOnly { on: false }, .. })
             };
             // The operation may have failed on that server, if it was an automatic repair.
-            let has_failed = operation.steps.iter().any(|step| !step.outcome.starts_with("done"));
+            let has_failed = operation.steps.iter().any(|step| !step.is_done());
             if let Some(run) = cluster
                 .primary_run()
                 .filter(|_| operation.stages.iter().flatten().any(makes_writable) && !has_failed)

@@ -22,6 +22,10 @@ use crate::{
     step::ServerCommand,
     structure::{Cluster, Durability, MemberState},
 };
+use crate::{
+    legacy::{OPERATION, SWITCHING_SEMI_SYNC},
+    replicated::audit::EventSubject,
+};
 use quorate_model::server::{ClusterId, ServerId};
 
 /// The maximum number of jobs in one operation.
@@ -68,10 +72,11 @@ impl State {
         let agreed = start.agreed.iter().map(|agreed| self.check_agreement(cluster, agreed));
         let agreed = agreed.collect::<Result<String, Refusal>>()?;
         let (id, cluster_id) = (operation.id, operation.cluster.clone());
-        let text = format!("operation {id} started: {}{agreed}", operation.wish);
+        let text = format!("{OPERATION}{id} started: {}{agreed}", operation.wish);
         self.operations.insert(id, operation);
         self.indexes.add(RecordKind::Operation, &cluster_id, id);
         self.audit(context, EventKind::OperationStarted, Some(&cluster_id), None, None, text);
+        self.set_event_subject(EventSubject::Operation(id));
         let durability =
             self.durability_during_operations(&cluster_id, self.clusters[&cluster_id].durability.clone());
         self.set_durability(context, &cluster_id, &durability)?;
@@ -149,8 +154,9 @@ impl State {
         if operation.course == OperationStatus::Running {
             operation.course = OperationStatus::Undoing { why: why.to_owned() };
             let (cluster, text) =
-                (operation.cluster.clone(), format!("operation {id} is being rolled back: {why}"));
+                (operation.cluster.clone(), format!("{OPERATION}{id} is being rolled back: {why}"));
             self.audit(context, EventKind::OperationUndoing, Some(&cluster), None, None, text);
+            self.set_event_subject(EventSubject::Operation(id));
         }
         Ok(Applied { id: Some(id), ..Applied::default() })
     }
@@ -179,7 +185,7 @@ impl State {
             }
             OperationStatus::Undoing { why } if left.is_empty() => OperationStatus::Undone { why },
             OperationStatus::Undoing { why } => OperationStatus::Unfinished { why, left: left.to_vec() },
-            _ => return Err(Refusal::Invalid(format!("operation {id} still has unfinished jobs"))),
+            _ => return Err(Refusal::Invalid(format!("{OPERATION}{id} still has unfinished jobs"))),
         };
         operation.ended_ms = Some(now_ms);
         let operation = operation.clone();
@@ -189,6 +195,7 @@ impl State {
         self.adopt_operation_result(&operation);
         let text = self.end_text(&operation);
         self.audit(context, EventKind::OperationEnded, Some(&operation.cluster), None, None, text);
+        self.set_event_subject(EventSubject::Operation(id));
         Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
@@ -204,17 +211,19 @@ impl State {
                 let left: Vec<String> =
                     left.iter().map(|(s, state)| format!("{}: {state}", name(s))).collect();
                 match operation.each && operation.stage == operation.stages.len() {
-                    true => format!("operation {id} ({description}) finished except for {}", left.join("; ")),
+                    true => {
+                        format!("{OPERATION}{id} ({description}) finished except for {}", left.join("; "))
+                    }
                     false => format!(
-                        "operation {id} ({description}) was aborted ({why}); not rolled back: {}",
+                        "{OPERATION}{id} ({description}) was aborted ({why}); not rolled back: {}",
                         left.join("; ")
                     ),
                 }
             }
             OperationStatus::Undone { why } => {
-                format!("operation {id} ({description}) was rolled back: {why}")
+                format!("{OPERATION}{id} ({description}) was rolled back: {why}")
             }
-            _ => format!("operation {id} finished: {description}"),
+            _ => format!("{OPERATION}{id} finished: {description}"),
         }
     }
 
@@ -259,16 +268,17 @@ impl State {
                 operation.course =
                     OperationStatus::Undoing { why: format!("interrupted by recovery {recovery_id}") };
             }
-            texts.push(format!(
-                "operation {id} ({description}) was interrupted and will be rolled back after the recovery"
-            ));
+            texts.push((id, format!(
+                "{OPERATION}{id} ({description}) was interrupted and will be rolled back after the recovery"
+            )));
             let jobs = operation.stages.iter().flatten();
             let of_primary =
                 jobs.filter(|job| old_primary.as_ref().is_some_and(|old| job.involves_source(old)));
             revoked.extend(of_primary.map(|job| job.server.clone()));
         }
-        for text in texts {
+        for (id, text) in texts {
             self.audit(context, EventKind::OperationUndoing, Some(cluster), None, Some(recovery_id), text);
+            self.set_event_subject(EventSubject::Operation(id));
         }
         let (Some(cluster), Some(recovery)) =
             (self.clusters.get(cluster), self.recoveries.get_mut(&recovery_id))
@@ -315,7 +325,7 @@ impl State {
         });
         match (durability.with_ackers(new_ackers), fewest.min()) {
             (Durability::SemiSync { .. }, Some(0)) => {
-                Durability::Unprotected { why: "semi-sync is being switched on or off".into() }
+                Durability::Unprotected { why: SWITCHING_SEMI_SYNC.into() }
             }
             (Durability::SemiSync { acks, ackers }, Some(fewest)) => {
                 Durability::SemiSync { acks: acks.min(fewest), ackers }
@@ -329,11 +339,11 @@ impl State {
         match self.operations.get_mut(&id) {
             None => Err(unknown("operation", &id.to_string())),
             Some(operation) if operation.course.ended() => Err(Refusal::Invalid(format!(
-                "operation {id} has already ended: {}",
+                "{OPERATION}{id} has already ended: {}",
                 operation.course.name()
             ))),
             Some(operation) if operation.owner.1 > owner.1 => {
-                Err(Refusal::Invalid(format!("operation {id} belongs to the leader of a newer term")))
+                Err(Refusal::Invalid(format!("{OPERATION}{id} belongs to the leader of a newer term")))
             }
             Some(operation) => {
                 operation.owner = owner;

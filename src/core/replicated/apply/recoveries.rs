@@ -3,6 +3,7 @@
 //! rejoin tasks, `blocks` the cooldowns, and `witness` is the canary check.
 
 use super::{Applied, Context, members::unknown};
+use crate::replicated::audit::EventSubject;
 use crate::{
     agreement::DatedVerdict,
     analysis::{Code, Finding, Verdict},
@@ -65,6 +66,9 @@ impl State {
                 }
             };
             self.audit(context, EventKind::Verdict, Some(&verdict.cluster), None, None, text);
+            if verdict.finding == Finding::Healthy {
+                self.set_event_subject(EventSubject::HealthyVerdict);
+            }
         }
     }
 

@@ -68,6 +68,9 @@ impl State {
             | Change::SetTag { .. }
             | Change::RecordSites { .. }
             | Change::Note { .. }
+            | Change::NoteAbout { .. }
+            | Change::StartDrain(_)
+            | Change::UpdateDrain { .. }
             | Change::LockServer { .. }
             | Change::UnlockServer { .. }
             | Change::RecordOutage { .. }

@@ -1,11 +1,11 @@
 //! Properties of each kind of change: its feature level, whether it starts work on servers, and its name.
 
 use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
-use crate::replicated::reseed::ReseedUpdate;
 use crate::replicated::state::{
     DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, READINESS_LEVEL, RESEED_LEVEL,
     SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
 };
+use crate::replicated::{audit::EventSubject, reseed::ReseedUpdate};
 use quorate_model::policy::Policy;
 
 impl Change {
@@ -17,8 +17,21 @@ impl Change {
         }
     }
 
+    /// Adds the subject to a `Note`, if the group's feature level can store it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn about(self, subject: EventSubject, feature_level: u32) -> Self {
+        match self {
+            Self::Note { kind, cluster, server, text } if feature_level >= READINESS_LEVEL => {
+                Self::NoteAbout { kind, subject, cluster, server, text }
+            }
+            other => other,
+        }
+    }
+
     /// Returns the feature level that introduced the change. It may be proposed only once every voter
     /// supports that level, because a node stops when it meets an unknown command.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn level(&self) -> u32 {
         match self {
             Self::SetPolicy { policy, .. } => policy.level(),
@@ -47,6 +60,9 @@ impl Change {
             | Self::RecordRewind { .. }
             | Self::RecordLateWrites { .. }
             | Self::ReplacePrimary { .. }
+            | Self::NoteAbout { .. }
+            | Self::StartDrain(_)
+            | Self::UpdateDrain { .. }
             | Self::RecordUnprotectedWrites { .. } => READINESS_LEVEL,
             Self::SetTag { .. } => TAGS_LEVEL,
             Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
@@ -57,8 +73,37 @@ impl Change {
             }
             // The proposer has asked every voter whether it supports the new level.
             Self::FinishUpgrade { .. } => FIRST_FEATURE_LEVEL,
-            // These are the commands of the first release. Every new command needs its own arm above.
-            _ => FIRST_FEATURE_LEVEL,
+            // These are the commands of the first release.
+            Self::AdoptCluster { .. }
+            | Self::UpdateMembers { .. }
+            | Self::SetPrimary { .. }
+            | Self::FollowPrimary { .. }
+            | Self::ForgetServer { .. }
+            | Self::ForgetCluster { .. }
+            | Self::SetAlias { .. }
+            | Self::SetDurability { .. }
+            | Self::ReportVerdict { .. }
+            | Self::StartRecovery(_)
+            | Self::CallWitness(_)
+            | Self::SettleWitness { .. }
+            | Self::TakeOver { .. }
+            | Self::DecidePromotion { .. }
+            | Self::NextCandidate { .. }
+            | Self::BeginUndo { .. }
+            | Self::RecordIntent { .. }
+            | Self::Publish { .. }
+            | Self::RecordSteps { .. }
+            | Self::FinishRecovery { .. }
+            | Self::AdvanceOrder { .. }
+            | Self::Acknowledge { .. }
+            | Self::SetRecoveries { .. }
+            | Self::SetDowntime { .. }
+            | Self::SetMaintenance { .. }
+            | Self::SetPromotionRule { .. }
+            | Self::ConfirmMember { .. }
+            | Self::Note { .. }
+            | Self::Tick
+            | Self::RaiseFeatureLevel { .. } => FIRST_FEATURE_LEVEL,
         }
     }
 
@@ -139,6 +184,9 @@ impl Change {
             Self::RecordRewind { .. } => "record_rewind",
             Self::RecordLateWrites { .. } => "record_late_writes",
             Self::ReplacePrimary { .. } => "replace_primary",
+            Self::NoteAbout { .. } => "note_about",
+            Self::StartDrain(_) => "start_drain",
+            Self::UpdateDrain { .. } => "update_drain",
             Self::Tick => "tick",
             Self::RaiseFeatureLevel { .. } => "raise_feature_level",
             Self::FinishUpgrade { .. } => "finish_upgrade",

@@ -172,6 +172,9 @@ fn query(sql: &str) -> Parsed {
         _ if has("PLUGIN_NAME='clone'") => {
             (Statement::Ping, Shape::Constant(&[("performance_schema", "1"), ("plugin", "1")]))
         }
+        _ if has("LEFT JOIN information_schema.EVENTS") => {
+            (Statement::Ping, Shape::Constant(&[("now_s", "0"), ("read_only", "0"), ("scheduler", "OFF")]))
+        }
         _ if has("AS runs_events") => (Statement::Ping, Shape::Constant(&[("scheduler", "0")])),
         _ if has("persisted_variables") => {
             (Statement::AskPersisted(literals(sql).collect()), Shape::Persisted)

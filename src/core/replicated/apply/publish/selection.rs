@@ -2,7 +2,9 @@
 
 use crate::{
     analysis::Code,
-    replicated::{AuditEntry, Ending, EventKind, Operation, OperationStatus, RecoveryKind, State},
+    replicated::{
+        AuditEntry, Ending, EventKind, Operation, OperationStatus, RecoveryKind, State, audit::EventSubject,
+    },
 };
 use quorate_model::sinks::{ChangeKind, ChangeOutcome, EventId, Hook};
 
@@ -17,15 +19,10 @@ impl From<RecoveryKind> for ChangeKind {
 }
 
 impl State {
-    /// Returns the operation that an event belongs to. Stored events name it only in their text: `operation
-    /// ID ...`.
+    /// Returns the operation that an event belongs to.
     pub fn operation_of(&self, entry: &AuditEntry) -> Option<&Operation> {
-        use EventKind::{OperationEnded, OperationStarted, OperationUndoing};
-        if !matches!(entry.kind, OperationStarted | OperationUndoing | OperationEnded) {
-            return None;
-        }
-        let id = entry.text.strip_prefix("operation ")?.split(|c: char| !c.is_ascii_digit()).next()?;
-        self.operations.get(&id.parse().ok()?)
+        let EventSubject::Operation(id) = entry.subject()? else { return None };
+        self.operations.get(&id)
     }
 
     fn change_kind(&self, entry: &AuditEntry) -> Option<ChangeKind> {

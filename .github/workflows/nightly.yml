@@ -1,0 +1,34 @@
+name: Simulation and mutants
+
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  seeds:
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - name: Run seeds that no earlier run has tried
+        run: |
+          first=$((100000000 + GITHUB_RUN_NUMBER * 100000))
+          cargo chaos sim --tier a --seeds "$first..$((first + 100000))" --jobs "$(nproc)"
+          cargo chaos sim --tier b --seeds "$first..$((first + 2000))" --jobs "$(nproc)"
+
+  mutants:
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    container:
+      # The live tests unpack Debian 12's database packages.
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Check that every mutant is caught
+        run: cargo chaos install && cargo chaos mutants

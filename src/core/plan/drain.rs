@@ -1,0 +1,355 @@
+//! Decides what a drain or a return does next. That follows from the replicated state alone, so any leader can
+//! continue one.
+
+use std::collections::BTreeMap;
+
+use super::{
+    acker_placement,
+    arrange::{MoveRequest, change_request::ChangeRequest},
+};
+use crate::{
+    refusal::{Refusal, format_seconds},
+    replicated::{
+        Ending, Operation, OperationStatus, Outcome, Recovery, State,
+        drain::{Drain, DrainFailure, DrainGoal, DrainPart, DrainStage, DrainUpdate, IDLE_LIMIT_MS},
+    },
+    structure::Cluster,
+};
+use quorate_model::{
+    facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts},
+    server::ServerId,
+};
+
+/// How long a drain waits for its servers to leave the record of ackers.
+const LEAVE_RECORD_MS: u64 = 5_000;
+
+/// The next action of a drain.
+#[derive(Debug, Clone, PartialEq)]
+pub enum DrainAction {
+    Wait,
+    /// Plans the moves, and begins unless too few ackers would remain. Without this check, the drain of a primary
+    /// would be refused only after its switchover.
+    CheckAndBegin,
+    SwitchOver {
+        request_id: String,
+    },
+    /// Plans and starts the operation that moves the replicas.
+    Move {
+        request_id: String,
+    },
+    Commit(DrainUpdate),
+}
+
+/// The work of a drain on one cluster, with the state that it is part of.
+pub struct DrainView<'a> {
+    pub state: &'a State,
+    pub drain: &'a Drain,
+    pub index: usize,
+    pub part: &'a DrainPart,
+}
+
+impl<'a> DrainView<'a> {
+    /// Returns the view of the current part, unless the drain has ended.
+    pub fn current(state: &'a State, id: u64) -> Option<Self> {
+        let drain = state.drains.get(&id)?;
+        Some(Self { state, drain, index: drain.current, part: drain.parts.get(drain.current)? })
+    }
+
+    /// Returns the next action at this log time and wall time.
+    pub fn next_action(&self, now_ms: u64, wall_ms: u64) -> DrainAction {
+        let Some(cluster) = self.state.clusters.get(&self.part.cluster) else {
+            let name = self.part.cluster.0.clone();
+            return self.fail(DrainFailure::Refused(Refusal::Unknown {
+                what: "cluster".into(),
+                name,
+                near: vec![],
+            }));
+        };
+        if let Some(operation) = self.operation() {
+            return self.after_operation(cluster, operation, now_ms);
+        }
+        if let Some(id) = self.operation_id() {
+            return self.fail(DrainFailure::Incomplete(format!(
+                "the record of operation {id} is no longer kept; run the command again"
+            )));
+        }
+        if self.part.moves.is_some() {
+            return self.finish(cluster, now_ms.saturating_sub(self.drain.updated_ms));
+        }
+        match self.switchover().map(|switchover| (switchover.ending, switchover)) {
+            Some((None, _)) => return DrainAction::Wait,
+            Some((Some(ending), Recovery { id, old_primary, reason, .. })) if ending != Ending::Succeeded => {
+                let address = &old_primary.address;
+                let text = format!("switchover {id} did not replace the primary {address}: {reason}");
+                return self.fail(DrainFailure::Incomplete(text));
+            }
+            _ => {}
+        }
+        if self.drain.is_stale_at(now_ms, wall_ms) {
+            let limit = format_seconds(IDLE_LIMIT_MS / 1_000);
+            return self.fail(DrainFailure::Incomplete(format!(
+                "it made no progress for {limit}; run the command again"
+            )));
+        }
+        let drains_primary = self.drain.goal != DrainGoal::Return
+            && cluster.primary.as_ref().is_some_and(|primary| self.part.servers.contains(primary));
+        match self.part.stage {
+            DrainStage::Waiting if self.state.drains.values().any(|other| other.holds(&cluster.id)) => {
+                DrainAction::Wait
+            }
+            DrainStage::Waiting if cluster.slot.is_some() => {
+                self.fail(DrainFailure::Refused(Refusal::SlotHeld {
+                    what: "recovery".into(),
+                    id: cluster.slot.unwrap_or_default(),
+                }))
+            }
+            DrainStage::Waiting if drains_primary => DrainAction::CheckAndBegin,
+            DrainStage::Waiting => DrainAction::Commit(DrainUpdate::Begin { part: self.index }),
+            _ if cluster.slot.is_some() => DrainAction::Wait,
+            // If a failover has made one of the servers the primary, the move is refused.
+            DrainStage::Running { epoch, .. }
+                if drains_primary && epoch == cluster.epoch && self.switchover().is_none() =>
+            {
+                DrainAction::SwitchOver { request_id: self.request("switchover").0 }
+            }
+            _ => DrainAction::Move { request_id: self.request("move").0 },
+        }
+    }
+
+    /// Returns the request that moves the replicas off the servers, or back.
+    pub fn move_request(&self) -> ChangeRequest {
+        let servers = self.part.servers.clone();
+        ChangeRequest::Edges(match self.drain.goal {
+            DrainGoal::Drain { .. } => MoveRequest::Drain { servers },
+            DrainGoal::Return => MoveRequest::Return { servers },
+        })
+    }
+
+    /// Returns how long a return must wait until its servers have been up for long enough to be trusted as ackers.
+    /// One that is recorded earlier would delay a failover ([`super::watermarks`]).
+    pub fn seconds_until_trusted(&self, facts: &BTreeMap<ServerId, ServerFacts>) -> u64 {
+        let cluster = self.state.clusters.get(&self.part.cluster);
+        let is_protected = cluster.is_some_and(|cluster| !cluster.durability.ackers().is_empty());
+        let uptimes_s = self.part.servers.iter().filter_map(|server| facts.get(server)?.uptime_s);
+        let youngest_s = uptimes_s.min().filter(|_| is_protected && self.drain.goal == DrainGoal::Return);
+        youngest_s.map_or(0, |uptime_s| RESTART_DETECTABLE_UPTIME_S.saturating_sub(uptime_s))
+    }
+
+    pub fn switchover(&self) -> Option<&'a Recovery> {
+        self.state.recoveries.get(&self.request("switchover").1?)
+    }
+
+    pub fn operation(&self) -> Option<&'a Operation> {
+        self.state.operations.get(&self.operation_id()?)
+    }
+
+    pub fn operation_id(&self) -> Option<u64> {
+        self.request("move").1
+    }
+
+    /// Returns the request id under which a step is committed, and the id of its record if it has been. The log
+    /// remembers refusals too, so each one moves on to another request id.
+    fn request(&self, step: &str) -> (String, Option<u64>) {
+        let mut attempt = 0;
+        loop {
+            let id = format!("drain-{}-{}-{step}.{attempt}", self.drain.id, self.index);
+            match self.state.requests.get(&id) {
+                None => return (id, None),
+                Some(Outcome::Done { id: record, .. }) => return (id, Some(*record)),
+                Some(_) => attempt += 1,
+            }
+        }
+    }
+
+    fn after_operation(&self, cluster: &Cluster, operation: &Operation, now_ms: u64) -> DrainAction {
+        let (how, why) = match &operation.course {
+            OperationStatus::Running | OperationStatus::Undoing { .. } => return DrainAction::Wait,
+            OperationStatus::Done => {
+                return self.finish(cluster, now_ms.saturating_sub(operation.ended_ms.unwrap_or_default()));
+            }
+            OperationStatus::Undone { why } => ("rolled back", why),
+            OperationStatus::Unfinished { why, .. } => ("could not be fully rolled back", why),
+        };
+        self.fail(DrainFailure::Incomplete(format!(
+            "operation {} was aborted and {how}: {why}",
+            operation.id
+        )))
+    }
+
+    /// Ends the part once the drained servers no longer count as ackers. A host that is switched off before that
+    /// would block a failover.
+    fn finish(&self, cluster: &Cluster, waited_ms: u64) -> DrainAction {
+        let is_leaving = |server: &&ServerId| {
+            self.drain.goal != DrainGoal::Return
+                && cluster.durability.ackers().contains(server)
+                && acker_placement::leaves_when_drained(self.state, cluster, server)
+        };
+        let leaving =
+            self.part.servers.iter().filter(is_leaving).filter_map(|server| cluster.members.get(server));
+        let notes: Vec<String> = leaving.map(|member| still_an_acker(&member.address)).collect();
+        match notes.is_empty() || waited_ms >= LEAVE_RECORD_MS {
+            true => DrainAction::Commit(DrainUpdate::End { part: self.index, failure: None, notes }),
+            false => DrainAction::Wait,
+        }
+    }
+
+    fn fail(&self, failure: DrainFailure) -> DrainAction {
+        DrainAction::Commit(DrainUpdate::End { part: self.index, failure: Some(failure), notes: Vec::new() })
+    }
+}
+
+/// Returns the warning about a drained server that has not left the record of ackers.
+pub fn still_an_acker(address: &impl std::fmt::Display) -> String {
+    format!(
+        "{address} still counts as a semi-sync replica. If its host is switched off now, it blocks failovers until \
+         you run `quorate retire {address}`"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        plan::readiness::fixture::Fixture,
+        replicated::{
+            Change, Command,
+            drain::{MovePlan, StartDrain},
+        },
+    };
+    use quorate_model::server::Flavor;
+
+    struct Log {
+        state: State,
+        index: u64,
+    }
+
+    impl Log {
+        fn new() -> Self {
+            Self { state: Fixture::new(Flavor::MySql, 3).state, index: 100 }
+        }
+
+        fn commit(&mut self, change: Change) -> u64 {
+            self.index += 1;
+            let (at_ms, by) = (self.state.log_time_ms, "anna".to_owned());
+            let command = Command { at_ms, wall_ms: 0, node: 1, term: 1, by, request_id: None, change };
+            assert!(matches!(self.state.apply(self.index, &command), Outcome::Done { .. }), "{command:?}");
+            self.index
+        }
+
+        fn server(&self, is_primary: bool) -> ServerId {
+            let cluster = self.state.clusters.values().next().unwrap();
+            cluster
+                .members
+                .keys()
+                .find(|server| (cluster.primary.as_ref() == Some(server)) == is_primary)
+                .unwrap()
+                .clone()
+        }
+
+        fn start(&mut self, goal: DrainGoal, server: &ServerId) -> u64 {
+            let targets = vec![(self.state.cluster_of(server).unwrap().id.clone(), vec![server.clone()])];
+            self.commit(Change::StartDrain(Box::new(StartDrain { goal, targets, denied: [].into() })))
+        }
+
+        fn update(&mut self, drain: u64, update: DrainUpdate) {
+            self.commit(Change::UpdateDrain { drain, update: Box::new(update) });
+        }
+
+        fn next(&self, drain: u64, wall_ms: u64) -> DrainAction {
+            DrainView::current(&self.state, drain).unwrap().next_action(self.state.log_time_ms, wall_ms)
+        }
+
+        /// Runs a drain or a return that has no replica to move.
+        fn complete(&mut self, drain: u64) {
+            self.update(drain, DrainUpdate::Begin { part: 0 });
+            assert!(matches!(self.next(drain, 0), DrainAction::Move { .. }));
+            let plan = MovePlan { description: String::new(), notes: vec![] };
+            self.update(drain, DrainUpdate::Planned { part: 0, plan });
+            let DrainAction::Commit(end) = self.next(drain, 0) else { panic!("it has not ended") };
+            self.update(drain, end);
+            assert_eq!(self.state.drains[&drain].parts[0].stage, DrainStage::Done);
+        }
+    }
+
+    fn drain() -> DrainGoal {
+        DrainGoal::Drain { for_ms: 3_600_000, why: "new disk".into(), waived: vec![] }
+    }
+
+    fn failure() -> DrainUpdate {
+        DrainUpdate::End { part: 0, failure: Some(DrainFailure::Incomplete("no".into())), notes: vec![] }
+    }
+
+    #[test]
+    fn a_primary_is_in_downtime_before_its_switchover_and_a_failure_ends_that() {
+        let mut log = Log::new();
+        let primary = log.server(true);
+        let id = log.start(drain(), &primary);
+        assert_eq!(log.next(id, 0), DrainAction::CheckAndBegin);
+        log.update(id, DrainUpdate::Begin { part: 0 });
+        assert!(log.state.downtimes.contains_key(&primary) && log.state.rules.contains_key(&primary));
+        assert!(matches!(log.next(id, 0), DrainAction::SwitchOver { .. }));
+        log.update(id, failure());
+        assert!(log.state.downtimes.is_empty() && log.state.rules.is_empty());
+    }
+
+    #[test]
+    fn a_failed_repetition_keeps_the_downtime_and_a_return_ends_it() {
+        let mut log = Log::new();
+        let replica = log.server(false);
+        let (first, second) = (log.start(drain(), &replica), log.start(drain(), &replica));
+        log.update(first, DrainUpdate::Begin { part: 0 });
+        assert_eq!(log.next(second, 0), DrainAction::Wait);
+        log.complete(first);
+        let until_ms = log.state.downtimes[&replica].until_ms;
+        log.state.log_time_ms += 1_000;
+        log.update(second, DrainUpdate::Begin { part: 0 });
+        log.update(second, failure());
+        assert_eq!(log.state.downtimes[&replica].until_ms, until_ms);
+        assert!(log.state.downtimes.contains_key(&replica) && log.state.rules.contains_key(&replica));
+        let back = log.start(DrainGoal::Return, &replica);
+        log.complete(back);
+        assert!(log.state.downtimes.is_empty() && log.state.rules.is_empty());
+    }
+
+    #[test]
+    fn the_later_clusters_of_a_stale_evacuation_are_left_alone_and_that_is_logged() {
+        let mut log = Log::new();
+        let primary = log.server(true);
+        let targets = vec![(log.state.cluster_of(&primary).unwrap().id.clone(), vec![primary]); 2];
+        let id = log.commit(Change::StartDrain(Box::new(StartDrain {
+            goal: drain(),
+            targets,
+            denied: [].into(),
+        })));
+        log.state.log_time_ms += IDLE_LIMIT_MS + 1;
+        log.update(id, failure());
+        assert!(log.state.audit.back().unwrap().text.ends_with("failed: no"));
+        assert!(matches!(
+            log.next(id, 0),
+            DrainAction::Commit(DrainUpdate::End { part: 1, failure: Some(_), .. })
+        ));
+    }
+
+    #[test]
+    fn a_server_that_a_failover_has_promoted_meanwhile_is_not_switched_over() {
+        let mut log = Log::new();
+        let replica = log.server(false);
+        let id = log.start(drain(), &replica);
+        log.update(id, DrainUpdate::Begin { part: 0 });
+        let cluster = log.state.clusters.values_mut().next().unwrap();
+        (cluster.primary, cluster.epoch) = (Some(replica), cluster.epoch + 1);
+        assert!(matches!(log.next(id, 0), DrainAction::Move { .. }));
+    }
+
+    #[test]
+    fn no_switchover_starts_after_the_group_has_been_down_for_long() {
+        let mut log = Log::new();
+        let id = log.start(drain(), &log.server(true));
+        log.update(id, DrainUpdate::Begin { part: 0 });
+        let action = log.next(id, IDLE_LIMIT_MS + 1);
+        assert!(
+            matches!(action, DrainAction::Commit(DrainUpdate::End { failure: Some(_), .. })),
+            "{action:?}"
+        );
+    }
+}

@@ -1,0 +1,154 @@
+//! The record of a drain, or of a return to service. One request may cover several clusters, which are handled one
+//! after the other. Its switchovers and operations have records of their own.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::recovery::Waiver;
+use crate::{refusal::Refusal, structure::Suspension};
+use quorate_model::server::{ClusterId, ServerId};
+
+/// The maximum number of running drains. As many ended ones are kept for their clients.
+pub const DRAINS_MAX: usize = 256;
+
+/// A drain that was held up for this long changes no more servers, because nobody expects that any more.
+pub const IDLE_LIMIT_MS: u64 = 600_000;
+
+/// What is to happen to the servers.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainGoal {
+    /// Takes them out of service, with a downtime of `for_ms`. The waivers are for the switchover.
+    Drain {
+        for_ms: u64,
+        why: String,
+        waived: Vec<Waiver>,
+    },
+    Return,
+}
+
+/// The command that starts a drain or a return.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct StartDrain {
+    pub goal: DrainGoal,
+    /// The selected servers of each cluster.
+    pub targets: Vec<(ClusterId, Vec<ServerId>)>,
+    /// The clusters among the targets that the requester may not change.
+    pub denied: BTreeSet<ClusterId>,
+}
+
+/// A drain or a return.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Drain {
+    /// The index of the log entry that started it.
+    pub id: u64,
+    pub by: String,
+    /// The Raft term in which it was started.
+    pub term: u64,
+    pub goal: DrainGoal,
+    pub parts: Vec<DrainPart>,
+    /// The first part that has not ended, or the number of parts.
+    pub current: usize,
+    /// The log time of the last update.
+    pub updated_ms: u64,
+    /// The wall time of the last update. Unlike the log time, it also advances while the group is down.
+    pub updated_wall_ms: u64,
+    /// Whether it was ever held up for longer than [`IDLE_LIMIT_MS`].
+    pub is_stale: bool,
+    /// Whether a client has been told that a part has failed. Its next request starts a new drain.
+    pub is_failure_reported: bool,
+}
+
+/// The work on one cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DrainPart {
+    pub cluster: ClusterId,
+    pub servers: Vec<ServerId>,
+    pub stage: DrainStage,
+    /// The description of the moves, once they have been planned.
+    pub moves: Option<String>,
+    /// Warnings for the operator.
+    pub notes: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainStage {
+    Waiting,
+    Running {
+        /// The primary epoch at the beginning. A later primary is not switched over.
+        epoch: u64,
+        /// The downtime that each server had before, which a rollback restores.
+        earlier_downtimes: Vec<(ServerId, Option<Suspension>)>,
+        /// The servers that had no promotion rule before.
+        new_rules: Vec<ServerId>,
+    },
+    Done,
+    Failed(DrainFailure),
+}
+
+/// What the planning of the moves has to tell the operator.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MovePlan {
+    pub description: String,
+    pub notes: Vec<String>,
+}
+
+/// Why the work on a cluster has failed.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainFailure {
+    #[error("the caller may not change the cluster")]
+    Denied,
+    #[error("{0}")]
+    Refused(Refusal),
+    /// A switchover or an operation did not succeed, or the drain was held up for too long.
+    #[error("{0}")]
+    Incomplete(String),
+}
+
+/// A change of a drain. `part` must be the current part.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainUpdate {
+    /// Starts the work on a cluster. A drain puts its servers in downtime and bars them from promotion.
+    Begin {
+        part: usize,
+    },
+    Planned {
+        part: usize,
+        plan: MovePlan,
+    },
+    /// Ends the work on a cluster. A return ends the downtimes, and so does a drain that has failed.
+    End {
+        part: usize,
+        failure: Option<DrainFailure>,
+        notes: Vec<String>,
+    },
+    FailureReported,
+}
+
+impl Drain {
+    pub fn is_running(&self) -> bool {
+        self.current < self.parts.len()
+    }
+
+    /// Returns whether the drain has been held up for too long, at this log time and wall time.
+    pub fn is_stale_at(&self, now_ms: u64, wall_ms: u64) -> bool {
+        let idle_ms =
+            now_ms.saturating_sub(self.updated_ms).max(wall_ms.saturating_sub(self.updated_wall_ms));
+        self.is_stale || idle_ms > IDLE_LIMIT_MS
+    }
+
+    pub fn has_failure(&self) -> bool {
+        self.parts.iter().any(|part| matches!(part.stage, DrainStage::Failed(_)))
+    }
+
+    /// Returns whether the drain is working on the cluster.
+    pub fn holds(&self, cluster: &ClusterId) -> bool {
+        let current = self.parts.get(self.current);
+        current
+            .is_some_and(|part| part.cluster == *cluster && matches!(part.stage, DrainStage::Running { .. }))
+    }
+}

@@ -1,0 +1,141 @@
+//! Delivers events to the sinks (hooks, webhooks and stores) while this node is the leader. Each sink has its
+//! own task, so one that hangs delays no other. Each delivery is committed, so the next leader continues
+//! where this one stopped.
+
+mod deliveries;
+mod store_sync;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::task::JoinHandle;
+
+use self::deliveries::Deliveries;
+pub use crate::daemon::base::ports::sinks::{SinkEndpoints, SinkTransport};
+use crate::daemon::base::{context::NodeContext, group::SYSTEM_USER};
+use crate::{
+    core::replicated::{Change, command::DeliveryStatus},
+    model::{
+        server::ClusterId,
+        sinks::{Destination, EventId, Sink},
+    },
+};
+
+/// Delay before a failed commit or read barrier is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Starts the publisher task. It is idle while another node is the leader or the policy has no sinks.
+pub fn publish(context: NodeContext, transport: Arc<dyn SinkTransport>) {
+    let spawner = context.clone();
+    spawner.start(Publisher { context, transport, workers: BTreeMap::new(), started_for: (0, 0) }.run());
+}
+
+struct Publisher {
+    context: NodeContext,
+    transport: Arc<dyn SinkTransport>,
+    workers: BTreeMap<String, Worker>,
+    /// The term and policy version for which `workers` were started.
+    started_for: (u64, u64),
+}
+
+/// The delivery task of one sink, which is aborted when this is dropped.
+struct Worker {
+    sink: Sink,
+    _task: OwnedTask,
+}
+
+/// A task that is aborted when this handle is dropped.
+struct OwnedTask(JoinHandle<()>);
+
+impl Drop for OwnedTask {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Publisher {
+    async fn run(mut self) {
+        let mut leadership = self.context.ports.log.leadership();
+        let mut applied = self.context.ports.log.applied();
+        loop {
+            let now = *leadership.borrow_and_update();
+            match now.is_leader {
+                true => self.follow_policy(now.term),
+                false => self.workers.clear(),
+            }
+            let changed = tokio::select! {
+                biased;
+                changed = leadership.changed() => changed,
+                changed = applied.changed(), if now.is_leader => changed,
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn follow_policy(&mut self, term: u64) {
+        let current = (term, self.context.read(|state| state.policy_version));
+        let before = std::mem::replace(&mut self.started_for, current);
+        if before == current {
+            return;
+        }
+        // Workers of an earlier term can no longer commit.
+        if before.0 != term {
+            self.workers.clear();
+        }
+        let sinks = self.context.read(|state| state.policy.sinks.clone());
+        self.workers.retain(|name, worker| sinks.get(name) == Some(&worker.sink));
+        for (name, sink) in sinks {
+            if !self.workers.contains_key(&name) {
+                let sender = SinkSender {
+                    context: self.context.clone(),
+                    transport: self.transport.clone(),
+                    name: name.clone(),
+                    sink: sink.clone(),
+                    term,
+                };
+                let task = OwnedTask(self.context.start(sender.run()));
+                self.workers.insert(name, Worker { sink, _task: task });
+            }
+        }
+    }
+}
+
+/// Delivers events to one sink during one term.
+#[derive(Clone)]
+struct SinkSender {
+    context: NodeContext,
+    transport: Arc<dyn SinkTransport>,
+    name: String,
+    sink: Sink,
+    term: u64,
+}
+
+impl SinkSender {
+    async fn run(self) {
+        // The previous leader's deliveries are known only after all entries of earlier terms are applied.
+        while self.context.ports.log.read_barrier().await.is_err() {
+            self.context.sleep(RETRY_DELAY).await;
+        }
+        match self.sink.to {
+            Destination::Store(_) => store_sync::run(self).await,
+            _ => Deliveries::new(self).run().await,
+        }
+    }
+
+    /// Commits a delivery status, retrying until it succeeds or the task is aborted at the end of the term.
+    async fn record(&self, event: EventId, cluster: Option<ClusterId>, status: DeliveryStatus) {
+        let sink = self.name.clone();
+        let change = Change::RecordTold { sink, event, cluster, told: status };
+        while let Err(error) = self.context.group.propose(self.term, change.clone(), SYSTEM_USER, None).await
+        {
+            tracing::debug!(sink = self.name, %event, %error, "could not commit the delivery status of an event; will retry");
+            self.context.sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{SinkEndpoints as Outlets, SinkTransport as Tell};

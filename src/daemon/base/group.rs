@@ -1,0 +1,177 @@
+//! Proposes changes to the Raft group. This is the only place where commands get their log time, wall time,
+//! proposer and term.
+
+mod confirmation;
+
+use std::sync::{Mutex, PoisonError, atomic::AtomicUsize};
+
+use tokio::time::Instant;
+
+use self::confirmation::Confirmations;
+use crate::{
+    core::{
+        refusal::Refusal,
+        replicated::{Change, Command, Outcome},
+    },
+    daemon::base::ports::Ports,
+    mutant::{Mutant, is_injected},
+    raft::{Committed, ProposeError},
+};
+
+/// The user name recorded for changes that Quorate makes automatically.
+pub const SYSTEM_USER: &str = "quorate";
+
+/// A leader's log time: the state's last time when the term began, plus its own CLOCK_BOOTTIME progress (P10).
+#[derive(Debug, Default)]
+struct LogClock {
+    term: u64,
+    base_ms: u64,
+    began_ms: u64,
+}
+
+/// This node's interface for proposing changes to the group.
+pub struct Group {
+    ports: Ports,
+    clock: Mutex<LogClock>,
+    confirmations: Mutex<Confirmations>,
+    /// The number of recoveries on this node that are working towards a writable primary.
+    pub(crate) promotions: AtomicUsize,
+}
+
+/// Why a submission has no outcome.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SubmitError {
+    /// No leader is known.
+    #[error("no leader is known: the nodes have no quorum, or an election is in progress")]
+    NoLeader,
+    /// The change was not proposed.
+    #[error("{0}")]
+    Refused(ProposeError),
+    /// The change may or may not have been committed.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+impl From<ProposeError> for SubmitError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::NotLeader { .. } => Self::NoLeader,
+            ProposeError::Unknown { what } => Self::Unknown(what),
+            other => Self::Refused(other),
+        }
+    }
+}
+
+impl Group {
+    pub fn new(ports: Ports) -> Self {
+        Self {
+            ports,
+            clock: Mutex::default(),
+            confirmations: Mutex::default(),
+            promotions: AtomicUsize::new(0),
+        }
+    }
+
+    /// Proposes a change as the leader of `term`. Fails if this node is not that leader.
+    pub async fn propose(
+        &self,
+        term: u64,
+        change: Change,
+        by: &str,
+        request_id: Option<String>,
+    ) -> Result<Committed, ProposeError> {
+        let refused = self.feature_level_refusal(&change).or_else(|| self.observe_only_refusal(&change));
+        if let Some(outcome) = refused {
+            return Ok(Committed { index: self.ports.log.applied_now(), term, outcome });
+        }
+        let command = self.stamp(term, change, by, request_id).await?;
+        let began = Instant::now();
+        let committed = self.ports.log.propose(term, command).await?;
+        self.note_confirmed(term, began);
+        Ok(committed)
+    }
+
+    /// Refuses a change that needs a higher feature level than the group has.
+    fn feature_level_refusal(&self, change: &Change) -> Option<Outcome> {
+        let (needs, has) = (change.level(), self.ports.log.read(|state| state.feature_level));
+        (needs > has).then_some(Outcome::Refused(Refusal::FeatureLevel { needs, has }))
+    }
+
+    /// Refuses a change that would modify servers, if this node runs with `--observe-only`.
+    fn observe_only_refusal(&self, change: &Change) -> Option<Outcome> {
+        let refused = self.ports.servers.only_observed() && change.starts_server_changes();
+        refused.then_some(Outcome::Refused(Refusal::OnlyObserves))
+    }
+
+    /// Submits a change: proposes it if this node is the leader, and otherwise forwards it to the leader.
+    pub async fn submit(
+        &self,
+        change: Change,
+        by: &str,
+        request_id: Option<String>,
+    ) -> Result<(u64, Outcome), SubmitError> {
+        let leadership = self.ports.log.leads();
+        if leadership.is_leader {
+            let committed = self.propose(leadership.term, change, by, request_id).await?;
+            return Ok((committed.index, committed.outcome));
+        }
+        let leader = leadership.leader.ok_or(SubmitError::NoLeader)?;
+        let request_id = request_id.filter(|_| !is_injected(Mutant::RequestIdNotForwarded));
+        let response = self.ports.peers.submit(leader, change, by.to_owned(), request_id).await;
+        response.map_err(SubmitError::Unknown)
+    }
+
+    /// Starts the log clock of a term, unless it is running. That takes a round trip, so a new leader does it
+    /// while it waits for the nodes' verdicts.
+    pub(crate) async fn start_log_clock(&self, term: u64) -> Result<(), ProposeError> {
+        let known = self.clock.lock().unwrap_or_else(PoisonError::into_inner).term == term;
+        if !known {
+            // The last log time is known only after all entries of earlier terms are applied.
+            self.ports.log.read_barrier().await.map_err(|_| ProposeError::NoQuorum)?;
+            let base_ms = self.ports.log.read(|state| state.log_time_ms);
+            let mut clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
+            if clock.term != term {
+                *clock = LogClock { term, base_ms, began_ms: self.ports.host.boottime_ms() };
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the command for a change by adding the log time, the wall time, the proposer and the term.
+    async fn stamp(
+        &self,
+        term: u64,
+        change: Change,
+        by: &str,
+        request_id: Option<String>,
+    ) -> Result<Command, ProposeError> {
+        self.start_log_clock(term).await?;
+        let wall_ms = self.ports.host.wall_ms();
+        let log_now_ms = match is_injected(Mutant::LogTimeFromWallClock) {
+            true => Some(wall_ms),
+            false => self.log_now_ms(term),
+        };
+        Ok(Command {
+            at_ms: log_now_ms.ok_or(ProposeError::NotLeader { leader: None })?,
+            wall_ms,
+            node: self.ports.log.node_id(),
+            term,
+            by: by.to_owned(),
+            request_id,
+            change,
+        })
+    }
+
+    /// Returns the current log time as the leader of `term` would stamp it, or `None` before that leader has
+    /// started its log clock.
+    pub fn log_now_ms(&self, term: u64) -> Option<u64> {
+        let clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        let elapsed_ms = || self.ports.host.boottime_ms().saturating_sub(clock.began_ms);
+        (clock.term == term).then(|| clock.base_ms + elapsed_ms())
+    }
+}
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::SYSTEM_USER as SELF;

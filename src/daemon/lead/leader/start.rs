@@ -1,0 +1,351 @@
+//! Evaluates the nodes' verdicts and proposes the start of a recovery.
+
+use std::time::Duration;
+
+use super::{Leader, Message, ProposalTime, StartError, StartReply};
+pub use crate::core::plan::preview::{semi_sync, start_command};
+use crate::{
+    core::{
+        agreement::{self, AgreedFailure, DatedVerdict},
+        analysis::{Code, Finding, Repair, Verdict, observation::ProbeResult, rows},
+        plan::{admission::Demand, external_change, live_primary, readiness::Probes},
+        refusal::Refusal,
+        replicated::{Change, Outcome, Recovery, RecoveryKind, State, command::StartRecovery},
+        structure::{Cluster, Member},
+    },
+    daemon::{
+        base::{context::NodeContext, group::SYSTEM_USER, pause_point},
+        observe::observer::{ObserverHandle, readiness},
+    },
+    model::{address::Address, policy::OnWritableReplica, server::ClusterId},
+    raft::{Committed, ProposeError},
+};
+
+/// Minimum delay between two urgent probe rounds on the same cluster.
+const ROUND_INTERVAL_MS: u64 = 150;
+
+/// A failover that a majority's verdicts justify and that nothing refuses.
+struct DueFailover {
+    cluster: Cluster,
+    agreed: AgreedFailure,
+    evidence: Vec<DatedVerdict>,
+    /// When the ages in `evidence` were computed.
+    proposed: ProposalTime,
+}
+
+impl Leader {
+    /// Handles a node's verdict. A verdict of unknown age is not counted, but can still trigger an urgent
+    /// probe round.
+    pub(super) fn on_verdict(&mut self, verdict: Verdict, judged_ms: Option<u64>) {
+        if !self.leadership.is_leader {
+            return;
+        }
+        let cluster = verdict.cluster.clone();
+        let is_healthy = verdict.finding == Finding::Healthy;
+        if is_healthy && self.running_recoveries.contains_key(&cluster) {
+            self.on_primary_reachable(&cluster, &format!("node {}", verdict.node));
+        }
+        // An urgent round only tests whether the primary responds, which a primary with stalled commits does.
+        let failing = verdict.failure().is_some_and(|(_, code, _)| {
+            rows::repair(code) != Repair::Nothing && code != Code::PrimaryCannotCommit
+        });
+        let needs_canary = verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness);
+        self.store_verdict(verdict, judged_ms);
+        let had_failure = self.admission.is_waiting(&cluster)
+            || self.refusals.has_refusal(&cluster)
+            || self.hook_runs.has_failure(&cluster);
+        if is_healthy && !had_failure {
+            return;
+        }
+        self.queue_if_agreed(&cluster);
+        if !is_healthy {
+            self.follow_undecided_failover(&cluster);
+        }
+        self.start_canary_if_agreed(&cluster);
+        if needs_canary {
+            self.check_for_outage(&cluster);
+        }
+        if (failing || needs_canary) && !self.is_failure_handled(&cluster) {
+            self.start_urgent_round(&cluster);
+        }
+    }
+
+    fn store_verdict(&mut self, verdict: Verdict, judged_ms: Option<u64>) {
+        let now_ms = self.context.now_ms();
+        let is_starting = self.verdicts.starting.contains(&verdict.cluster);
+        self.context.read(|state| self.verdict_log.note(state, &verdict, is_starting, now_ms));
+        if self.active.contains(&verdict.cluster) {
+            self.concerned.insert(verdict.cluster.clone());
+        }
+        self.verdicts.insert(verdict, judged_ms);
+    }
+
+    /// Returns whether a failover of the cluster is waiting, starting or running, so that more evidence of the
+    /// failure would change nothing.
+    fn is_failure_handled(&self, id: &ClusterId) -> bool {
+        let is_failover =
+            |recovery: &Recovery| recovery.kind != RecoveryKind::Switchover && !recovery.is_rolling_back();
+        self.admission.is_waiting(id)
+            || self.verdicts.starting.contains(id)
+            || self.with_active_recovery(id, is_failover) == Some(true)
+    }
+
+    /// Queues a failover if the current verdicts justify one and nothing refuses it.
+    pub(super) fn queue_if_agreed(&mut self, id: &ClusterId) {
+        if self.due_failover(id).is_some() && !self.hook_runs.is_running(id) {
+            self.enqueue(id, Demand::Start);
+            self.check_for_outage(id);
+        } else {
+            self.admission.dequeue(id, Demand::Start);
+        }
+    }
+
+    /// Runs the next pre-hook of an admitted failover or proposes its start, if the failover is still due.
+    pub(super) fn start_admitted(&mut self, id: &ClusterId) {
+        let Some(DueFailover { cluster, agreed, evidence, proposed }) = self.due_failover(id) else { return };
+        if self.pre_hooks_passed(&cluster, agreed.code) {
+            let start = start_command(&cluster, &agreed, RecoveryKind::Failover, evidence);
+            self.propose_start((start, proposed), SYSTEM_USER.into(), None, None);
+        } else if !self.hook_runs.is_running(id) {
+            return;
+        }
+        self.admission.take_place(id, self.context.now_ms());
+    }
+
+    /// Returns the failover that the current verdicts justify, unless something refuses it. Reports the failure
+    /// and the refusal.
+    fn due_failover(&mut self, id: &ClusterId) -> Option<DueFailover> {
+        let is_locked = |state: &State| {
+            let cluster = state.clusters.get(id);
+            cluster
+                .is_some_and(|cluster| state.recovery_lock_refusal(cluster, RecoveryKind::Failover).is_some())
+        };
+        if self.verdicts.starting.contains(id) {
+            return None;
+        }
+        let proposed = ProposalTime::now(&self.context);
+        let evidence = self.verdicts.dated_verdicts(id, proposed.boottime_ms);
+        let Some((cluster, agreed, blocking_refusal)) = self.agreed(id, &evidence) else {
+            if self.primary_is_back(id, &evidence) {
+                self.on_primary_back(id);
+            }
+            return None;
+        };
+        if rows::repair(agreed.code) == Repair::Nothing || self.context.read(is_locked) {
+            return None;
+        }
+        let blocking_refusal = match blocking_refusal {
+            None => self.refusal_from_probes(&cluster, agreed.code)?,
+            refusal => refusal,
+        };
+        self.on_failure_agreed(&cluster, agreed.code, blocking_refusal.as_ref());
+        let Some(refusal) = blocking_refusal else {
+            return Some(DueFailover { cluster, agreed, evidence, proposed });
+        };
+        if !(matches!(refusal, Refusal::Breaker { .. }) && self.check_for_outage(id)) {
+            self.report_refusal(id, &refusal);
+        }
+        None
+    }
+
+    /// Returns why this node's probes show that the failover would make things worse. The outer `None` means that
+    /// this cannot be decided yet.
+    fn refusal_from_probes(&mut self, cluster: &Cluster, code: Code) -> Option<Option<Refusal>> {
+        let probes = self.observer.latest(&cluster.id).map(readiness::probes);
+        if let Some(promoted) = probes.as_ref().and_then(|probes| promoted_by_hand(cluster, probes))
+            && self.context.read(|state| state.policy_of(&cluster.id).on_writable_replica)
+                != OnWritableReplica::Tell
+        {
+            return Some(Some(Refusal::Invalid(format!(
+                "{promoted} is writable and has no source. If it is the primary now, run `quorate set-primary \
+                 {promoted}`; otherwise make it read-only"
+            ))));
+        }
+        if code != Code::PrimaryCannotCommit {
+            return Some(None);
+        }
+        let (mut probes, peers) = (probes?, self.stalled.entry(cluster.id.clone()).or_default());
+        peers
+            .latest(&self.context, &cluster.id)?
+            .into_iter()
+            .for_each(|more| probes.known.merge_watermarks(more));
+        Some(self.context.read(|state| live_primary::refusal(state, cluster, &probes)))
+    }
+
+    /// Forgets a failure that is over, so that the next one is reported again.
+    pub(super) fn on_primary_back(&mut self, id: &ClusterId) {
+        self.refusals.forget(id);
+        self.stalled.remove(id);
+        self.on_failure_over(id);
+        self.on_refused_failure_over(id);
+    }
+
+    /// Returns whether the verdicts show that the primary's last failure is over.
+    fn primary_is_back(&self, id: &ClusterId, dated_verdicts: &[DatedVerdict]) -> bool {
+        self.context.read(|state| {
+            let Some(cluster) = state.clusters.get(id) else { return false };
+            cluster.primary.as_ref().is_some_and(|primary| {
+                agreement::is_failure_over(&state.vote_context(id, cluster.epoch, primary), dated_verdicts)
+            })
+        })
+    }
+
+    /// Returns the cluster, the failure on which a majority agrees if a failover is due for it, and the
+    /// suspension or rate limit that refuses the failover, if any.
+    fn agreed(
+        &self,
+        id: &ClusterId,
+        dated_verdicts: &[DatedVerdict],
+    ) -> Option<(Cluster, AgreedFailure, Option<Refusal>)> {
+        self.context.read(|state| {
+            let cluster = state.clusters.get(id)?;
+            let vote_context = state.vote_context(id, cluster.epoch, cluster.primary.as_ref()?);
+            let agreed = agreement::agree(&vote_context, dated_verdicts).ok()?;
+            let stalled_for_ms = state.policy_of(id).failover_stalled_commits_ms;
+            if !agreement::is_failover_due(&agreed, state.voters.len(), dated_verdicts, stalled_for_ms) {
+                return None;
+            }
+            let refusal = state
+                .suspension_refusal(cluster)
+                .or_else(|| state.automatic_rate_refusal(cluster, agreed.class));
+            Some((cluster.clone(), agreed, refusal))
+        })
+    }
+
+    pub(super) fn propose_start(
+        &mut self,
+        (start, proposed): (StartRecovery, ProposalTime),
+        by: String,
+        request_id: Option<String>,
+        reply: Option<StartReply>,
+    ) {
+        let cluster = start.cluster.clone();
+        self.verdicts.starting.insert(cluster.clone());
+        let (group, term, inbox) = (self.context.group.clone(), self.leadership.term, self.inbox.clone());
+        let node = self.context.node_id();
+        self.work.spawn(self.context.task(async move {
+            pause_point::hold(node, "start", "before").await;
+            let result = group.propose(term, Change::StartRecovery(Box::new(start)), &by, request_id).await;
+            let _ = inbox.send(Message::Started { cluster, proposed, result, reply }).await;
+        }));
+    }
+
+    pub(super) fn on_start_committed(
+        &mut self,
+        id: &ClusterId,
+        proposed: ProposalTime,
+        result: Result<Committed, ProposeError>,
+        reply: Option<StartReply>,
+    ) {
+        self.verdicts.starting.remove(id);
+        self.concerned.insert(id.clone());
+        let response = match result {
+            Ok(Committed { outcome: Outcome::Done { id: recovery, .. }, term, .. }) => {
+                self.refusals.forget(id);
+                self.verdict_log.forget_proposals(id);
+                self.verdict_log.expedite(id, self.context.now_ms());
+                self.begin_recovery(recovery, term, proposed);
+                Ok(recovery)
+            }
+            Ok(Committed { outcome: Outcome::Refused(refusal), .. }) => {
+                let may_be_exempt = matches!(refusal, Refusal::Breaker { .. }) && self.check_for_outage(id);
+                if reply.is_none() && !may_be_exempt {
+                    self.report_refusal(id, &refusal);
+                }
+                Err(StartError::Refused(refusal))
+            }
+            Ok(_) => {
+                let what = "the start of the recovery returned no outcome".into();
+                Err(StartError::NotCommitted(ProposeError::Unknown { what }))
+            }
+            Err(error) => {
+                tracing::warn!(cluster = %id, %error, "could not commit the start of a recovery");
+                Err(StartError::NotCommitted(error))
+            }
+        };
+        if let Some(reply) = reply {
+            let _ = reply.send(response);
+        }
+    }
+
+    /// Asks every voter, including this node, to probe the cluster's primary at once.
+    pub(super) fn start_urgent_round(&mut self, id: &ClusterId) {
+        let (now, called_ms) = (self.context.now_ms(), self.context.boottime_ms());
+        if self.verdicts.rounds.get(id).is_some_and(|since| now.saturating_sub(*since) < ROUND_INTERVAL_MS) {
+            return;
+        }
+        let timeout_ms = self.context.read(|state| state.policy_of(id).urgent_round_ms);
+        let busy_until = now + timeout_ms;
+        self.verdicts.rounds.insert(id.clone(), busy_until);
+        for node in self.context.ports.log.membership().voters {
+            let (context, observer, inbox, cluster) =
+                (self.context.clone(), self.observer.clone(), self.inbox.clone(), id.clone());
+            self.work.spawn(self.context.task(async move {
+                let verdict = request_urgent_verdict(&context, &observer, node, &cluster, timeout_ms).await;
+                let _ = inbox.send(Message::RoundEnded { cluster, called_ms, verdict }).await;
+            }));
+        }
+    }
+
+    pub(super) fn round_ended(&mut self, id: &ClusterId, called_ms: u64, verdict: Option<Verdict>) {
+        if !self.leadership.is_leader {
+            return;
+        }
+        if let Some(verdict) = verdict {
+            self.store_verdict(verdict, Some(called_ms));
+        }
+        self.queue_if_agreed(id);
+        self.start_canary_if_agreed(id);
+    }
+}
+
+/// Returns the address of a responding member that an operator seems to have promoted.
+fn promoted_by_hand<'a>(cluster: &'a Cluster, probes: &Probes) -> Option<&'a Address> {
+    let is_promoted = |member: &&Member| {
+        probes.observations.get(&member.server).is_some_and(|seen| {
+            matches!(seen.last_attempt, Some((_, ProbeResult::Answered)))
+                && !probes.is_settling
+                && seen
+                    .facts
+                    .as_ref()
+                    .is_some_and(|facts| external_change::is_promoted_by_hand(cluster, member, facts))
+        })
+    };
+    cluster.members.values().find(is_promoted).map(|member| &member.address)
+}
+
+async fn request_urgent_verdict(
+    context: &NodeContext,
+    observer: &ObserverHandle,
+    node: u64,
+    cluster: &ClusterId,
+    timeout_ms: u64,
+) -> Option<Verdict> {
+    if node == context.node_id() {
+        return observer.urgent(cluster.clone(), timeout_ms).await;
+    }
+    // Allow 500 ms beyond the probe's timeout for the round trip.
+    let limit = Duration::from_millis(timeout_ms + 500);
+    let response =
+        context.within(limit, context.ports.peers.urgent(node, cluster.clone(), timeout_ms)).await?;
+    let verdict = response
+        .map_err(|why| tracing::debug!(node, why, "the node returned no verdict for the urgent probe round"))
+        .ok()?;
+    // Accept only the node's own verdict on the requested cluster, so that each voter is counted once.
+    if verdict.node != node || &verdict.cluster != cluster {
+        let (verdict_node, verdict_cluster) = (verdict.node, &verdict.cluster);
+        tracing::warn!(node, verdict_node, %verdict_cluster, %cluster, "ignoring an urgent verdict that names another node or cluster");
+        return None;
+    }
+    Some(verdict)
+}
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::start_command as start_of;
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub fn revoked(cluster: &Cluster) -> Vec<crate::core::replicated::recovery::Revoked> {
+    crate::core::plan::revoked::select(cluster, |_| false)
+}

@@ -1,0 +1,195 @@
+//! Runs the procedures that operators request: drains, returns, drills and reseeds.
+//!
+//! A procedure is a record in the log, and a pure function in `core` that derives the next action from that record
+//! and from fresh readings. The leader runs one task for each, so the next leader continues where the last one
+//! stopped, without the client.
+
+mod drain;
+mod drill;
+mod moves;
+pub mod reseed;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::role_changes::RoleChanges;
+use crate::daemon::base::context::{AbortOnDrop, NodeContext};
+use crate::mutant::{Mutant, is_injected};
+use crate::{
+    api::backend::Failure,
+    core::replicated::{Change, Outcome, State},
+    model::server::ClusterId,
+};
+
+/// The first interval between two turns that make no progress. It doubles up to [`Procedure::MAX_INTERVAL`].
+const MIN_INTERVAL: Duration = Duration::from_millis(25);
+
+/// One running procedure, as the leader of one term carries it out.
+trait Procedure: Send + Sync + 'static {
+    const MAX_INTERVAL: Duration = Duration::from_millis(400);
+
+    /// Decides on the next action and performs it. `interval` is how long the loop will wait if that makes no progress.
+    fn turn(&mut self, interval: Duration) -> impl Future<Output = Turn> + Send;
+
+    /// Returns whether the log has changed so that a waiting procedure can continue.
+    fn is_due(&self) -> bool;
+}
+
+/// The result of a turn.
+enum Turn {
+    Progressed,
+    /// The procedure waits for the log or for a server.
+    Waiting,
+    /// The action is to be tried again. Its outcome may be unknown.
+    Retry,
+    Ended,
+}
+
+/// A task that this node has to run.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    Drain(u64),
+    Drill(ClusterId, u64),
+    Reseed(u64),
+    /// Every node saves the errant transactions of a reseed's recipient.
+    SaveErrant(u64),
+}
+
+/// The means of a procedure to change the cluster, as the leader of `term`.
+#[derive(Clone)]
+struct Leading {
+    node: NodeContext,
+    changes: RoleChanges,
+    term: u64,
+}
+
+/// Starts the task that starts and stops this node's work on procedures.
+pub(crate) fn start(changes: RoleChanges) {
+    changes.node.clone().start(supervise(changes));
+}
+
+async fn supervise(changes: RoleChanges) {
+    let node = changes.node.clone();
+    let (mut leadership, mut applied) = (node.ports.log.leadership(), node.ports.log.applied());
+    // The key has the term of the tasks that only a leader runs.
+    let mut tasks: BTreeMap<(Task, Option<u64>), AbortOnDrop> = BTreeMap::new();
+    loop {
+        let now = *leadership.borrow_and_update();
+        let due = node.read(|state| {
+            due_tasks(state, now.is_leader.then_some(now.term), node.ports.servers.only_observed())
+        });
+        tasks.retain(|key, _| due.contains(key));
+        for key in due {
+            if !tasks.contains_key(&key)
+                && let Some(task) =
+                    spawn(Leading { node: node.clone(), changes: changes.clone(), term: now.term }, &key.0)
+            {
+                tasks.insert(key, task);
+            }
+        }
+        tokio::select! {
+            biased;
+            Ok(()) = leadership.changed() => {}
+            Ok(()) = applied.changed() => {}
+            else => return,
+        }
+    }
+}
+
+fn due_tasks(state: &State, led_term: Option<u64>, only_observes: bool) -> Vec<(Task, Option<u64>)> {
+    let saving = state.running_reseeds().filter(|reseed| reseed::needs_saving(reseed));
+    let mut due: Vec<_> = saving.map(|reseed| (Task::SaveErrant(reseed.id), None)).collect();
+    if led_term.is_some() {
+        let drains = state
+            .drains
+            .values()
+            .filter(|drain| {
+                drain.is_running() && (Some(drain.term) == led_term || !is_injected(Mutant::DrainAbandoned))
+            })
+            .map(|drain| Task::Drain(drain.id));
+        let drills =
+            state.drills.running.iter().map(|(cluster, drill)| Task::Drill(cluster.clone(), drill.record.id));
+        let reseeds =
+            state.running_reseeds().filter(|_| !only_observes).map(|reseed| Task::Reseed(reseed.id));
+        due.extend(drains.chain(drills).chain(reseeds).map(|task| (task, led_term)));
+    }
+    due
+}
+
+fn spawn(leading: Leading, task: &Task) -> Option<AbortOnDrop> {
+    let node = leading.node.clone();
+    let handle = match task {
+        Task::Drain(id) => node.start(run(node.clone(), drain::Runner::new(leading, *id))),
+        Task::Drill(cluster, id) => {
+            node.start(run(node.clone(), drill::Runner::new(leading, cluster.clone(), *id)))
+        }
+        Task::Reseed(id) => {
+            let worker = reseed::Worker::new(reseed::ReseedContext::new(&node, *id)?, leading.term);
+            node.start(run(node.clone(), worker))
+        }
+        Task::SaveErrant(id) => node.start(reseed::save::run(reseed::ReseedContext::new(&node, *id)?)),
+    };
+    Some(AbortOnDrop(handle.abort_handle()))
+}
+
+/// Runs a procedure until it has ended. The supervisor aborts the task at the end of the term.
+async fn run<P: Procedure>(node: NodeContext, mut procedure: P) {
+    let (mut applied, mut interval) = (node.ports.log.applied(), MIN_INTERVAL);
+    // Nothing is decided before the entries of earlier terms, and of earlier attempts, are applied.
+    let mut needs_barrier = true;
+    loop {
+        needs_barrier = needs_barrier && node.ports.log.read_barrier().await.is_err();
+        let turn = if needs_barrier { Turn::Retry } else { procedure.turn(interval).await };
+        match turn {
+            Turn::Ended => return,
+            Turn::Progressed => {
+                interval = MIN_INTERVAL;
+                continue;
+            }
+            Turn::Waiting => {
+                node.within(interval, async {
+                    while !procedure.is_due() && applied.changed().await.is_ok() {}
+                })
+                .await;
+            }
+            Turn::Retry => {
+                needs_barrier = true;
+                node.sleep(interval).await;
+            }
+        }
+        interval = (interval * 2).min(P::MAX_INTERVAL);
+    }
+}
+
+impl Leading {
+    /// Returns the log time as this leader would stamp it.
+    fn log_now_ms(&self, state: &State) -> u64 {
+        self.node.group.log_now_ms(self.term).unwrap_or(0).max(state.log_time_ms)
+    }
+
+    /// Commits a change on behalf of the operator `by`.
+    async fn commit(&self, change: Change, by: &str, request_id: Option<String>) -> Result<(), Failure> {
+        match self
+            .node
+            .group
+            .propose(self.term, change, by, request_id)
+            .await
+            .map(|committed| committed.outcome)
+        {
+            Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
+            Ok(_) => Ok(()),
+            Err(error) => Err(Failure::Unknown(error.to_string())),
+        }
+    }
+}
+
+impl From<Result<(), Failure>> for Turn {
+    fn from(result: Result<(), Failure>) -> Self {
+        match result {
+            Ok(()) => Self::Progressed,
+            Err(error) => {
+                tracing::debug!(%error, "a step of a procedure will be retried");
+                Self::Retry
+            }
+        }
+    }
+}

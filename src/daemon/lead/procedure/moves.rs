@@ -1,0 +1,71 @@
+//! Plans and starts the operations with which procedures move replicas.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::Leading;
+use crate::{
+    api::backend::Failure,
+    core::{
+        plan::{
+            arrange::change_request::{self, ChangeRequest, ClusterReading},
+            readiness::outlook::Outlook,
+        },
+        refusal::Refusal,
+        replicated::{Change, State, command::StartOperation},
+    },
+    daemon::observe::observer::readiness,
+    model::{
+        facts::ServerFacts,
+        server::{ClusterId, ServerId},
+    },
+};
+
+/// How long an operation waits for a running automatic repair of its cluster, which might refuse it.
+const REPAIR_WAIT: Duration = Duration::from_secs(1);
+/// The maximum number of times that the servers are read if automatic repairs keep outdating the result.
+const READ_ATTEMPTS: u32 = 2;
+
+impl Leading {
+    pub(super) async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
+        self.changes.observer.facts_now(&self.node, cluster).await
+    }
+
+    /// Reads the servers of a cluster for the plan of an operation.
+    pub(super) async fn read_servers(&self, cluster: &ClusterId) -> Result<ClusterReading, Refusal> {
+        let no_repair = |state: &State| state.active_operations(cluster).all(|operation| !operation.each);
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            self.node.within(REPAIR_WAIT, self.node.wait_until(no_repair)).await;
+            let mut reading = self.node.read(|state| ClusterReading::begin_now(state, cluster))?;
+            reading.facts = self.facts(cluster).await;
+            if attempts == READ_ATTEMPTS || self.node.read(|state| reading.is_free_of_repairs(state)) {
+                return Ok(reading);
+            }
+        }
+    }
+
+    /// Plans an operation, and starts it unless it has no stages. Returns it with the notes for the operator.
+    pub(super) async fn start_operation(
+        &self,
+        reading: &ClusterReading,
+        request: &ChangeRequest,
+        by: &str,
+        request_id: Option<String>,
+    ) -> Result<(StartOperation, Vec<String>), Failure> {
+        let _planning = self.node.requests.planning.lock().await;
+        let (start, notes) = self.node.read(|state| change_request::start(state, reading, request))?;
+        let probes = readiness::current_probes(&self.node, &self.changes.observer.views(), &start.cluster);
+        let outlook = self.node.read(|state| Outlook::new(state, &start.cluster, probes));
+        let warnings = outlook.map_or_else(Vec::new, |mut outlook| {
+            outlook.drain(&start.drained);
+            outlook.run(&start.stages);
+            outlook.warnings()
+        });
+        if start.stages.is_empty() {
+            return Ok((start, [notes, warnings].concat()));
+        }
+        self.commit(Change::StartOperation(Box::new(start.clone())), by, request_id).await?;
+        Ok((start, warnings))
+    }
+}

@@ -1,0 +1,407 @@
+//! Dry runs of a failover or switchover: what would be done given the servers' current state, and what would
+//! refuse it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::time::Instant;
+
+use super::RoleChanges;
+use crate::{
+    api::backend::{Failure, PlanView, RoleChange},
+    core::{
+        analysis::checks,
+        plan::{choose::DecisionInputs, manual, preview, revoked},
+        refusal::Refusal,
+        replicated::{Decision, RecoveryKind, State, recovery::Waiver},
+        step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
+        structure::{Cluster, Member, Target},
+    },
+    daemon::{
+        base::watermarks,
+        lead::leader::{replication_group_reason, start},
+        observe::observer::ProbeSnapshot,
+    },
+    executor::Permit,
+    model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
+};
+
+/// Timeout for listing long-running statements before a switchover.
+const LIST_BLOCKERS_TIMEOUT: Duration = Duration::from_millis(1_100);
+/// Timeout for reading one member for a plan. Two reads in a row stay below the two seconds within which a refusal must be reported.
+const READ_TIMEOUT: Duration = Duration::from_millis(700);
+/// How long a switchover waits for a lock on a replica to be released before it treats the replica as
+/// blocked. Most locks are brief: a dump is starting, or the replica is applying DDL to Quorate's write-test
+/// table just after the cluster was adopted.
+const LOCK_GRACE_PERIOD: Duration = Duration::from_millis(500);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+impl RoleChanges {
+    /// Plans a role change without changing anything. Also returns the decision, if a candidate was found.
+    pub(crate) async fn plan(&self, request: &RoleChange) -> Result<(PlanView, Option<Decision>), Failure> {
+        let cluster = self.cluster(&request.cluster)?;
+        let old_primary = cluster.primary.clone().ok_or_else(|| no_primary(&cluster))?;
+        let snapshot = self.observer.views().get(&request.cluster).unwrap_or_default();
+        // These run concurrently because a switchover waits for all of them.
+        let (mut inputs, lock_checks, all_blockers) = futures::future::join3(
+            self.read_decision_inputs(&cluster, &snapshot.seen),
+            self.check_replica_locks(&cluster, request.kind),
+            self.blockers(&cluster, request),
+        )
+        .await;
+        lock_checks.iter().for_each(|(server, end)| inputs.record_lock_check(server, end));
+        let preview_request = self.preview_request(&cluster, request, &inputs);
+        let (decision, mut refused_by, stages) = self.node.read(|state| {
+            let decision = preview::decide(state, &cluster, &preview_request, &inputs);
+            let stages = decision
+                .as_ref()
+                .map(|d| preview::stages(state, &cluster, &preview_request, d))
+                .unwrap_or_default();
+            (decision, self.precondition_refusals(state, &cluster, request), stages)
+        });
+        refused_by.extend(replication_group_refusal(&cluster, &snapshot.seen));
+        if request.kind == RecoveryKind::Switchover {
+            let candidate = decision.as_ref().ok().map(|decision| &decision.candidate.server);
+            for (server, becomes_primary) in [(Some(&old_primary), false), (candidate, true)] {
+                let member = server.and_then(|server| cluster.members.get(server));
+                refused_by.extend(self.switchover_refusals(member, &snapshot.seen, becomes_primary).await);
+            }
+        } else if let Ok(decision) = &decision {
+            refused_by.extend(self.missing_grant_refusal(&decision.candidate, &snapshot.seen).await);
+        }
+        let mut warnings = Vec::new();
+        let (not_stopped_by_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
+            all_blockers.into_iter().partition(|b| b.kind == PREPARED_XA || b.kind == UNSEEN_EVENTS);
+        let refuses_xa =
+            request.kind == RecoveryKind::Switchover && !request.waived.contains(&Waiver::PreparedXa);
+        for Blocker { kind, statement, .. } in not_stopped_by_fence {
+            match refuses_xa && kind == PREPARED_XA {
+                true => refused_by.push(Refusal::PreparedXa { transactions: statement }),
+                false => warnings.push(statement),
+            }
+        }
+        if request.kind == RecoveryKind::Switchover && !request.kill_writers && !blockers.is_empty() {
+            refused_by.push(Refusal::LongStatement { sessions: describe_blockers(&blockers) });
+        }
+        if let crate::core::structure::Durability::Unprotected { why } = &cluster.durability {
+            warnings.push(format!("unprotected: {why}"));
+        }
+        warnings.extend(conditional_protection(&cluster));
+        warnings.extend(decision.iter().flat_map(|decision| manual_state_warnings(&cluster, decision)));
+        warnings.extend(decision.as_ref().ok().and_then(|d| d.unprotected.clone()));
+        let (candidate, considered, lost) = match &decision {
+            Ok(d) => (Some(d.candidate.server.clone()), d.considered.clone(), Some(d.lost.clone())),
+            Err(refusal) => {
+                let considered = match refusal {
+                    Refusal::NoSafeCandidate { considered } => considered.clone(),
+                    _ => Vec::new(),
+                };
+                refused_by.push(refusal.clone());
+                (None, considered, None)
+            }
+        };
+        Ok((
+            PlanView { old_primary, candidate, considered, lost, stages, refused_by, warnings },
+            decision.ok(),
+        ))
+    }
+
+    /// Reads the members' current GTID sets and facts for the plan.
+    ///
+    /// The primary is read first, because between two probes a busy primary gets hundreds of transactions
+    /// ahead of what its replicas last reported. A replica that does not respond now is not a candidate,
+    /// whatever it reported before.
+    async fn read_decision_inputs(&self, cluster: &Cluster, snapshot: &ProbeSnapshot) -> DecisionInputs {
+        let mut inputs = DecisionInputs { facts: BTreeMap::new(), ..snapshot.sets.clone() };
+        // A watermark that is newer than a reading would look like lost transactions.
+        for watermarks in watermarks::fetch_from_peers(&self.node, &cluster.id).await {
+            inputs.merge_watermarks(watermarks);
+        }
+        let primary = match cluster.primary_member() {
+            Some(primary) => self.read_now(primary).await,
+            None => None,
+        };
+        let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
+        let read = replicas.map(async |member| Some((member.server.clone(), self.read_now(member).await?)));
+        for (server, mut facts) in futures::future::join_all(read).await.into_iter().flatten() {
+            if let Some(primary) = &primary {
+                truncate_to_primary_reading(
+                    primary,
+                    inputs.marks.get(&server).map(|watermark| &watermark.held),
+                    &mut facts,
+                );
+            }
+            inputs.facts.insert(server, facts);
+        }
+        inputs.old_primary = primary.map(|facts| facts.executed).or(inputs.old_primary);
+        inputs
+    }
+
+    /// Checks for each replica whether a lock would block making it writable. A replica that does not respond
+    /// in time counts as not blocked.
+    async fn check_replica_locks(&self, cluster: &Cluster, kind: RecoveryKind) -> Vec<(ServerId, StepEnd)> {
+        let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
+        let checks = replicas.map(async |member| {
+            let read = || self.read_only_step(Step::new(member.target(), Action::ReadFacts), READ_TIMEOUT);
+            (member.server.clone(), wait_for_lock_release(kind, read, |time| self.node.sleep(time)).await)
+        });
+        futures::future::join_all(checks).await
+    }
+
+    /// Returns the reasons why a switchover would fail halfway on `member`. A rejected replication login is
+    /// tested again before it is reported.
+    async fn switchover_refusals(
+        &self,
+        member: Option<&Member>,
+        snapshot: &ProbeSnapshot,
+        becomes_primary: bool,
+    ) -> Vec<Refusal> {
+        let known = member.and_then(|member| snapshot.observations.get(&member.server)?.access.clone());
+        let (Some(member), Some(mut access)) = (member, known) else { return Vec::new() };
+        if becomes_primary
+            && access.rejects_replicas()
+            && let Ok(Some(current)) = self.node.ports.servers.inspect(&member.address).await
+        {
+            access = current;
+        }
+        let why = checks::would_fail(&access, becomes_primary).into_iter();
+        why.map(|why| Refusal::Invalid(format!("{}: {why}", member.address))).collect()
+    }
+
+    /// Returns a refusal if a failover to `candidate` would fail for lack of a grant. The grants are read
+    /// again first, because an operator may just have given them.
+    async fn missing_grant_refusal(&self, candidate: &Target, snapshot: &ProbeSnapshot) -> Option<Refusal> {
+        checks::grants::fails_promotion(snapshot.observations.get(&candidate.server)?.access.as_ref()?)?;
+        let access = self.node.ports.servers.inspect(&candidate.address).await.ok()??;
+        let why = checks::grants::fails_promotion(&access)?;
+        Some(Refusal::Invalid(format!("{} could not be promoted: {why}", candidate.address)))
+    }
+
+    async fn read_now(&self, member: &Member) -> Option<ServerFacts> {
+        let read = self.node.within(READ_TIMEOUT, self.node.ports.servers.read(&member.address));
+        read.await?.ok().filter(|facts| member.identity.matches(&facts.identity))
+    }
+
+    fn preview_request(
+        &self,
+        cluster: &Cluster,
+        request: &RoleChange,
+        inputs: &DecisionInputs,
+    ) -> preview::PreviewRequest {
+        preview::PreviewRequest {
+            kind: request.kind,
+            to: request.to.clone(),
+            waived: request.waived.clone(),
+            kill_writers: request.kill_writers,
+            revoked: revoked::select(cluster, |server| {
+                request.kind != RecoveryKind::Switchover && !inputs.facts.contains_key(server)
+            }),
+            semi_sync: start::semi_sync(cluster),
+        }
+    }
+
+    /// Returns the refusals that do not depend on the choice of candidate.
+    fn precondition_refusals(&self, state: &State, cluster: &Cluster, request: &RoleChange) -> Vec<Refusal> {
+        let mut refusals: Vec<Refusal> =
+            state.recovery_lock_refusal(cluster, request.kind).into_iter().collect();
+        refusals.extend(state.start_lock_refusal(cluster, request.kind));
+        if request.kind == RecoveryKind::Switchover {
+            return refusals;
+        }
+        if !request.waived.contains(&Waiver::Disabled) {
+            refusals.extend(state.suspension_refusal(cluster));
+        }
+        let class = crate::core::analysis::Class::Primary;
+        refusals.extend(state.rate_refusal(cluster, request.kind, class, &request.waived));
+        refusals
+    }
+
+    /// Returns the sessions on the primary that would delay a fence, and the writers that a fence does not
+    /// stop. A switchover is refused if a long statement or table lock would prolong its write pause; a
+    /// failover is not. The list is empty if the primary does not respond.
+    async fn blockers(&self, cluster: &Cluster, request: &RoleChange) -> Vec<Blocker> {
+        let Some(primary) = cluster.primary_member() else { return Vec::new() };
+        let (older_than_ms, timeout) = match request.kind == RecoveryKind::Switchover && !request.kill_writers
+        {
+            true => (
+                self.node.read(|state| state.policy_of(&cluster.id).switchover_long_statement_ms),
+                LIST_BLOCKERS_TIMEOUT,
+            ),
+            // No statement counts as long-running, so only the writers that a fence does not stop are listed.
+            false => (i64::MAX as u64, READ_TIMEOUT),
+        };
+        let step = Step::new(primary.target(), Action::ListBlockers { older_than_ms });
+        match self.read_only_step(step, timeout).await {
+            StepEnd::Done(report) => report.blockers,
+            StepEnd::Refused { why } | StepEnd::Unknown { why } => {
+                tracing::debug!(primary = %primary.address, why, "could not list the primary's sessions; planning without them");
+                Vec::new()
+            }
+        }
+    }
+
+    /// Runs a step that changes nothing, so leadership need not be confirmed first.
+    async fn read_only_step(&self, step: Step, within: Duration) -> StepEnd {
+        let (servers, until) = (&self.node.ports.servers, Instant::now() + within);
+        if let Err(why) = servers.open(&step.target, within).await {
+            return StepEnd::Refused { why };
+        }
+        let (index, term) = (self.node.ports.log.applied_now(), self.node.leadership().term);
+        let permit = Permit::new("preflight", index, term, Instant::now(), within);
+        servers.run(permit, step, until.saturating_duration_since(Instant::now())).await
+    }
+}
+
+/// Repeats `read` until it reports no lock or the grace period is over. A failover reads only once: it has no
+/// time to spare, and waits for its candidate later anyway.
+async fn wait_for_lock_release<F: Future<Output = StepEnd>, S: Future<Output = ()>>(
+    kind: RecoveryKind,
+    read: impl Fn() -> F,
+    sleep: impl Fn(Duration) -> S,
+) -> StepEnd {
+    let until = Instant::now() + LOCK_GRACE_PERIOD;
+    loop {
+        let end = read().await;
+        let is_blocked = matches!(&end, StepEnd::Done(report) if report.held_off.is_some());
+        if !is_blocked || kind != RecoveryKind::Switchover || Instant::now() >= until {
+            return end;
+        }
+        sleep(LOCK_POLL_INTERVAL).await;
+    }
+}
+
+fn describe_blockers(blockers: &[Blocker]) -> String {
+    let each: Vec<String> = blockers
+        .iter()
+        .map(|b| {
+            format!(
+                "connection {} of {}@{}: {} for {} ms ({})",
+                b.id, b.user, b.host, b.kind, b.for_ms, b.statement
+            )
+        })
+        .collect();
+    format!(
+        "{} would prolong the write pause: {}. Wait for them, kill them, or switch over with \
+         --kill-writers",
+        if each.len() == 1 { "a session" } else { "sessions" },
+        each.join("; ")
+    )
+}
+
+/// Refuses any role change if the primary belongs to Group Replication or Galera, which elect their own
+/// primary.
+fn replication_group_refusal(cluster: &Cluster, snapshot: &ProbeSnapshot) -> Option<Refusal> {
+    let primary = cluster.primary_member()?;
+    let facts = snapshot.observations.get(&primary.server)?.facts.as_ref()?;
+    Some(Refusal::Invalid(replication_group_reason(facts.alliance.as_ref()?, primary)))
+}
+
+fn no_primary(cluster: &Cluster) -> Failure {
+    Failure::Refused(Refusal::Invalid(format!("cluster {} has no known primary", cluster.name())))
+}
+
+/// Removes from a replica's facts the transactions that the primary wrote after it was read. Replicas are
+/// read slightly later and at different times, so they would otherwise seem to lack transactions that only
+/// the last one read had received.
+///
+/// The replica's `watermark` is kept, because a replica has a commit before a semi-sync primary lists it.
+fn truncate_to_primary_reading(primary: &ServerFacts, watermark: Option<&GtidSet>, facts: &mut ServerFacts) {
+    let mut until = primary.executed.clone();
+    watermark.into_iter().for_each(|watermark| until.merge(watermark));
+    let cut = |set: &mut GtidSet| {
+        let of_primary = set.written_by(&primary.identity);
+        let mut kept = set.subtract(&of_primary);
+        kept.merge(&of_primary.intersection(&until));
+        *set = kept;
+    };
+    cut(&mut facts.executed);
+    facts.channels.iter_mut().for_each(|channel| cut(&mut channel.received));
+}
+
+/// Returns what the promotion does about the states that operators have set.
+fn manual_state_warnings(cluster: &Cluster, decision: &Decision) -> Vec<String> {
+    let candidate = &decision.candidate.address;
+    let left_alone = decision.special.left_alone.iter().filter_map(|(server, why)| {
+        Some(format!("{} keeps its present source: {why}", cluster.members.get(server)?.address))
+    });
+    let overridden = [
+        manual::recorded(cluster, &decision.candidate.server)
+            .map(|manual| format!("{candidate} will apply its relay log and be promoted, although {manual}")),
+        decision
+            .special
+            .candidate_in_downtime
+            .then(|| format!("the promotion ends the downtime of {candidate}")),
+        (cluster.desired.read_only_in_epoch == Some(cluster.epoch))
+            .then(|| format!("an operator has made the primary read-only; {candidate} will accept writes for a moment, and is then made read-only too")),
+    ];
+    left_alone.chain(overridden.into_iter().flatten()).collect()
+}
+
+/// Returns a warning if semi-sync protects the cluster only as long as its primary does not restart writable.
+fn conditional_protection(cluster: &Cluster) -> Option<String> {
+    let primary =
+        cluster.may_start_writable().find(|member| cluster.primary.as_ref() == Some(&member.server))?;
+    (!cluster.durability.ackers().is_empty()).then(|| {
+        format!(
+            "conditionally protected: {} is not known to start read-only. If it restarts writable during the failover, it may \
+             acknowledge writes that are then lost. `quorate check {}` shows the fix",
+            primary.address,
+            cluster.name()
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::{samples, step::StepReport},
+        model::server::Flavor,
+    };
+
+    #[test]
+    fn only_transactions_written_after_the_primary_was_read_are_removed() {
+        let (one, two) = (samples::id(1).0, samples::id(2).0);
+        let gtids = |text: &str| samples::set(text);
+        let primary =
+            ServerFacts { executed: gtids(&format!("{one}:1-10")), ..samples::facts(Flavor::MySql, 1) };
+        let mut facts = samples::facts(Flavor::MySql, 2);
+        facts.executed = gtids(&format!("{one}:1-9:12,{two}:1-3"));
+        facts.channels[0].received = gtids(&format!("{one}:1-14"));
+        let mut acknowledged = facts.clone();
+        truncate_to_primary_reading(&primary, Some(&facts.executed_or_received()), &mut acknowledged);
+        assert_eq!(acknowledged, facts);
+        truncate_to_primary_reading(&primary, None, &mut facts);
+        assert_eq!(facts.executed, gtids(&format!("{one}:1-9,{two}:1-3")));
+        assert_eq!(facts.channels[0].received, gtids(&format!("{one}:1-10")));
+    }
+
+    /// Returns whether a server with a lock held for `held_for` counts as blocked, and how long the check
+    /// took.
+    async fn check_lock(kind: RecoveryKind, held_for: Duration) -> (bool, Duration) {
+        let began = Instant::now();
+        let read_facts = || async move {
+            let held_off = (began.elapsed() < held_for).then(|| "a lock".to_owned());
+            StepEnd::Done(StepReport { held_off, ..StepReport::default() })
+        };
+        let StepEnd::Done(report) =
+            wait_for_lock_release(kind, read_facts, |time| tokio::time::sleep_until(Instant::now() + time))
+                .await
+        else {
+            panic!("the step should succeed")
+        };
+        (report.held_off.is_some(), began.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_long_held_lock_blocks_a_switchover() {
+        let (never, moment, hour) = (Duration::ZERO, 4 * LOCK_POLL_INTERVAL, Duration::from_secs(3_600));
+        assert_eq!(check_lock(RecoveryKind::Switchover, never).await, (false, never));
+        assert_eq!(check_lock(RecoveryKind::Switchover, moment).await, (false, moment));
+        assert_eq!(check_lock(RecoveryKind::Switchover, hour).await, (true, LOCK_GRACE_PERIOD));
+        assert_eq!(
+            check_lock(RecoveryKind::Failover, hour).await,
+            (true, never),
+            "a failover does not wait for the lock"
+        );
+    }
+}

@@ -1,0 +1,130 @@
+//! Starts the failovers and switchovers that an operator requests.
+
+use super::{RoleChanges, submit_failure};
+use crate::{
+    api::backend::{Failure, RoleChange},
+    core::{
+        analysis::Class,
+        plan::revoked,
+        publish::pre_hooks::selected,
+        refusal::{EPOCH, GENERATION, Refusal},
+        replicated::{
+            Change, RecoveryKind, command::StartRecovery, recovery::Waiver, state::DESIRED_STATE_LEVEL,
+        },
+    },
+    daemon::{
+        act::pre_hooks,
+        lead::leader::{StartError, start},
+    },
+    model::server::ServerId,
+};
+
+/// Maximum number of plans made for one request while the cluster's recorded topology keeps changing.
+const PLANS_MAX: u32 = 5;
+
+impl RoleChanges {
+    /// Plans and starts a role change, and plans again if the recorded topology changed in between. A change
+    /// of the primary is not retried, because the operator's request was about the old one. With an `epoch`,
+    /// the request is refused in any other.
+    #[doc(hidden)]
+    pub async fn start(
+        &self,
+        request: &RoleChange,
+        epoch: Option<u64>,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<u64, Failure> {
+        let epoch = epoch.or(self.run_pre_hooks(request, epoch).await?);
+        for _ in 1..PLANS_MAX {
+            match self.start_once(request, epoch, by, request_id).await {
+                Err(Failure::Refused(Refusal::Outdated { what, .. })) if what == GENERATION => {}
+                result => return result,
+            }
+        }
+        self.start_once(request, epoch, by, request_id).await
+    }
+
+    /// Runs the pre-hooks of a change, unless the change would be refused. Returns the primary epoch that
+    /// they ran for, or `None` if the policy has no such hooks.
+    async fn run_pre_hooks(
+        &self,
+        request: &RoleChange,
+        expected_epoch: Option<u64>,
+    ) -> Result<Option<u64>, Failure> {
+        if self.node.read(|state| selected(state, &request.cluster, request.kind.into()).is_empty()) {
+            return Ok(None);
+        }
+        let mut plans = 1;
+        loop {
+            let (start, candidate) = self.plan_start(request).await?;
+            let epoch = start.epoch;
+            check_epoch(expected_epoch, epoch)?;
+            let change = Change::StartRecovery(Box::new(StartRecovery { to: candidate, ..start }));
+            match pre_hooks::run_all(&self.node, self.node.leadership().term, &change).await {
+                Ok(()) => return Ok(Some(epoch)),
+                Err(Refusal::Outdated { what, .. }) if what == GENERATION && plans < PLANS_MAX => plans += 1,
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+    }
+
+    /// Returns the proposal that starts the change, and the planned candidate.
+    async fn plan_start(&self, request: &RoleChange) -> Result<(StartRecovery, Option<ServerId>), Failure> {
+        let (plan, _) = self.plan(request).await?;
+        if let Some(refusal) = plan.refused_by.into_iter().next() {
+            return Err(refusal.into());
+        }
+        let cluster = self.cluster(&request.cluster)?;
+        let evidence = match request.kind {
+            RecoveryKind::Switchover => Vec::new(),
+            _ => self.leader.evidence(&request.cluster).await,
+        };
+        let mut waived = request.waived.clone();
+        if self.node.read(|state| state.feature_level) < DESIRED_STATE_LEVEL {
+            // Nodes of the previous release cannot decode this waiver.
+            waived.retain(|waiver| *waiver != Waiver::PreparedXa);
+        }
+        let start = StartRecovery {
+            kind: request.kind,
+            cluster: request.cluster.clone(),
+            class: Class::Primary,
+            code: None,
+            epoch: cluster.epoch,
+            generation: cluster.generation,
+            subject: plan.old_primary,
+            revoked: revoked::by_verdicts(&cluster, &evidence),
+            evidence,
+            semi_sync: start::semi_sync(&cluster),
+            waived,
+            to: request.to.clone(),
+            kill_writers: request.kill_writers,
+        };
+        Ok((start, plan.candidate))
+    }
+
+    async fn start_once(
+        &self,
+        request: &RoleChange,
+        epoch: Option<u64>,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<u64, Failure> {
+        let (start, _) = self.plan_start(request).await?;
+        check_epoch(epoch, start.epoch)?;
+        match self.leader.start_recovery(Box::new(start), by, request_id).await {
+            Some(Ok(id)) => Ok(id),
+            Some(Err(StartError::Refused(refusal))) => Err(refusal.into()),
+            Some(Err(StartError::NotCommitted(error))) => Err(submit_failure(error.into())),
+            None => Err(Failure::Unknown(
+                "this node lost leadership while the request was being committed".into(),
+            )),
+        }
+    }
+}
+
+/// Refuses a request if the primary has been replaced meanwhile. The operator did not ask to replace the new one.
+fn check_epoch(expected: Option<u64>, now: u64) -> Result<(), Refusal> {
+    expected
+        .filter(|then| *then != now)
+        .map_or(Ok(()), |then| Err(Refusal::Outdated { what: EPOCH.into(), then, now }))
+}

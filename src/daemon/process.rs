@@ -1,0 +1,11 @@
+//! The operating-system process: its start and stop, signals, files and log.
+
+pub mod disaster_recovery;
+pub(crate) mod file_limit;
+pub(crate) mod gauges;
+pub mod log_writer;
+pub(crate) mod node;
+pub(crate) mod reload;
+pub(crate) mod renewal;
+pub(crate) mod settings;
+pub(crate) mod systemd;

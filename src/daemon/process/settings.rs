@@ -1,0 +1,94 @@
+//! Translates the configuration file into the options of the node's parts.
+
+use std::sync::Arc;
+
+use super::file_limit;
+use crate::daemon::serve::formation;
+use crate::{
+    api, authorization,
+    config::{self, Config},
+    core::analysis::checks::grants,
+    executor::ChannelConfig,
+    model::server::ServerId,
+    raft::{NodeTls, Options, Profile, Raft},
+    session::{Account, Secret, Tls},
+};
+
+/// Returns the TLS settings for replication channels, from the configuration file and the per-cluster
+/// `replication_tls` policy.
+pub(super) fn channels(config: &Config, raft: &Raft) -> ChannelConfig {
+    let raft = raft.clone();
+    let by_policy = move |server: &ServerId| {
+        raft.read(|state| {
+            let cluster = state.cluster_of(server)?;
+            let tls_by_cluster = &state.policy.replication_tls;
+            tls_by_cluster.get(cluster.name()).or_else(|| tls_by_cluster.get(&cluster.id.0)).copied()
+        })
+    };
+    ChannelConfig {
+        wish: config.replication.tls,
+        options: config.replication.tls_options(),
+        hinder: Some(grants::missing_for_promotion),
+        by_policy: Some(Arc::new(by_policy)),
+        ..ChannelConfig::default()
+    }
+}
+
+pub(super) fn raft_options(config: &Config) -> Options {
+    let mut options = Options::new(config.node_id, config.group.clone(), config.data_dir.clone());
+    options.profile = match config.profile {
+        config::Profile::Lan => Profile::Lan,
+        config::Profile::Wan => Profile::Wan,
+    };
+    options.tls = config.tls.node().map(|pem| NodeTls { ca: pem.ca, cert: pem.cert, key: pem.key });
+    options.node_addr = config.listen.node_advertised().to_string();
+    options.client_addr = config.listen.client_advertised().to_string();
+    options.datacenter = config.datacenter.clone();
+    options.peers = formation::canonical(&config.peers);
+    options
+}
+
+/// Returns the client limits. The client and HTTP ports together get at most half of the process's file
+/// descriptors, because the server sessions, the other nodes and the log need the rest.
+pub(super) fn limits(config: &Config) -> api::Limits {
+    let configured = config.limits.client_connections;
+    let ports = if config.listen.http.is_some() { 2 } else { 1 };
+    let connections = configured.min(file_limit::raise_limit() / 2 / ports);
+    if connections < configured {
+        tracing::warn!(
+            connections,
+            "`limits.client_connections` is {configured}, but was lowered to fit the open file limit; \
+             raise that limit (ulimit -n)"
+        );
+    }
+    api::Limits { connections, streams: config.limits.client_streams }
+}
+
+pub(super) fn client_tls(config: &Config) -> Option<api::ClientTls> {
+    config.tls.client().map(|pem| api::ClientTls { ca: Some(pem.ca), cert: pem.cert, key: pem.key })
+}
+
+pub(super) fn server_account(config: &Config) -> Account {
+    let servers = &config.servers;
+    let tls = match servers.tls {
+        config::ServerTls::Off => Tls::Off,
+        config::ServerTls::Required => Tls::Required {
+            ca: servers.tls_ca.clone(),
+            identity: servers.tls_cert.clone().zip(servers.tls_key.clone()),
+            host_name: None,
+            check_name: servers.tls_check_names,
+        },
+    };
+    Account { user: servers.user.clone(), password: Secret::new(servers.password.reveal()), tls }
+}
+
+pub(super) fn replication_account(config: &Config) -> Account {
+    Account::plain(config.replication.user.clone(), config.replication.password.reveal())
+}
+
+pub(super) fn authorization_rules(config: &Config) -> authorization::Rules {
+    let config::Rights { admins, operators, viewers, operators_of, users_file, proxy_header, proxies } =
+        config.rights.clone();
+    let proxy_header = proxy_header.map(|name| name.to_ascii_lowercase());
+    authorization::Rules { admins, operators, viewers, operators_of, users_file, proxy_header, proxies }
+}

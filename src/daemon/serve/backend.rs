@@ -1,0 +1,492 @@
+//! The node's implementation of the API backend: reads, submissions, discovery, plans and group membership
+//! changes.
+
+mod binding;
+mod checking;
+mod discovering;
+mod membership;
+mod problems;
+mod readiness;
+mod upgrade;
+mod warnings;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::{StreamExt, stream::BoxStream};
+use tokio::sync::watch;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Interceptor;
+
+use crate::{
+    api::backend::{
+        Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
+        GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, NodeRole, NodeView,
+        PlanView, ProblemView, Program, RequestState, RoleChange, SharedLiveServer, StateHash, UNKNOWN_AGE,
+    },
+    core::{
+        agreement::DatedVerdict,
+        operation::reseed::ReadScope,
+        plan::{
+            readiness::{Probes, Readiness, outlook::Outlook},
+            reseed::Readings,
+        },
+        refusal::Refusal,
+        replicated::{Change, Outcome, RecoveryKind, State},
+        structure::Cluster,
+    },
+    daemon::{
+        act::driver::proxies::Hold,
+        base::context::NodeContext,
+        lead::{
+            leader::LeaderHandle,
+            procedure::reseed::readings,
+            role_changes::{RoleChanges, submit_failure},
+        },
+        observe::{
+            discovery::Discovery,
+            observer::{ObserverHandle, Snapshots},
+        },
+    },
+    model::{
+        address::Address,
+        binlog_export::{ExportPart, ExportSelection},
+        binlog_transaction::BinlogTransaction,
+        facts::ServerFacts,
+        gtid::GtidSet,
+        server::{ClusterId, ServerId},
+        upgrade::Release,
+    },
+    proto::{
+        node::v1::{HelloRequest, HelloResponse, peer_client::PeerClient},
+        v1 as pb,
+    },
+    raft::{InitError, PeerStatus, Raft, ReadError},
+};
+
+/// Timeout for asking another node for its version.
+const HELLO_TIMEOUT: Duration = Duration::from_millis(300);
+/// Timeout for asking a node that has just responded for its state hash.
+const STATE_HASH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time within which a leader with a quorum can confirm its leadership, even just after an election.
+const CONFIRM_LEADER_TIMEOUT: Duration = Duration::from_millis(700);
+/// Interval between two attempts to confirm the leader.
+const CONFIRM_LEADER_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The [`Backend`] of a real node.
+pub struct NodeBackend {
+    /// This node's Raft instance, used for membership, status, backups and the connection to the leader.
+    pub raft: Raft,
+    /// The context shared by the node's tasks.
+    pub tools: NodeContext,
+    /// The observer's most recently published snapshots.
+    pub views: Snapshots,
+    pub observer: ObserverHandle,
+    /// Handle to this node's leader task.
+    pub leader: LeaderHandle,
+    pub discovery: Arc<Discovery>,
+    /// The current leader's id.
+    pub leads: watch::Receiver<Option<u64>>,
+}
+
+impl NodeBackend {
+    fn role_changes(&self) -> RoleChanges {
+        RoleChanges { node: self.tools.clone(), observer: self.observer.clone(), leader: self.leader.clone() }
+    }
+
+    fn cluster(&self, id: &ClusterId) -> Result<Cluster, Failure> {
+        let found = self.raft.read(|state| state.clusters.get(id).cloned());
+        found.ok_or_else(|| {
+            Failure::Refused(Refusal::Unknown { what: "cluster".into(), name: id.0.clone(), near: vec![] })
+        })
+    }
+
+    /// Returns the leader if a quorum confirms it now. Without that check, a partitioned node would report
+    /// its last leader forever.
+    async fn confirmed_leader(&self) -> Option<u64> {
+        let raft = &self.raft;
+        if raft.membership().nodes.is_empty() {
+            return None;
+        }
+        let confirmed = async {
+            while raft.read_barrier().await.is_err() {
+                tokio::time::sleep(CONFIRM_LEADER_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(CONFIRM_LEADER_TIMEOUT, confirmed).await.ok()?;
+        raft.leadership().borrow().leader
+    }
+
+    /// Returns this node's view of the group.
+    async fn group_view(&self, with_hashes: bool) -> GroupView {
+        let raft = &self.raft;
+        let me = raft.node_id();
+        let members = raft.membership().nodes;
+        let (versions, leader) =
+            tokio::join!(self.node_versions(members.keys().copied(), with_hashes), self.confirmed_leader());
+        let status = raft.status();
+        let nodes = status
+            .membership
+            .nodes
+            .iter()
+            .map(|(id, info)| {
+                let peer = status.peers.get(id).cloned().unwrap_or_default();
+                let voter = status.membership.voters.contains(id);
+                let applied = if *id == me { status.applied } else { peer.matched };
+                NodeView {
+                    id: *id,
+                    address: info.node_addr.clone(),
+                    client_address: info.client_addr.clone(),
+                    role: role(*id, voter, &peer, leader, me),
+                    voter,
+                    applied,
+                    incarnation: info.incarnation.clone(),
+                    program: versions.get(id).cloned(),
+                    datacenter: info.datacenter.clone().unwrap_or_default(),
+                    heard_ms: peer.answered.map(|age| age.as_millis() as u64),
+                }
+            })
+            .collect::<Vec<_>>();
+        GroupView {
+            group: raft.group().to_owned(),
+            node: me,
+            leader,
+            term: status.leadership.term,
+            log_index: status.last_log.unwrap_or(0),
+            initialised: !nodes.is_empty(),
+            wiped: raft.wiped().map(ToString::to_string),
+            nodes,
+        }
+    }
+
+    /// Returns the version and feature level of each of `nodes` that responds in time, and optionally its state
+    /// hash.
+    async fn node_versions(
+        &self,
+        nodes: impl Iterator<Item = u64>,
+        with_hashes: bool,
+    ) -> BTreeMap<u64, Program> {
+        let raft = &self.raft;
+        let program = |Release { version, level, holds }, state| Program {
+            version,
+            feature_level: level,
+            holds_upgrade: holds,
+            state,
+        };
+        let query = async |node: u64| {
+            if node == raft.node_id() {
+                let hash = if with_hashes { raft.comparable_state_hash().await } else { None };
+                let state = hash.map(|(index, hash)| StateHash { index, hash });
+                return Some((node, program(upgrade::own_release(&self.tools), state)));
+            }
+            let peer = PeerClient::new(raft.peer_channel(node).ok()?);
+            let greet = |with_state, timeout| {
+                let (mut peer, request) =
+                    (peer.clone(), HelloRequest { with_state, ..HelloRequest::default() });
+                async move {
+                    Some(tokio::time::timeout(timeout, peer.hello(request)).await.ok()?.ok()?.into_inner())
+                }
+            };
+            // Hashing a large state takes longer than a caller should wait for a node that is down.
+            let mut hello = greet(false, HELLO_TIMEOUT).await?;
+            if with_hashes && let Some(with_hash) = greet(true, STATE_HASH_TIMEOUT).await {
+                hello = with_hash;
+            }
+            let release = upgrade::release_of(&hello);
+            let HelloResponse { state_hash: hash, state_index: index, .. } = hello;
+            let state = (!hash.is_empty()).then_some(StateHash { index, hash });
+            Some((node, program(release, state)))
+        };
+        futures::future::join_all(nodes.map(query)).await.into_iter().flatten().collect()
+    }
+}
+
+#[tonic::async_trait]
+impl Backend for NodeBackend {
+    fn node_id(&self) -> u64 {
+        self.raft.node_id()
+    }
+
+    fn request_state(&self) -> Arc<RequestState> {
+        self.tools.requests.clone()
+    }
+
+    /// Calls `reader` with the applied state.
+    fn look(&self, reader: &mut dyn FnMut(&State)) {
+        self.raft.read(|state| reader(state));
+    }
+
+    fn log_now_ms(&self) -> Option<u64> {
+        let term = self.raft.leadership().borrow().term;
+        self.tools.group.log_now_ms(term)
+    }
+
+    fn applied(&self) -> watch::Receiver<u64> {
+        self.raft.applied()
+    }
+
+    fn leader(&self) -> watch::Receiver<Option<u64>> {
+        self.leads.clone()
+    }
+
+    fn leader_channel(&self) -> Option<LeaderChannel> {
+        let raft = &self.raft;
+        let leader = raft.leadership().borrow().leader.filter(|l| *l != raft.node_id())?;
+        let (channel, interceptor) = raft.peer_parts(leader).ok()?;
+        // Each call carries this node's identity, which the leader's gate checks.
+        let with_identity = IdentityInterceptor(Arc::new(move |request| interceptor.clone().call(request)));
+        Some(LeaderChannel::new(channel, with_identity))
+    }
+
+    async fn barrier(&self) -> Result<(), Failure> {
+        let raft = &self.raft;
+        let leadership = *raft.leadership().borrow();
+        if !leadership.is_leader {
+            return Err(Failure::NotLeader { leader: leadership.leader });
+        }
+        match raft.read_barrier().await {
+            Ok(_) => Ok(()),
+            Err(ReadError::NoLeader | ReadError::LeaderUnreachable { .. }) => {
+                Err(Failure::NotLeader { leader: raft.leadership().borrow().leader })
+            }
+            Err(_) => Err(Failure::NoQuorum),
+        }
+    }
+
+    async fn submit(
+        &self,
+        change: Change,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<(u64, Outcome), Failure> {
+        match &change {
+            Change::ConfirmMember { cluster, server } => {
+                self.raft.read(|state| state.confirm_refusal(server)).map_or(Ok(()), Err)?;
+                self.rebind_identity(cluster, server, by).await?;
+            }
+            // A cluster with a running reseed cannot be forgotten, so it keeps its marker.
+            Change::ForgetCluster { cluster }
+                if self
+                    .raft
+                    .read(|state| state.running_reseeds().all(|reseed| reseed.cluster != *cluster)) =>
+            {
+                self.remove_ownership_marker(cluster).await;
+            }
+            _ => {}
+        }
+        let submitted = self.tools.group.submit(change, by, request_id.map(str::to_owned)).await;
+        submitted.map_err(submit_failure)
+    }
+
+    fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer> {
+        self.shared_live(cluster).into_iter().map(|(server, live)| (server, live.into())).collect()
+    }
+
+    fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
+        let now = self.tools.now_ms();
+        let replica_interval_factor = self.tools.ports.servers.probe_health().replica_interval_factor.into();
+        let live = |observation: &crate::core::analysis::observation::Observation| SharedLiveServer {
+            facts: observation.facts.clone().zip(observation.answered_ms.map(|at| now.saturating_sub(at))),
+            last_attempt: observation.last_attempt.clone().map(|(at, end)| (end, now.saturating_sub(at))),
+            replica_interval_factor,
+        };
+        let servers = self.views.with_observations(cluster, |observations| {
+            observations.iter().map(|(server, observation)| (server.clone(), live(observation))).collect()
+        });
+        servers.unwrap_or_default()
+    }
+
+    /// Reads the transactions of `wanted` from the server's binlogs.
+    async fn trail(
+        &self,
+        address: &Address,
+        executed: GtidSet,
+        wanted: GtidSet,
+    ) -> Result<Vec<BinlogTransaction>, String> {
+        self.tools.ports.servers.trail(address, executed, wanted).await
+    }
+
+    fn export_transactions(
+        &self,
+        address: &Address,
+        selection: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>> {
+        self.tools.ports.servers.export_transactions(address, selection)
+    }
+
+    async fn read_for_reseed(&self, cluster: &ClusterId, recipient: &Address) -> Result<Readings, Failure> {
+        let (cluster, servers) = (self.cluster(cluster)?, &self.tools.ports.servers);
+        let copier = servers.copier().ok_or(Failure::NotYet("a reseed"))?;
+        Ok(readings::read(&**servers, &copier, &cluster, (recipient, None), ReadScope::Cluster).await)
+    }
+
+    async fn binlog_position(&self, address: &Address) -> Option<String> {
+        let servers = &self.tools.ports.servers;
+        // MySQL 8.2 renamed the statement; MariaDB and older versions of MySQL know only the old name.
+        let row = match servers.query(address, "SHOW BINARY LOG STATUS").await {
+            Ok(row) => row,
+            Err(_) => servers.query(address, "SHOW MASTER STATUS").await.ok()?,
+        };
+        Some(format!("{}:{}", row.first()?.as_ref()?, row.get(1)?.as_ref()?))
+    }
+
+    fn watch_holds(&self, clusters: Vec<String>) -> BoxStream<'static, pb::Hold> {
+        let message = |(ticket, hold): (u64, Hold)| pb::Hold {
+            cluster: hold.cluster.0,
+            recovery: hold.recovery,
+            expires_in_ms: hold.expires_in_ms,
+            ticket,
+        };
+        ReceiverStream::new(self.tools.proxies.subscribe(clusters)).map(message).boxed()
+    }
+
+    fn confirm_hold(&self, ticket: u64) {
+        self.tools.proxies.confirm(ticket);
+    }
+
+    async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
+        self.observer.facts_now(&self.tools, cluster).await
+    }
+
+    fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
+        self.local_problems(cluster)
+    }
+
+    fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
+        self.recent_local_problems(cluster)
+    }
+
+    fn readiness(&self, cluster: &ClusterId) -> Option<Readiness> {
+        self.local_readiness(cluster)
+    }
+
+    fn probes(&self, cluster: &ClusterId) -> Option<Probes> {
+        Some(self.local_probes(cluster))
+    }
+
+    fn node_problems(&self) -> Vec<ProblemView> {
+        crate::daemon::observe::node_health::problems(&self.tools)
+    }
+
+    async fn problems_elsewhere(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
+        self.remote_problems(cluster).await
+    }
+
+    async fn members_elsewhere(&self, cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
+        self.remote_members(cluster).await
+    }
+
+    async fn dated_verdicts(&self, cluster: &ClusterId) -> Vec<DatedVerdict> {
+        let raft = &self.raft;
+        if raft.leadership().borrow().is_leader {
+            return self.leader.evidence(cluster).await;
+        }
+        raft.read(|state| {
+            let of_cluster = state.verdicts.get(cluster).into_iter().flat_map(BTreeMap::values);
+            of_cluster.map(|v| DatedVerdict { verdict: v.clone(), age_ms: UNKNOWN_AGE }).collect()
+        })
+    }
+
+    async fn discover(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure> {
+        self.discover_now(request).await
+    }
+
+    async fn check(
+        &self,
+        cluster: &ClusterId,
+        server: Option<&ServerId>,
+        is_local_only: bool,
+    ) -> Result<CheckReport, Failure> {
+        self.check_now(cluster, server, is_local_only).await
+    }
+
+    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<CheckFinding> {
+        self.warnings(cluster, server).await
+    }
+
+    async fn plan(&self, request: &RoleChange) -> Result<PlanView, Failure> {
+        let (mut plan, decision) = self.role_changes().plan(request).await?;
+        plan.warnings.extend(checking::recovery_obstacles(&self.local_problems(&request.cluster)));
+        if let (RecoveryKind::Switchover, Some(decision)) = (request.kind, decision) {
+            let probes = self.local_probes(&request.cluster);
+            if let Some(mut outlook) = self.raft.read(|state| Outlook::new(state, &request.cluster, probes)) {
+                outlook.switch_over(&decision);
+                plan.warnings.extend(outlook.warnings());
+            }
+        }
+        Ok(plan)
+    }
+
+    async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
+        self.role_changes().start(request, None, by, request_id).await
+    }
+
+    async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure> {
+        let raft = &self.raft;
+        // Check this before contacting other nodes, so that a second init is reported as such even if some of
+        // them are down.
+        if !raft.membership().nodes.is_empty() {
+            return Err(init_failure(InitError::AlreadyInitialised { node: raft.node_id() }));
+        }
+        let mut members = BTreeMap::new();
+        for (id, address) in nodes {
+            let info = match id == raft.node_id() {
+                true => raft.own_info(),
+                false => raft.identify(id, &address.to_string()).await.map_err(init_failure)?.info,
+            };
+            members.insert(id, crate::raft::NodeInfo { node_addr: address.to_string(), ..info });
+        }
+        raft.init(members).await.map_err(init_failure)?;
+        self.raise_level_of_new_group();
+        self.await_feature_level().await;
+        Ok(self.group().await)
+    }
+
+    async fn group(&self) -> GroupView {
+        self.group_view(true).await
+    }
+
+    async fn group_without_hashes(&self) -> GroupView {
+        self.group_view(false).await
+    }
+
+    async fn change_group(&self, change: GroupChange, by: &str) -> Result<String, Failure> {
+        self.change_group_audited(change, by).await
+    }
+
+    async fn backup(&self) -> Result<Backup, Failure> {
+        self.barrier().await?;
+        let raft = &self.raft;
+        let index = *raft.applied().borrow();
+        // Encoding takes time in proportion to the fleet.
+        let encoder = raft.clone();
+        let encoded = tokio::task::spawn_blocking(move || encoder.backup()).await;
+        let encoded = encoded.map_err(|error| Failure::Internal(error.to_string()))?;
+        let bytes = encoded.map_err(|error| Failure::Internal(error.to_string()))?;
+        let chunks: Vec<Result<Vec<u8>, Failure>> = bytes.chunks(64 * 1024).map(|c| Ok(c.to_vec())).collect();
+        Ok((index, futures::stream::iter(chunks).boxed()))
+    }
+}
+
+fn role(id: u64, voter: bool, peer: &PeerStatus, leader: Option<u64>, me: u64) -> NodeRole {
+    if leader == Some(id) {
+        return NodeRole::Leader;
+    }
+    if id != me && peer.trouble.is_some() {
+        return NodeRole::Unreachable;
+    }
+    match (id == me || peer.answered.is_some(), voter) {
+        (false, _) => NodeRole::Unknown,
+        (true, true) => NodeRole::Follower,
+        (true, false) => NodeRole::Learner,
+    }
+}
+
+fn init_failure(error: InitError) -> Failure {
+    let kind = match &error {
+        InitError::AlreadyInitialised { .. } => GroupErrorKind::AlreadyInitialised,
+        InitError::Unreachable { .. } => GroupErrorKind::Unreachable,
+        InitError::OtherNode { .. } | InitError::NotThisNode { .. } => GroupErrorKind::OtherNode,
+        InitError::Failed { .. } => GroupErrorKind::Refused,
+    };
+    Failure::Group { trouble: kind, why: error.to_string() }
+}

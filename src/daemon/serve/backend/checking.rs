@@ -1,0 +1,311 @@
+//! `quorate check`: tests the prerequisites of a failover now, from every node.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::NodeBackend;
+use crate::session::{ReadError, SessionError};
+use crate::{
+    api::backend::{CheckFinding, CheckReport, Failure, ProblemView},
+    core::{
+        analysis::{
+            Code,
+            checks::{self, Check},
+            members::server::{ServerReachability, ServerView},
+            observation::ProbeResult,
+            problem::View,
+        },
+        plan::watermarks,
+        publish,
+        structure::{Cluster, Member},
+    },
+    daemon::observe::observer::ProbeSnapshot,
+    model::server::{ClusterId, ServerId},
+    proto::v1::{CheckRequest, topology_client::TopologyClient},
+};
+use std::collections::BTreeMap;
+
+/// Timeout for checking one server. The request to another node gets one second more.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for this node to apply what the leader has committed.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a check waits for the first inventory of a server.
+const INVENTORY_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// Disk sync time, in microseconds, above which the disk is reported as slow. Every commit of the group waits
+/// for a sync.
+const SYNC_MAX_US: u64 = 20_000;
+
+impl NodeBackend {
+    /// Runs the checks of a cluster or of one of its servers. With `is_local_only`, the other nodes are not
+    /// asked to run them too.
+    pub(super) async fn check_now(
+        &self,
+        id: &ClusterId,
+        server: Option<&ServerId>,
+        is_local_only: bool,
+    ) -> Result<CheckReport, Failure> {
+        // An empty id checks only the nodes' configuration files.
+        let cluster = if id.0.is_empty() { None } else { Some(self.cluster(id)?) };
+        let is_selected = |member: &&Member| server.is_none_or(|server| *server == member.server);
+        let selected: Vec<&Member> =
+            cluster.iter().flat_map(|cluster| cluster.members.values()).filter(is_selected).collect();
+        let target = server.map_or_else(|| id.0.clone(), |server| server.0.clone());
+        let others = async {
+            match is_local_only {
+                true => Vec::new(),
+                false => self.check_on_other_nodes(&target).await,
+            }
+        };
+        let local = async {
+            let mut findings = match &cluster {
+                Some(cluster) => self.check_locally(cluster, &selected).await,
+                None => Vec::new(),
+            };
+            findings.extend(self.undefined_hooks().await);
+            findings
+        };
+        let (local, others) = tokio::join!(local, others);
+        let me = self.raft.node_id();
+        let mut nodes = vec![me];
+        let mut findings = local;
+        for (node, response) in others {
+            match response {
+                Ok(found) => {
+                    nodes.push(node);
+                    found.into_iter().for_each(|found| merge_finding(&mut findings, found));
+                }
+                Err(why) => merge_finding(
+                    &mut findings,
+                    node_finding(
+                        me,
+                        Check::Ports,
+                        format!("node {node} does not respond: {why}"),
+                        "start the node, or make its node port reachable from the other nodes".into(),
+                    ),
+                ),
+            }
+        }
+        nodes.sort_unstable();
+        let servers: Vec<String> = selected.iter().map(|member| member.address.to_string()).collect();
+        let position = |found: &CheckFinding| {
+            servers.iter().position(|server| *server == found.server).unwrap_or(usize::MAX)
+        };
+        findings.sort_by_key(position);
+        Ok(CheckReport { findings, servers, nodes })
+    }
+
+    /// Returns the member with the error that names its version, if that is why it cannot be read.
+    async fn too_old_to_read(&self, member: &Member) -> Option<(ServerId, String)> {
+        match self
+            .tools
+            .within(Duration::from_millis(500), self.tools.ports.servers.read(&member.address))
+            .await?
+        {
+            Err(ReadError::Session(SessionError::Unsupported(why))) => Some((member.server.clone(), why)),
+            _ => None,
+        }
+    }
+
+    /// Runs the checks from this node.
+    async fn check_locally(&self, cluster: &Cluster, selected: &[&Member]) -> Vec<CheckFinding> {
+        let me = self.raft.node_id();
+        let inspected =
+            join_all(selected.iter().map(|member| self.tools.ports.servers.inspect(&member.address))).await;
+        let mut snapshot = self.observe_with_settings(cluster, selected).await;
+        for (member, inspected) in selected.iter().zip(&inspected) {
+            if let (Ok(Some(access)), Some(observation)) =
+                (inspected, snapshot.observations.get_mut(&member.server))
+            {
+                observation.access = Some(access.clone());
+            }
+        }
+        let is_unread = |member: &&&Member| {
+            snapshot.observations.get(&member.server).is_none_or(|seen| seen.facts.is_none())
+        };
+        let too_old = selected.iter().filter(is_unread).map(|member| self.too_old_to_read(member));
+        let too_old: BTreeMap<ServerId, String> = join_all(too_old).await.into_iter().flatten().collect();
+        let mut findings = self.raft.read(|state| {
+            let view = View {
+                cluster,
+                observations: &snapshot.observations,
+                policy: state.policy_of(&cluster.id),
+                downtimes: &state.downtimes,
+                orders: &state.orders,
+                now_ms: snapshot.now_ms,
+                urgent_round_done_ms: None,
+                recoveries_running: cluster.slot.is_some(),
+                moving: &snapshot.moving,
+            };
+            let of_server = |member: &&Member| {
+                let server = ServerView::new(&view, None, member);
+                let address = member.address.to_string();
+                let too_old = too_old.get(&member.server).cloned();
+                let unreached = unreachable_reason(&server).filter(|_| too_old.is_none());
+                let version = too_old.or_else(|| {
+                    server.facts.and_then(|facts| facts.identity.flavor.unsupported(&facts.version))
+                });
+                let unsupported = version.map(|text| CheckFinding {
+                    check: "version".to_owned(),
+                    server: address.clone(),
+                    text,
+                    mend: "upgrade the server".to_owned(),
+                    nodes: [me].into(),
+                });
+                let unreached = unreached.map(|what| {
+                    let fix = "start the server, or make its port reachable from this node".to_owned();
+                    checks::Finding { check: Check::Ports, what, mend: fix }
+                });
+                let watermark = snapshot.sets.marks.get(&member.server);
+                let unconfirmed = checks::unconfirmed(&server, |facts| {
+                    watermarks::lost_transactions(watermark, facts, &facts.executed)
+                        .map(|lost| lost.to_string())
+                });
+                let found = unreached.into_iter().chain(unconfirmed).chain(checks::run_all(&server));
+                let found = found.map(move |found| CheckFinding {
+                    check: found.check.name().to_owned(),
+                    server: address.clone(),
+                    text: found.what,
+                    mend: found.mend,
+                    nodes: [me].into(),
+                });
+                unsupported.into_iter().chain(found).collect::<Vec<_>>()
+            };
+            selected.iter().flat_map(of_server).collect::<Vec<_>>()
+        });
+        if !findings.is_empty() {
+            // Refresh the inventory, so that `quorate problems` reports these findings too.
+            self.observer.inventory(selected.iter().map(|member| member.server.clone()).collect()).await;
+        }
+        findings.extend(self.check_disk());
+        findings
+    }
+
+    /// Returns this node's observations. Just after a discovery it first waits for the servers' settings,
+    /// which only an inventory reads.
+    async fn observe_with_settings(&self, cluster: &Cluster, selected: &[&Member]) -> ProbeSnapshot {
+        let deadline = Instant::now() + INVENTORY_TIMEOUT;
+        loop {
+            let snapshot = self.observer.snapshot(cluster.id.clone()).await.unwrap_or_default();
+            let is_pending = |member: &&Member| {
+                let Some(observation) = snapshot.observations.get(&member.server) else { return true };
+                let has_settings = observation.facts.as_ref().is_some_and(|facts| facts.durability.is_some());
+                let has_failed =
+                    observation.last_attempt.as_ref().is_some_and(|(_, end)| *end != ProbeResult::Answered);
+                !has_settings && !has_failed && !member.is_binlog_server()
+            };
+            if !selected.iter().any(is_pending) || Instant::now() >= deadline {
+                return snapshot;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Returns findings for the commands, webhooks and stores that the policy names but this node's
+    /// configuration file does not define.
+    async fn undefined_hooks(&self) -> Vec<CheckFinding> {
+        // A follower may not have applied a policy that was set a moment ago.
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.raft.read_barrier()).await;
+        let mut required = self.raft.read(publish::required);
+        required.retain(|(destination, _)| !self.tools.ports.host.defines(destination));
+        let finding = |(destination, entry)| CheckFinding {
+            check: "hooks".to_owned(),
+            server: String::new(),
+            text: format!("{entry} names {destination}, which the node's configuration file does not define"),
+            mend: format!(
+                "add {destination} to the file and send the node SIGHUP, or remove it from {entry}"
+            ),
+            nodes: [self.raft.node_id()].into(),
+        };
+        required.into_iter().map(finding).collect()
+    }
+
+    /// Returns a finding if this node's disk is slow. Every commit waits for the disks of a quorum.
+    fn check_disk(&self) -> Option<CheckFinding> {
+        let stats = self.raft.sync_stats().filter(|stats| stats.last_us > SYNC_MAX_US)?;
+        let me = self.raft.node_id();
+        let what = format!(
+            "node {me}: the last disk sync took {} ms (slowest: {} ms)",
+            stats.last_us / 1_000,
+            stats.max_us / 1_000
+        );
+        Some(node_finding(me, Check::Disks, what, "put the node's data_dir on a dedicated SSD".into()))
+    }
+
+    async fn check_on_other_nodes(&self, target: &str) -> Vec<(u64, Result<Vec<CheckFinding>, String>)> {
+        let me = self.raft.node_id();
+        let nodes = self.raft.membership().nodes;
+        let query = async |node: u64| {
+            let response = async {
+                let channel = self.raft.peer_channel(node).map_err(|error| error.to_string())?;
+                let request = CheckRequest { target: target.to_owned(), own: true };
+                let response = TopologyClient::new(channel).check(request).await;
+                response.map_err(|status| match status.code() {
+                    tonic::Code::Unimplemented => {
+                        "the node runs an older release that does not support `check`".to_owned()
+                    }
+                    _ => status.message().to_owned(),
+                })
+            };
+            let response = tokio::time::timeout(CHECK_TIMEOUT + Duration::from_secs(1), response).await;
+            let response = response.unwrap_or_else(|_| Err("the request timed out".into()));
+            let found = response.map(|response| {
+                let found = response.into_inner().findings.into_iter();
+                found
+                    .map(|f| CheckFinding {
+                        check: f.check,
+                        server: f.server,
+                        text: f.text,
+                        mend: f.mend,
+                        nodes: f.nodes.into_iter().collect(),
+                    })
+                    .collect::<Vec<_>>()
+            });
+            (node, found)
+        };
+        join_all(nodes.keys().copied().filter(|node| *node != me).map(query)).await
+    }
+}
+
+/// Returns the known problems that could make a recovery fail halfway.
+pub(super) fn recovery_obstacles(problems: &[ProblemView]) -> impl Iterator<Item = String> {
+    let codes = [Code::MissingGrant, Code::ReplicationAccountRefused, Code::MovedByOthers];
+    problems.iter().filter(move |problem| codes.contains(&problem.code)).map(|problem| problem.text.clone())
+}
+
+/// Adds a finding, merging it with an equal finding from another node.
+fn merge_finding(findings: &mut Vec<CheckFinding>, found: CheckFinding) {
+    let same = findings.iter_mut().find(|known| {
+        (&known.check, &known.server, &known.mend) == (&found.check, &found.server, &found.mend)
+    });
+    match same {
+        Some(known) => known.nodes.extend(found.nodes),
+        None => findings.push(found),
+    }
+}
+
+fn node_finding(node: u64, check: Check, text: String, fix: String) -> CheckFinding {
+    CheckFinding {
+        check: check.name().to_owned(),
+        server: String::new(),
+        text,
+        mend: fix,
+        nodes: [node].into(),
+    }
+}
+
+fn unreachable_reason(server: &ServerView<'_>) -> Option<String> {
+    match &server.presence {
+        ServerReachability::Answers => None,
+        ServerReachability::Away { how, .. } => Some(format!("the server does not respond: {how}")),
+        ServerReachability::Full => Some("the server has reached its connection limit".to_owned()),
+        ServerReachability::LoginFailed { why } => {
+            Some(format!("the server rejects the login of Quorate's account: {why}"))
+        }
+        ServerReachability::Stranger { seen } => {
+            Some(format!("a different server responds at this address: {seen}"))
+        }
+        ServerReachability::Unknown { why } => Some(why.clone()),
+    }
+}

@@ -1,0 +1,207 @@
+//! A cluster's problems, as seen by this node and as reported by the other nodes.
+
+use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
+
+use futures::future::{BoxFuture, FutureExt as _};
+use tokio::time::MissedTickBehavior;
+
+use super::{NodeBackend, readiness::readiness_problem};
+use crate::daemon::observe::observer::{
+    problem_cache::{Evaluation, Fingerprint, ProblemCache},
+    readiness::probes_from,
+};
+use crate::{
+    api::backend::ProblemView,
+    core::{
+        analysis::{
+            Repair, members,
+            problem::{Problem, View},
+            repairable,
+        },
+        plan::readiness::{self, Answer, Cause},
+        refusal::Refusal,
+        replicated::State,
+        structure::Cluster,
+    },
+    daemon::observe::observer::{ProbeSnapshot, SETTLED_MS},
+    model::{
+        policy::{Ackers, Policy},
+        server::ClusterId,
+    },
+    proto::v1::{self as pb, topology_client::TopologyClient},
+    raft::PeerChannel,
+};
+
+/// Timeout for querying another node.
+const PEER_TIMEOUT: Duration = Duration::from_millis(300);
+/// A node that has not responded for this long is not queried.
+const PEER_SILENCE_LIMIT: Duration = Duration::from_secs(2);
+/// Up to this number of clusters, every read evaluates the problems again.
+const UNCACHED_CLUSTERS_MAX: usize = 200;
+/// The time within which the cached problems of all clusters are renewed, and the number of steps that it takes.
+const REFRESH_PERIOD: Duration = Duration::from_secs(10);
+const REFRESH_STEPS: u32 = 40;
+
+impl NodeBackend {
+    /// Returns the problems that this node sees, evaluated now from the observer's latest probe results.
+    pub(super) fn local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
+        let published = self.views.get(id).unwrap_or_default();
+        let (me, probes) =
+            (self.raft.node_id(), probes_from(&self.tools, &self.views, id, published.seen.clone()));
+        self.raft.read(|state| {
+            let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
+            let (policy, snapshot) = (state.policy_of(id), &published.seen);
+            let readiness = readiness::evaluate(state, cluster, &probes);
+            let is_settled = snapshot.now_ms.saturating_sub(snapshot.shape_since_ms) >= SETTLED_MS;
+            let answer = Some(&readiness.primary_loss).filter(|_| is_settled);
+            let mut of_members = member_problems(me, state, cluster, snapshot, answer);
+            let of_readiness = answer.and_then(|answer| {
+                let others = published.problems.iter().map(|problem| (problem.code, problem.severity));
+                let others = others.chain(of_members.iter().map(|problem| (problem.code, problem.severity)));
+                readiness_problem(me, cluster, answer, others)
+            });
+            of_members.extend(of_readiness);
+            if let Some(cache) = self.current_cache(state) {
+                let (fingerprint, at_ms) = (Fingerprint::new(snapshot, policy), self.tools.now_ms());
+                let evaluation = Evaluation { fingerprint, at_ms, problems: of_members.clone(), readiness };
+                cache.insert(id.clone(), state.last_change_index(), evaluation);
+            }
+            let of_primary = published.problems.iter().map(|problem| problem_view(me, policy, problem));
+            of_primary.chain(of_members).collect()
+        })
+    }
+
+    /// Returns the problems that this node sees. In a large fleet, those of the members may come from the cache.
+    pub(super) fn recent_local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
+        self.cached_problems(id).unwrap_or_else(|| self.local_problems(id))
+    }
+
+    fn cached_problems(&self, id: &ClusterId) -> Option<Vec<ProblemView>> {
+        let ((of_primary, fingerprint), me) = (self.views.summary(id)?, self.raft.node_id());
+        self.raft.read(|state| {
+            let of_members = self.current_cache(state)?.get(id, fingerprint, self.tools.now_ms())?;
+            let of_primary = of_primary.iter().map(|problem| problem_view(me, state.policy_of(id), problem));
+            Some(of_primary.chain(of_members).collect())
+        })
+    }
+
+    /// Returns the cache without the entries that `state` outdates, or `None` in a small fleet.
+    pub(super) fn current_cache(&self, state: &State) -> Option<&ProblemCache> {
+        let cache = (state.clusters.len() > UNCACHED_CLUSTERS_MAX).then(|| self.views.problem_cache())?;
+        cache.follow_log(state.last_change_index(), |since| state.changed_since(since));
+        Some(cache)
+    }
+
+    /// Evaluates the clusters of a large fleet in turn, which keeps the cache of their problems current. Never
+    /// returns.
+    pub async fn refresh_problems(self: Arc<Self>) {
+        let mut ticks = tokio::time::interval(REFRESH_PERIOD / REFRESH_STEPS);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut after: Bound<ClusterId> = Bound::Unbounded;
+        loop {
+            ticks.tick().await;
+            let due: Vec<ClusterId> = self.raft.read(|state| {
+                let total = state.clusters.len();
+                let count =
+                    if total > UNCACHED_CLUSTERS_MAX { total.div_ceil(REFRESH_STEPS as usize) } else { 0 };
+                let rest = state.clusters.range::<ClusterId, _>((after.as_ref(), Bound::Unbounded));
+                rest.chain(&state.clusters).take(count).map(|(id, _)| id.clone()).collect()
+            });
+            for id in due {
+                self.local_problems(&id);
+                after = Bound::Excluded(id);
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Returns the problems that each other node sees in one cluster or in all. Nodes that do not respond in
+    /// time are left out.
+    pub(super) async fn remote_problems(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
+        self.query_other_nodes(|mut client| {
+            let request =
+                pb::ListProblemsRequest { cluster: cluster.to_owned(), stale: true, ..Default::default() };
+            async move { Some(client.list_problems(request).await.ok()?.into_inner().problems) }.boxed()
+        })
+        .await
+    }
+
+    /// Returns a cluster's members as each other node sees them. Nodes that do not respond in time are left
+    /// out.
+    pub(super) async fn remote_members(&self, cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
+        self.query_other_nodes(|mut client| {
+            let request = pb::GetClusterRequest { cluster: cluster.0.clone(), stale: true };
+            async move { Some(client.get_cluster(request).await.ok()?.into_inner().members) }.boxed()
+        })
+        .await
+    }
+
+    async fn query_other_nodes<T>(
+        &self,
+        request: impl Fn(TopologyClient<PeerChannel>) -> BoxFuture<'static, Option<T>> + Sync,
+    ) -> BTreeMap<u64, T> {
+        let raft = &self.raft;
+        let status = raft.status();
+        let silent = |node: &u64| {
+            status.peers.get(node).and_then(|peer| peer.answered).is_some_and(|age| age > PEER_SILENCE_LIMIT)
+        };
+        let others = status.membership.nodes.keys().filter(|node| **node != raft.node_id() && !silent(node));
+        let query = async |node: u64| {
+            let client = TopologyClient::new(raft.peer_channel(node).ok()?);
+            let client = client.max_decoding_message_size(crate::api::RESPONSE_BYTES_MAX);
+            Some((node, tokio::time::timeout(PEER_TIMEOUT, request(client)).await.ok()??))
+        };
+        futures::future::join_all(others.copied().map(query)).await.into_iter().flatten().collect()
+    }
+}
+
+/// Evaluates the problem table for every member. `answer` is the cluster's readiness, once its topology has settled.
+fn member_problems(
+    node: u64,
+    state: &State,
+    cluster: &Cluster,
+    snapshot: &ProbeSnapshot,
+    answer: Option<&Answer>,
+) -> Vec<ProblemView> {
+    let policy = state.policy_of(&cluster.id);
+    let view = View {
+        cluster,
+        observations: &snapshot.observations,
+        policy,
+        downtimes: &state.downtimes,
+        orders: &state.orders,
+        now_ms: snapshot.now_ms,
+        urgent_round_done_ms: None,
+        recoveries_running: cluster.slot.is_some() || snapshot.settles,
+        moving: &snapshot.moving,
+    };
+    let mut obstacles = answer.into_iter().flat_map(|answer| &answer.obstacles);
+    let no_candidate = obstacles.find_map(|obstacle| match &obstacle.cause {
+        Cause::Refused(refusal @ (Refusal::NoSafeCandidate { .. } | Refusal::TooFewAckers { .. })) => {
+            Some(refusal)
+        }
+        _ => None,
+    });
+    let problems = members::problems(&view, no_candidate);
+    problems.iter().map(|problem| problem_view(node, policy, problem)).collect()
+}
+
+fn problem_view(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
+    ProblemView {
+        code: problem.code,
+        orchestrator: problem.orchestrator,
+        class: problem.class,
+        severity: problem.severity,
+        repair: match problem.repair {
+            Repair::ReplacePrimary => "replace_primary",
+            Repair::MoveReplicas => "move_replicas",
+            Repair::AdjustAckers if policy.semi_sync_ackers != Ackers::AsTheyAre => "adjust_ackers",
+            Repair::OpenPrimary if repairable::makes_primary_writable(policy) => "open_primary",
+            Repair::RestoreDesiredState => "restore_desired_state",
+            Repair::AdjustAckers | Repair::OpenPrimary | Repair::StandingOrder | Repair::Nothing => "nothing",
+        },
+        server: Some(problem.subject.clone()),
+        text: problem.text.clone(),
+        nodes: vec![node],
+    }
+}

@@ -1,0 +1,56 @@
+//! P15: a server whose data has diverged from the primary's is never shown as healthy. Transactions are compared by
+//! their identity, so a reused GTID hides nothing.
+
+use quorate::core::{analysis::Severity, structure::MemberState};
+
+use super::Check;
+use crate::{
+    fleet::{ServerNo, log::Payload},
+    trace::Event,
+    world::World,
+};
+
+pub struct Diverged;
+
+impl Check for Diverged {
+    fn id(&self) -> &'static str {
+        "P15 diverged servers are not shown as healthy"
+    }
+
+    fn on_event(&mut self, _: u64, _: &Event, _: &World) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn end(&mut self, world: &World) -> Result<(), String> {
+        let (Some(cluster), Some(primary)) = (world.group.state.clusters.values().next(), world.primary())
+        else {
+            return Ok(());
+        };
+        let problems = world.shown_problems();
+        for member in cluster.members.values().filter(|member| member.state == MemberState::Normal) {
+            let Some(no) = world.server_at(&member.address).filter(|no| has_diverged(world, *no, primary))
+            else {
+                continue;
+            };
+            let mut shown = problems.iter().filter(|problem| problem.severity != Severity::Info);
+            let is_shown = shown.any(|problem| problem.subject == member.server)
+                || cluster.unresolved_rewind().is_some()
+                || world.group.state.downtimes.contains_key(&member.server);
+            if !is_shown {
+                return Err(format!(
+                    "server {} has rows that the primary lacks, and no problem is shown for it",
+                    no.0
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a server has applied rows that the primary lacks.
+pub fn has_diverged(world: &World, no: ServerNo, primary: ServerNo) -> bool {
+    let of_primary: std::collections::BTreeSet<_> =
+        world.fleet.server(primary).log.entries().iter().map(|entry| entry.txn.id).collect();
+    let mut entries = world.fleet.server(no).log.entries().iter();
+    entries.any(|entry| matches!(entry.txn.payload, Payload::Rows(_)) && !of_primary.contains(&entry.txn.id))
+}

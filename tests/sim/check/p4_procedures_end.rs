@@ -1,0 +1,45 @@
+//! P4: once the faults are over, every drain, return, drill and reseed ends.
+
+use super::Check;
+use crate::{trace::Event, world::World};
+use quorate::core::replicated::reseed::{Reseed, ReseedStage};
+
+pub struct ProceduresEnd;
+
+impl Check for ProceduresEnd {
+    fn id(&self) -> &'static str {
+        "P4 a procedure ends"
+    }
+
+    fn on_event(&mut self, _: u64, _: &Event, _: &World) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn end(&mut self, world: &World) -> Result<(), String> {
+        let state = &world.group.state;
+        // `converges` judges the recoveries and operations for which a procedure may be waiting.
+        if state.operations.values().any(|operation| !operation.course.ended())
+            || state.recoveries.values().any(|recovery| recovery.running())
+        {
+            return Ok(());
+        }
+        let drains =
+            state.drains.values().filter(|drain| drain.is_running()).map(|drain| ("drain", drain.id));
+        let drills = state.drills.running.values().map(|drill| ("drill", drill.record.id));
+        let is_catching_up = |reseed: &&Reseed| {
+            let channels =
+                world.server_at(&reseed.address).map_or(&[][..], |no| &world.fleet.server(no).channels);
+            reseed.stage == ReseedStage::CatchingUp
+                && channels.iter().any(|channel| channel.applier_running && !channel.relay.is_empty())
+        };
+        let reseeds = state
+            .running_reseeds()
+            .filter(|reseed| !is_catching_up(reseed))
+            .map(|reseed| ("reseed", reseed.id));
+        drains
+            .chain(drills)
+            .chain(reseeds)
+            .next()
+            .map_or(Ok(()), |(kind, id)| Err(format!("{kind} {id} is still running")))
+    }
+}
