@@ -185,6 +185,7 @@ impl Default for Limits {
 /// Listen addresses.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[allow(rustdoc::broken_intra_doc_links)] // the comment is shown to users
 pub struct Listen {
     /// HOST:PORT for other nodes.
     pub node: Address,

@@ -280,6 +280,7 @@ pub enum Command {
     #[command(after_help = DISCOVER_HELP)]
     Discover {
         /// HOST[:PORT] of any server in the cluster (default port: 3306).
+        #[allow(rustdoc::broken_intra_doc_links)] // the comment is shown to users
         #[arg(
             default_value = "",
             hide_default_value = true,
@@ -308,6 +309,7 @@ pub enum Command {
     )]
     TakeOver {
         /// HOST[:PORT] of any server in the cluster (default port: 3306).
+        #[allow(rustdoc::broken_intra_doc_links)] // the comment is shown to users
         address: String,
         /// Name for the cluster, if it is new.
         #[arg(long)]

@@ -59,7 +59,7 @@ pub enum Payload {
 /// The content of a snapshot.
 #[derive(Serialize, Deserialize)]
 pub struct SnapshotImage {
-    /// The format that a reader must support, at most the writer's [`SNAPSHOT_FORMAT`].
+    /// The format that a reader must support, at most the writer's `SNAPSHOT_FORMAT`.
     pub format: u32,
     /// The writer's Quorate version.
     pub version: String,

@@ -63,7 +63,7 @@ impl ReadError {
     }
 }
 
-/// Reads the facts of one server. It caches the server's [`Profile`] across sessions, so that a new session
+/// Reads the facts of one server. It caches the server's `Profile` across sessions, so that a new session
 /// needs only one round trip after its login.
 #[derive(Debug, Clone, Default)]
 pub struct FactsReader {

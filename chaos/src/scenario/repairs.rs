@@ -240,7 +240,7 @@ async fn drain_outlives_leader(env: &mut TestEnv<'_>) -> Result<()> {
     let (old, frozen, leader) = (env.primary(), env.topology.server(4), env.group.leader().await?);
     let since = env.mark_fault();
     env.confirm_fault();
-    // The drain waits for this replica's facts for three seconds, which is longer than its client lives.
+    // A frozen replica holds the drain up for longer than its client lives.
     frozen.signal(Signal::STOP)?;
     let args = ["drain", &old.address(), "--for", "10m", "--why", "a new disk"];
     let (code, output) = env.group.run(&env.group.endpoints(), &args, 2).await?;

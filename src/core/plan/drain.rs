@@ -10,7 +10,7 @@ use super::{
 use crate::{
     refusal::{Refusal, format_seconds},
     replicated::{
-        Ending, Operation, OperationStatus, Outcome, Recovery, State,
+        Ending, EventKind, Operation, OperationStatus, Outcome, Recovery, State,
         drain::{Drain, DrainFailure, DrainGoal, DrainPart, DrainStage, DrainUpdate, IDLE_LIMIT_MS},
     },
     structure::Cluster,
@@ -148,17 +148,30 @@ impl<'a> DrainView<'a> {
     }
 
     /// Returns the request id under which a step is committed, and the id of its record if it has been. The log
-    /// remembers refusals too, so each one moves on to another request id.
+    /// remembers refusals too, so each one moves on to another request id. So does an interrupted switchover.
     fn request(&self, step: &str) -> (String, Option<u64>) {
         let mut attempt = 0;
         loop {
-            let id = format!("drain-{}-{}-{step}.{attempt}", self.drain.id, self.index);
+            let id_of = |attempt| format!("drain-{}-{}-{step}.{attempt}", self.drain.id, self.index);
+            let id = id_of(attempt);
             match self.state.requests.get(&id) {
                 None => return (id, None),
-                Some(Outcome::Done { id: record, .. }) => return (id, Some(*record)),
+                Some(Outcome::Done { id: record, .. })
+                    if !self.was_interrupted(*record)
+                        && !self.state.requests.contains_key(&id_of(attempt + 1)) =>
+                {
+                    return (id, Some(*record));
+                }
                 Some(_) => attempt += 1,
             }
         }
+    }
+
+    /// Returns whether a switchover was cancelled because its leader had stopped before the point of no return.
+    fn was_interrupted(&self, recovery: u64) -> bool {
+        let mut later = self.state.audit.iter().rev().take_while(|entry| entry.index > recovery);
+        self.state.recoveries.get(&recovery).is_some_and(|record| record.ending == Some(Ending::Cancelled))
+            && later.any(|entry| entry.kind == EventKind::TakenOver && entry.recovery == Some(recovery))
     }
 
     fn after_operation(&self, cluster: &Cluster, operation: &Operation, now_ms: u64) -> DrainAction {

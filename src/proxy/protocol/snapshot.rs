@@ -142,7 +142,7 @@ pub struct Snapshot {
     values: Vec<Option<String>>,
 }
 
-/// The schema and the values of [`CONTEXT`]. A context without a schema sorts first, because a session cannot
+/// The schema and the values of `CONTEXT`. A context without a schema sorts first, because a session cannot
 /// return to having none.
 pub type Context<'a> = (Option<&'a str>, &'a [Option<String>]);
 
