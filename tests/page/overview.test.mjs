@@ -196,7 +196,7 @@ test('a view that could not be loaded appears once the node is back', async cont
 
 test('routine events are folded away, and backticks become code', async context => {
   const routine = 'node 2 reports the primary as healthy'
-  const { node, page } = await open(context, 'cluster/orders', state => state.events = [event(1, { text: 'set `lag_s` to 5' }), event(2, { kind: 'verdict', text: routine })])
+  const { node, page } = await open(context, 'cluster/orders', state => state.events = [event(1, { text: 'set `lag_s` to 5' }), event(2, { kind: 'verdict', text: routine, routine: true })])
   await page.locator('.event code').getByText('lag_s').waitFor()
   assert.equal(await page.getByText(routine).count(), 0)
   await page.getByRole('button', { name: 'Show 1 routine event' }).click()

@@ -97,7 +97,7 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
 /** Returns the record of a failover of `orders` from db1 to db2. @param {number} id @param {object} [overrides] */
 export function recovery(id, overrides = {}) {
   const [old, promoted, other] = [1, 2, 3].map(number => member(number).address)
-  const step = (/** @type {string} */ step, /** @type {string} */ server, /** @type {number} */ at_ms, /** @type {number} */ took_ms, outcome = 'done') => ({ step, server, node: 1, outcome, at_ms, took_ms })
+  const step = (/** @type {string} */ step, /** @type {string} */ server, /** @type {number} */ at_ms, /** @type {number} */ took_ms, outcome = 'done') => ({ step, server, node: 1, outcome, result: outcome.startsWith('done') ? 'done' : 'failed', at_ms, took_ms })
   const verdict = (/** @type {number} */ node) => ({
     node, voter: true, finding: 'DeadPrimary', hard: true, text: `${old} refuses connections; both replicas have lost their connection to it`, age_ms: 4 * node, not_counted: '',
     replicas: [promoted, other].map(address => ({ address, sign: 'lost' })),
