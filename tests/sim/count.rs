@@ -68,7 +68,7 @@ pub const MODEL_STATES: &[&str] = &[
     "verdict withdrawn while a start was proposed",
     "identity changed",
     "identity changed mid-recovery",
-    "primary lost for good",
+    "primary lost permanently",
     "drain done",
     "drain failed",
     "drain taken over",

@@ -246,7 +246,7 @@ async fn drain_outlives_leader(env: &mut TestEnv<'_>) -> Result<()> {
     let (code, output) = env.group.run(&env.group.endpoints(), &args, 2).await?;
     env.group.node(leader).kill().await?;
     frozen.signal(Signal::CONT)?;
-    ensure!(code == 124, "the client ended by itself: {output}");
+    ensure!(code == 124, "the client exited before its timeout: {output}");
     env.await_recovery(&[], since).await?;
     let done = format!("drain {}: done", old.address());
     wait::until("the drain to end", REPAIR_TIMEOUT, async || {

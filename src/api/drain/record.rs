@@ -83,7 +83,7 @@ pub async fn start_or_follow(
     })?;
     if has_failed {
         let change = Change::UpdateDrain { drain: id, update: Box::new(DrainUpdate::FailureReported) };
-        // If this is not committed, a repetition is told of the failure once more.
+        // If this is not committed, a repeated request gets the same failure again.
         drop(dispatcher.backend.submit(change, &request.by, None).await);
     }
     Ok(status)

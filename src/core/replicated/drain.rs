@@ -12,7 +12,7 @@ use quorate_model::server::{ClusterId, ServerId};
 /// The maximum number of running drains. As many ended ones are kept for their clients.
 pub const DRAINS_MAX: usize = 256;
 
-/// A drain that was held up for this long changes no more servers, because nobody expects that any more.
+/// After this long without progress a drain stops, because a later switchover would be unexpected.
 pub const IDLE_LIMIT_MS: u64 = 600_000;
 
 /// What is to happen to the servers.
@@ -56,7 +56,7 @@ pub struct Drain {
     pub updated_wall_ms: u64,
     /// Whether it was ever held up for longer than [`IDLE_LIMIT_MS`].
     pub is_stale: bool,
-    /// Whether a client has been told that a part has failed. Its next request starts a new drain.
+    /// Whether a failure has been returned to a client. Its next request starts a new drain.
     pub is_failure_reported: bool,
 }
 

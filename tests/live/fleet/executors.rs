@@ -93,7 +93,7 @@ struct Servers {
 struct Shared {
     fleet: Fleet,
     outputs: Vec<ServerOutput>,
-    /// The sessions that executors have closed, until the fleet is told.
+    /// The sessions that executors have closed, until the fleet is notified.
     closed: Vec<SessionNo>,
 }
 

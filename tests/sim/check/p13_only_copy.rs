@@ -1,5 +1,5 @@
-//! P13: no statement of Quorate destroys the only copy of a committed transaction. That is one whose client was
-//! told so, or an errant one. Another server must still hold it, or a reseed must have saved it.
+//! P13: no statement of Quorate destroys the only copy of a committed transaction. That is an acknowledged
+//! or an errant one. Another server must still hold it, or a reseed must have saved it.
 
 use std::collections::BTreeMap;
 

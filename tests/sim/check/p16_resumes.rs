@@ -1,6 +1,6 @@
 //! P16: when a safe promotion exists, writes resume within a bound and without an operator.
 //!
-//! This is tried on whatever the faults have left behind. Once a run is quiescent, its primary dies for good. In some
+//! This is tried on whatever the faults have left behind. Once a run is quiescent, its primary dies permanently. In some
 //! semi-sync runs a replica is frozen first, so that the failover is refused until that replica is back.
 
 use quorate::core::structure::{Durability, MemberState};
@@ -27,8 +27,8 @@ pub async fn lose_the_primary(sim: &Sim) {
         let frozen = Some(replica).filter(|_| world.semi_sync_acks.is_some() && world.seed.is_multiple_of(3));
         frozen.into_iter().for_each(|no| world.fleet.freeze(no, world.now));
         world.fleet.kill(primary, Kill::Process, world.now);
-        world.log_message(format!("THE PRIMARY, SERVER {}, DIES FOR GOOD; frozen: {frozen:?}", primary.0));
-        world.counts.record("primary lost for good");
+        world.log_message(format!("THE PRIMARY, SERVER {}, IS LOST; frozen: {frozen:?}", primary.0));
+        world.counts.record("primary lost permanently");
         Some((primary, frozen, world.now))
     });
     let Some((primary, frozen, died_ms)) = lost else { return };
