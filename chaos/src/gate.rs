@@ -26,11 +26,17 @@ use self::{
     load::Load,
 };
 
+/// The exit code of `timeout` when the limit is reached.
+const TIMED_OUT: i32 = 124;
+
 #[derive(Args)]
 pub struct GateArgs {
     /// What to run. The workspace must have been built with `cargo build --workspace --all-targets`.
     #[arg(required = true)]
     parts: Vec<Part>,
+    /// Seed of the scenarios, to repeat an earlier run [default: random]
+    #[arg(long, env = "QUORATE_GATE_SEED")]
+    seed: Option<u16>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -65,7 +71,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Runs the parts, and prints what took longest, what was skipped or retried, and why something failed.
 pub fn command(args: &GateArgs) -> Result<u8> {
-    let all = jobs::list(&args.parts)?;
+    let all = jobs::list(&args.parts, args.seed.unwrap_or_else(rand::random))?;
     let at = |places: &[Place]| {
         all.iter().filter(|job| places.contains(&job.place)).cloned().collect::<VecDeque<_>>()
     };
@@ -111,7 +117,7 @@ impl Gate {
     fn run(&self, job: Job) -> Ended {
         let began = Instant::now();
         let (code, output) = capture(&job).unwrap_or_else(|error| (None, format!("error: {error:#}")));
-        println!("--- {}\n{}", job.name, output.trim());
+        println!("--- {} ({} s)\n{}", job.name, began.elapsed().as_secs(), output.trim());
         Ended { job, code, output, took: began.elapsed(), peak_load: self.load.peak_since(began) }
     }
 
@@ -156,7 +162,11 @@ fn capture(job: &Job) -> Result<(Option<i32>, String)> {
         std::env::temp_dir().join(format!("gate-{}-{}", std::process::id(), NUMBER.fetch_add(1, SeqCst)));
     let file = std::fs::File::create(&path)?;
     let status = job.command().stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).status()?;
-    let output = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
+    let mut output = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
+    if status.code().is_none_or(|code| code == TIMED_OUT) {
+        let last = output.lines().last().unwrap_or_default().to_owned();
+        output += &format!("\nerror: it was killed or ran out of time ({status}). Its last line: {last}\n");
+    }
     std::fs::remove_file(&path)?;
     Ok((status.code(), output))
 }

@@ -188,7 +188,7 @@ impl Record {
         }
     }
 
-    /// Returns the line from which `scripts/retry` learns how the run failed; `None` if it passed or was
+    /// Returns the line from which the gate learns how the run failed; `None` if it passed or was
     /// skipped.
     ///
     /// The run counts as a missed deadline only if every check ran and found nothing.

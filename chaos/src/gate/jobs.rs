@@ -42,9 +42,11 @@ pub struct Job {
 }
 
 impl Job {
+    /// Returns the command. Its process group is ended at the time limit, or when the gate is interrupted.
     pub fn command(&self) -> Command {
-        let mut command = Command::new("nice");
-        command.args(["-n", if self.place == Place::Background { "19" } else { "0" }]);
+        let (niceness, limit) = if self.place == Place::Background { ("19", "45m") } else { ("0", "12m") };
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "TERM", "timeout", "--kill-after=10", limit, "nice", "-n", niceness]);
         // One test needs a variable that `cargo test` sets.
         command.env("CARGO_PKG_NAME", "quorate");
         command.arg(&self.program).args(&self.args).current_dir(&self.directory);
@@ -52,7 +54,7 @@ impl Job {
     }
 }
 
-pub fn list(parts: &[Part]) -> Result<Vec<Job>> {
+pub fn list(parts: &[Part], seed: u16) -> Result<Vec<Job>> {
     let mut jobs = Vec::new();
     for program in test_programs()? {
         let name = program.name.as_str();
@@ -68,7 +70,7 @@ pub fn list(parts: &[Part]) -> Result<Vec<Job>> {
     if parts.contains(&Part::Chaos) {
         let list = std::fs::read_to_string(paths::root().join("scripts/chaos.list"))?;
         let (program, directory) = (std::env::current_exe()?, paths::root().to_owned());
-        for (name, place) in scenarios(&list, rand::random()) {
+        for (name, place) in scenarios(&list, seed) {
             let args = name.split_whitespace().map(str::to_owned).collect();
             jobs.push(Job { name, place, program: program.clone(), args, directory: directory.clone() });
         }
@@ -112,7 +114,7 @@ fn live_jobs(program: &Job) -> Vec<Job> {
     let job = |name: &str, filter: Vec<String>| Job {
         name: format!("live {name}"),
         place: Place::Shared,
-        args: [program.args.clone(), vec!["--test-threads=1".into()], filter].concat(),
+        args: [vec!["--test-threads=1".into()], filter].concat(),
         ..program.clone()
     };
     let rest = LIVE_MODULES.iter().map(|module| format!("--skip={module}::")).collect();
