@@ -22,7 +22,7 @@ use crate::{legacy::QUERY_ALERT, replicated::audit::EventSubject};
 use quorate_model::{
     address::Address,
     facts::{ListedReplica, Receiver, ServerFacts},
-    server::{Flavor, ServerId},
+    server::{Flavor, Identity, ServerId},
     site::Site,
     text::sanitize_text,
 };
@@ -216,12 +216,29 @@ pub(super) fn listed(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn adopt(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
     let listed = all_listed(cx).find(|listed| listed.address.to_string() == subject)?;
     let Response::Facts { read, unique } = response else { return None };
-    let adopted =
-        read.get(&listed.address)?.as_ref().map_err(String::clone).and_then(|facts| match listed.moved {
-            Some(member) => at_new_address(cx, member, &listed.address, facts),
-            None => adopt_new_replica(cx, &listed, facts, unique),
-        });
+    let adopted = match (read.get(&listed.address)?, listed.moved) {
+        (Err(why), _) => Err(NotAdopted::Unread(why.clone())),
+        (Ok(facts), Some(member)) => at_new_address(cx, member, &listed.address, facts),
+        (Ok(facts), None) => adopt_new_replica(cx, &listed, facts, unique),
+    };
     Some(adopted.unwrap_or_else(|why| Task::Fail(format!("{}: {why}", listed.address))))
+}
+
+/// Why the server at a listed address is not recorded.
+#[derive(Debug, thiserror::Error)]
+enum NotAdopted {
+    #[error("{0}")]
+    Unread(String),
+    #[error("it is not the server that was at {0}")]
+    AnotherServer(Address),
+    #[error("the server there is {found}, but its source lists server_id {listed_id}")]
+    NotListed { found: Identity, listed_id: u32 },
+    #[error("another group of nodes manages it: {marker} (group {group})")]
+    OtherGroup { marker: String, group: String },
+    #[error("it does not replicate from {0}, which lists it")]
+    OtherSource(Address),
+    #[error("it is already a member at another address")]
+    AlreadyMember,
 }
 
 fn at_new_address(
@@ -229,12 +246,12 @@ fn at_new_address(
     member: &Member,
     address: &Address,
     facts: &ServerFacts,
-) -> Result<Task, String> {
+) -> Result<Task, NotAdopted> {
     let is_same = recognise::identify_by_marker(&cx.cluster.id, &member.identity, facts)
         != IdentityMatch::Another
         && facts.channels.iter().any(|channel| cx.cluster.source_of(channel).is_some());
     if !is_same {
-        return Err(format!("it is not the server that was at {}", member.address));
+        return Err(NotAdopted::AnotherServer(member.address.clone()));
     }
     let now = Member { identity: facts.identity.clone(), address: address.clone(), ..member.clone() };
     Ok(update(cx, vec![now], format!("{} is at {address} now", member.address)))
@@ -245,13 +262,10 @@ fn adopt_new_replica(
     listed: &Listed<'_>,
     facts: &ServerFacts,
     unique: String,
-) -> Result<Task, String> {
+) -> Result<Task, NotAdopted> {
     let Listed { entry, address, source, source_facts, .. } = listed;
     if !is_listed(entry, facts) {
-        return Err(format!(
-            "the server there is {}, but its source lists server_id {}",
-            facts.identity, entry.server_id
-        ));
+        return Err(NotAdopted::NotListed { found: facts.identity.clone(), listed_id: entry.server_id });
     }
     // An ownership marker that came by replication says nothing about who manages the replica.
     let replicated = source_facts.claims.as_deref().unwrap_or_default();
@@ -260,14 +274,14 @@ fn adopt_new_replica(
     if let Some(marker) = foreign
         .find(|marker| marker.is_table() && !replicated.iter().any(|known| known.has_same_owner(marker)))
     {
-        return Err(format!("another group of nodes manages it: {} (group {})", marker.says, marker.group));
+        return Err(NotAdopted::OtherGroup { marker: marker.says.clone(), group: marker.group.clone() });
     }
     let Some(channel) = facts.channel_from(&source_facts.identity, &source.address, "") else {
-        return Err(format!("it does not replicate from {}, which lists it", source.address));
+        return Err(NotAdopted::OtherSource(source.address.clone()));
     };
     let member = member_of(address, facts, cx.state.datacenter_of(address), || unique.clone());
     if cx.state.cluster_of(&member.server).is_some() {
-        return Err("it is already a member at another address".into());
+        return Err(NotAdopted::AlreadyMember);
     }
     let member = Member { source: Some(source.server.clone()), channel: channel.name.clone(), ..member };
     Ok(update(cx, vec![member], format!("new replica {address}")))

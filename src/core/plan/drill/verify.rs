@@ -8,6 +8,7 @@ use crate::{
     structure::{Durability, Member},
 };
 use quorate_model::{
+    address::Address,
     facts::{Channel, ServerFacts},
     gtid::GtidSet,
     server::ServerId,
@@ -44,7 +45,7 @@ impl Verification {
                 _ if member.server == *primary => expected.check_primary(member, primary_facts),
                 // The server joined the cluster during the drill.
                 _ if expected.source_of(&member.server).is_none() => Ok(()),
-                None => Err("does not respond".into()),
+                None => Err(Mismatch::Unreachable),
                 Some(facts) => expected.check_replica(member, facts),
             };
             findings.extend(result.err().map(|why| format!("{} {why}", member.address)));
@@ -60,6 +61,33 @@ pub fn summarize(findings: &[String]) -> String {
         0 => shown,
         more => format!("{shown}; and {more} more"),
     }
+}
+
+/// How a server differs from what the drill expects. The text follows the server's address.
+#[derive(Debug, thiserror::Error)]
+enum Mismatch {
+    #[error("does not respond")]
+    Unreachable,
+    #[error("is not writable")]
+    ReadOnly,
+    #[error("is writable")]
+    Writable,
+    #[error("is not protected by semi-sync as it was before")]
+    Unprotected,
+    #[error("has a delay of {found_s} s instead of {expected_s} s")]
+    Delay { found_s: u64, expected_s: u64 },
+    #[error("has not received the primary's transactions {0}")]
+    NotReceived(GtidSet),
+    #[error("has not applied the primary's transactions {0}")]
+    NotApplied(GtidSet),
+    #[error("had a source that is no longer a member")]
+    SourceForgotten,
+    #[error("does not replicate from {0}")]
+    OtherSource(Address),
+    #[error("cannot replicate from {0}: error {1}, {2}")]
+    Broken(Address, u32, String),
+    #[error("has a replication thread from {0} that is not running")]
+    Stopped(Address),
 }
 
 struct Expected<'a> {
@@ -83,16 +111,16 @@ impl Expected<'_> {
         }
     }
 
-    fn check_primary(&self, member: &Member, facts: &ServerFacts) -> Result<(), String> {
+    fn check_primary(&self, member: &Member, facts: &ServerFacts) -> Result<(), Mismatch> {
         if !facts.writable() {
-            return Err("is not writable".into());
+            return Err(Mismatch::ReadOnly);
         }
         if let Durability::SemiSync { acks, .. } = &self.view.drill.durability {
             let is_recorded = matches!(&self.view.cluster.durability, Durability::SemiSync { acks: now, .. } if now == acks);
             let is_active = facts.semi_sync.source_status != Some(false)
                 && facts.semi_sync.source_clients.is_none_or(|clients| clients >= *acks);
             if !is_recorded || !is_active {
-                return Err("is not protected by semi-sync as it was before".into());
+                return Err(Mismatch::Unprotected);
             }
         }
         // A primary has a source only if it has a co-primary.
@@ -102,51 +130,46 @@ impl Expected<'_> {
         }
     }
 
-    fn check_replica(&self, member: &Member, facts: &ServerFacts) -> Result<(), String> {
+    fn check_replica(&self, member: &Member, facts: &ServerFacts) -> Result<(), Mismatch> {
         let channel = self.running_channel(member, facts)?;
         if member.is_binlog_server() {
             return Ok(());
         }
         if facts.writable() {
-            return Err("is writable".into());
+            return Err(Mismatch::Writable);
         }
         let delay_s = self.view.drill.start.delays.get(&member.server).copied().unwrap_or(0);
         if channel.delay_s != delay_s {
-            return Err(format!("has a delay of {} s instead of {delay_s} s", channel.delay_s));
+            return Err(Mismatch::Delay { found_s: channel.delay_s, expected_s: delay_s });
         }
         if !facts.gtid_on || self.is_below_delayed_replica(&member.server) {
             return Ok(());
         }
-        let (held, verb) = match delay_s > 0 || channel.filtered {
-            true => (facts.executed_or_received(), "received"),
-            false => (facts.executed.clone(), "applied"),
-        };
+        let only_receives = delay_s > 0 || channel.filtered;
+        let held = if only_receives { facts.executed_or_received() } else { facts.executed.clone() };
         match held.contains(self.position) {
             true => Ok(()),
-            false => {
-                Err(format!("has not {verb} the primary's transactions {}", self.position.subtract(&held)))
-            }
+            false if only_receives => Err(Mismatch::NotReceived(self.position.subtract(&held))),
+            false => Err(Mismatch::NotApplied(self.position.subtract(&held))),
         }
     }
 
     /// Returns the member's channel from its expected source, if both of its threads are running.
-    fn running_channel<'f>(&self, member: &Member, facts: &'f ServerFacts) -> Result<&'f Channel, String> {
+    fn running_channel<'f>(&self, member: &Member, facts: &'f ServerFacts) -> Result<&'f Channel, Mismatch> {
         let source = self.source_of(&member.server).and_then(|source| self.view.cluster.members.get(source));
-        let source = source.ok_or("had a source that is no longer a member")?;
+        let source = source.ok_or(Mismatch::SourceForgotten)?;
         let channel = facts.channel_from(&source.identity, &source.address, &member.channel);
         // The next switchover is planned from the recorded sources, so the record must be current as well.
         let is_recorded = member.channels > 1 || member.source.as_ref() == Some(&source.server);
         let Some(channel) = channel.filter(|_| is_recorded) else {
-            return Err(format!("does not replicate from {}", source.address));
+            return Err(Mismatch::OtherSource(source.address.clone()));
         };
         if channel.replicates() {
             return Ok(channel);
         }
         Err(match channel.receiver_error.as_ref().or(channel.applier_error.as_ref()) {
-            Some((number, text)) => {
-                format!("cannot replicate from {}: error {number}, {text}", source.address)
-            }
-            None => format!("has a replication thread from {} that is not running", source.address),
+            Some((number, text)) => Mismatch::Broken(source.address.clone(), *number, text.clone()),
+            None => Mismatch::Stopped(source.address.clone()),
         })
     }
 
