@@ -16,6 +16,7 @@ use super::{
 
 /// The time between SIGTERM and SIGKILL.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(5);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs a program until it exits, and passes each line of its output to `on_line`. When `stop` completes, the
 /// program's process group is terminated. Dropping the future kills the group.
@@ -43,10 +44,13 @@ pub async fn run(
     });
     let mut terminate = pin!(async {
         stop.await;
-        let group = lock(&kill_guard.0).group;
-        if let Some(group) = group {
-            let _ = kill_process_group(group, Signal::TERM);
-        }
+        let signal = async {
+            // The program may be running before the thread that starts it has recorded its group.
+            while lock(&kill_guard.0).group.map(|group| kill_process_group(group, Signal::TERM)).is_none() {
+                sleep(START_POLL_INTERVAL).await;
+            }
+        };
+        let _ = timeout(STOP_GRACE_PERIOD, signal).await;
         sleep(STOP_GRACE_PERIOD).await;
     });
     let mut is_read = false;
@@ -66,9 +70,18 @@ pub async fn run(
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+
     use tokio::sync::Notify;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_program_that_is_stopped_while_it_starts_gets_sigterm() {
+        let program = Program { path: "/bin/cat".into(), ..Program::default() };
+        let status = run(program, |_| {}, async {}).await.unwrap();
+        assert_eq!(status.signal(), Some(Signal::TERM.as_raw()));
+    }
 
     #[tokio::test]
     async fn lines_arrive_while_the_program_runs_and_it_can_clean_up_when_stopped() {
