@@ -7,12 +7,12 @@ use super::real::Tier;
 /// Returns the regression seeds of a tier, with their descriptions.
 pub fn regression_seeds(tier: Tier) -> Vec<(u64, &'static str)> {
     match tier {
-        Tier::A => [BARE, FULL].concat(),
+        Tier::A => [BARE, FULL, COMPLETE].concat(),
         Tier::B => RAFT.to_vec(),
     }
 }
 
-/// Returns whether the seed is a regression seed of either tier.
+/// Returns whether the seed is a regression seed that runs without procedures and varied configuration files.
 pub fn is_known(seed: u64) -> bool {
     [BARE, FULL, RAFT].concat().iter().any(|(known, _)| *known == seed)
 }
@@ -22,7 +22,11 @@ pub fn is_bare(seed: u64) -> bool {
     BARE.iter().any(|(known, _)| *known == seed)
 }
 
-/// Tier A seeds that run with all additions of `generate`.
+/// Tier A seeds that run like any other seed. New regression seeds belong here.
+const COMPLETE: &[(u64, &str)] =
+    &[(517, "a replica's errant transactions are shown while an operation on it waits")];
+
+/// Tier A seeds that run with backups, topology changes and fault combinations.
 const FULL: &[(u64, &str)] = &[
     (374352, "a primary that the leader never reached after its adoption is made writable after a restart"),
     (371405, "a move does not wait for a new source that has lost its own transactions"),

@@ -32,8 +32,12 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "a replica has errant transactions, which the primary lacks",
+        // An operation can wait for minutes, so it must not hide that the data has diverged.
         applies: |s| {
-            is_settled_non_primary(s) && s.member.state == MemberState::Normal && !errant(s).is_empty()
+            !s.is_primary
+                && !s.primary_may_change
+                && s.member.state == MemberState::Normal
+                && !errant(s).is_empty()
         },
         says: |s| format!("{} has errant transactions, which the primary lacks: {}", s.title(), errant(s)),
     },

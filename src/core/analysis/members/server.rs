@@ -92,6 +92,8 @@ pub struct ServerView<'a> {
     /// Whether a recovery is running in the cluster, the probe results are still settling after one, or an
     /// operation is changing this server. The changes that these make are not reported as problems.
     pub recovery_runs: bool,
+    /// Whether a recovery is running or has just ended, so that the primary's facts may be outdated.
+    pub primary_may_change: bool,
     pub policy: &'a Policy,
 }
 
@@ -134,6 +136,7 @@ impl<'a> ServerView<'a> {
             order: view.orders.values().find(|order| order.target.server == member.server),
             nobody: failover_refusal,
             recovery_runs: view.recoveries_running || view.moving.contains(&member.server),
+            primary_may_change: view.recoveries_running,
             policy: view.policy,
         }
     }
