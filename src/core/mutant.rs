@@ -256,7 +256,7 @@ table! {
         "a semi-sync candidate is promoted directly, without its semi-sync replicas";
     SemiSyncNotRestored "semi-sync-not-restored" "P17" ["core/reconcile/semi_sync.rs"]
         "the reconciler does not enable semi-sync on a primary that has restarted";
-    ErrantErasedUnsaved "errant-erased-unsaved" "P13" ["core/plan/arrange/rules.rs"]
+    ErrantErasedUnsaved "errant-erased-unsaved" "P13" ["core/plan/arrange/rules.rs", "core/operation/reseed/copy.rs"]
         "a reseed erases transactions that only its recipient has, without saving them";
     DrainAbandoned "drain-abandoned" "P4" ["daemon/lead/procedure.rs"]
         "a new leader does not continue the drains of its predecessor";

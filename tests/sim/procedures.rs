@@ -25,7 +25,7 @@ use quorate::{
 };
 
 use super::{
-    fault::{Fault, NodeSelector, PlannedFault, When},
+    fault::{Fault, NodeSelector, PlannedFault, ServerSelector, When},
     generate::WARM_UP_MS,
     operator::Operation,
     regressions::is_known,
@@ -75,6 +75,21 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
             scenario.faults.push(PlannedFault { when, for_ms: rng.range(500, 8_000), fault });
         }
     }
+}
+
+/// Makes one in ten MySQL storms end with the reseed of a server that has an errant transaction. A reseed at a random
+/// moment rarely has anything to save.
+pub fn add_errant_reseed(seed: u64, scenario: &mut Scenario) {
+    if seed % 10 != 4 || is_known(seed) || scenario.kind != Kind::Storm || scenario.flavor != Flavor::MySql {
+        return;
+    }
+    let server = scenario.servers.len() - 1;
+    let (when, fault) =
+        (When::At(scenario.faulty_until - 2_000), Fault::WriteErrant(ServerSelector::Server(server)));
+    scenario.faults.push(PlannedFault { when, for_ms: 100, fault });
+    scenario
+        .operations
+        .push((scenario.faulty_until + 6_000, Operation::Procedure(Procedure::Reseed(server))));
 }
 
 /// Returns the command that starts the procedure, or `None` if there is nothing to do.

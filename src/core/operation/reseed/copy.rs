@@ -3,6 +3,7 @@
 
 use super::{Decision, NextAction, ReseedMachine, ReseedStep, Turn, fail, prepare::ensure_isolated, wait};
 use crate::{
+    mutant::{Mutant, is_injected},
     plan::{
         arrange::rules,
         reseed::{
@@ -71,7 +72,8 @@ impl ReseedMachine {
             holds_only_copy(turn.cluster, turn.member, facts, primary)
                 .map_or(Ok(()), |why| Err(fail(why)))?;
         }
-        let more = facts.map(|facts| rules::errant(facts, primary).subtract(&reseed.errant));
+        let compared = facts.filter(|_| !is_injected(Mutant::ErrantErasedUnsaved));
+        let more = compared.map(|facts| rules::errant(facts, primary).subtract(&reseed.errant));
         if let Some(more) = more.filter(|more| !more.is_empty()) {
             return Err(fail(format!("{address} now has errant transactions that were not saved ({more})")));
         }
