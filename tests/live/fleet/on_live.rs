@@ -160,9 +160,13 @@ impl LiveServers {
 /// Resets a server between scripts.
 ///
 /// MySQL has been seen to drop the connection while semi-sync was switched off right after its dump threads
-/// were killed. The reset is not what the scripts compare, so such a server is restarted once and its log is
-/// shown.
+/// were killed. The reset is not what the scripts compare, so a server that drops the connection or hangs
+/// in it is restarted once, and its log is shown.
 async fn reset_or_restart(server: &mut Server, statements: &[&str]) {
+    let reset = async |server: &Server, statements| {
+        let timed_out = |elapsed| Err(("the reset", Error::from(std::io::Error::from(elapsed))));
+        tokio::time::timeout(WAIT_TIMEOUT, reset(server, statements)).await.unwrap_or_else(timed_out)
+    };
     let mut result = reset(server, statements).await;
     if let Err((statement, error @ Error::Io(_))) = &result {
         eprintln!(
