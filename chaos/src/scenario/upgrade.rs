@@ -9,8 +9,8 @@ use std::time::Duration;
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "upgrade",
-        "Nodes are upgraded one by one, downgraded and upgraded again; one primary dies while releases \
-         are mixed, and another afterwards",
+        "Nodes are upgraded one by one, downgraded and upgraded again; a primary is drained and one dies \
+         while releases are mixed, and again afterwards",
         |env| Box::pin(upgrade(env)),
     )
     .starting_on_previous_release(),
@@ -50,10 +50,25 @@ async fn upgrade(env: &mut TestEnv<'_>) -> Result<()> {
         env.record.violations.push("replacing nodes changed a server".into());
     }
     let mut gone = Vec::new();
+    for leader in [last, 1] {
+        lead(env, leader).await?;
+        drain_and_return(env, &gone).await?;
+    }
     fail_over(env, &mut gone, "while releases are mixed").await?;
     replace_all(env, 2..=last, Release::New).await?;
     await_phase(env, "finished").await?;
+    drain_and_return(env, &gone).await?;
     fail_over(env, &mut gone, "under the new release").await
+}
+
+/// Drains the primary, and returns it to service as a replica.
+async fn drain_and_return(env: &mut TestEnv<'_>, gone: &[usize]) -> Result<()> {
+    let (primary, since) = (env.primary().address(), env.mark_fault());
+    env.log_action(format!("{primary} is drained"));
+    env.group.json_with_retry(&["drain", &primary, "--for", "10m", "--why", "upgrading"]).await?;
+    env.await_recovery(gone, since).await?;
+    ensure!(env.record.outcome == Outcome::Recovered, "{primary} was not drained: {}", env.record.reason);
+    env.group.json_with_retry(&["return", &primary]).await.map(drop)
 }
 
 /// Upgrades the nodes while one of them holds the feature level, rolls all of them back, and upgrades them for
