@@ -24,7 +24,7 @@ pub struct MutantsArgs {
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
     /// Number of seeds after which a mutant counts as not caught
-    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
     /// Number of seeds to run in parallel
     #[arg(long, default_value_t = 2)]
