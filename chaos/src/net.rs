@@ -17,11 +17,10 @@ use crate::{
 };
 use anyhow::Result;
 use delay::Delay;
-use rand::Rng;
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 /// A simulated host: an IP address, and its network namespace if it has one.
@@ -59,7 +58,6 @@ impl NetHost {
 pub struct Net {
     namespaces: bool,
     next_host: AtomicU8,
-    next_port: AtomicU16,
     delay: Option<Delay>,
 }
 
@@ -70,10 +68,7 @@ const GATEWAY: &str = "10.77.0.1";
 impl Net {
     /// Returns a network in which everything runs on 127.0.0.1.
     pub fn loopback() -> Net {
-        // Below the kernel's ephemeral range, so that no outgoing connection takes the port of a server that
-        // is down.
-        let first = rand::rng().random_range(10_000..28_000);
-        Net { namespaces: false, next_host: AtomicU8::new(0), next_port: AtomicU16::new(first), delay: None }
+        Net { namespaces: false, next_host: AtomicU8::new(0), delay: None }
     }
 
     /// Creates a bridge in this process's network namespace, which must be a private one (see `reexec`).
@@ -86,7 +81,7 @@ impl Net {
             process::run(&ip, &["addr", "add", &format!("{GATEWAY}/24"), "dev", BRIDGE])?;
             process::run(&ip, &["link", "set", BRIDGE, "up"])?;
         }
-        Ok(Net { namespaces: true, next_host: AtomicU8::new(10), next_port: AtomicU16::new(0), delay: None })
+        Ok(Net { namespaces: true, next_host: AtomicU8::new(10), delay: None })
     }
 
     /// Gives all hosts that are allocated from now on a round trip of `rtt` to each other. The harness and its
@@ -154,16 +149,7 @@ impl Net {
     }
 
     /// Returns a free port. With namespaces every process has its own address, so that is `preferred`.
-    pub fn port(&self, preferred: u16) -> Result<u16> {
-        if self.namespaces {
-            return Ok(preferred);
-        }
-        for _ in 0..1000 {
-            let port = self.next_port.fetch_add(1, Ordering::Relaxed);
-            if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-                return Ok(port);
-            }
-        }
-        Err(harness_failure("no free port on 127.0.0.1"))
+    pub fn port(&self, preferred: u16) -> u16 {
+        if self.namespaces { preferred } else { server_setup::ports::free_port() }
     }
 }

@@ -82,7 +82,7 @@ impl Node {
     /// Writes the node's configuration file and starts it.
     pub async fn start(run: &RunDir, net: &Net, spec: &NodeSpec, id: u64, name: &str) -> Result<Node> {
         let host = net.allocate_host(run).await?;
-        let (node_port, client_port, http_port) = (net.port(7101)?, net.port(7201)?, net.port(7301)?);
+        let (node_port, client_port, http_port) = (net.port(7101), net.port(7201), net.port(7301));
         let dir = run.path().join(format!("{name}-node{id}"));
         std::fs::create_dir_all(&dir)?;
         for (file, account) in [("servers.password", QUORATE), ("replication.password", REPL)] {

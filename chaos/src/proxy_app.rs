@@ -95,7 +95,7 @@ impl Proxy {
     fn start_with(env: &TestEnv<'_>, name: &str, options: &str) -> Result<Proxy> {
         // The proxy runs in the harness's own network namespace, wherever the servers run.
         let net = Net::loopback();
-        let (port, http_port) = (net.port(0)?, net.port(0)?);
+        let (port, http_port) = (net.port(0), net.port(0));
         let (program, mut args) = env.group.client();
         let listen = format!("127.0.0.1:{port}={}{options}", env.topology.server(1).address());
         let http = format!("127.0.0.1:{http_port}");

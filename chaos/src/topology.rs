@@ -110,7 +110,7 @@ impl Topology {
         let mut servers = Vec::new();
         for number in 1..=count {
             let host = net.allocate_host(run).await?;
-            let port = net.port(3306)?;
+            let port = net.port(3306);
             let data = run.path().join(format!("{name}-s{number}"));
             template::copy(&template, &data)?;
             servers.push(Arc::new(Server::start(

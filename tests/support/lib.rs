@@ -6,7 +6,6 @@ pub mod commands;
 pub mod corrupt;
 pub mod fleet;
 pub mod node;
-pub mod ports;
 pub mod states;
 
 use std::path::PathBuf;
@@ -16,3 +15,5 @@ pub fn program() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     test.ancestors().nth(2).unwrap().join("quorate")
 }
+
+pub use server_setup::ports;

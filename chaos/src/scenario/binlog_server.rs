@@ -102,7 +102,7 @@ impl BinlogServer {
         let primary = env.primary();
         let grant = "GRANT SELECT, SHOW DATABASES, SLAVE MONITOR ON *.* TO maxscale";
         primary.admin(&["CREATE USER maxscale IDENTIFIED BY 'reads-accounts'", grant]).await?;
-        let port = env.net.port(3308)?;
+        let port = env.net.port(3308);
         let dir = env.run_dir.path().join(format!("maxscale-{port}"));
         DIRECTORY_SETTINGS
             .iter()

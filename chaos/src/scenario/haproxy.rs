@@ -181,7 +181,7 @@ struct Haproxy {
 impl Haproxy {
     async fn start(env: &TestEnv<'_>) -> Result<Haproxy> {
         let program = install::program(&Bundle::haproxy(), "haproxy")?;
-        let (writes, reads, checks) = (env.net.port(3306)?, env.net.port(3307)?, env.net.port(7300)?);
+        let (writes, reads, checks) = (env.net.port(3306), env.net.port(3307), env.net.port(7300));
         let sample = std::fs::read_to_string(paths::root().join("deploy/haproxy/haproxy.cfg"))?;
         let mut text = sample
             // This host may not open that many files.
@@ -189,7 +189,7 @@ impl Haproxy {
             .replace("127.0.0.1:3306", &format!("127.0.0.1:{writes}"))
             .replace("127.0.0.1:3307", &format!("127.0.0.1:{reads}"))
             .replace("127.0.0.1:7300", &format!("127.0.0.1:{checks}"))
-            .replace("127.0.0.1:7299", &format!("127.0.0.1:{}", env.net.port(7299)?))
+            .replace("127.0.0.1:7299", &format!("127.0.0.1:{}", env.net.port(7299)))
             .replace("port 7300", &format!("port {checks}"));
         // The sample has three servers and three nodes, and its cluster is called `orders`.
         for (name, server) in (1..=3).map(|n| format!("db{n}.example:3306")).zip(&env.topology.servers) {

@@ -95,7 +95,7 @@ impl Server {
         number: usize,
         options: Vec<ExtraOption>,
     ) -> Result<Arc<Server>> {
-        let (host, port) = (net.allocate_host(run).await?, net.port(3306)?);
+        let (host, port) = (net.allocate_host(run).await?, net.port(3306));
         let mut settings = self.settings.clone();
         settings.per_server_options.extend(options.into_iter().map(|option| (number, option)));
         let server =

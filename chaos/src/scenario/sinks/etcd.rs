@@ -67,8 +67,7 @@ pub async fn member_frozen(env: &mut TestEnv<'_>) -> Result<()> {
 
 fn start(env: &TestEnv<'_>) -> Result<Vec<Member>> {
     let program = install::program(&Bundle::etcd(), "etcd")?;
-    let ports = (0..3).map(|n| Ok((env.net.port(2379 + 2 * n)?, env.net.port(2380 + 2 * n)?)));
-    let ports: Vec<(u16, u16)> = ports.collect::<Result<_>>()?;
+    let ports: Vec<_> = (0..3).map(|n| (env.net.port(2379 + 2 * n), env.net.port(2380 + 2 * n))).collect();
     let peers: Vec<String> =
         ports.iter().map(|(_, peer)| format!("m{peer}=http://127.0.0.1:{peer}")).collect();
     let start_one = |&(port, peer): &(u16, u16)| {
