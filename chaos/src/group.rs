@@ -33,6 +33,9 @@ pub struct Group {
 /// The subcommands that may switch the primary over, which Quorate refuses during a long transaction.
 const PLANNED_CHANGES: [&str; 4] = ["switchover", "drain", "evacuate", "drill"];
 
+/// How often a switchover is tried. On a busy machine a slow commit of the client can cause a refusal.
+pub const SWITCHOVER_ATTEMPTS: u32 = 3;
+
 /// Value of `--limit` for events. It exceeds what any run produces; the default is 50.
 const EVENT_LIMIT: &str = "10000";
 
@@ -278,17 +281,17 @@ impl Group {
         Self::parse_output(args, self.run_json(args).await?)
     }
 
-    /// Like `json`, but retries while there is no quorum. Nodes that share two cores with starting servers
-    /// may hold several elections.
+    /// Like `json`, but retries two refusals that change nothing. On two cores that are shared with starting servers,
+    /// the nodes may hold several elections, and a client's short transaction may become a long one.
     pub async fn json_with_retry(&self, args: &[&str]) -> Result<Value> {
-        let until = Instant::now() + ELECTED_WITHIN;
+        let (until, mut attempts) = (Instant::now() + ELECTED_WITHIN, 1..SWITCHOVER_ATTEMPTS);
         loop {
             match self.run_json(args).await? {
-                (NO_MAJORITY, _) if Instant::now() < until => {
-                    tokio::time::sleep(Duration::from_millis(200)).await;
-                }
+                (NO_MAJORITY, _) if Instant::now() < until => {}
+                (1, text) if text.contains(r#""reason":"LONG_STATEMENT""#) && attempts.next().is_some() => {}
                 result => return Self::parse_output(args, result),
             }
+            tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
 

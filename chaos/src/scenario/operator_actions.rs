@@ -3,6 +3,7 @@
 use super::Scenario;
 use crate::{
     client::longest_gap,
+    group::SWITCHOVER_ATTEMPTS,
     record::Outcome,
     server::Server,
     test_env::{TestEnv, millis},
@@ -30,9 +31,6 @@ pub const ALL: &[Scenario] = &[
     )
     .with_outcomes(&[Outcome::Refused]),
 ];
-
-/// How often a switchover is tried. On a busy machine a slow commit of the client can cause a refusal.
-const SWITCHOVER_ATTEMPTS: u32 = 3;
 
 /// Runs a switchover under load and records the longest gap between the client's writes.
 pub async fn switchover(env: &mut TestEnv<'_>) -> Result<()> {
