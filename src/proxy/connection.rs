@@ -47,6 +47,10 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
     fn ready(&self, interest: Interest) -> impl Future<Output = io::Result<Ready>> + Send;
     /// Returns the PROXY protocol header that identifies this client.
     fn introduction(&self) -> String;
+
+    fn is_unix_socket(&self) -> bool {
+        false
+    }
 }
 
 impl ClientStream for TcpStream {
@@ -66,6 +70,10 @@ impl ClientStream for UnixStream {
 
     fn introduction(&self) -> String {
         packet::proxy_header(None)
+    }
+
+    fn is_unix_socket(&self) -> bool {
+        true
     }
 }
 

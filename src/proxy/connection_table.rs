@@ -33,6 +33,10 @@ pub struct Drain {
     requested: AtomicBool,
     /// The connection stays open, but no request is in flight to the server.
     quiet: AtomicBool,
+    /// The session is idle between transactions, so a switchover neither wakes it nor waits for it.
+    dormant: AtomicBool,
+    /// The server was replaced during a hold, so it is probably still running.
+    switched_over: AtomicBool,
     waker: AtomicWaker,
 }
 
@@ -49,10 +53,26 @@ impl Drain {
         self.quiet.store(true, SeqCst);
     }
 
+    /// A dormant session must clear this before it next asks [`Self::is_requested`]. The session then sees the
+    /// request, or the switchover sees the session.
+    pub fn set_dormant(&self, dormant: bool) {
+        self.dormant.store(dormant, SeqCst);
+    }
+
+    pub fn has_switched_over(&self) -> bool {
+        self.switched_over.load(SeqCst)
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.dormant.load(SeqCst) || self.quiet.load(SeqCst)
+    }
+
     fn request(&self, requested: bool) {
         if self.requested.swap(requested, SeqCst) != requested {
             self.quiet.store(false, SeqCst);
-            self.waker.wake();
+            if !self.dormant.load(SeqCst) {
+                self.waker.wake();
+            }
         }
     }
 }
@@ -115,14 +135,22 @@ impl ConnectionTable {
         }
     }
 
-    /// Closes the connections to all servers for which `stays` returns false.
-    pub fn retain_servers(&self, keep: impl Fn(&Address) -> bool) {
-        let inner = self.lock();
-        inner
-            .open
-            .values()
-            .filter(|connection| !keep(&connection.server))
-            .for_each(|connection| connection.abort.abort());
+    /// Closes the connections to all servers for which `keep` returns false. Returns the handles of the sessions
+    /// that were dormant in a switchover, which the caller must abort later.
+    pub fn retain_servers(&self, keep: impl Fn(&Address) -> bool) -> Vec<AbortHandle> {
+        let mut dormant = Vec::new();
+        for Connection { server, abort, traffic } in self.lock().open.values() {
+            let drain = &traffic.drain;
+            if drain.has_switched_over() || keep(server) {
+                continue;
+            }
+            drain.switched_over.store(drain.requested.load(SeqCst), SeqCst);
+            match drain.has_switched_over() && drain.dormant.load(SeqCst) {
+                true => dormant.push(abort.clone()),
+                false => abort.abort(),
+            }
+        }
+        dormant
     }
 
     /// Starts or stops draining all connections.
@@ -132,7 +160,7 @@ impl ConnectionTable {
 
     /// Returns whether every draining connection is closed or quiet.
     pub fn is_drained(&self) -> bool {
-        self.lock().open.values().all(|connection| connection.traffic.drain.quiet.load(SeqCst))
+        self.lock().open.values().all(|connection| connection.traffic.drain.is_quiet())
     }
 
     pub fn is_empty(&self) -> bool {

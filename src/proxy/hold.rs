@@ -14,9 +14,9 @@ use crate::proto::v1 as pb;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// How long movable sessions have for their examination after [`BOUNDARY_DEADLINE`]. The sum must stay well
+/// How long movable sessions have to report back after [`BOUNDARY_DEADLINE`]. The sum must stay well
 /// below the 500 ms that a node waits for the confirmation.
-const EXAMINATION_TIMEOUT: Duration = Duration::from_millis(70);
+const BOUNDARY_MARGIN: Duration = Duration::from_millis(70);
 /// How long clients keep waiting for a decided switchover after its hold has expired.
 const ABANDON_AFTER: Duration = Duration::from_secs(10);
 
@@ -61,7 +61,7 @@ async fn subscribe(node: &Node, state: &Arc<ProxyState>) -> Result<(), Status> {
 async fn confirm(hold: pb::Hold, node: Node, state: Arc<ProxyState>) {
     let start = Instant::now();
     for (sessions_only, limit) in
-        [(false, REQUEST_STARTS_WITHIN), (true, BOUNDARY_DEADLINE + EXAMINATION_TIMEOUT)]
+        [(false, REQUEST_STARTS_WITHIN), (true, BOUNDARY_DEADLINE + BOUNDARY_MARGIN)]
     {
         let deadline = start + limit;
         while !state.is_drained(&hold.cluster, sessions_only) && Instant::now() < deadline {

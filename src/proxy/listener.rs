@@ -17,7 +17,7 @@ use super::{
     files::FileBudget,
     health::FailingReplicas,
     route::Route,
-    session::settings::Sessions,
+    session::{pacing, settings::Sessions},
     spec::{ListenerSpec, Target},
 };
 use crate::model::address::Address;
@@ -100,12 +100,18 @@ impl Listener {
     pub fn set_route(&self, route: Route) {
         let changed = self.route.send_if_modified(|old| {
             let changed = *old != route;
+            if let Some(sessions) = self.sessions.as_ref().filter(|_| changed && !old.groups.is_empty()) {
+                sessions.catalogs.clear();
+            }
             *old = route;
             changed
         });
         if changed {
             let route = self.route.borrow();
-            self.connections.retain_servers(|server| route.keeps_connections_to(server));
+            let dormant = self.connections.retain_servers(|server| route.keeps_connections_to(server));
+            if !dormant.is_empty() {
+                tokio::spawn(pacing::wake_gradually(dormant, self.route()));
+            }
             self.connections.set_draining(route.draining);
         }
     }

@@ -4,14 +4,22 @@
 //! Nothing here does I/O, and every buffer has a limit. The module is public only for the fuzz test.
 
 mod builtins;
+pub(super) mod catalog;
+mod compat;
+pub(super) mod compression;
+pub(super) mod counters;
+mod diagnostics;
+mod dialect;
 pub mod effects;
 pub mod handshake;
+mod journal;
 mod lexer;
 pub mod relay;
 pub mod response;
 pub mod snapshot;
 pub mod state;
 pub mod statements;
+mod transaction;
 
 /// The size of a packet's header.
 pub const HEADER: usize = 4;
@@ -41,6 +49,9 @@ pub mod command {
     pub const SET_OPTION: u8 = Command::COM_SET_OPTION as u8;
     pub const FETCH: u8 = Command::COM_STMT_FETCH as u8;
     pub const RESET_CONNECTION: u8 = Command::COM_RESET_CONNECTION as u8;
+    /// The commands that turn the connection into a stream: of the binlog, of a clone, or of Group Replication.
+    pub(super) const STREAMS: [u8; 4] =
+        [Command::COM_BINLOG_DUMP as u8, Command::COM_BINLOG_DUMP_GTID as u8, 32, 33];
 }
 
 /// Why a session was closed instead of moved.

@@ -3,12 +3,15 @@
 //! A session relays commands (`pump`) until a switchover holds it at a transaction boundary or its server is
 //! lost. If its whole state is known, it then continues on the next primary (`relocate`). Otherwise it is closed.
 
+mod catalogs;
 pub mod ids;
 mod link;
 mod login;
+pub mod pacing;
 mod pump;
 mod queries;
 mod relocate;
+mod restore;
 pub mod settings;
 
 use std::{
@@ -17,7 +20,7 @@ use std::{
     pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures::future::{AbortRegistration, Abortable};
@@ -26,19 +29,14 @@ use self::{
     ids::SessionId,
     link::Link,
     pump::{Event, Timers},
+    relocate::Examination,
     settings::Sessions,
 };
 use super::{
     connection::{ClientStream, Routed},
     files::FilePermit,
     listener::{ConnectionGuard, Listener},
-    protocol::{
-        Reason,
-        handshake::Greeting,
-        relay::Relay,
-        snapshot::{Dialect, Request},
-        state::Checks,
-    },
+    protocol::{Reason, relay::Relay},
 };
 use crate::model::address::Address;
 
@@ -61,7 +59,7 @@ impl Registration {
 
     /// Returns whether the route has dropped the server, and wakes the task when it does.
     fn is_replaced(&mut self, context: &mut Context<'_>) -> bool {
-        Pin::new(&mut self.replaced).poll(context).is_ready()
+        Pin::new(&mut self.replaced).poll(context).is_ready() || self.guard.traffic.drain.has_switched_over()
     }
 
     /// Runs `work` unless the server is replaced first. A frozen server would never let it end.
@@ -78,7 +76,6 @@ impl Registration {
 struct Server {
     link: Link,
     registration: Registration,
-    dialect: Dialect,
 }
 
 struct Session {
@@ -90,6 +87,8 @@ struct Session {
     relay: Relay,
     id: SessionId,
     has_moved: bool,
+    /// When the session reached its current server.
+    logged_in_at: Instant,
     /// The number of the command that waited during the last move, and was thus meant for the previous server.
     held_command: Option<u64>,
 }
@@ -100,12 +99,14 @@ enum Departure {
     ClientLeft,
     Close(Reason),
     /// The server is replaced, or the connection to it has failed.
-    Move(Checks),
+    Move,
+    /// The session has been examined before the fence.
+    Examined(Examination),
 }
 
 impl From<io::Error> for Departure {
     fn from(_: io::Error) -> Self {
-        Self::Move(Checks::default())
+        Self::Move
     }
 }
 
@@ -121,8 +122,9 @@ pub async fn serve(
     let Routed { address, server, guard, registration } = routed;
     let mut registration = Registration::new(address.clone(), guard, registration);
     let (mut id, settings) = (sessions.ids.register(), sessions.settings());
+    let is_local = client.is_unix_socket();
     let logging_in =
-        login::relay_first(Link::new(client), Link::new(server), &address, id.value(), &settings);
+        login::relay_first(Link::new(client), is_local, Link::new(server), &address, id.value(), &settings);
     let login::LoggedIn { client, server: link, greeting, relay } =
         match registration.unless_replaced(Box::pin(logging_in)).await {
             Ok(logged_in) => logged_in,
@@ -138,33 +140,30 @@ pub async fn serve(
         relay,
         id,
         has_moved: false,
+        logged_in_at: Instant::now(),
         held_command: None,
     };
-    session.run(Server::new(link, registration, &greeting)).await;
-}
-
-impl Server {
-    fn new(link: Link, registration: Registration, greeting: &Greeting) -> Self {
-        Self { link, registration, dialect: greeting.dialect }
-    }
+    session.run(Server { link, registration }).await;
 }
 
 impl Session {
     async fn run(mut self, mut server: Server) {
         loop {
             let Err(departure) = self.use_server(&mut server).await;
-            let checks = match departure {
+            let examination = match departure {
                 Departure::ClientLeft => return server.link.quit(self.relay.is_busy()),
                 Departure::Close(reason) => {
                     self.id.leave();
                     self.count_unmoved(reason);
+                    Box::pin(self.drop_temporary_tables(&mut server)).await;
                     server.link.quit(self.relay.is_busy());
                     drop(server.registration);
                     return self.client.close(LAST_RESPONSE_TIMEOUT).await;
                 }
-                Departure::Move(checks) => checks,
+                Departure::Move => None,
+                Departure::Examined(examination) => Some(examination),
             };
-            match Box::pin(self.relocate(server, checks)).await {
+            match Box::pin(self.relocate(server, examination)).await {
                 Some(next) => server = next,
                 None => return,
             }
@@ -173,48 +172,21 @@ impl Session {
 
     /// Relays commands until the session must leave the server.
     async fn use_server(&mut self, server: &mut Server) -> Result<std::convert::Infallible, Departure> {
-        let mut timers = Timers::new();
+        let mut timers = Timers::default();
         loop {
             match poll_fn(|context| self.poll_event(context, server, &mut timers)).await? {
-                Event::NeedsTracker => self.enable_tracker(server).await?,
                 Event::NeedsSnapshot => Box::pin(self.take_snapshot(server)).await?,
                 Event::NeedsStatus => {
-                    let replies = self.ask(server, &[Request::ping()]).await?;
-                    self.relay.state.on_response(&replies[0].summary, 0);
+                    Box::pin(self.read_status(server)).await?;
                     if self.relay.state.is_status_outdated() {
                         return Err(Departure::Close(Reason::UnknownState));
                     }
                 }
+                Event::MayDisturbFence => Box::pin(self.leave_before_fence(server)).await?,
                 Event::ChangeUser => Box::pin(self.change_user(server)).await?,
                 Event::Opaque => return Err(Box::pin(self.forward_opaque(server)).await),
-                Event::Boundary => {
-                    Box::pin(self.park(server)).await?;
-                    timers = Timers::new();
-                }
             }
         }
-    }
-
-    /// Waits at a boundary for the outcome of a switchover. Returns `Ok` if the server stays the primary.
-    async fn park(&mut self, server: &mut Server) -> Result<(), Departure> {
-        let checks = self.examine(server).await?;
-        self.plan(checks).map_err(Departure::Close)?;
-        poll_fn(|context| {
-            // A promotion drops the server before it ends the hold, so the hold is read first.
-            let drain = &server.registration.guard.traffic.drain;
-            let is_held = drain.is_requested(context);
-            drain.set_quiet();
-            // MariaDB's fence closes every client session.
-            if server.registration.is_replaced(context) || server.link.poll_receive(context).is_ready() {
-                return Poll::Ready(Err(Departure::Move(checks)));
-            }
-            if self.client.poll_disconnect(context).is_ready() {
-                return Poll::Ready(Err(Departure::ClientLeft));
-            }
-            if is_held { Poll::Pending } else { Poll::Ready(Ok(())) }
-        })
-        .await?;
-        self.restore_diagnostics(server).await.map_err(|_| Departure::Move(checks))
     }
 
     /// Forwards bytes for a client whose commands the proxy cannot follow, until the next hold.
@@ -227,7 +199,7 @@ impl Session {
             }
             let traffic = &registration.guard.traffic;
             if server.link.poll_forward(context, &mut self.client, &traffic.down).is_ready() {
-                return Poll::Ready(Departure::Move(Checks::default()));
+                return Poll::Ready(Departure::Move);
             }
             self.client.poll_forward(context, &mut server.link, &traffic.up).map(|_| Departure::ClientLeft)
         })

@@ -53,14 +53,16 @@ pub struct ListenerSpec {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionSpec {
     pub passwords: PathBuf,
-    pub tls: Option<TlsSpec>,
+    pub tls: TlsSpec,
+    /// Sessions also move between server versions that the manual's table of session state does not cover.
+    pub allows_any_version: bool,
 }
 
 /// The certificate that clients see, and how the certificates of servers are verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsSpec {
-    pub cert: PathBuf,
-    pub key: PathBuf,
+    /// The files of the certificate and its key. `None` means a self-signed certificate.
+    pub certificate: Option<(PathBuf, PathBuf)>,
     pub server: ServerVerification,
 }
 
@@ -77,12 +79,14 @@ impl SessionSpec {
     fn from_options(options: &BTreeMap<&str, &str>) -> Result<Self, &'static str> {
         let [passwords, cert, key, ca, verify] = SESSION_OPTIONS.map(|name| options.get(name).copied());
         let passwords = passwords.ok_or("`move-sessions` requires passwords=FILE")?.into();
-        let (cert, key) = match (cert, key, ca.or(verify)) {
-            (None, None, None) => return Ok(Self { passwords, tls: None }),
-            (Some(cert), Some(key), _) => (cert.into(), key.into()),
+        let certificate = match (cert, key) {
+            (None, None) => None,
+            (Some(cert), Some(key)) => Some((cert.into(), key.into())),
             _ => return Err("TLS requires both tls-cert=FILE and tls-key=FILE"),
         };
-        let server = match (verify.unwrap_or("identity"), ca) {
+        // A client that accepts a self-signed certificate would not have verified the server either.
+        let default = if cert.or(ca).is_some() { "identity" } else { "none" };
+        let server = match (verify.unwrap_or(default), ca) {
             ("none", None) => ServerVerification::None,
             ("none", Some(_)) => return Err("`server-verify=none` would ignore `server-ca`"),
             (mode @ ("identity" | "ca"), Some(file)) => {
@@ -91,7 +95,11 @@ impl SessionSpec {
             ("identity" | "ca", None) => return Err("TLS requires server-ca=FILE, or server-verify=none"),
             _ => return Err("`server-verify` must be identity, ca or none"),
         };
-        Ok(Self { passwords, tls: Some(TlsSpec { cert, key, server }) })
+        Ok(Self {
+            passwords,
+            tls: TlsSpec { certificate, server },
+            allows_any_version: options.contains_key("any-version"),
+        })
     }
 }
 
@@ -146,6 +154,7 @@ impl FromStr for ListenerSpec {
                     return Err(invalid("`move-sessions` is only for a primary"));
                 }
                 ("move-sessions", "") => moves_sessions = true,
+                ("any-version", "") => _ = session_options.insert(option, ""),
                 (name, value) if SESSION_OPTIONS.contains(&name) => {
                     if value.is_empty() || session_options.insert(name, value).is_some() {
                         return Err(invalid(&format!("`{name}` needs exactly one value")));
@@ -167,7 +176,7 @@ impl FromStr for ListenerSpec {
                     return Err(invalid(&format!(
                         "unknown option `{option}`; valid options are max-lag=TIME, datacenter=NAME, \
                          or-primary, proxy-protocol, move-sessions, passwords=FILE, tls-cert=FILE, \
-                         tls-key=FILE, server-ca=FILE and server-verify=MODE"
+                         tls-key=FILE, server-ca=FILE, server-verify=MODE and any-version"
                     )));
                 }
             }
@@ -260,7 +269,7 @@ mod tests {
             ("127.0.0.1:1=orders,move-sessions", "requires passwords=FILE"),
             ("127.0.0.1:1=orders,passwords=p", "requires move-sessions"),
             ("127.0.0.1:1=orders:replicas,move-sessions", "only for a primary"),
-            ("127.0.0.1:1=orders,move-sessions,passwords=p,server-ca=c", "both tls-cert"),
+            ("127.0.0.1:1=orders,move-sessions,passwords=p,tls-cert=c", "both tls-cert"),
             ("127.0.0.1:1=orders,move-sessions,passwords=p,tls-cert=c,tls-key=k", "requires server-ca"),
         ] {
             let error = text.parse::<ListenerSpec>().unwrap_err().to_string();

@@ -21,10 +21,11 @@ A listener is written ADDRESS=CLUSTER[:replicas][,OPTION...]
   move-sessions    keep sessions open when the primary changes, by moving
                    them between transactions; takes these options:
     passwords=FILE      USER:PASSWORD lines for the accounts that may move
-    tls-cert=FILE       certificate that clients see
+    tls-cert=FILE       certificate that clients see (default: self-signed)
     tls-key=FILE        private key of that certificate
     server-ca=FILE      CA of the servers' certificates
-    server-verify=MODE  identity (default), ca or none";
+    server-verify=MODE  identity (default with a CA), ca or none
+    any-version         also move sessions on untested server versions";
 
 /// Arguments of `quorate proxy`.
 #[derive(Debug, Clone, Args)]

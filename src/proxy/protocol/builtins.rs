@@ -4,12 +4,12 @@
 use std::{collections::HashSet, sync::LazyLock};
 
 const KEYWORDS: &str = "\
-    against all and any array as asc between binary by case char character columns cube date datetime \
-    decimal desc distinct div do double duplicate else end escape except exists explain float for from \
-    group having high_priority in index inner int integer intersect interval into is join key lateral like \
-    limit match member mod nchar not numeric of offset on or order over partition regexp return returning \
+    against all and any array as asc between binary by case char character columns connection cube date datetime \
+    decimal desc distinct div do double duplicate else elseif end escape except exists explain float for from \
+    group having high_priority in index inner int integer intersect interval into is join key kill lateral like \
+    limit match member mod nchar not numeric of offset on or order over partition query regexp return returning \
     rlike rollup row select separator set signed some sql_calc_found_rows sql_no_cache straight_join then \
-    time timestamp union unique unsigned update using value values varchar when where window xor";
+    time timestamp union unique unsigned update using value values varchar when where while window xor";
 
 const FUNCTIONS: &str = "\
     abs acos adddate addtime aes_decrypt aes_encrypt any_value ascii asin atan atan2 avg benchmark bin \

@@ -11,11 +11,9 @@ use mysql_common::{
 use super::{Malformed, response::Format, snapshot::Dialect};
 
 /// The capabilities that change the protocol in ways that the proxy does not follow.
-const NOT_FOLLOWED: Flags = Flags::CLIENT_COMPRESS
-    .union(Flags::CLIENT_ZSTD_COMPRESSION_ALGORITHM)
+const NOT_FOLLOWED: Flags = Flags::CLIENT_ZSTD_COMPRESSION_ALGORITHM
     .union(Flags::CLIENT_OPTIONAL_RESULTSET_METADATA)
     .union(Flags::CLIENT_QUERY_ATTRIBUTES)
-    .union(Flags::MULTI_FACTOR_AUTHENTICATION)
     .union(Flags::CLIENT_PROGRESS_OBSOLETE);
 /// The only extension of MariaDB that is offered. It changes nothing but the content of column definitions.
 const EXTENSIONS: MariadbCapabilities = MariadbCapabilities::MARIADB_CLIENT_EXTENDED_METADATA;
@@ -70,6 +68,10 @@ impl Greeting {
         })
     }
 
+    pub(crate) fn offers_tls(&self) -> bool {
+        self.flags.contains(Flags::CLIENT_SSL)
+    }
+
     fn offered(&self, has_certificate: bool) -> Flags {
         let offered = self.flags.difference(NOT_FOLLOWED);
         if has_certificate { offered } else { offered.difference(Flags::CLIENT_SSL) }
@@ -105,11 +107,27 @@ pub struct Login {
     limits: [u8; 5],
     attributes: Vec<u8>,
     pub user: Vec<u8>,
+    pub(super) schema: Vec<u8>,
     pub format: Format,
+    /// The client compresses its packets.
+    pub(crate) is_compressed: bool,
+    /// The nonce in the greeting that the client got.
+    pub(crate) nonce: Vec<u8>,
+    /// The dialect of the session's current server.
+    pub(crate) dialect: Dialect,
+}
+
+/// The fields of `COM_CHANGE_USER`.
+pub(crate) struct ChangeUser<'a> {
+    pub user: &'a [u8],
+    pub proof: &'a [u8],
+    schema: &'a [u8],
+    collation: Option<u16>,
+    attributes: &'a [u8],
 }
 
 impl Login {
-    /// Parses the client's response to `greeting`. `uses_tls` says whether it arrived over TLS.
+    /// Parses the client's response to `greeting`. `uses_tls` says whether the server gets it over TLS.
     pub fn parse(payload: &[u8], greeting: &Greeting, uses_tls: bool) -> Result<Self, Malformed> {
         let malformed = Malformed("the client's login");
         let (fixed, rest) = payload.split_first_chunk::<FIXED_PART>().ok_or(malformed)?;
@@ -120,22 +138,31 @@ impl Login {
         if !flags.contains(Flags::CLIENT_PROTOCOL_41 | Flags::CLIENT_SECURE_CONNECTION) {
             return Err(Malformed("a login from before MySQL 4.1"));
         }
-        if !greeting.flags.contains(Flags::CLIENT_SESSION_TRACK) {
-            return Err(Malformed("a greeting without session tracking"));
+        let is_compressed = flags.contains(Flags::CLIENT_COMPRESS);
+        let wanted = Flags::from_bits_retain(number(0)) & greeting.flags;
+        if wanted.contains(Flags::CLIENT_ZSTD_COMPRESSION_ALGORITHM) && !is_compressed {
+            return Err(Malformed(
+                "a login with zstd compression, which this listener does not offer; use zlib",
+            ));
         }
         let format = Format {
             deprecates_eof: flags.contains(Flags::CLIENT_DEPRECATE_EOF),
             tracks_session: flags.contains(Flags::CLIENT_SESSION_TRACK),
         };
-        flags.insert(Flags::CLIENT_SESSION_TRACK);
+        flags.remove(Flags::CLIENT_COMPRESS);
         flags.set(Flags::CLIENT_SSL, uses_tls);
         let mut rest = ParseBuf(rest);
         let user = rest.eat_null_str().to_vec();
+        let (schema, attributes) = schema_and_attributes(rest, flags).unwrap_or_default();
         Ok(Self {
             flags,
             extensions: MariadbCapabilities::from_bits_retain(number(28)) & greeting.extensions & EXTENSIONS,
             limits: [fixed[4], fixed[5], fixed[6], fixed[7], fixed[8]],
-            attributes: attributes(rest, flags).unwrap_or_default().to_vec(),
+            attributes: attributes.to_vec(),
+            schema: schema.to_vec(),
+            is_compressed,
+            nonce: greeting.nonce.clone(),
+            dialect: greeting.dialect,
             user,
             format,
         })
@@ -143,6 +170,11 @@ impl Login {
 
     pub fn uses_tls(&self) -> bool {
         self.flags.contains(Flags::CLIENT_SSL)
+    }
+
+    /// Returns whether the client can answer a request to switch the authentication plugin.
+    pub(crate) fn has_plugins(&self) -> bool {
+        self.flags.contains(Flags::CLIENT_PLUGIN_AUTH)
     }
 
     /// Records the effect of `COM_SET_OPTION`.
@@ -185,17 +217,39 @@ impl Login {
     /// After a move, the client's proof is for the nonce of another server. Naming a plugin that no account
     /// uses makes the server send its own nonce.
     pub fn change_user(&self, payload: &[u8], has_moved: bool) -> Option<(Vec<u8>, Vec<u8>)> {
-        let mut rest = ParseBuf(payload.get(1..)?);
-        let user = rest.eat_null_str();
+        let ChangeUser { user, schema, collation, attributes, .. } = self.parse_change_user(payload)?;
         if !has_moved {
             return Some((user.to_vec(), payload.to_vec()));
         }
-        rest.checked_eat_u8_str()?;
-        let (schema, collation) = (rest.eat_null_str(), rest.checked_eat(2)?);
-        rest.eat_null_str();
-        let attributes = if rest.is_empty() { &[0] } else { rest.eat_all() };
-        let edited = [&payload[..1], user, b"\0\0", schema, b"\0", collation, b"quorate_proxy\0", attributes];
-        self.flags.contains(Flags::CLIENT_PLUGIN_AUTH).then(|| (user.to_vec(), edited.concat()))
+        let collation = collation.unwrap_or(self.limits[4].into()).to_le_bytes();
+        let mut edited =
+            [&payload[..1], user, b"\0\0", schema, b"\0", &collation, b"quorate_proxy\0"].concat();
+        edited.put_lenenc_str(attributes);
+        Some((user.to_vec(), edited))
+    }
+
+    pub(crate) fn parse_change_user<'a>(&self, payload: &'a [u8]) -> Option<ChangeUser<'a>> {
+        let mut rest = ParseBuf(payload.get(1..)?);
+        let (user, proof, schema) = (rest.eat_null_str(), rest.checked_eat_u8_str()?, rest.eat_null_str());
+        let collation = rest.checked_eat_u16_le();
+        if self.has_plugins() {
+            rest.eat_null_str();
+        }
+        Some(ChangeUser {
+            user,
+            proof,
+            schema,
+            collation,
+            attributes: rest.checked_eat_lenenc_str().unwrap_or_default(),
+        })
+    }
+
+    /// Records a successful `COM_CHANGE_USER`. Returns whether a login can repeat its collation.
+    pub(crate) fn on_user_changed(&mut self, change: &ChangeUser<'_>) -> bool {
+        (self.user, self.schema) = (change.user.to_vec(), change.schema.to_vec());
+        let collation = change.collation.and_then(|number| u8::try_from(number).ok());
+        self.limits[4] = collation.unwrap_or(self.limits[4]);
+        collation.is_some()
     }
 }
 
@@ -204,16 +258,14 @@ pub fn tls_request(response: &[u8]) -> &[u8] {
     &response[..FIXED_PART.min(response.len())]
 }
 
-/// Returns the connection attributes from the part of a login that follows the user.
-fn attributes(mut rest: ParseBuf<'_>, flags: Flags) -> Option<&[u8]> {
+/// Returns the schema and the connection attributes from the part of a login that follows the user.
+fn schema_and_attributes(mut rest: ParseBuf<'_>, flags: Flags) -> Option<(&[u8], &[u8])> {
     match flags.contains(Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA) {
         true => rest.checked_eat_lenenc_str()?,
         false => rest.checked_eat_u8_str()?,
     };
-    for field in [Flags::CLIENT_CONNECT_WITH_DB, Flags::CLIENT_PLUGIN_AUTH] {
-        if flags.contains(field) {
-            rest.eat_null_str();
-        }
-    }
-    rest.checked_eat_lenenc_str().filter(|_| flags.contains(Flags::CLIENT_CONNECT_ATTRS))
+    let [schema, _plugin] = [Flags::CLIENT_CONNECT_WITH_DB, Flags::CLIENT_PLUGIN_AUTH]
+        .map(|field| if flags.contains(field) { rest.eat_null_str() } else { &[] });
+    let attributes = rest.checked_eat_lenenc_str().filter(|_| flags.contains(Flags::CLIENT_CONNECT_ATTRS));
+    Some((schema, attributes.unwrap_or_default()))
 }

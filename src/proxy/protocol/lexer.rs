@@ -1,5 +1,7 @@
 //! Splits SQL text into tokens. The text may arrive in pieces, and the lexer keeps at most one short word.
 
+use super::dialect::Dialect;
+
 /// The longest word that is kept. Names of variables and functions are shorter.
 const WORD_MAX: usize = 64;
 
@@ -21,6 +23,13 @@ impl Word {
         &self.bytes[..self.length]
     }
 
+    /// Appends the bytes as they are.
+    fn extend(&mut self, bytes: &[u8]) {
+        let bytes = &bytes[..bytes.len().min(WORD_MAX - self.length)];
+        self.bytes[self.length..][..bytes.len()].copy_from_slice(bytes);
+        self.length += bytes.len();
+    }
+
     fn push(&mut self, byte: u8) {
         if self.length < WORD_MAX {
             self.bytes[self.length] = byte.to_ascii_lowercase();
@@ -35,8 +44,8 @@ pub enum Token<'a> {
     Word(&'a Word),
     /// A name in backticks.
     Quoted(&'a Word),
-    /// A string, or a name in double quotes.
-    Text,
+    /// The start of a string, or of a name in double quotes.
+    Text(&'a [u8]),
     /// The `@` that starts a user variable.
     UserVariable,
     /// The `@@` that starts a system variable.
@@ -60,8 +69,13 @@ enum Mode {
     CommentStart,
     /// After `/*M`, which starts MariaDB's executable comments.
     CommentStartM,
-    /// The version number of an executable comment. The rest of such a comment is read as code.
-    Version,
+    /// The version number of an executable comment. The rest is code if the server is new enough.
+    Version {
+        number: u32,
+        is_for_mariadb: bool,
+    },
+    /// After a star in an executable comment.
+    CodeStar,
     Comment,
     CommentStar,
 }
@@ -71,7 +85,11 @@ pub struct Lexer {
     mode: Mode,
     word: Word,
     backslash_escapes: bool,
+    dialect: Dialect,
+    is_in_executable_comment: bool,
     previous_byte: u8,
+    /// A backslash escaped a double quote. Under `ANSI_QUOTES`, that quote ends a name.
+    pub depends_on_quotes: bool,
     /// A backslash or a backtick followed a non-ASCII byte. In character sets such as GBK, the two bytes may be
     /// one character.
     pub depends_on_charset: bool,
@@ -82,8 +100,8 @@ fn is_word_byte(byte: u8) -> bool {
 }
 
 impl Lexer {
-    pub fn new(backslash_escapes: bool) -> Self {
-        Self { backslash_escapes, ..Self::default() }
+    pub fn new(backslash_escapes: bool, dialect: Dialect) -> Self {
+        Self { backslash_escapes, dialect, ..Self::default() }
     }
 
     /// Reads the next piece of the text.
@@ -93,7 +111,10 @@ impl Lexer {
             // Most bytes are inside strings and words, so those are read in runs.
             match self.mode {
                 Mode::Text(quote) => {
-                    at += text[at..].iter().take_while(|byte| **byte != quote && **byte != b'\\').count();
+                    let length =
+                        text[at..].iter().take_while(|byte| **byte != quote && **byte != b'\\').count();
+                    self.word.extend(&text[at..at + length]);
+                    at += length;
                 }
                 Mode::Word => {
                     while let Some(byte) = text.get(at).filter(|byte| is_word_byte(**byte)) {
@@ -133,16 +154,32 @@ impl Lexer {
                 return Mode::Quoted;
             }
             (Mode::Text(quote), b'\\') if self.backslash_escapes => return Mode::Escape(quote),
-            (Mode::Text(quote), _) if byte == quote => return finish(Token::Text),
-            (Mode::Text(quote) | Mode::Escape(quote), _) => return Mode::Text(quote),
+            (Mode::Text(quote), _) if byte == quote => return finish(Token::Text(self.word.as_bytes())),
+            (Mode::Text(quote) | Mode::Escape(quote), _) => {
+                self.depends_on_quotes |= quote == b'"' && byte == quote;
+                self.word.push(byte);
+                return Mode::Text(quote);
+            }
             (Mode::At, b'@') => return finish(Token::SystemVariable),
             (Mode::Dash, b'-') | (Mode::DashDash, b'-') => return Mode::DashDash,
             (Mode::DashDash | Mode::LineComment, b'\n') | (Mode::CommentStar, b'/') => return Mode::Code,
             (Mode::DashDash, ..=b' ') | (Mode::LineComment, _) => return Mode::LineComment,
             (Mode::Slash, b'*') => return Mode::CommentStart,
             (Mode::CommentStart, b'M') => return Mode::CommentStartM,
-            (Mode::CommentStart | Mode::CommentStartM, b'!') | (Mode::Version, b'0'..=b'9') => {
-                return Mode::Version;
+            (Mode::CommentStart | Mode::CommentStartM, b'!') => {
+                return Mode::Version { number: 0, is_for_mariadb: self.mode == Mode::CommentStartM };
+            }
+            (Mode::Version { number, is_for_mariadb }, b'0'..=b'9') if number < 100_000 => {
+                return Mode::Version { number: number * 10 + u32::from(byte - b'0'), is_for_mariadb };
+            }
+            (Mode::Version { number, is_for_mariadb }, _)
+                if !self.dialect.runs_comment(number, is_for_mariadb) =>
+            {
+                return if byte == b'*' { Mode::CommentStar } else { Mode::Comment };
+            }
+            (Mode::CodeStar, b'/') => {
+                self.is_in_executable_comment = false;
+                return Mode::Code;
             }
             (Mode::CommentStart | Mode::CommentStartM | Mode::Comment | Mode::CommentStar, _) => {
                 return if byte == b'*' { Mode::CommentStar } else { Mode::Comment };
@@ -152,7 +189,9 @@ impl Lexer {
             (Mode::At, _) => emit(Token::UserVariable),
             (Mode::Dash | Mode::DashDash, _) => emit(Token::Symbol(b'-')),
             (Mode::Slash, _) => emit(Token::Symbol(b'/')),
-            (Mode::Code | Mode::Version, _) => {}
+            (Mode::CodeStar, _) => emit(Token::Symbol(b'*')),
+            (Mode::Version { .. }, _) => self.is_in_executable_comment = true,
+            (Mode::Code, _) => {}
         }
         self.word.length = 0;
         match byte {
@@ -162,6 +201,7 @@ impl Lexer {
             b'-' => Mode::Dash,
             b'#' => Mode::LineComment,
             b'/' => Mode::Slash,
+            b'*' if self.is_in_executable_comment => Mode::CodeStar,
             ..=b' ' => Mode::Code,
             _ if is_word_byte(byte) => {
                 self.word.push(byte);

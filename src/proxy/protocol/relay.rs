@@ -3,19 +3,25 @@
 //! A command that a client sends early waits until the response to the previous one is complete, so the
 //! session's state is exact between any two commands.
 
+mod exchange;
+
 use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
 use mysql_common::constants::StatusFlags;
 
+use self::exchange::{Exchange, Kind, Text, Upload};
 use super::{
     HEADER, PAYLOAD_MAX, Reason, command,
-    effects::{Analyzer, Effects, Kill, Results},
+    effects::{Access, Analyzer, Effects, Kill, Results},
     handshake::Login,
-    header, put_error, put_header, put_packet,
+    header,
+    journal::{COMMAND_MAX, Journal},
+    put_error, put_header, put_packet,
     response::{Response, Shape, Summary},
-    state::SessionState,
-    statements::{Statements, TEXT_MAX},
+    snapshot::Request,
+    state::{Checks, SessionState},
+    statements::Statements,
 };
 
 /// How much of a command is read before any of it is passed on. It covers the types of 65,535 parameters.
@@ -59,61 +65,13 @@ pub enum Step {
     Close(Reason),
 }
 
-/// What must be recorded when a command's response is complete.
-#[derive(Debug)]
-enum Kind {
-    Statement,
-    Prepare { id: u32, text: Option<Vec<u8>> },
-    Execute { id: u32, switches_schema: bool },
-    Fetch(u32),
-    ResetStatement(u32),
-    SetMultiStatements(bool),
-    ResetConnection,
-    Other,
-}
-
-/// The part of a command, or of the file of `LOAD DATA LOCAL`, that the client has yet to send.
-#[derive(Debug, Default)]
-struct Upload {
-    /// The bytes that are left of the current packet.
-    remaining: usize,
-    /// The next packet continues the current one.
-    is_continued: bool,
-    /// Packets follow up to an empty one.
-    is_file: bool,
-}
-
-impl Upload {
-    fn is_complete(&self) -> bool {
-        self.remaining == 0 && !self.is_continued && !self.is_file
-    }
-}
-
-/// The SQL text of a command.
-#[derive(Debug)]
-enum Text {
-    None,
-    Partial(Box<Analyzer>),
-    Analyzed(Arc<Effects>),
-}
-
-impl Text {
-    fn effects(&self) -> Option<&Effects> {
-        match self {
-            Self::None => None,
-            Self::Partial(analyzer) => Some(analyzer.effects()),
-            Self::Analyzed(effects) => Some(effects),
-        }
-    }
-}
-
-/// A command and its response.
-#[derive(Debug)]
-struct Exchange {
-    kind: Kind,
-    text: Text,
-    upload: Upload,
-    response: Response,
+/// The commands that recreate a session's settings and prepared statements.
+pub(crate) struct Plan {
+    pub requests: Vec<Request>,
+    /// The statements that `requests` prepare, in order.
+    pub statements: Vec<u32>,
+    /// A statement was prepared under settings that the old server has not reported.
+    pub relies_on_defaults: bool,
 }
 
 /// The protocol state of a session after its login.
@@ -122,7 +80,8 @@ pub struct Relay {
     pub login: Login,
     pub state: SessionState,
     pub statements: Statements,
-    /// The server's state tracker is off, as it is after a login or a reset.
+    pub(crate) journal: Journal,
+    /// Always `false`: the proxy does not use the server's state tracker.
     pub needs_tracker: bool,
     /// The number of commands that have begun.
     pub commands: u64,
@@ -133,10 +92,11 @@ impl Relay {
     /// Creates the relay for a login that ended with this status.
     pub fn new(login: Login, status: StatusFlags) -> Self {
         Self {
+            journal: Journal::new(&login.schema),
             login,
             state: SessionState::new(status),
             statements: Statements::default(),
-            needs_tracker: true,
+            needs_tracker: false,
             commands: 0,
             exchange: None,
         }
@@ -169,9 +129,34 @@ impl Relay {
 
     /// Records that the server has reset the session.
     pub fn on_reset(&mut self, status: Option<StatusFlags>, is_new_login: bool) {
+        if is_new_login {
+            self.journal = Journal::new(&self.login.schema);
+        } else {
+            // Statements that the proxy has not followed may have changed the role or the schema.
+            if self.state.access() == Access::Calls || self.state.obstacle().is_some() {
+                self.journal.record_unknown();
+            }
+            self.journal.on_reset();
+        }
         self.state.on_reset(status, is_new_login);
         self.statements.clear();
-        self.needs_tracker = true;
+    }
+
+    /// Returns how to recreate the session, unless its own statements have left state that cannot move.
+    pub(crate) fn plan(&mut self, checks: Checks) -> Result<Plan, Reason> {
+        self.open_work().map_or(Ok(()), Err)?;
+        self.state.check_own_state(checks)?;
+        let relies_on_defaults = match self.state.snapshot() {
+            Some(snapshot) => self.journal.rebase(snapshot, self.statements.positions())?,
+            None => false,
+        };
+        let (requests, statements) = self.statements.restore_within(&self.journal)?;
+        Ok(Plan { requests, statements, relies_on_defaults })
+    }
+
+    /// Returns the step for a command after which the proxy can only forward bytes, and so cannot translate ids.
+    fn stop_following(&self) -> Step {
+        if self.statements.is_renumbered { Step::Close(Reason::Protocol) } else { Step::Opaque }
     }
 
     /// Begins the command at the start of the client's inbox. The relay must not be busy.
@@ -180,14 +165,19 @@ impl Relay {
         let Some(head) = client.inbox.get(HEADER..HEADER + length.min(HEAD_MAX)) else {
             return Step::Incomplete;
         };
-        let (Some(&code), 0) = (head.first(), sequence) else { return Step::Opaque };
-        let number = head.get(1..).and_then(<[u8]>::first_chunk).map(|bytes| u32::from_le_bytes(*bytes));
-        let id = self.statements.resolve(number.unwrap_or(0));
-        let text = self.read_text(code, &head[1..], head.len() == length, id);
+        if sequence != 0 {
+            return self.stop_following();
+        }
+        // Servers read an empty packet as the command 0, which they refuse.
+        let (&code, body) = head.split_first().unwrap_or((&0, &[]));
+        let number = body.first_chunk().map(|bytes| u32::from_le_bytes(*bytes));
+        let id = number
+            .map_or(0, |id| if self.login.dialect.is_mariadb { self.statements.resolve(id) } else { id });
+        let text = self.read_text(code, body, head.len() == length, id);
         if let Some(step) = self.admit(code, text.effects(), admission) {
             return step;
         }
-        let Some((kind, shape)) = self.classify(code, head, id) else { return Step::Opaque };
+        let Some((kind, shape)) = self.classify(code, head, id, &text) else { return self.stop_following() };
         let kill = match code {
             command::QUERY if head.len() == length => text.effects().and_then(|effects| effects.kill),
             command::EXECUTE => text.effects().and_then(|effects| effects.kill).map(|_| Kill::Computed),
@@ -195,7 +185,7 @@ impl Relay {
             _ => None,
         };
         let used = HEADER + head.len();
-        match kill.map(|kill| translate(kill, admission)).transpose() {
+        match kill.map(|kill| translate(code, kill, admission)).transpose() {
             Ok(Some(Some(kill))) if head.len() == length => put_packet(&mut server.outbox, 0, &[&kill]),
             Ok(_) => {
                 if let Err(reason) = self.put_head(head, length, id, &mut server.outbox) {
@@ -212,8 +202,12 @@ impl Relay {
         }
         let upload =
             Upload { remaining: length - head.len(), is_continued: length == PAYLOAD_MAX, is_file: false };
-        self.exchange =
-            Some(Exchange { kind, text, upload, response: Response::new(shape, self.login.format) });
+        let mut response = Response::new(shape, self.login.format);
+        response.may_have_cursor = code == command::FETCH
+            || code == command::EXECUTE && head.get(5).is_some_and(|flags| flags & 7 != 0);
+        let is_long_query = code == command::QUERY && !upload.is_complete();
+        let kill_refusal = is_long_query.then(|| (admission.translate_kill)(None).err()).flatten();
+        self.exchange = Some(Exchange { kind, text, upload, response, kill_refusal });
         self.commands += 1;
         client.inbox.advance(used);
         Step::Begun
@@ -222,7 +216,7 @@ impl Relay {
     fn read_text(&mut self, code: u8, body: &[u8], is_whole: bool, id: u32) -> Text {
         match code {
             command::QUERY | command::PREPARE => {
-                let mut analyzer = Analyzer::new(self.state.backslash_escapes());
+                let mut analyzer = Analyzer::for_server(self.state.backslash_escapes(), self.login.dialect);
                 analyzer.feed(body);
                 match is_whole {
                     true => Text::Analyzed(Arc::new(analyzer.finish())),
@@ -240,7 +234,7 @@ impl Relay {
 
     /// Returns the reason why the command cannot begin now.
     fn admit(&self, code: u8, effects: Option<&Effects>, admission: &Admission<'_>) -> Option<Step> {
-        let is_follow_up = effects.is_some_and(|effects| effects.reads.intersects(Results::DIAGNOSTICS));
+        let is_follow_up = effects.is_some_and(|effects| effects.reads.intersects(Results::FOLLOW_UPS));
         let effects = match code {
             command::QUIT => return Some(Step::Quit),
             // A driver may close a statement before it asks for the warnings.
@@ -251,32 +245,28 @@ impl Relay {
             _ => effects?,
         };
         let state = &self.state;
-        let ends_context =
-            effects.changes_context && self.statements.needs_context() && state.obstacle().is_none();
-        if ends_context && !is_follow_up || admission.allows_snapshot && state.wants_snapshot_before(effects)
-        {
+        if admission.allows_snapshot && state.wants_snapshot_before(effects) {
             return Some(Step::NeedsSnapshot);
         }
         state.reads_lost_result(effects).then_some(Step::Close(Reason::PreviousResult))
     }
 
-    fn classify(&mut self, code: u8, head: &[u8], id: u32) -> Option<(Kind, Shape)> {
+    fn classify(&mut self, code: u8, head: &[u8], id: u32, text: &Text) -> Option<(Kind, Shape)> {
         Some(match code {
-            command::QUERY | command::INIT_DB => (Kind::Statement, Shape::Results),
+            command::QUERY | command::INIT_DB => {
+                let is_kept =
+                    head.len() <= COMMAND_MAX && text.effects().is_some_and(|it| it.changes_settings);
+                (Kind::Statement(is_kept.then(|| Request { code, body: head[1..].to_vec() })), Shape::Results)
+            }
             command::PREPARE => {
-                let id = self.statements.next_id();
+                let id = if self.statements.is_renumbered { self.statements.next_id() } else { 0 };
                 (Kind::Prepare { id, text: Some(head[1..].to_vec()) }, Shape::Prepared(id))
             }
-            command::EXECUTE => {
-                let current = self.state.snapshot();
-                let switches_schema =
-                    self.statements.get(id).is_some_and(|known| known.may_switch_schema(current));
-                (Kind::Execute { id, switches_schema }, Shape::Results)
-            }
+            command::EXECUTE => (Kind::Execute(id), Shape::Results),
             command::FETCH => (Kind::Fetch(id), Shape::Rows),
             command::RESET_STATEMENT => (Kind::ResetStatement(id), Shape::Results),
             command::SEND_LONG_DATA | command::CLOSE_STATEMENT if head.len() > 4 => {
-                (Kind::Other, Shape::Nothing)
+                (Kind::Silent, Shape::Nothing)
             }
             command::SET_OPTION => (Kind::SetMultiStatements(head.get(1) == Some(&0)), Shape::Results),
             command::RESET_CONNECTION => (Kind::ResetConnection, Shape::Results),
@@ -287,14 +277,16 @@ impl Relay {
             command::REFRESH => (Kind::Other, Shape::Results),
             command::FIELD_LIST => (Kind::Other, Shape::Rows),
             command::STATISTICS => (Kind::Other, Shape::Text),
-            _ => return None,
+            command::SEND_LONG_DATA | command::CLOSE_STATEMENT => return None,
+            _ if command::STREAMS.contains(&code) => return None,
+            _ => (Kind::Unknown, Shape::Results),
         })
     }
 
     /// Appends the start of a command, with the server's statement id and the parameter types that it lacks.
     fn put_head(&mut self, head: &[u8], length: usize, id: u32, out: &mut Vec<u8>) -> Result<(), Reason> {
         use command::{CLOSE_STATEMENT, EXECUTE, FETCH, RESET_STATEMENT, SEND_LONG_DATA};
-        let code = head[0];
+        let (code, is_renumbered) = (head.first().copied().unwrap_or(0), self.statements.is_renumbered);
         let start = out.len() + HEADER;
         put_header(out, length, 0);
         out.extend_from_slice(head);
@@ -306,12 +298,16 @@ impl Relay {
         // No statement has the id 0, so the server gives its usual error for an unknown one.
         let statement = self.statements.get(id);
         let server_id = statement.as_ref().map_or(0, |statement| statement.server_id);
-        out[start + 1..start + 5].copy_from_slice(&server_id.to_le_bytes());
+        if is_renumbered {
+            out[start + 1..start + 5].copy_from_slice(&server_id.to_le_bytes());
+        }
         match (code, statement) {
             (CLOSE_STATEMENT, _) => self.statements.remove(id),
             (SEND_LONG_DATA, Some(statement)) => statement.is_unfinished = true,
             (EXECUTE, Some(statement)) => {
-                let Some((flag_at, types)) = statement.missing_types(head) else { return Ok(()) };
+                let Some((flag_at, types)) = statement.missing_types(head).filter(|_| is_renumbered) else {
+                    return Ok(());
+                };
                 // Growing a command of several packets would shift all of them.
                 if length + types.len() >= PAYLOAD_MAX {
                     out.truncate(start - HEADER);
@@ -332,13 +328,18 @@ impl Relay {
         server.inbox.advance(used);
         exchange.upload.is_file |= exchange.response.take_file_request();
         if !exchange.upload.is_complete() {
-            let used = exchange.scan_upload(&client.inbox);
+            let used = exchange.scan_upload(&mut client.inbox, self.login.is_compressed);
             // The server runs nothing before it has the last byte, so it is not too late to refuse.
-            let is_query = matches!(exchange.kind, Kind::Statement) && !exchange.response.has_begun();
+            let is_query = matches!(exchange.kind, Kind::Statement(_)) && !exchange.response.has_begun();
             match exchange.text.effects().filter(|_| is_query) {
                 Some(effects) if self.state.reads_lost_result(effects) => return Err(Reason::PreviousResult),
                 // The start of the command has been passed on, so the id can no longer be translated.
-                Some(effects) if effects.kill.is_some() => return Err(Reason::Protocol),
+                Some(effects) if effects.kill.is_some() => {
+                    if let Some(refusal) = &exchange.kill_refusal {
+                        put_error(&mut client.outbox, 1, ER_NO_SUCH_THREAD, refusal);
+                        return Err(Reason::Protocol);
+                    }
+                }
                 _ => {}
             }
             server.outbox.extend_from_slice(&client.inbox[..used]);
@@ -347,17 +348,16 @@ impl Relay {
         if let Some(done) =
             self.exchange.take_if(|done| done.upload.is_complete() && done.response.is_complete())
         {
-            self.record(done.kind, done.text, &done.response.summary);
+            self.record(done.kind, done.text, &done.response);
         }
         Ok(())
     }
 
-    fn record(&mut self, kind: Kind, text: Text, summary: &Summary) {
+    fn record(&mut self, kind: Kind, text: Text, response: &Response) {
+        let summary = &response.summary;
         let has_failed = summary.error.is_some();
-        let has_status = |flag| summary.status.is_some_and(|status| status.contains(flag));
-        let has_open_cursor = has_status(StatusFlags::SERVER_STATUS_CURSOR_EXISTS)
-            && !has_status(StatusFlags::SERVER_STATUS_LAST_ROW_SENT);
-        if let Kind::Execute { id, .. } | Kind::Fetch(id) | Kind::ResetStatement(id) = kind
+        let has_open_cursor = summary.status.is_some_and(|status| response.is_open_cursor(status));
+        if let Kind::Execute(id) | Kind::Fetch(id) | Kind::ResetStatement(id) = kind
             && let Some(statement) = self.statements.get(id)
         {
             // After an error, only a reset of the statement is sure to discard a cursor or long data.
@@ -367,73 +367,51 @@ impl Relay {
             }
         }
         match (kind, text) {
-            (Kind::Statement, Text::Analyzed(effects)) => self.record_statement(&effects, summary, false),
-            (Kind::Execute { switches_schema, .. }, Text::Analyzed(effects)) => {
-                self.record_statement(&effects, summary, switches_schema);
+            (Kind::Statement(request), Text::Analyzed(effects)) => {
+                self.record_statement(&effects, summary, request)
             }
+            (Kind::Execute(_), Text::Analyzed(effects)) => self.record_statement(&effects, summary, None),
             (Kind::Prepare { id, text }, Text::Analyzed(effects)) => {
                 self.state.on_command(summary);
+                self.statements.last_prepared = 0;
                 if let Some(prepared) = summary.prepared.filter(|_| !has_failed) {
-                    self.statements.insert(id, prepared, text, effects, self.state.snapshot().cloned());
+                    let id = if id == 0 { prepared.0 } else { id };
+                    self.statements.add(id, prepared, text, effects, self.journal.mark_prepare());
                 }
             }
+            (Kind::Silent, _) => {}
+            (Kind::Unknown, _) if !has_failed => self.state.obstruct(Reason::Protocol),
             (Kind::ResetConnection, _) if !has_failed => self.on_reset(summary.status, false),
             (Kind::SetMultiStatements(enabled), _) if !has_failed => {
                 self.state.on_command(summary);
+                self.state.on_set_option();
                 self.login.set_multi_statements(enabled);
             }
             _ => self.state.on_command(summary),
         }
     }
 
-    fn record_statement(&mut self, effects: &Effects, summary: &Summary, switches_schema: bool) {
-        if effects.changes_context && self.statements.needs_context() {
-            self.state.obstruct(Reason::PreparedStatements);
+    fn record_statement(&mut self, effects: &Effects, summary: &Summary, request: Option<Request>) {
+        if effects.changes_settings && summary.error.is_none() {
+            if effects.changes_role && (request.is_none() || self.journal.role().as_ref() != Ok(&request)) {
+                self.state.on_role_change(effects);
+            }
+            self.journal.record(effects, request);
         }
-        self.state.on_statement(effects, summary, switches_schema);
+        self.state.on_request(effects, summary);
     }
 }
 
 /// Returns the `KILL` to send in place of the client's, `None` to send the client's, or a refusal.
-fn translate(kill: Kill, admission: &Admission<'_>) -> Result<Option<Vec<u8>>, String> {
+fn translate(code: u8, kill: Kill, admission: &Admission<'_>) -> Result<Option<Vec<u8>>, String> {
     let Kill::Id { id, query, soft } = kill else { return (admission.translate_kill)(None).map(|_| None) };
     let server_id = (admission.translate_kill)(Some(id))?;
+    if code == command::PROCESS_KILL {
+        return Ok(Some([&[code], &server_id.to_le_bytes()[..4]].concat()));
+    }
     let (soft, query) = (if soft { " SOFT" } else { "" }, if query { " QUERY" } else { "" });
     let text = format!("KILL{soft}{query} {server_id}");
     Ok((server_id != id).then(|| [&[command::QUERY], text.as_bytes()].concat()))
-}
-
-impl Exchange {
-    /// Follows the client's packets, and returns how much of `input` belongs to this exchange.
-    fn scan_upload(&mut self, input: &[u8]) -> usize {
-        let mut at = 0;
-        loop {
-            let piece = &input[at..][..self.upload.remaining.min(input.len() - at)];
-            at += piece.len();
-            self.upload.remaining -= piece.len();
-            self.read_more_text(piece);
-            let next = header(&input[at..]).filter(|_| !self.upload.is_complete());
-            let Some((length, _)) = next else { return at };
-            at += HEADER;
-            self.upload.is_file &= length > 0 || self.upload.is_continued;
-            (self.upload.remaining, self.upload.is_continued) = (length, length == PAYLOAD_MAX);
-        }
-    }
-
-    fn read_more_text(&mut self, piece: &[u8]) {
-        let Text::Partial(analyzer) = &mut self.text else { return };
-        analyzer.feed(piece);
-        if let Kind::Prepare { text, .. } = &mut self.kind {
-            text.take_if(|text| text.len() + piece.len() > TEXT_MAX);
-            text.iter_mut().for_each(|text| text.extend_from_slice(piece));
-        }
-        if self.upload.remaining == 0
-            && !self.upload.is_continued
-            && let Text::Partial(analyzer) = std::mem::replace(&mut self.text, Text::None)
-        {
-            self.text = Text::Analyzed(Arc::new(analyzer.finish()));
-        }
-    }
 }
 
 #[cfg(test)]

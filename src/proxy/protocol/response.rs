@@ -3,11 +3,7 @@
 //! Rows and column definitions are skipped by their headers, whatever their size. Only the short packets that
 //! end a result are collected and parsed.
 
-use mysql_common::{
-    constants::{SessionStateType, StatusFlags},
-    io::{BufMutExt as _, ParseBuf},
-    packets::StmtPacket,
-};
+use mysql_common::{constants::StatusFlags, io::ParseBuf, packets::StmtPacket};
 
 use super::{HEADER, Malformed, PAYLOAD_MAX, header, put_packet};
 
@@ -23,7 +19,7 @@ const ERROR: u8 = 0xff;
 pub struct Format {
     /// `CLIENT_DEPRECATE_EOF`: results end with an OK packet, and no packet follows the column definitions.
     pub deprecates_eof: bool,
-    /// `CLIENT_SESSION_TRACK`. The proxy always asks the server for it, whether or not the client does.
+    /// `CLIENT_SESSION_TRACK`.
     pub tracks_session: bool,
 }
 
@@ -32,7 +28,7 @@ pub struct Format {
 pub enum Shape {
     /// OK packets and result sets, as many as the status announces.
     Results,
-    /// The response to `COM_STMT_PREPARE`. The client is given this statement id.
+    /// The response to `COM_STMT_PREPARE`. The client is given this statement id, or the server's if it is 0.
     Prepared(u32),
     /// Packets up to an EOF packet.
     Rows,
@@ -57,7 +53,7 @@ pub struct Summary {
     pub has_insert_id: bool,
     /// The number of results for which the server's state tracker reported a change.
     pub changes: u32,
-    /// The last result ended with an OK packet. Any other packet leaves the tracker's report for a later one.
+    /// The last result ended with an OK packet.
     pub ends_with_ok: bool,
     /// The server's id of the prepared statement, and its number of parameters.
     pub prepared: Option<(u32, u16)>,
@@ -87,6 +83,12 @@ pub struct Response {
     is_continued: bool,
     has_begun: bool,
     wants_file: bool,
+    /// The result holds output parameters. An OK packet follows, although MySQL's EOF packet does not announce it.
+    has_parameters: bool,
+    /// The sequence number of the last packet.
+    pub(super) sequence: u8,
+    /// The client has asked for a cursor, or reads from one.
+    pub(super) may_have_cursor: bool,
     pub summary: Summary,
 }
 
@@ -107,6 +109,9 @@ impl Response {
             is_continued: false,
             has_begun: false,
             wants_file: false,
+            has_parameters: false,
+            sequence: 0,
+            may_have_cursor: false,
             summary,
         }
     }
@@ -157,11 +162,22 @@ impl Response {
                     self.on_skipped();
                 }
             }
+            self.sequence = sequence;
             (self.remaining, self.is_continued, self.has_begun) =
                 (HEADER + length, length == PAYLOAD_MAX, true);
         }
         out.extend_from_slice(&input[copied..at]);
         Ok(at)
+    }
+
+    /// Returns whether this status is that of a cursor with more rows. The cursor of a procedure also sets the flag,
+    /// in the results that the procedure returns.
+    pub(super) fn is_open_cursor(&self, status: StatusFlags) -> bool {
+        self.may_have_cursor
+            && status.contains(StatusFlags::SERVER_STATUS_CURSOR_EXISTS)
+            && !status.intersects(
+                StatusFlags::SERVER_MORE_RESULTS_EXISTS | StatusFlags::SERVER_STATUS_LAST_ROW_SENT,
+            )
     }
 
     fn must_collect(&self, first: u8, length: usize) -> bool {
@@ -195,18 +211,18 @@ impl Response {
                 self.stage = Stage::Complete;
             }
             (Stage::Prepared(client_id), _) => return self.on_prepared(payload, client_id).map(Some),
-            (Stage::Result, OK) => return self.on_ok(payload),
-            (Stage::Result | Stage::Rows, EOF) if self.format.deprecates_eof => return self.on_ok(payload),
+            (Stage::Result, OK) => self.on_ok(payload)?,
+            (Stage::Result | Stage::Rows, EOF) if self.format.deprecates_eof => self.on_ok(payload)?,
             (Stage::Result | Stage::Rows, EOF) => {
                 let (warnings, status) = parse_eof(payload)?;
-                // This packet cannot say which tracker saw a change.
-                self.end_result(status, warnings, status.contains(StatusFlags::SERVER_SESSION_STATE_CHANGED));
+                self.end_result(status, warnings);
             }
             (Stage::ColumnsEof, EOF) => match parse_eof(payload)? {
-                (warnings, status) if status.contains(StatusFlags::SERVER_STATUS_CURSOR_EXISTS) => {
-                    self.end_result(status, warnings, false);
+                (warnings, status) if self.is_open_cursor(status) => self.end_result(status, warnings),
+                (_, status) => {
+                    self.has_parameters = status.contains(StatusFlags::SERVER_PS_OUT_PARAMS);
+                    self.stage = Stage::Rows;
                 }
-                _ => self.stage = Stage::Rows,
             },
             (Stage::Result, LOCAL_INFILE) => self.wants_file = true,
             (Stage::Result, _) => {
@@ -228,24 +244,28 @@ impl Response {
             left => Stage::Last(left),
         };
         self.summary.prepared = Some((prepared.statement_id(), prepared.num_params()));
+        self.summary.warnings = prepared.warning_count();
+        let client_id = if client_id == 0 { prepared.statement_id() } else { client_id };
         Ok([&payload[..1], &client_id.to_le_bytes(), &payload[5..]].concat())
     }
 
-    fn on_ok(&mut self, payload: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
+    fn on_ok(&mut self, payload: &[u8]) -> Result<(), Malformed> {
         let ok = OkPacket::parse(payload, self.format).ok_or(Malformed("an OK packet"))?;
         if payload[0] == OK {
             self.summary.affected_rows = Some(ok.affected_rows);
             self.summary.has_insert_id |= ok.insert_id != 0;
         }
-        self.end_result(ok.status, ok.warnings, ok.reports_change);
+        self.end_result(ok.status, ok.warnings);
         self.summary.ends_with_ok = self.stage == Stage::Complete;
-        Ok(ok.for_client)
+        Ok(())
     }
 
-    fn end_result(&mut self, status: StatusFlags, warnings: u16, reports_change: bool) {
+    fn end_result(&mut self, status: StatusFlags, warnings: u16) {
+        let reports_change = status.contains(StatusFlags::SERVER_SESSION_STATE_CHANGED);
         (self.summary.status, self.summary.warnings) = (Some(status), warnings);
         self.summary.changes = self.summary.changes.saturating_add(reports_change.into());
-        let has_more = status.contains(StatusFlags::SERVER_MORE_RESULTS_EXISTS);
+        let has_more = std::mem::take(&mut self.has_parameters)
+            || status.contains(StatusFlags::SERVER_MORE_RESULTS_EXISTS);
         self.stage = if has_more { Stage::Result } else { Stage::Complete };
     }
 }
@@ -266,51 +286,27 @@ pub fn error_text(payload: &[u8]) -> String {
     format!("error {}: {text}", u16::from_le_bytes([*low, *high]))
 }
 
-/// An OK packet. It is parsed here because its tracker entries must be edited.
+/// The start of an OK packet.
 pub struct OkPacket {
     affected_rows: u64,
     insert_id: u64,
     pub status: StatusFlags,
     warnings: u16,
-    reports_change: bool,
-    /// The payload without the entries that only the proxy asked for, if it has any.
+    /// Always `None`: the client gets the packet unchanged.
     pub for_client: Option<Vec<u8>>,
 }
 
 impl OkPacket {
-    pub fn parse(payload: &[u8], format: Format) -> Option<Self> {
+    pub fn parse(payload: &[u8], _format: Format) -> Option<Self> {
         let mut rest = ParseBuf(payload.get(1..)?);
         let (affected_rows, insert_id) = (rest.checked_eat_lenenc_int()?, rest.checked_eat_lenenc_int()?);
-        let start = &payload[..payload.len() - rest.len()];
         let status = StatusFlags::from_bits_retain(rest.checked_eat_u16_le()?);
-        let warnings = rest.checked_eat_u16_le()?;
-        let mut ok =
-            Self { affected_rows, insert_id, status, warnings, reports_change: false, for_client: None };
-        if !status.contains(StatusFlags::SERVER_SESSION_STATE_CHANGED) {
-            return Some(ok);
-        }
-        let info = rest.checked_eat_lenenc_str().unwrap_or_default();
-        let mut entries = ParseBuf(rest.checked_eat_lenenc_str().unwrap_or_default());
-        let mut kept = Vec::new();
-        while let Some(kind) = entries.checked_eat_u8() {
-            let data = entries.checked_eat_lenenc_str()?;
-            if kind == SessionStateType::SESSION_TRACK_STATE_CHANGE as u8 {
-                ok.reports_change = true;
-            } else if format.tracks_session {
-                kept.push(kind);
-                kept.put_lenenc_str(data);
-            }
-        }
-        let mut client_status = status;
-        client_status.set(StatusFlags::SERVER_SESSION_STATE_CHANGED, !kept.is_empty());
-        let mut edited = [start, &client_status.bits().to_le_bytes(), &warnings.to_le_bytes()].concat();
-        if !info.is_empty() || !kept.is_empty() {
-            edited.put_lenenc_str(info);
-        }
-        if !kept.is_empty() {
-            edited.put_lenenc_str(&kept);
-        }
-        ok.for_client = Some(edited);
-        Some(ok)
+        Some(Self {
+            affected_rows,
+            insert_id,
+            status,
+            warnings: rest.checked_eat_u16_le()?,
+            for_client: None,
+        })
     }
 }

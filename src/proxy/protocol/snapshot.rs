@@ -5,20 +5,27 @@ use std::fmt::Write as _;
 use mysql_common::io::ParseBuf;
 
 use super::command;
+pub use super::dialect::Dialect;
 
 /// The largest `FOUND_ROWS()` that is recreated, by selecting that many rows.
 pub const FOUND_ROWS_MAX: u64 = 1_000;
-/// Makes the server report every change of the session's state that it tracks.
+#[deprecated = "the proxy does not use the state tracker"]
 pub const ENABLE_TRACKER: &str = "SET SESSION session_track_state_change=ON";
 /// Counts the session's named locks. No account-level query counts them without releasing them.
 pub const RELEASE_LOCKS: &str = "SELECT CAST(CONVERT(RELEASE_ALL_LOCKS() USING utf8mb4) AS BINARY) LIMIT 1";
-/// Makes `ROW_COUNT()` 1 without changing data. A user variable that is `NULL` is the same as none.
+#[deprecated = "it does not keep `FOUND_ROWS()`"]
 pub const AFFECT_ONE_ROW: &str = "SELECT NULL INTO @quorate_proxy FROM DUAL LIMIT 1";
+/// Makes the results of the proxy's queries independent of the settings of a session that it is about to close.
+pub(crate) const PLAIN_RESULTS: &str =
+    "SET NAMES utf8mb4, sql_mode='', sql_select_limit=18446744073709551615, sql_big_selects=ON";
+/// Lists the session's user variables on MySQL.
+pub(crate) const LIST_USER_VARIABLES: &str = "SELECT VARIABLE_NAME FROM performance_schema.user_variables_by_thread \
+                                              WHERE THREAD_ID = PS_CURRENT_THREAD_ID()";
 /// The variables under which a statement is prepared.
 const CONTEXT: [&str; 3] = ["character_set_client", "collation_connection", "sql_mode"];
 
 /// A command that the proxy sends for itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Request {
     pub code: u8,
     pub body: Vec<u8>,
@@ -34,20 +41,7 @@ impl Request {
     }
 }
 
-/// The differences between servers that matter for a session's settings.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Dialect {
-    pub is_mariadb: bool,
-    version: (u16, u16),
-}
-
 impl Dialect {
-    pub fn of_version(text: &str) -> Self {
-        let mut numbers = text.trim_start_matches("5.5.5-").split('.').map(|part| part.parse().unwrap_or(0));
-        let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-        Self { is_mariadb: text.to_ascii_lowercase().contains("mariadb"), version }
-    }
-
     /// Returns the query that counts the session's user variables. MySQL denies it to most accounts.
     pub fn count_user_variables(self) -> Request {
         Request::query(match self.is_mariadb {
@@ -55,7 +49,7 @@ impl Dialect {
                 "SELECT {} FROM information_schema.USER_VARIABLES LIMIT 1",
                 as_bytes("COUNT(VARIABLE_VALUE)")
             ),
-            // This table shows an empty string as `NULL`, so names are counted, except that of `AFFECT_ONE_ROW`.
+            // This table shows an empty string as `NULL`, so names are counted, except the proxy's own.
             false => format!(
                 "SELECT {} FROM performance_schema.user_variables_by_thread \
                  WHERE THREAD_ID = PS_CURRENT_THREAD_ID() AND VARIABLE_NAME <> 'quorate_proxy' LIMIT 1",
@@ -64,6 +58,16 @@ impl Dialect {
         })
     }
 }
+
+/// Returns the query that counts which of these user variables have a value. One that was only read is `NULL`,
+/// which is the same as none.
+pub(crate) fn count_assigned(names: &[Row]) -> Request {
+    let terms = names.iter().flatten().flatten().map(|name| format!("+(@{} IS NOT NULL)", quote_name(name)));
+    Request::query(format!("SELECT 0{}", terms.collect::<String>()))
+}
+
+/// The values of a row in the text protocol.
+pub(crate) type Row = Vec<Option<String>>;
 
 /// Wraps an expression so that its value arrives in UTF-8, whatever the session's character sets are.
 fn as_bytes(expression: &str) -> String {
@@ -109,16 +113,30 @@ impl Question {
         let functions =
             ["FOUND_ROWS()", "LAST_INSERT_ID()", "CURRENT_USER()", role, "DATABASE()"].map(as_bytes);
         let variables = self.variables.iter().map(|name| as_bytes(&format!("@@SESSION.{name}")));
-        let columns: Vec<String> =
-            functions.into_iter().chain(variables).map(|column| column + " v").collect();
-        // An explicit limit overrides `sql_select_limit`.
-        Request::query(format!("SELECT {} LIMIT 1", columns.join(",")))
+        let last_gtid = if self.dialect.is_mariadb { "@@last_gtid" } else { "NULL" };
+        let more = ["ROW_COUNT()", "@@warning_count", last_gtid, "@@sql_auto_is_null+0", "@@GLOBAL.sql_mode"];
+        let columns: Vec<String> = functions
+            .into_iter()
+            .chain(variables)
+            .chain(more.map(as_bytes))
+            .map(|column| column + " v")
+            .collect();
+        // An explicit limit overrides `sql_select_limit`. The last column shows the collation of results.
+        Request::query(format!("SELECT {},_ascii X'' LIMIT 1", columns.join(",")))
     }
 
     /// Returns the snapshot and `FOUND_ROWS()`.
     pub fn parse_answer(&self, row: &[Option<String>]) -> Option<(Snapshot, u64)> {
         let ([found_rows, insert_id, account, role, schema], values) = row.split_first_chunk()?;
+        let (values, more) = values.split_at_checked(self.variables.len())?;
+        let more = |at: usize| more.get(at).and_then(Option::as_deref).unwrap_or_default();
         let snapshot = Snapshot {
+            row_count: more(0).parse().ok(),
+            has_warnings: more(1) != "0",
+            has_last_gtid: !more(2).is_empty(),
+            finds_insert_id_by_null: more(3) != "0",
+            results_collation: None,
+            default_sql_mode: more(4).to_owned(),
             question: self.clone(),
             insert_id: insert_id.as_ref()?.parse().ok()?,
             account: account.clone()?,
@@ -126,15 +144,23 @@ impl Question {
             schema: schema.clone(),
             values: values.to_vec(),
         };
-        (values.len() == self.variables.len()).then_some((snapshot, found_rows.as_ref()?.parse().ok()?))
+        Some((snapshot, found_rows.as_ref()?.parse().ok()?))
     }
 }
 
-/// A session's settings at one moment.
+/// A session's settings, and the results of its earlier statements, at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Snapshot {
     pub question: Question,
-    insert_id: u64,
+    pub(super) insert_id: u64,
+    pub(super) row_count: Option<i64>,
+    pub(super) has_warnings: bool,
+    pub(super) has_last_gtid: bool,
+    /// `sql_auto_is_null` is on.
+    pub(super) finds_insert_id_by_null: bool,
+    pub(super) default_sql_mode: String,
+    /// The id of the collation that `character_set_results` stands for. Only column definitions show it.
+    pub(crate) results_collation: Option<u16>,
     account: String,
     role: Option<String>,
     schema: Option<String>,
@@ -142,8 +168,7 @@ pub struct Snapshot {
     values: Vec<Option<String>>,
 }
 
-/// The schema and the values of `CONTEXT`. A context without a schema sorts first, because a session cannot
-/// return to having none.
+/// The schema and the values of `CONTEXT`.
 pub type Context<'a> = (Option<&'a str>, &'a [Option<String>]);
 
 impl Snapshot {
@@ -161,6 +186,10 @@ impl Snapshot {
         matches!(charset, Some("big5" | "cp932" | "gb18030" | "gbk" | "sjis"))
     }
 
+    pub(super) fn has_ansi_quotes(&self) -> bool {
+        self.values.get(2).and_then(Option::as_deref).is_some_and(|mode| mode.contains("ANSI_QUOTES"))
+    }
+
     /// Returns the commands that activate the roles, or `None` if the server's list of them is not understood.
     pub fn restore_role(&self) -> Option<Vec<Request>> {
         let roles = match (self.role.as_deref(), self.question.dialect.is_mariadb) {
@@ -175,11 +204,10 @@ impl Snapshot {
     /// Returns the commands that set the schema and every variable.
     pub fn restore_settings(&self, autocommit: bool) -> Vec<Request> {
         let names = self.question.variables.iter().map(String::as_str);
-        let more = format!(
-            ",last_insert_id={},autocommit={},session_track_state_change=ON",
-            self.insert_id,
-            u8::from(autocommit)
-        );
+        let mut more = format!(",autocommit={}", u8::from(autocommit));
+        if let (Some(id), Some(Some(_))) = (self.results_collation, self.values.get(CONTEXT.len())) {
+            more += &format!(",character_set_results={id}");
+        }
         restore(self.schema.as_deref(), names, &self.values, &more)
     }
 
@@ -261,14 +289,30 @@ fn quote_roles(list: &str) -> Option<String> {
 
 /// Returns a query after which `FOUND_ROWS()` is `count`, which is at most [`FOUND_ROWS_MAX`].
 pub fn select_rows(count: u64) -> Request {
-    let ten = format!("(SELECT 1{})", " UNION ALL SELECT 1".repeat(9));
-    let tables = match count {
-        0 | 1 => String::new(),
-        2..=10 => format!(" FROM {ten} a"),
-        11..=100 => format!(" FROM {ten} a,{ten} b"),
-        _ => format!(" FROM {ten} a,{ten} b,{ten} c"),
+    Request::query(format!("SELECT 1 FROM {} LIMIT {count}", tables_with(count)))
+}
+
+/// Returns a query after which `ROW_COUNT()` is 1, and `FOUND_ROWS()` is `count`, which may be 0 only on MariaDB.
+/// It changes no data, and a user variable that is `NULL` is the same as none.
+pub(super) fn affect_one_row(count: u64) -> Request {
+    let tables = tables_with(count);
+    let Some(skipped) = count.checked_sub(1) else {
+        return Request::query(format!(
+            "SELECT COUNT(*)+NULL INTO @quorate_proxy FROM {tables} WHERE 0 LIMIT 1"
+        ));
     };
-    Request::query(format!("SELECT 1{tables} LIMIT {count}"))
+    Request::query(format!("SELECT NULL INTO @quorate_proxy FROM {tables} LIMIT {skipped},1"))
+}
+
+/// Returns a join with at least `count` rows. MariaDB clears its warnings only for a statement that has a table.
+fn tables_with(count: u64) -> String {
+    let ten = format!("(SELECT 1{})", " UNION ALL SELECT 1".repeat(9));
+    match count {
+        0 | 1 => "(SELECT 1) a".to_owned(),
+        2..=10 => format!("{ten} a"),
+        11..=100 => format!("{ten} a,{ten} b"),
+        _ => format!("{ten} a,{ten} b,{ten} c"),
+    }
 }
 
 #[cfg(test)]

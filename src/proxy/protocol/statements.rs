@@ -1,12 +1,9 @@
-//! A session's prepared statements. The client knows them by the proxy's ids, which outlast a move.
+//! A session's prepared statements. The client knows them by its first server's ids, and after a move by ids that
+//! the proxy translates.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    Reason, command,
-    effects::Effects,
-    snapshot::{Context, Request, Snapshot, restore_context},
-};
+use super::{Reason, command, effects::Effects, journal::Journal, snapshot::Request};
 
 /// The longest statement that is kept.
 pub const TEXT_MAX: usize = 1 << 20;
@@ -17,8 +14,6 @@ const LAST_PREPARED: u32 = u32::MAX;
 /// The offset of the null bitmap in `COM_STMT_EXECUTE`.
 const BITMAP_AT: usize = 10;
 
-type IdAndText<'a> = (u32, &'a [u8]);
-
 #[derive(Debug)]
 pub struct Statement {
     pub server_id: u32,
@@ -26,8 +21,8 @@ pub struct Statement {
     parameters: u16,
     /// `None` if the text exceeded a limit.
     text: Option<Vec<u8>>,
-    /// The settings under which it was prepared. `None` means the current ones, which have not been read yet.
-    prepared_under: Option<Arc<Snapshot>>,
+    /// The end of the journal when the statement was prepared.
+    position: u64,
     /// The parameter types that the client sent last. A client need not repeat them.
     types: Vec<u8>,
     server_has_types: bool,
@@ -53,22 +48,18 @@ impl Statement {
     pub fn on_failure(&mut self) {
         self.server_has_types = false;
     }
-
-    /// Returns whether the server switches to another schema to execute the statement. Its state tracker
-    /// reports that as a change.
-    pub fn may_switch_schema(&self, current: Option<&Arc<Snapshot>>) -> bool {
-        let schema = current.map(|snapshot| snapshot.context().0);
-        self.prepared_under.as_ref().is_some_and(|snapshot| Some(snapshot.context().0) != schema)
-    }
 }
 
 #[derive(Debug, Default)]
 pub struct Statements {
     open: BTreeMap<u32, Statement>,
+    /// The highest id that the client has been given.
     last_id: u32,
+    /// The id from the last `COM_STMT_PREPARE`, or 0 if that failed.
+    pub(super) last_prepared: u32,
     text_bytes: usize,
-    /// Some statement may have no `prepared_under`.
-    needs_context: bool,
+    /// The client has ids from an earlier server.
+    pub(super) is_renumbered: bool,
 }
 
 impl Statements {
@@ -84,27 +75,27 @@ impl Statements {
 
     /// Returns the key of the statement that a client's command names.
     pub fn resolve(&self, id: u32) -> u32 {
-        if id == LAST_PREPARED { self.last_id } else { id }
+        if id == LAST_PREPARED { self.last_prepared } else { id }
     }
 
-    pub fn insert(
+    pub(super) fn add(
         &mut self,
         id: u32,
         (server_id, parameters): (u32, u16),
         text: Option<Vec<u8>>,
         effects: Arc<Effects>,
-        prepared_under: Option<Arc<Snapshot>>,
+        position: u64,
     ) {
         let text = text.filter(|text| self.text_bytes + text.len() <= TOTAL_TEXT_MAX);
         self.text_bytes += text.as_ref().map_or(0, Vec::len);
-        self.needs_context |= prepared_under.is_none();
+        (self.last_id, self.last_prepared) = (self.last_id.max(id), id);
         let (types, server_has_types, is_unfinished) = Default::default();
         let statement = Statement {
             server_id,
             effects,
             parameters,
             text,
-            prepared_under,
+            position,
             types,
             server_has_types,
             is_unfinished,
@@ -119,53 +110,38 @@ impl Statements {
     pub fn remove(&mut self, id: u32) {
         self.text_bytes -=
             self.open.remove(&id).and_then(|statement| statement.text).map_or(0, |text| text.len());
-        self.needs_context &= !self.open.is_empty();
     }
 
     pub fn clear(&mut self) {
-        *self = Self { last_id: self.last_id, ..Self::default() };
+        *self = Self { last_id: self.last_id, is_renumbered: self.is_renumbered, ..Self::default() };
     }
 
-    /// Returns whether the current settings must be read before they change.
-    pub fn needs_context(&self) -> bool {
-        self.needs_context
+    pub(crate) fn on_moved(&mut self) {
+        self.is_renumbered = self.last_id != 0;
     }
 
-    /// Records the current settings for the statements that were prepared under them.
-    pub fn set_context(&mut self, snapshot: &Arc<Snapshot>) {
-        if std::mem::take(&mut self.needs_context) {
-            for statement in self.open.values_mut() {
-                statement.prepared_under.get_or_insert_with(|| snapshot.clone());
-            }
-        }
+    pub(super) fn positions(&mut self) -> impl Iterator<Item = &mut u64> {
+        self.open.values_mut().map(|statement| &mut statement.position)
     }
 
     pub fn has_unfinished(&self) -> bool {
         self.open.values().any(|statement| statement.is_unfinished)
     }
 
-    /// Returns the statements by the context in which they were prepared.
-    fn by_context(&self) -> Result<BTreeMap<Context<'_>, Vec<IdAndText<'_>>>, Reason> {
-        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (id, statement) in &self.open {
-            let known = statement.prepared_under.as_ref().zip(statement.text.as_deref());
-            let (snapshot, text) = known.ok_or(Reason::PreparedStatements)?;
-            groups.entry(snapshot.context()).or_default().push((*id, text));
+    /// Returns the journal's commands with those that prepare each statement in its place, and the ids of the
+    /// statements in the same order.
+    pub(super) fn restore_within(&self, journal: &Journal) -> Result<(Vec<Request>, Vec<u32>), Reason> {
+        let mut statements: Vec<_> = self.open.iter().collect();
+        statements.sort_by_key(|(_, statement)| statement.position);
+        let mut requests = Vec::new();
+        for (_, statement) in &statements {
+            let body = statement.text.clone().ok_or(Reason::PreparedStatements)?;
+            requests.push((statement.position, Request { code: command::PREPARE, body }));
         }
-        Ok(groups)
-    }
-
-    /// Appends the commands that prepare all statements again, and returns their ids in the same order.
-    pub fn restore(&self, requests: &mut Vec<Request>) -> Result<Vec<u32>, Reason> {
-        let mut ids = Vec::new();
-        for (context, statements) in self.by_context()? {
-            requests.extend(restore_context(context));
-            for (id, text) in statements {
-                requests.push(Request { code: command::PREPARE, body: text.to_vec() });
-                ids.push(id);
-            }
-        }
-        Ok(ids)
+        requests.extend(journal.requests()?);
+        requests.sort_by_key(|(position, _)| *position);
+        let ids = statements.iter().map(|(id, _)| **id).collect();
+        Ok((requests.into_iter().map(|(_, request)| request).collect(), ids))
     }
 
     /// Records a statement's id on the new server. Returns whether it has as many parameters as before.

@@ -17,7 +17,9 @@ use tokio::{
 };
 
 use crate::proxy::protocol::{
-    HEADER, Malformed, command, header, put_packet,
+    HEADER, Malformed, command,
+    compression::Frames,
+    header, put_packet,
     relay::{Buffers, HEAD_MAX},
 };
 
@@ -53,6 +55,10 @@ pub struct Link {
     pub buffers: Buffers,
     /// How much of the outbox has been written.
     written: usize,
+    /// How much of the outbox is already in frames.
+    framed: usize,
+    /// `None` without compression.
+    frames: Option<Box<Frames>>,
     has_large_inbox: bool,
     /// The peer has closed the connection, or reading from it has failed.
     pub has_ended: bool,
@@ -61,7 +67,15 @@ pub struct Link {
 impl Link {
     pub fn new(stream: impl Stream + 'static) -> Self {
         let buffers = Buffers::default();
-        Self { stream: Box::new(stream), buffers, written: 0, has_large_inbox: false, has_ended: false }
+        Self {
+            stream: Box::new(stream),
+            buffers,
+            written: 0,
+            framed: 0,
+            frames: None,
+            has_large_inbox: false,
+            has_ended: false,
+        }
     }
 
     /// Returns the stream, to start TLS on it or to finish its handshake.
@@ -69,16 +83,39 @@ impl Link {
         self.stream
     }
 
+    pub fn start_compression(&mut self) {
+        self.frames.insert(Box::default()).received = std::mem::take(&mut self.buffers.inbox);
+    }
+
+    /// Notes that what is sent from now on responds to a new command.
+    pub fn begin_response(&mut self) {
+        self.frames.iter_mut().for_each(|frames| frames.begin_response());
+    }
+
     /// Reads once into the inbox. Returns the number of bytes, which is 0 once the link has ended.
     pub fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<usize> {
-        if self.has_ended {
-            return Poll::Ready(0);
+        while !self.has_ended {
+            let Some(frames) = &mut self.frames else { return self.poll_read(context) };
+            match frames.decode(&mut self.buffers.inbox) {
+                Ok(Some(bytes)) => {
+                    self.has_large_inbox |= self.buffers.inbox.len() > IDLE_BUFFER_MAX;
+                    return Poll::Ready(bytes);
+                }
+                Ok(None) => _ = ready!(self.poll_read(context)),
+                Err(_) => self.has_ended = true,
+            }
         }
+        Poll::Ready(0)
+    }
+
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<usize> {
         READ_BUFFER.with_borrow_mut(|buffer| {
             let mut read = ReadBuf::new(buffer);
             let result = ready!(Pin::new(&mut self.stream).poll_read(context, &mut read));
             self.has_ended = result.is_err() || read.filled().is_empty();
-            self.buffers.inbox.extend_from_slice(read.filled());
+            let received =
+                self.frames.as_mut().map_or(&mut self.buffers.inbox, |frames| &mut frames.received);
+            received.extend_from_slice(read.filled());
             self.has_large_inbox |= self.buffers.inbox.len() > IDLE_BUFFER_MAX;
             Poll::Ready(read.filled().len())
         })
@@ -95,6 +132,10 @@ impl Link {
         if outbox.is_empty() {
             return Poll::Ready(Ok(()));
         }
+        if let Some(frames) = &mut self.frames {
+            frames.encode(&outbox.split_off(self.framed), outbox);
+            self.framed = outbox.len();
+        }
         while self.written < outbox.len() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &outbox[self.written..]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -103,7 +144,7 @@ impl Link {
         }
         ready!(Pin::new(&mut self.stream).poll_flush(context))?;
         outbox.clear();
-        self.written = 0;
+        (self.written, self.framed) = (0, 0);
         Poll::Ready(Ok(()))
     }
 

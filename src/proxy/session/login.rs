@@ -3,6 +3,7 @@
 use std::{io, time::Duration};
 
 use mysql_common::{constants::StatusFlags, crypto, packets::AuthPlugin};
+use sha2::{Digest as _, Sha256};
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::{
@@ -13,10 +14,11 @@ use super::{
 use crate::{
     model::address::Address,
     proxy::{
+        dial::{Dial, ServerConnection},
         handshake,
         packet::ERROR,
         protocol::{
-            Malformed, Reason,
+            HEADER, Malformed, Reason,
             handshake::{Greeting, Login, asks_for_tls, tls_request},
             put_error,
             relay::Relay,
@@ -46,8 +48,11 @@ pub struct LoggedIn {
 }
 
 /// Relays a client's login. The client knows its session by `id`.
+///
+/// Drivers take a Unix socket for secure and may send the password itself, so TLS carries such a session on.
 pub async fn relay_first(
     mut client: Link,
+    is_local: bool,
     mut server: Link,
     address: &Address,
     id: u32,
@@ -60,7 +65,7 @@ pub async fn relay_first(
     }
     let greeting = Greeting::parse(&first.payload)?;
     let responded = tokio::select! {
-        responded = timeout(LOGIN_TIMEOUT, greet(client, &greeting, id, settings)) => responded,
+        responded = timeout(LOGIN_TIMEOUT, greet(client, is_local, &greeting, id, settings)) => responded,
         _ = server.peek_packet() => return Err(io::Error::other("the server stopped waiting for the login")),
     };
     let (mut client, login, response) = match responded.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -86,28 +91,34 @@ pub async fn relay_first(
                 return Err(error);
             }
         };
-    let status =
-        timeout(LOGIN_TIMEOUT, relay_authentication(&mut client, &mut server, login.format)).await??;
+    let authenticating = relay_authentication(&mut client, &mut server, response.sequence, login.format);
+    let status = timeout(LOGIN_TIMEOUT, authenticating).await??;
     let status = status.ok_or_else(|| io::Error::other("the server denied the login"))?;
+    if login.is_compressed {
+        client.start_compression();
+    }
     Ok(LoggedIn { client, server, greeting, relay: Relay::new(login, status) })
 }
 
 /// Sends the greeting to the client, starts TLS if the client asks for it, and reads its response.
 async fn greet(
     mut client: Link,
+    is_local: bool,
     greeting: &Greeting,
     id: u32,
     settings: &Settings,
 ) -> io::Result<(Link, Login, Packet)> {
-    client.send_packet(0, &greeting.for_client(id, settings.tls.is_some())).await?;
+    client.send_packet(0, &greeting.for_client(id, true)).await?;
     let mut response = client.read_first_packet().await?;
     let uses_tls = asks_for_tls(&response.payload);
     if uses_tls {
-        let tls = settings.tls.as_ref().ok_or(Malformed("a request for TLS, which was not offered"))?;
-        client = Link::new(tls.for_clients.accept(client.into_stream()).await?);
+        if !greeting.offers_tls() {
+            return Err(Malformed("a request for TLS, which was not offered").into());
+        }
+        client = Link::new(settings.tls.for_clients.accept(client.into_stream()).await?);
         response = client.read_packet().await?;
     }
-    match Login::parse(&response.payload, greeting, uses_tls) {
+    match Login::parse(&response.payload, greeting, uses_tls || is_local && greeting.offers_tls()) {
         Ok(login) => Ok((client, login, response)),
         Err(error) => {
             let sequence = response.sequence.wrapping_add(1);
@@ -127,7 +138,7 @@ async fn send_response(
     settings: &Settings,
 ) -> io::Result<Link> {
     if login.uses_tls() {
-        let tls = settings.tls.as_ref().ok_or(Malformed("TLS is not configured"))?;
+        let tls = &settings.tls;
         let name = tls.server_name(address)?;
         server.send_packet(1, tls_request(response)).await?;
         server = Link::new(tls.for_servers.connect(name, server.into_stream()).await?);
@@ -137,32 +148,37 @@ async fn send_response(
 }
 
 /// Passes packets both ways until the server decides. Returns the session's status, or `None` after a denial.
+///
+/// Each side has its own sequence numbers, because only one of them may have started TLS.
 async fn relay_authentication(
     client: &mut Link,
     server: &mut Link,
+    mut client_sequence: u8,
     format: Format,
 ) -> io::Result<Option<StatusFlags>> {
     // A command that the client sends ahead has the sequence number 0, and waits in the inbox.
-    let mut expects_client = true;
+    let (mut expects_client, mut server_sequence) = (true, 0_u8);
     loop {
         tokio::select! {
             packet = server.read_packet() => {
                 let Packet { sequence, payload } = packet?;
-                if payload.first() == Some(&OK) {
-                    let ok = OkPacket::parse(&payload, format).ok_or(Malformed("an OK packet"))?;
-                    client.send_packet(sequence, &ok.for_client.unwrap_or(payload)).await?;
-                    return Ok(Some(ok.status));
-                }
-                client.send_packet(sequence, &payload).await?;
-                if payload.first() == Some(&ERROR) {
-                    return Ok(None);
+                (server_sequence, client_sequence) = (sequence, client_sequence.wrapping_add(1));
+                client.send_packet(client_sequence, &payload).await?;
+                match payload.first() {
+                    Some(&OK) => {
+                        let ok = OkPacket::parse(&payload, format).ok_or(Malformed("an OK packet"))?;
+                        return Ok(Some(ok.status));
+                    }
+                    Some(&ERROR) => return Ok(None),
+                    _ => {}
                 }
             }
             sequence = client.peek_packet(), if expects_client => {
                 expects_client = sequence? != 0;
                 if expects_client {
                     let Packet { sequence, payload } = client.read_packet().await?;
-                    server.send_packet(sequence, &payload).await?;
+                    (client_sequence, server_sequence) = (sequence, server_sequence.wrapping_add(1));
+                    server.send_packet(server_sequence, &payload).await?;
                 }
             }
         }
@@ -172,29 +188,82 @@ async fn relay_authentication(
 impl Session {
     /// Relays `COM_CHANGE_USER` and the login that follows it.
     pub(super) async fn change_user(&mut self, server: &mut Server) -> Result<(), Departure> {
-        let unfollowed = || Departure::Close(Reason::Protocol);
-        let command = self.client.read_packet().await.map_err(|_| unfollowed())?;
-        let (user, payload) =
-            self.relay.login.change_user(&command.payload, self.has_moved).ok_or_else(unfollowed)?;
-        let (client, link, format) = (&mut self.client, &mut server.link, self.relay.login.format);
-        let changing = async move {
+        let command =
+            self.client.read_packet().await.map_err(|_| Departure::Close(Reason::Protocol))?.payload;
+        let (login, client, link) = (&self.relay.login, &mut self.client, &mut server.link);
+        let change = login.parse_change_user(&command);
+        let payload =
+            login.change_user(&command, self.has_moved).map_or_else(|| command.clone(), |(_, edited)| edited);
+        let unaided = change.as_ref().filter(|_| self.has_moved && !login.has_plugins());
+        let password = unaided.and_then(|change| self.sessions.settings().password(change.user));
+        let changing = async {
             link.send_packet(0, &payload).await?;
-            relay_authentication(client, link, format).await
+            if let Some((change, password)) = unaided.zip(password) {
+                answer_for_client(link, change.proof, &login.nonce, &password).await?;
+            }
+            relay_authentication(client, link, 0, login.format).await
         };
         let changed = server.registration.unless_replaced(changing).await;
-        let Ok(Some(status)) = changed else {
+        let (Ok(Some(status)), Some(change)) = (&changed, change) else {
             // MariaDB keeps such a session, with a part of its state reset.
             self.relay.state.obstruct(Reason::UnknownState);
             return changed.map(drop).map_err(Departure::from);
         };
-        self.relay.login.user = user;
-        self.relay.on_reset(Some(status), true);
+        let is_repeatable = self.relay.login.on_user_changed(&change);
+        self.relay.on_reset(Some(*status), true);
+        if !is_repeatable {
+            self.relay.journal.record_unknown();
+        }
         Ok(())
     }
 }
 
-/// Logs in as the client did. An error of the kind `PermissionDenied` is permanent.
+/// Answers the server's new nonce for a client that cannot, if its `proof` for the old one shows that it knows the
+/// password. Otherwise the server's request is left for the client.
+async fn answer_for_client(
+    server: &mut Link,
+    proof: &[u8],
+    old_nonce: &[u8],
+    password: &str,
+) -> io::Result<()> {
+    const REQUEST: &[u8] = b"\xfemysql_native_password\0";
+    let prove = |nonce: &[u8]| prove(&AuthPlugin::MysqlNativePassword, password, nonce);
+    // Comparing digests does not reveal how much of the proof is right.
+    let is_proved =
+        prove(old_nonce).is_some_and(|expected| Sha256::digest(expected) == Sha256::digest(proof));
+    let sequence = server.peek_packet().await?;
+    let answer = server.buffers.inbox[HEADER..].strip_prefix(REQUEST).filter(|_| is_proved).and_then(prove);
+    let Some(answer) = answer else { return Ok(()) };
+    server.read_packet().await?;
+    server.send_packet(sequence.wrapping_add(1), &answer).await
+}
+
+/// Logs in as the client did. Errors of the kinds `PermissionDenied` and `Unsupported` are permanent.
 pub async fn repeat(
+    dial: Dial,
+    login: &Login,
+    address: &Address,
+    settings: &Settings,
+) -> io::Result<(Link, Greeting)> {
+    let unlisted = || io::Error::new(io::ErrorKind::PermissionDenied, "the user has no password");
+    let password = settings.password(&login.user).ok_or_else(unlisted)?;
+    let ServerConnection { stream, refusal } = dial.finish().await?;
+    if let Some(refusal) = refusal {
+        return Err(io::Error::other(refusal));
+    }
+    let mut link = Link::new(stream);
+    let greeting = Greeting::parse(&link.read_packet().await?.payload)?;
+    if !login.is_supported_by(&greeting) || greeting.dialect.is_mariadb != login.dialect.is_mariadb {
+        tokio::spawn(handshake::finish(link.into_stream()));
+        return Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "the server lacks a capability of the session",
+        ));
+    }
+    Ok((authenticate(link, &greeting, login, &password, address, settings).await?, greeting))
+}
+
+async fn authenticate(
     server: Link,
     greeting: &Greeting,
     login: &Login,

@@ -7,56 +7,41 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Sleep, sleep};
 
 use super::{BOUNDARY_DEADLINE, Departure, Server, Session};
 use crate::proxy::protocol::{
     Reason,
-    relay::{Admission, Step},
-    state::Checks,
+    relay::{Admission, Relay, Step},
 };
 
-/// The shortest time between two snapshots that prepare for a failover.
-const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a held session waits for a question such as `SHOW WARNINGS`, if one is likely.
+/// How long after a statement a session waits for a question such as `SHOW WARNINGS`, if one is likely.
 const FOLLOW_UP_WAIT: Duration = Duration::from_millis(10);
 
 /// An event that interrupts the relaying of commands.
 pub enum Event {
-    NeedsTracker,
     NeedsSnapshot,
     /// The session is held, and an error has left open whether it is in a transaction.
     NeedsStatus,
-    /// The session is held, and is between transactions.
-    Boundary,
+    /// The session is held, and may have to leave its server before the fence.
+    MayDisturbFence,
     ChangeUser,
     Opaque,
 }
 
 type Timer = Pin<Box<Sleep>>;
 
+#[derive(Default)]
 pub struct Timers {
-    snapshot: Timer,
-    /// The number of commands when `snapshot` last fired.
-    commands_then: u64,
-    /// The session is too busy to be asked while idle, so its next statement waits for a snapshot.
-    allows_snapshot: bool,
     boundary: Option<Timer>,
     follow_up: Option<Timer>,
+    /// The session is between transactions, and a hold lets no further command through.
+    is_at_boundary: bool,
+    /// The current hold has found that the session may stay behind the fence.
+    is_parked: bool,
+    /// The number of the command for which the last snapshot was taken.
+    snapshot_for: Option<u64>,
     has_shut_down: bool,
-}
-
-impl Timers {
-    pub fn new() -> Self {
-        Self {
-            snapshot: Box::pin(sleep(SNAPSHOT_INTERVAL)),
-            commands_then: 0,
-            allows_snapshot: false,
-            boundary: None,
-            follow_up: None,
-            has_shut_down: false,
-        }
-    }
 }
 
 /// Starts the timer if necessary, and returns whether it has fired.
@@ -86,16 +71,17 @@ impl Session {
         server: &mut Server,
         timers: &mut Timers,
     ) -> Poll<Result<Event, Departure>> {
+        server.registration.guard.traffic.drain.set_dormant(false);
         let hold = match server.registration.guard.traffic.drain.is_requested(context) {
             true if has_expired(&mut timers.boundary, BOUNDARY_DEADLINE, context) => Hold::PastDeadline,
             true => Hold::Begun,
             false => {
-                timers.boundary = None;
+                (timers.boundary, timers.is_parked) = (None, false);
                 Hold::None
             }
         };
         let is_replaced = server.registration.is_replaced(context);
-        let lost = Poll::Ready(Err(Departure::Move(Checks::default())));
+        let lost = Poll::Ready(Err(Departure::Move));
         loop {
             let has_progressed = self.transfer(context, server)?;
             let is_flushed = self.client.buffers.outbox.is_empty() && server.link.buffers.outbox.is_empty();
@@ -131,6 +117,11 @@ impl Session {
                 // The server may still respond, but must learn that the client has gone.
                 timers.has_shut_down = timers.has_shut_down || server.link.poll_shutdown(context).is_ready();
             }
+            // A command that waits must be woken when the hold ends.
+            let is_idle = timers.is_at_boundary && is_flushed && self.client.buffers.inbox.is_empty();
+            let Relay { state, login, .. } = &self.relay;
+            let is_urgent = state.may_hold_named_locks() || state.may_disturb_fence(login.dialect);
+            server.registration.guard.traffic.drain.set_dormant(is_idle && !is_urgent);
             return Poll::Pending;
         }
     }
@@ -181,67 +172,59 @@ impl Session {
         timers: &mut Timers,
         hold: Hold,
     ) -> Result<Idle, Departure> {
-        if self.relay.needs_tracker {
-            return Ok(Idle::Interrupted(Event::NeedsTracker));
-        }
-        let mut follow_ups_only = false;
-        if hold != Hold::None {
-            match self.relay.open_work() {
-                _ if self.relay.state.is_status_outdated() => {
-                    return Ok(Idle::Interrupted(Event::NeedsStatus));
-                }
-                Some(reason) if hold == Hold::PastDeadline => return Err(Departure::Close(reason)),
-                Some(_) => {}
-                None if hold == Hold::Begun && self.relay.state.expects_follow_up() => follow_ups_only = true,
-                None => return Ok(Idle::Interrupted(Event::Boundary)),
-            }
+        let open_work = self.relay.open_work();
+        let is_follow_up_likely = self.relay.state.expects_follow_up() && hold != Hold::PastDeadline;
+        timers.is_at_boundary |= open_work.is_none()
+            && (!is_follow_up_likely || has_expired(&mut timers.follow_up, FOLLOW_UP_WAIT, context));
+        match open_work {
+            _ if hold == Hold::None => {}
+            _ if self.relay.state.is_status_outdated() => return Ok(Idle::Interrupted(Event::NeedsStatus)),
+            Some(reason) if hold == Hold::PastDeadline => return Err(Departure::Close(reason)),
+            _ if timers.is_at_boundary => return Ok(self.park(server, timers)),
+            _ => {}
         }
         let was_held = self.held_command == Some(self.relay.commands);
-        let translate_kill =
-            |id| self.sessions.ids.translate_kill(id, &server.registration.address, was_held);
-        let allows_snapshot = timers.allows_snapshot && hold == Hold::None;
-        let admission = Admission { follow_ups_only, allows_snapshot, translate_kill: &translate_kill };
-        let event = match self.relay.begin(&mut self.client.buffers, &mut server.link.buffers, &admission) {
-            Step::Begun => {
-                timers.follow_up = None;
-                return Ok(Idle::Begun);
-            }
-            Step::Incomplete
-                if follow_ups_only && has_expired(&mut timers.follow_up, FOLLOW_UP_WAIT, context) =>
-            {
-                Event::Boundary
-            }
-            Step::Incomplete if hold == Hold::None && self.is_snapshot_due(context, timers) => {
-                Event::NeedsSnapshot
-            }
+        let admission = Admission {
+            follow_ups_only: hold != Hold::None && open_work.is_none(),
+            allows_snapshot: timers.snapshot_for != Some(self.relay.commands),
+            translate_kill: &|id| {
+                self.sessions.ids.translate_kill(id, &server.registration.address, was_held)
+            },
+        };
+        let idle = match self.relay.begin(&mut self.client.buffers, &mut server.link.buffers, &admission) {
+            Step::Begun => Idle::Begun,
             Step::Incomplete => {
                 self.client.shrink();
                 server.link.shrink();
                 return Ok(Idle::Waiting);
             }
-            Step::Held => Event::Boundary,
-            Step::NeedsSnapshot => Event::NeedsSnapshot,
-            Step::ChangeUser => Event::ChangeUser,
-            Step::Opaque => Event::Opaque,
+            Step::Held => {
+                timers.is_at_boundary = true;
+                return Ok(self.park(server, timers));
+            }
+            Step::NeedsSnapshot => {
+                timers.snapshot_for = Some(self.relay.commands);
+                Idle::Interrupted(Event::NeedsSnapshot)
+            }
+            Step::ChangeUser => Idle::Interrupted(Event::ChangeUser),
+            Step::Opaque => Idle::Interrupted(Event::Opaque),
             Step::Quit => return Err(Departure::ClientLeft),
             Step::Close(reason) => return Err(Departure::Close(reason)),
         };
-        timers.allows_snapshot = false;
-        Ok(Idle::Interrupted(event))
+        self.client.begin_response();
+        (timers.follow_up, timers.is_at_boundary) = (None, false);
+        Ok(idle)
     }
 
-    /// Returns whether the session has been idle for a whole interval with settings that are not known.
-    fn is_snapshot_due(&mut self, context: &mut Context<'_>, timers: &mut Timers) -> bool {
-        while self.relay.state.is_outdated() && timers.snapshot.as_mut().poll(context).is_ready() {
-            let was_idle =
-                std::mem::replace(&mut timers.commands_then, self.relay.commands) == self.relay.commands;
-            timers.allows_snapshot = true;
-            if was_idle {
-                // The timer stays expired, so an idle session that cannot be asked costs nothing.
-                return self.relay.state.wants_snapshot_when_idle();
+    /// Lets the switchover continue. The session stays untouched, in case the switchover is rolled back.
+    fn park(&self, server: &Server, timers: &mut Timers) -> Idle {
+        if !std::mem::replace(&mut timers.is_parked, true) {
+            if self.relay.state.may_disturb_fence(self.relay.login.dialect) {
+                return Idle::Interrupted(Event::MayDisturbFence);
             }
-            timers.snapshot.as_mut().reset(Instant::now() + SNAPSHOT_INTERVAL);
+            drop(self.read_catalog(&server.registration.address));
         }
-        false
+        server.registration.guard.traffic.drain.set_quiet();
+        Idle::Waiting
     }
 }

@@ -17,15 +17,15 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use rustls_pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::ids::Ids;
+use super::{catalogs::Catalogs, ids::Ids, pacing::Pacing};
 use crate::{
     model::address::Address,
     proxy::{
-        protocol::Reason,
+        protocol::{Reason, snapshot::Dialect},
         spec::{ServerVerification, SessionSpec, TlsSpec},
     },
     wire::{
-        certificates::{self, CertificateFiles},
+        certificates::{self, CertificateFiles, Pems},
         client_tls::{ANY_NAME, Material, Verification},
         pem,
     },
@@ -39,7 +39,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 /// The contents of a listener's files. They are read again on SIGHUP.
 pub struct Settings {
     passwords: HashMap<Vec<u8>, Arc<str>>,
-    pub tls: Option<Tls>,
+    pub tls: Tls,
+    allows_any_version: bool,
 }
 
 /// The TLS configuration of both sides of a session.
@@ -65,8 +66,15 @@ impl fmt::Debug for Settings {
 
 impl Settings {
     pub fn load(spec: &SessionSpec) -> anyhow::Result<Self> {
-        let tls = spec.tls.as_ref().map(load_tls).transpose()?;
-        Ok(Self { passwords: load_passwords(&spec.passwords)?, tls })
+        let (tls, allows_any_version) = (load_tls(&spec.tls)?, spec.allows_any_version);
+        Ok(Self { passwords: load_passwords(&spec.passwords)?, tls, allows_any_version })
+    }
+
+    pub fn check_version(&self, dialect: Dialect) -> Result<(), &'static str> {
+        (self.allows_any_version || dialect.is_covered()).then_some(()).ok_or(
+            "the server's version may have session state that this proxy does not know; upgrade the proxy, or add \
+             the listener option any-version",
+        )
     }
 
     pub fn password(&self, user: &[u8]) -> Option<Arc<str>> {
@@ -75,14 +83,25 @@ impl Settings {
 }
 
 fn load_tls(spec: &TlsSpec) -> anyhow::Result<Tls> {
-    let files = CertificateFiles { ca: None, cert: spec.cert.clone(), key: spec.key.clone() };
-    let config = files.read()?.listener().map_err(|error| {
-        anyhow!(
-            "cannot use the certificate {} with the key {}: {error}",
-            spec.cert.display(),
-            spec.key.display()
-        )
-    })?;
+    let config = match &spec.certificate {
+        Some((cert, key)) => {
+            let files = CertificateFiles { ca: None, cert: cert.clone(), key: key.clone() };
+            files.read()?.listener().map_err(|error| {
+                anyhow!(
+                    "cannot use the certificate {} with the key {}: {error}",
+                    cert.display(),
+                    key.display()
+                )
+            })?
+        }
+        // MySQL does the same, and its default authentication needs TLS for an account's first login.
+        None => {
+            let own = rcgen::generate_simple_self_signed(["quorate-proxy".to_owned()])?;
+            let pems =
+                Pems { ca: None, cert: own.cert.pem().into(), key: own.signing_key.serialize_pem().into() };
+            pems.server_config()?
+        }
+    };
     let mut config = Arc::unwrap_or_clone(config);
     config.alpn_protocols.clear();
     let (verification, ca) = match &spec.server {
@@ -139,6 +158,8 @@ fn parse_passwords(text: &str) -> anyhow::Result<HashMap<Vec<u8>, Arc<str>>> {
 pub struct Sessions {
     settings: Mutex<Arc<Settings>>,
     pub ids: Arc<Ids>,
+    pub catalogs: Catalogs,
+    pub pacing: Pacing,
     pub moved: AtomicU64,
     /// The closed sessions, in the order of [`Reason::ALL`].
     unmoved: [AtomicU64; Reason::ALL.len()],
@@ -147,8 +168,8 @@ pub struct Sessions {
 
 impl Sessions {
     pub fn new(settings: Settings, ids: Arc<Ids>) -> Self {
-        let (moved, unmoved, warned_at) = Default::default();
-        Self { settings: Mutex::new(Arc::new(settings)), ids, moved, unmoved, warned_at }
+        let (catalogs, pacing, moved, unmoved, warned_at) = Default::default();
+        Self { settings: Mutex::new(Arc::new(settings)), ids, catalogs, pacing, moved, unmoved, warned_at }
     }
 
     pub fn settings(&self) -> Arc<Settings> {

@@ -57,7 +57,6 @@ fn state_is_found_wherever_the_server_would_run_it() {
         ("BEGIN NOT ATOMIC DO 1; END", Reason::UnknownState),
         ("SET ROLE reader, sql_select_limit = 1", Reason::UnknownState),
         ("SET @@session.timestamp = 1", Reason::UnknownState),
-        ("SET session_track_state_change = OFF", Reason::UnknownState),
     ] {
         assert_eq!(analyze(text).obstacle, Some(reason), "{text}");
     }
@@ -77,10 +76,34 @@ fn only_session_variables_are_carried() {
 #[test]
 fn a_kill_has_an_id_only_if_the_request_holds_nothing_else() {
     assert_eq!(analyze("/* x */ kill query 12;").kill, Some(Kill::Id { id: 12, query: true, soft: false }));
-    for text in
-        ["KILL 1 + 1", "KILL ?", "KILL @id", "KILL (7)", "KILL '7'", "DO 1; KILL 7", "KILL 7; KILL USER a"]
-    {
+    for text in [
+        "KILL 1 + 1",
+        "KILL ?",
+        "KILL @id",
+        "KILL (7",
+        "KILL 7)",
+        "EXECUTE IMMEDIATE 'kill 7'",
+        "DO 1; KILL 7",
+        "KILL 7; KILL USER a",
+    ] {
         assert_eq!(analyze(text).kill, Some(Kill::Computed), "{text}");
     }
-    assert_eq!(analyze("KILL QUERY ID 7").kill, None);
+    for text in ["KILL (7)", "KILL CONNECTION '7'", "/*!50000 KILL 7 */", "KILL HARD 0x07 -- now"] {
+        assert_eq!(analyze(text).kill, Some(Kill::Id { id: 7, query: false, soft: false }), "{text}");
+    }
+    assert_eq!([analyze("KILL QUERY ID 7").kill, analyze("KILL CONNECTION_ID()").kill], [None, None]);
+}
+
+#[test]
+fn only_constant_settings_can_be_repeated() {
+    for text in
+        ["SET NAMES utf8mb4, @@SESSION.sql_mode = CONCAT(@@sql_mode, ',ANSI')", "USE `shop`", "SET a = -1"]
+    {
+        assert!(!analyze(text).is_unrepeatable, "{text}");
+    }
+    for value in
+        ["@b", "@@timestamp", "RAND()", "(SELECT b FROM t)", "CURRENT_DATE", "1, GLOBAL b = 2", "1; DO 1"]
+    {
+        assert!(analyze(&format!("SET a = {value}")).is_unrepeatable, "{value}");
+    }
 }

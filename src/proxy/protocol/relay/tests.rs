@@ -1,17 +1,11 @@
 //! Tests that play both sides of a session, and check what is passed on and whether the session may move.
 
 use super::*;
-use crate::proxy::protocol::{
-    handshake::Greeting,
-    snapshot::{AFFECT_ONE_ROW, Dialect, Request},
-    state::Checks,
-};
+use crate::proxy::protocol::{catalog::Catalog, handshake::Greeting};
 
 const IN_TRANSACTION: u16 = 1;
 const AUTOCOMMIT: u16 = 2;
 const ERROR: &[u8] = b"\xff\x26\x04#23000duplicate";
-/// An OK packet in which the server's tracker reports a change.
-const CHANGED: &[u8] = b"\0\0\0\x02\x40\0\0\0\x03\x02\x011";
 /// What the old primary reports in a switchover for a session without locks and user variables.
 const CLEAN: Checks = Checks { named_locks: Some(0), user_variables: Some(0) };
 
@@ -35,21 +29,23 @@ struct Session {
 }
 
 impl Session {
-    /// Returns a session with `CLIENT_DEPRECATE_EOF`, whose settings are known.
+    /// Returns a session with `CLIENT_DEPRECATE_EOF`.
     fn new() -> Self {
         let greeting = b"\x0a8.4.0\0\x07\0\0\x0001234567\0\xff\xff\x21\x02\0\xff\xff\x15\0\0\0\0\0\0\0\0\0\089abcdefghij\0x\0";
         let response = [&0x0100_8200_u32.to_le_bytes()[..], &[0; 28], b"app\0\0"].concat();
         let login = Login::parse(&response, &Greeting::parse(greeting).unwrap(), false).unwrap();
         let relay = Relay::new(login, StatusFlags::SERVER_STATUS_AUTOCOMMIT);
-        let mut session = Self { relay, client: Buffers::default(), server: Buffers::default() };
-        session.take_snapshot();
-        session
+        Self { relay, client: Buffers::default(), server: Buffers::default() }
     }
 
-    fn take_snapshot(&mut self) {
-        let answer = self.relay.state.question(Dialect::default()).parse_answer(&vec![Some("0".into()); 12]);
-        assert!(answer.is_some());
-        self.relay.state.on_answer(answer);
+    /// Moves the session as a failover does, in a database without stored code.
+    fn fail_over(&mut self) -> Result<Vec<String>, Reason> {
+        let (plan, dialect) = (self.relay.plan(Checks::default())?, self.relay.login.dialect);
+        let lost = self.relay.state.check_stored_code(Checks::default(), &Catalog::default(), dialect)?;
+        self.relay.state.restore_diagnostics();
+        self.relay.state.on_moved(&plan.requests, dialect, lost, Arc::default());
+        self.relay.statements.on_moved();
+        Ok(plan.requests.into_iter().map(|request| String::from_utf8(request.body).unwrap()).collect())
     }
 
     /// Offers a command. The proxy's id 1000 stands for the server's id 7, and the id 8 is refused.
@@ -78,7 +74,7 @@ impl Session {
     }
 
     fn obstacle(&self, checks: Checks) -> Option<Reason> {
-        self.relay.open_work().or(self.relay.state.verdict(checks).err())
+        self.relay.open_work().or(self.relay.state.check_own_state(checks).err())
     }
 }
 
@@ -110,50 +106,47 @@ fn only_the_end_of_a_transaction_is_a_boundary() {
 }
 
 #[test]
-fn a_change_that_the_text_does_not_explain_prevents_a_move() {
-    let mut session = Session::new();
-    assert_eq!(session.query("SET time_zone = '+01:00'", CHANGED), packets(1, &[&ok(0, 0, AUTOCOMMIT)]));
-    session.take_snapshot();
-    assert_eq!(session.obstacle(CLEAN), None);
-    session.query("DELETE FROM t", CHANGED);
-    session.take_snapshot();
-    assert_eq!(session.obstacle(CLEAN), Some(Reason::UnknownState));
-}
-
-#[test]
-fn an_expected_change_does_not_hide_one_by_a_stored_program() {
-    let set: (&[u8], &[&[u8]]) = (b"\x03SET autocommit = 1", &[CHANGED]);
-    let without_report: &[&[u8]] = &[b"\x01", b"\x03def", b"\xfe\0\0\x02\0", b"\xfe\0\0\x02\0"];
-    for exchanges in [
-        vec![(&b"\x03SET STATEMENT max_statement_time = 5 FOR CALL p()"[..], &[CHANGED][..])],
-        vec![(b"\x03CALL p()", &[ERROR]), set],
-        vec![(b"\x03SELECT f()", without_report), set],
-    ] {
+fn the_flags_of_a_procedure_do_not_end_its_response() {
+    let done = ok(0, 0, AUTOCOMMIT);
+    // A cursor inside the procedure, and MySQL's output parameters.
+    for (after_columns, after_rows) in
+        [(b"\xfe\0\0\x4a\0", b"\xfe\0\0\x4a\0"), (b"\xfe\0\0\x0a\x10", b"\xfe\0\0\x02\0")]
+    {
+        let response: &[&[u8]] = &[b"\x01", b"\x03def", after_columns, b"\x016", after_rows, &done];
         let mut session = Session::new();
         session.relay.login.format.deprecates_eof = false;
-        for (command, response) in exchanges {
-            session.run(command, response);
-        }
-        session.take_snapshot();
-        assert!(matches!(session.obstacle(CLEAN), Some(Reason::UnknownState | Reason::StoredPrograms)));
+        assert_eq!(session.run(b"\x03CALL p()", response).1, packets(1, response));
     }
 }
 
 #[test]
 fn a_failover_moves_only_a_session_whose_whole_state_is_known() {
-    for (text, response, reason) in [
-        ("SET time_zone = '+01:00'", CHANGED, Reason::UnknownState),
-        ("INSERT INTO t VALUES (NULL)", &ok(1, 5, AUTOCOMMIT), Reason::UnknownState),
-        ("DO GET_LOCK('a', 0)", &ok(0, 0, AUTOCOMMIT), Reason::Locks),
-        ("DO @a := 1", &ok(0, 0, AUTOCOMMIT), Reason::UserVariables),
-        ("CALL p()", &ok(0, 0, AUTOCOMMIT), Reason::StoredPrograms),
+    for (text, reason) in [
+        ("SET time_zone = LEFT(NOW(), 0)", Reason::UnknownState),
+        ("SUBSCRIBE TO future_feature", Reason::UnknownState),
+        ("DO GET_LOCK('a', 0)", Reason::Locks),
+        ("DO @a := 1", Reason::UserVariables),
+        ("CALL p()", Reason::StoredPrograms),
     ] {
         let mut session = Session::new();
-        session.query(text, response);
-        assert_eq!(session.obstacle(Checks::default()), Some(reason), "{text}");
-        session.take_snapshot();
-        assert_eq!(session.obstacle(CLEAN), None, "{text}");
+        session.query(text, &ok(0, 0, AUTOCOMMIT));
+        assert_eq!(session.fail_over(), Err(reason), "{text}");
     }
+}
+
+#[test]
+fn settings_that_a_pool_repeats_are_kept_once_and_in_order() {
+    let (mut session, done) = (Session::new(), ok(0, 0, AUTOCOMMIT));
+    session.query("USE first", &done);
+    session.run(b"\x16DO 1", &[&[0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]]);
+    for tenant in 0..500 {
+        for text in [&format!("USE t{tenant}"), "SET a = 1", "SET a = 0"] {
+            session.query(text, &done);
+        }
+    }
+    assert_eq!(session.fail_over().unwrap(), ["USE first", "DO 1", "USE t499", "SET a = 1", "SET a = 0"]);
+    (0..500).for_each(|value| drop(session.query(&format!("SET a = {value}"), &done)));
+    assert_eq!(session.fail_over(), Err(Reason::UnknownState));
 }
 
 #[test]
@@ -163,8 +156,7 @@ fn a_session_that_asks_for_a_lost_result_is_closed() {
     {
         let mut session = Session::new();
         session.query("DELETE FROM t", &ok(affected_rows, 0, AUTOCOMMIT));
-        let requests = session.relay.state.restore_diagnostics();
-        assert_eq!(requests.contains(&Request::query(AFFECT_ONE_ROW)), affected_rows == 1);
+        session.fail_over().unwrap();
         assert_eq!(session.begin(b"\x03SELECT ROW_COUNT()"), expected);
     }
     for command in [&b"\x03SELECT @a"[..], b"\x03DO RELEASE_LOCK('a')"] {
@@ -174,7 +166,7 @@ fn a_session_that_asks_for_a_lost_result_is_closed() {
         {
             let mut session = Session::new();
             session.query(before, &ok(0, 0, AUTOCOMMIT));
-            session.relay.state.on_leaving(Checks::default());
+            session.fail_over().unwrap();
             assert_eq!(session.begin(command), expected);
         }
     }
@@ -186,10 +178,13 @@ fn a_prepared_statement_keeps_its_id_and_its_parameter_types() {
     let execute =
         |id: u8, types: &[u8]| [&[command::EXECUTE, id, 0, 0, 0, 0, 1, 0, 0, 0, 0], types, b"\x05"].concat();
     let (mut session, done) = (Session::new(), ok(0, 0, AUTOCOMMIT));
-    let (_, response) = session.run(b"\x16DO ?", &[&prepared(40), b"\x03def"]);
+    let (_, response) = session.run(b"\x16DO ?", &[&prepared(1), b"\x03def"]);
     assert_eq!(response, packets(1, &[&prepared(1), b"\x03def"]));
-    assert_eq!(session.run(&execute(1, &[1, 1, 0]), &[&done]).0, packets(0, &[&execute(40, &[1, 1, 0])]));
+    assert_eq!(session.run(&execute(1, &[1, 1, 0]), &[&done]).0, packets(0, &[&execute(1, &[1, 1, 0])]));
+    session.fail_over().unwrap();
     assert!(session.relay.statements.on_restored(1, (9, 1)));
+    // The server refuses `COM_TIME`, and the ids are still translated afterwards.
+    session.run(b"\x0f", &[ERROR]);
     assert_eq!(session.run(&execute(1, &[0]), &[&done]).0, packets(0, &[&execute(9, &[1, 1, 0])]));
     assert_eq!(session.run(&execute(1, &[0]), &[&done]).0, packets(0, &[&execute(9, &[0])]));
     // The server's own id means nothing to the proxy.
@@ -200,7 +195,7 @@ fn a_prepared_statement_keeps_its_id_and_its_parameter_types() {
 fn a_kill_is_translated_or_never_reaches_the_server() {
     let (mut session, done) = (Session::new(), ok(0, 0, AUTOCOMMIT));
     assert_eq!(session.run(b"\x03kill query 1000", &[&done]).0, packets(0, &[b"\x03KILL QUERY 7"]));
-    assert_eq!(session.run(b"\x0c\xe8\x03\0\0", &[&done]).0, packets(0, &[b"\x03KILL 7"]));
+    assert_eq!(session.run(b"\x0c\xe8\x03\0\0", &[&done]).0, packets(0, &[b"\x0c\x07\0\0\0"]));
     for command in [&b"\x03KILL 8"[..], b"\x03KILL 4 + 4", b"\x0c\x08\0\0\0"] {
         let (to_server, to_client) = session.run(command, &[]);
         assert!(to_server.is_empty() && to_client[HEADER..].starts_with(b"\xff\x46\x04"));
