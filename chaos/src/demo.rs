@@ -85,6 +85,7 @@ impl Demo {
         ));
         let mut env = self.start_env(run_dir, &install, &net, Some(hosts.clone())).await?;
         hosts.prepare(&env).await?;
+        Proxy::grant_checks(&env, APP).await?;
         let proxy = Proxy::start_moving_sessions(&env, "proxy", &[APP]).await?;
         let app = App::start(&env, &proxy).await?;
         print_heading(

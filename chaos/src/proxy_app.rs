@@ -3,6 +3,7 @@
 use crate::{
     certificates::{self, CertFiles},
     client::backpressure::Backpressure,
+    flavor::Flavor,
     net::Net,
     process::{Proc, ProcessSpec},
     server::options::Tls,
@@ -90,6 +91,14 @@ impl Proxy {
         let proxy = Self::start_with(env, name, &options)?;
         proxy.wait_ready().await?;
         Ok(proxy)
+    }
+
+    /// Gives an account the grant that the manual asks for on MySQL.
+    pub async fn grant_checks(env: &TestEnv<'_>, account: Account) -> Result<()> {
+        let primary = env.primary();
+        let grant =
+            format!("GRANT SELECT ON performance_schema.user_variables_by_thread TO {}", account.user);
+        if primary.flavor() == Flavor::Mysql { primary.admin(&[&grant]).await } else { Ok(()) }
     }
 
     fn start_with(env: &TestEnv<'_>, name: &str, options: &str) -> Result<Proxy> {

@@ -37,7 +37,9 @@ mod partitions;
 mod planned;
 mod primary_faults;
 mod proxies;
+mod proxy_differential;
 mod proxy_drivers;
+mod proxy_idle;
 mod proxy_sessions;
 mod races;
 mod random_fault;
@@ -104,6 +106,8 @@ const MODULES: &[&[Scenario]] = &[
     proxies::ALL,
     proxy_drivers::ALL,
     proxy_sessions::ALL,
+    proxy_differential::ALL,
+    proxy_idle::ALL,
     haproxy::ALL,
     sinks::ALL,
     imported::ALL,

@@ -106,6 +106,7 @@ async fn forwarding_bytes(
 
 /// Runs switchovers through a proxy that moves sessions, and checks that no driver notices them.
 async fn moving_sessions(env: &mut TestEnv<'_>, drivers: &[Driver], count: usize) -> Result<Pauses> {
+    Proxy::grant_checks(env, APP).await?;
     let proxy = Proxy::start_moving_sessions(env, "moving", &[APP]).await?;
     let (report, pauses) = switch_under_load(env, "moving", &proxy, drivers, count).await?;
     let counts = proxy.session_counts().await?;

@@ -14,7 +14,7 @@ use crate::{
     wait,
 };
 use anyhow::{Context, Result, ensure};
-use cases::{ANALYST, Case, Expected, HIDDEN, OUTDATED, PROMISED, ROTATED};
+use cases::{ANALYST, Case, Expected, HIDDEN, OUTDATED, PROMISED, ROTATED, WRITER};
 use rustix::process::Signal;
 use session::{Response, Session};
 use std::collections::BTreeMap;
@@ -30,10 +30,8 @@ pub const ALL: &[Scenario] = &[Scenario::new(
     shape.settings.tls = Tls::Offered;
 })];
 
-const ACCOUNTS: &[Account] = &[APP, ANALYST, OUTDATED];
+const ACCOUNTS: &[Account] = &[APP, ANALYST, OUTDATED, WRITER];
 const WAIT_LIMIT: Duration = Duration::from_secs(20);
-/// How long sessions are idle before the primary dies. The proxy learns their state within half a second.
-const IDLE_TIME: Duration = Duration::from_millis(1500);
 /// The limit for a whole switchover beside a frozen proxy, which may add only the deadline of the hold.
 const FROZEN_SWITCHOVER_WITHIN: Duration = Duration::from_secs(5);
 /// More connections than the new primary accepts during a switchover.
@@ -47,6 +45,7 @@ const CANCELLED: &str = "SELECT SLEEP(600)";
 async fn sessions(env: &mut TestEnv<'_>) -> Result<()> {
     let fixtures = cases::fixtures(env.topology.flavor);
     env.primary().admin(&fixtures.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    Proxy::grant_checks(env, APP).await?;
     env.topology.server(2).admin(&[cases::DIFFERENT_DEFAULT]).await?;
     // The hidden cases have a proxy of their own, so that the counts of the other one are exact.
     let proxy = Proxy::start_moving_sessions(env, "proxy", ACCOUNTS).await?;
@@ -187,7 +186,6 @@ async fn failover(env: &mut TestEnv<'_>, proxy: &Proxy, second: &Proxy) -> Resul
         subjects.iter().filter(|s| matches!(s.case.after_failover, Expected::Closed(_))).count() as u64;
     let total = subjects.len() as u64;
     subjects.extend(open_subjects(env, second, HIDDEN).await?);
-    tokio::time::sleep(IDLE_TIME).await;
     // Replication is asynchronous, and some probes read rows that their sessions wrote.
     env.primary().admin(&["CREATE TABLE app.replicated (n INT)"]).await?;
     let mut replica = env.topology.server(2).root(WAIT_LIMIT);

@@ -17,6 +17,9 @@ pub const OUTDATED: Account = Account { password: "old-password-18", ..ROTATED }
 /// An account that has the role `reader` by default, and separators of the file format in its password.
 pub const ANALYST: Account = Account { user: "analyst", password: "a:b #c,d=e" };
 
+/// An account that can see that its one table has no trigger.
+pub const WRITER: Account = Account { user: "writer", password: "one-table-27" };
+
 /// What must happen to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expected {
@@ -86,7 +89,7 @@ pub fn fixtures(flavor: Flavor) -> Vec<String> {
         "CREATE DATABASE other",
         "CREATE DATABASE restricted",
         "GRANT ALL ON app.* TO app",
-        "GRANT SELECT ON other.* TO app",
+        "GRANT ALL ON other.* TO app",
         "CREATE TABLE app.origin (name VARCHAR(20))",
         "CREATE TABLE other.origin (name VARCHAR(20))",
         "CREATE TABLE restricted.origin (name VARCHAR(20))",
@@ -96,6 +99,11 @@ pub fn fixtures(flavor: Flavor) -> Vec<String> {
         "GRANT SELECT ON restricted.* TO reader",
         "GRANT reader TO app, analyst",
         "CREATE TABLE app.notes (id INT AUTO_INCREMENT PRIMARY KEY, note VARCHAR(20))",
+        "CREATE USER writer IDENTIFIED BY 'one-table-27'",
+        "GRANT SELECT, INSERT, TRIGGER ON app.notes TO writer",
+        "CREATE PROCEDURE other.one() SELECT 1",
+        "CREATE TABLE other.signed (who CHAR(9))",
+        "CREATE TRIGGER other.sign BEFORE INSERT ON other.signed FOR EACH ROW SET NEW.who = COALESCE(@who, 'nobody')",
         "CREATE TABLE app.audited (n INT)",
         "CREATE TRIGGER app.remember AFTER INSERT ON app.audited FOR EACH ROW SET @a = NEW.n",
         "CREATE TABLE app.guarded (n INT)",
@@ -109,7 +117,11 @@ pub fn fixtures(flavor: Flavor) -> Vec<String> {
     ];
     let own: &[&str] = match flavor {
         Flavor::Mysql => &["SET DEFAULT ROLE reader TO analyst"],
-        Flavor::Mariadb => &["SET DEFAULT ROLE reader FOR analyst", "CREATE SEQUENCE app.numbers"],
+        Flavor::Mariadb => &[
+            "SET DEFAULT ROLE reader FOR analyst",
+            "CREATE SEQUENCE restricted.numbers",
+            "GRANT INSERT ON restricted.* TO reader",
+        ],
     };
     accounts.chain(common.iter().chain(own).map(ToString::to_string)).collect()
 }
@@ -145,13 +157,16 @@ pub const PROMISED: &[Case] = &[
     ),
     continues("variable set to the default", &[Sql("SET div_precision_increment = 4")], "SELECT 1 / 3"),
     continues("variable in a versioned comment", &[Sql("/*!40103 SET TIME_ZONE='+01:00' */")], ZONE),
-    continues("variable in a second statement", &[Sql("DO 1; SET time_zone = '+02:00'")], ZONE),
-    continues("variable in a prepared statement", &[Binary("SET time_zone = '+04:00'")], ZONE),
+    continues("variable in a second statement", &[Sql("DO 1; SET time_zone = '+02:00'")], ZONE)
+        .unknown_in_failover(),
+    continues("variable in a prepared statement", &[Binary("SET time_zone = '+04:00'")], ZONE)
+        .unknown_in_failover(),
     continues(
         "autocommit off",
         &[Sql("SET autocommit = 0"), UNCOMMITTED, Sql("ROLLBACK")],
         "SELECT @@autocommit",
-    ),
+    )
+    .with_account(WRITER),
     continues(
         "read-only transactions",
         &[Sql("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY")],
@@ -173,7 +188,8 @@ pub const PROMISED: &[Case] = &[
         "one inserted row",
         &[Sql("INSERT INTO notes (note) VALUES ('only')")],
         "SELECT ROW_COUNT(), note FROM notes WHERE id = LAST_INSERT_ID()",
-    ),
+    )
+    .unknown_in_failover(),
     continues("last insert id", &[Sql("INSERT INTO notes (note) VALUES ('first'), ('second')")], LAST_NOTE)
         .unknown_in_failover(),
     continues(
@@ -210,6 +226,30 @@ pub const PROMISED: &[Case] = &[
         "SELECT @a, @@time_zone, DATABASE()",
     )
     .unknown_in_failover(),
+    continues(
+        "insert before another one",
+        &[Sql("INSERT INTO notes (note) VALUES ('a')")],
+        "INSERT INTO notes (note) VALUES ('b')",
+    )
+    .with_account(WRITER),
+    continues("SET_VAR hint", &[Sql("SELECT /*+ SET_VAR(sort_buffer_size = 1M) */ 1")], ZONE),
+    continues("procedure of another schema", &[Sql("CALL other.one()")], ZONE).unknown_in_failover(),
+    continues("trigger that reads an unset variable", &[Sql("INSERT INTO other.signed VALUES ('')")], ZONE)
+        .unknown_in_failover(),
+    continues(
+        "table lock ended by BEGIN",
+        &[Sql("LOCK TABLES origin READ"), Sql("BEGIN"), Sql("COMMIT")],
+        ZONE,
+    )
+    .unknown_in_failover(),
+    continues("refused table lock", &[Failing("LOCK TABLES missing READ")], ZONE).with_account(WRITER),
+    continues("SET TRANSACTION ended by COMMIT", &[Sql("SET TRANSACTION READ ONLY"), Sql("COMMIT")], ZONE),
+    continues(
+        "SET TRANSACTION ended by a query",
+        &[Sql("SET TRANSACTION READ ONLY"), Sql("SELECT * FROM notes")],
+        "INSERT INTO notes (note) VALUES ('a')",
+    )
+    .with_account(WRITER),
     continues("@ in a string", &[Sql("SELECT 'a@b := GET_LOCK(1)' /* @c := 1 */")], VARIABLE),
     closed("locks", "named lock", &[Sql("SELECT GET_LOCK('named', 5)")]),
     closed("locks", "locked table", &[Sql("LOCK TABLES origin READ")]),
@@ -324,9 +364,10 @@ pub const HIDDEN: &[Case] = &[
     hidden("character set after a reset", &[Sql("SET NAMES latin1"), Reset], NAMES),
     hidden(
         "last value of a sequence",
-        &[Sql("SELECT NEXT VALUE FOR numbers")],
-        "SELECT LASTVAL(numbers) > 0",
+        &[Sql("SELECT NEXT VALUE FOR restricted.numbers")],
+        "SELECT LASTVAL(restricted.numbers) > 0",
     )
+    .with_account(ANALYST)
     .only_on(Flavor::Mariadb),
     hidden("compound statement", &[Sql("BEGIN NOT ATOMIC SELECT 1 INTO @a; END")], VARIABLE)
         .only_on(Flavor::Mariadb),

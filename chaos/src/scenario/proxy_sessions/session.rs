@@ -3,7 +3,8 @@
 use crate::sql::Account;
 use anyhow::{Context, Result, ensure};
 use mysql_async::{
-    ChangeUserOpts, Conn, Error, OptsBuilder, Params, Row, SslOpts, Statement, Value, prelude::Queryable,
+    ChangeUserOpts, Compression, Conn, Error, OptsBuilder, Params, Row, SslOpts, Statement, Value,
+    prelude::Queryable,
 };
 use std::time::Duration;
 use tokio::time::timeout;
@@ -43,7 +44,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Logs in on a local port, with `app` as the default schema.
+    /// Logs in on a local port, with `app` as the default schema. A session with TLS also uses compression.
     pub async fn open(port: u16, account: Account, tls: bool) -> Result<Session> {
         let options = OptsBuilder::default()
             .ip_or_hostname("127.0.0.1")
@@ -52,6 +53,7 @@ impl Session {
             .user(Some(account.user))
             .pass(Some(account.password))
             .db_name(Some("app"))
+            .compression(tls.then(Compression::fast))
             .ssl_opts(tls.then(|| SslOpts::default().with_danger_accept_invalid_certs(true)));
         Ok(Session { conn: timeout(RESPOND_WITHIN, Conn::new(options)).await??, prepared_probe: None })
     }
