@@ -6,7 +6,7 @@ mod session;
 
 use super::{Scenario, planned};
 use crate::{
-    proxy_app::Proxy,
+    proxy_app::{Proxy, SessionCounts},
     record::Outcome,
     server::options::Tls,
     sql::{APP, Account},
@@ -201,7 +201,11 @@ async fn failover(env: &mut TestEnv<'_>, proxy: &Proxy, second: &Proxy) -> Resul
     ensure!(env.record.outcome == Outcome::Recovered, "{}", env.record.reason);
     check_subjects(env, subjects, "failover", |case| case.after_failover).await?;
     let after = proxy.session_counts().await?;
-    let closed = after.closed.values().sum::<u64>() - before.closed.values().sum::<u64>();
+    // A session that asks for a guarded value has already been counted as moved.
+    let unmoved = |counts: &SessionCounts| -> u64 {
+        counts.closed.iter().filter(|(reason, _)| *reason != "previous_result").map(|(_, count)| count).sum()
+    };
+    let closed = unmoved(&after) - unmoved(&before);
     require(
         env,
         closed >= closing && closed + after.moved - before.moved == total,

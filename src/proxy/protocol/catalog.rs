@@ -71,6 +71,7 @@ pub struct Catalog {
     routines: Reach,
     /// A stored function has a name that the proxy takes for a built-in one.
     shadows_builtin: bool,
+    has_hidden_routines: bool,
     has_sequences: bool,
     /// The server uses row format, or no session has created a temporary table since it started.
     has_no_logged_temporary_tables: bool,
@@ -146,7 +147,7 @@ impl Catalog {
             catalog.shadows_builtin |= kind == "FUNCTION" && builtins::contains(name.as_bytes());
             catalog.routines.has_private_state |=
                 !matches!(kind, "FUNCTION" | "PROCEDURE") || column(row, 3) != "SQL";
-            catalog.routines.reads |= Results::DIAGNOSTICS.when(column(row, 0).is_empty());
+            catalog.has_hidden_routines |= column(row, 0).is_empty();
         }
         let all = catalog.views | catalog.triggers_and_defaults | catalog.routines;
         catalog.has_sequences = dialect.is_mariadb && (all.leaves | all.reads).intersects(Results::SEQUENCES);
@@ -171,6 +172,7 @@ impl Catalog {
         if access == Access::Calls || self.shadows_builtin || reach.calls_routines {
             reach = Reach { runs_statements: true, ..all };
         }
+        reach.reads |= Results::DIAGNOSTICS.when(access == Access::Calls && self.has_hidden_routines);
         if reach.is_opaque {
             let lasting = Results::INSERT_ID | Results::SEQUENCES.when(self.has_sequences);
             (reach.runs_statements, reach.has_private_state) = (true, all.has_private_state);

@@ -19,12 +19,19 @@ pub struct Frames {
     pub received: BytesMut,
     last_received: u8,
     next_sequence: u8,
+    /// The sequence number of the next packet inside the frames.
+    next_packet: u8,
+    /// What has been sent of the current packet's length.
+    length: Vec<u8>,
+    /// The bytes that are left of the current packet's payload.
+    remaining: usize,
 }
 
 impl Frames {
     /// Numbers the next frames as the response to a new command.
     pub fn begin_response(&mut self) {
         self.next_sequence = self.last_received.wrapping_add(1);
+        self.next_packet = self.next_sequence;
     }
 
     /// Appends the content of the next frame, which is below 16 MiB. Returns the frame's size, if it has arrived.
@@ -54,8 +61,10 @@ impl Frames {
     }
 
     /// Appends the frames that carry `plain`.
-    pub fn encode(&mut self, plain: &[u8], out: &mut Vec<u8>) {
-        for part in plain.chunks(FRAME_MAX) {
+    pub fn encode(&mut self, plain: &mut [u8], out: &mut Vec<u8>) {
+        for part in plain.chunks_mut(FRAME_MAX) {
+            self.renumber(part);
+            let part = &*part;
             let compressed = compress(part);
             let (content, original) =
                 compressed.as_deref().map_or((part, 0), |content| (content, part.len()));
@@ -64,6 +73,27 @@ impl Frames {
             out.extend_from_slice(content);
             self.next_sequence = self.next_sequence.wrapping_add(1);
         }
+    }
+
+    /// Numbers the packets of a frame. A server continues from the frame's number after each flush, and some drivers
+    /// rely on that between two results.
+    fn renumber(&mut self, frame: &mut [u8]) {
+        let is_at_packet = self.remaining == 0 && self.length.is_empty();
+        if is_at_packet && header(frame).is_some_and(|(length, _)| HEADER + length <= frame.len()) {
+            self.next_packet = self.next_sequence;
+        }
+        let mut at = self.remaining;
+        while let Some(byte) = frame.get_mut(at) {
+            at += 1;
+            if self.length.len() < 3 {
+                self.length.push(*byte);
+                continue;
+            }
+            (*byte, self.next_packet) = (self.next_packet, self.next_packet.wrapping_add(1));
+            at += (&self.length[..]).get_uint_le(3) as usize;
+            self.length.clear();
+        }
+        self.remaining = at - frame.len();
     }
 }
 
@@ -89,8 +119,8 @@ mod tests {
 
     #[test]
     fn frames_are_decoded_in_pieces_and_corrupt_ones_do_not_grow() {
-        let (plain, mut encoded) = (b"abc".repeat(FRAME_MAX / 3 + 9), Vec::new());
-        Frames::default().encode(&plain, &mut encoded);
+        let (mut plain, mut encoded) = (b"abc".repeat(FRAME_MAX / 3 + 9), Vec::new());
+        Frames::default().encode(&mut plain, &mut encoded);
         assert!(encoded.len() < plain.len() / 10);
         assert_eq!(decode(&encoded).unwrap(), plain);
         for at in 0..encoded.len() {

@@ -2,7 +2,10 @@
 
 use std::fmt::Write as _;
 
-use mysql_common::io::ParseBuf;
+use mysql_common::{
+    collations::{Collation, CollationId},
+    io::ParseBuf,
+};
 
 use super::command;
 pub use super::dialect::Dialect;
@@ -204,11 +207,27 @@ impl Snapshot {
     /// Returns the commands that set the schema and every variable.
     pub fn restore_settings(&self, autocommit: bool) -> Vec<Request> {
         let names = self.question.variables.iter().map(String::as_str);
-        let mut more = format!(",autocommit={}", u8::from(autocommit));
-        if let (Some(id), Some(Some(_))) = (self.results_collation, self.values.get(CONTEXT.len())) {
-            more += &format!(",character_set_results={id}");
-        }
+        let more = format!(
+            ",autocommit={}{}",
+            u8::from(autocommit),
+            self.restore_results_collation().unwrap_or_default()
+        );
         restore(self.schema.as_deref(), names, &self.values, &more)
+    }
+
+    fn restore_results_collation(&self) -> Option<String> {
+        let [Some(client), Some(collation), _, Some(results), ..] = &self.values[..] else { return None };
+        let id = self.results_collation?;
+        let known = CollationId::from(id);
+        // MariaDB accepts only the id of a character set's primary collation.
+        if !self.is_of_mariadb()
+            || known == CollationId::UTF8MB4_GENERAL_CI
+            || Collation::from(known).is_default()
+        {
+            return Some(format!(",character_set_results={id}"));
+        }
+        (client == results)
+            .then(|| format!(",NAMES {} COLLATE {}", quote_name(results), quote_name(collation)))
     }
 
     /// Returns the name of the first setting in which the snapshots differ.
@@ -217,6 +236,7 @@ impl Snapshot {
             ("the account", self.account == other.account),
             ("the role", self.role == other.role),
             ("the schema", self.schema == other.schema),
+            ("the collation of results", self.results_collation == other.results_collation),
             ("the last insert id", self.insert_id == other.insert_id),
         ];
         let names = self.question.variables.iter().map(String::as_str);
