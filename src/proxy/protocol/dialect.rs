@@ -18,7 +18,7 @@ impl Dialect {
 
     /// Returns whether the manual's table of session state covers this version. A newer one may have more.
     pub(crate) fn is_covered(self) -> bool {
-        if self.is_mariadb { (10, 5)..=(11, 8) } else { (5, 7)..=(9, 7) }.contains(&self.version)
+        if self.is_mariadb { (10, 5)..=(11, 8) } else { (8, 0)..=(9, 7) }.contains(&self.version)
     }
 
     /// Returns whether the server writes temporary tables to its binlog, with its default `binlog_format`.
@@ -48,6 +48,6 @@ mod tests {
         assert!(
             ["8.0.33", "9.7.4-2", "5.5.5-10.11.19-MariaDB-log", "11.8.6-MariaDB"].into_iter().all(is_covered)
         );
-        assert!(!["5.6.51", "10.6.0", "12.0.1-MariaDB", "other"].into_iter().any(is_covered));
+        assert!(!["5.7.44", "10.6.0", "12.0.1-MariaDB", "other"].into_iter().any(is_covered));
     }
 }
