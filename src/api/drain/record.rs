@@ -151,7 +151,10 @@ fn cluster_status(view: &DrainView<'_>, now_ms: u64) -> pb::ClusterDrain {
                 DrainFailure::Refused(refusal) => refused(refusal),
                 DrainFailure::Incomplete(text) => Failure::Incomplete(text.clone()).into(),
             };
-            fail(&mut status, &error);
+            // Without an operation, nothing else shows the notes.
+            let notes = if status.operation.is_none() { &part.notes[..] } else { &[] };
+            let text = [&[error.message().to_owned()], notes].concat().join("; ");
+            fail(&mut status, &Status::with_details(error.code(), text, error.details().to_vec().into()));
         }
     }
     status

@@ -306,6 +306,48 @@ mod tests {
     }
 
     #[test]
+    fn only_an_operators_downtime_blocks_the_failover_of_a_primary_that_is_being_drained() {
+        for (before, after) in [(None, None), (Some(60_000), None), (None, Some(60_000))] {
+            let mut log = Log::new();
+            let server = log.server(true);
+            let downtime = |for_ms| Change::SetDowntime {
+                server: server.clone(),
+                for_ms: Some(for_ms),
+                why: "RAM".into(),
+            };
+            let id = log.start(drain(), &server);
+            let begin = Change::UpdateDrain { drain: id, update: Box::new(DrainUpdate::Begin { part: 0 }) };
+            for change in [before.map(downtime), Some(begin), after.map(downtime)].into_iter().flatten() {
+                log.commit(change);
+            }
+            let refusal = log.state.suspension_refusal(log.state.cluster_of(&server).unwrap());
+            assert_eq!(refusal.is_some(), before.or(after).is_some());
+            log.update(id, failure());
+            assert_eq!(log.state.downtimes.contains_key(&server), refusal.is_some());
+        }
+    }
+
+    #[test]
+    fn a_second_drain_extends_its_rule_and_a_return_keeps_an_operators_longer_downtime() {
+        let mut log = Log::new();
+        let server = log.server(false);
+        log.commit(Change::SetDowntime {
+            server: server.clone(),
+            for_ms: Some(86_400_000),
+            why: "RAM".into(),
+        });
+        let downtimes = log.state.downtimes.clone();
+        for goal in [drain(), drain(), DrainGoal::Return] {
+            log.state.log_time_ms += 1_000;
+            let expected = (goal == drain()).then_some(log.state.log_time_ms + 3_600_000);
+            let id = log.start(goal, &server);
+            log.complete(id);
+            assert_eq!(log.state.rules.get(&server).and_then(|rule| rule.until_ms), expected);
+            assert_eq!(log.state.downtimes, downtimes);
+        }
+    }
+
+    #[test]
     fn a_failed_repetition_keeps_the_downtime_and_a_return_ends_it() {
         let mut log = Log::new();
         let replica = log.server(false);

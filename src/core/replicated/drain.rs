@@ -70,6 +70,10 @@ pub struct DrainPart {
     pub moves: Option<String>,
     /// Warnings for the operator.
     pub notes: Vec<String>,
+    /// The log time at which the downtimes and rules that this part has set expire. It tells them from an operator's.
+    pub until_ms: Option<u64>,
+    /// The expiries of an operator's downtimes and rules that this part has left in place. A return keeps them too.
+    pub kept_until_ms: Vec<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -143,6 +147,19 @@ impl Drain {
 
     pub fn has_failure(&self) -> bool {
         self.parts.iter().any(|part| matches!(part.stage, DrainStage::Failed(_)))
+    }
+
+    /// Returns whether the server has this downtime only because the drain is working on it.
+    pub(crate) fn explains(&self, server: &ServerId, downtime: &Suspension, now_ms: u64) -> bool {
+        let Some(DrainPart { stage: DrainStage::Running { earlier_downtimes, .. }, until_ms, .. }) =
+            self.parts.get(self.current)
+        else {
+            return false;
+        };
+        *until_ms == Some(downtime.until_ms)
+            && earlier_downtimes.iter().any(|(drained, earlier)| {
+                drained == server && earlier.as_ref().is_none_or(|earlier| earlier.until_ms <= now_ms)
+            })
     }
 
     /// Returns whether the drain is working on the cluster.

@@ -312,11 +312,16 @@ impl State {
             });
         }
         let primary = cluster.primary.as_ref()?;
-        self.downtimes.get(primary).map(|suspension| Refusal::Downtime {
-            server: primary.clone(),
-            by: suspension.by.clone(),
-            why: suspension.why.clone(),
-            left_s: seconds_left(suspension.until_ms),
+        // A drain whose switchover is stuck on a dead primary must not keep the cluster without one.
+        let is_by_drain =
+            |downtime| self.drains.values().any(|drain| drain.explains(primary, downtime, self.log_time_ms));
+        self.downtimes.get(primary).filter(|downtime| !is_by_drain(downtime)).map(|suspension| {
+            Refusal::Downtime {
+                server: primary.clone(),
+                by: suspension.by.clone(),
+                why: suspension.why.clone(),
+                left_s: seconds_left(suspension.until_ms),
+            }
         })
     }
 

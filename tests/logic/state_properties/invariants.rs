@@ -408,7 +408,13 @@ impl Transition<'_> {
         )?;
         let now = self.after.log_time_ms;
         let maintenance = self.before.maintenance.get(&start.cluster).is_some_and(|p| p.until_ms > now);
-        let downtime = self.before.downtimes.get(&start.subject).is_some_and(|p| p.until_ms > now);
+        let draining =
+            || self.before.drains.values().filter_map(|drain| drain.parts.get(drain.current)?.until_ms);
+        let downtime = self
+            .before
+            .downtimes
+            .get(&start.subject)
+            .is_some_and(|p| p.until_ms > now && draining().all(|own| own != p.until_ms));
         ensure(
             start.kind != RecoveryKind::Failover || !(maintenance || downtime),
             "an automatic failover started during maintenance or downtime",

@@ -38,6 +38,8 @@ impl State {
             },
             moves: None,
             notes: Vec::new(),
+            until_ms: None,
+            kept_until_ms: Vec::new(),
         });
         let drain = Drain {
             id: context.index,
@@ -79,13 +81,13 @@ impl State {
         let goal = drain.goal.clone();
         match (update, &part.stage) {
             (DrainUpdate::Begin { .. }, DrainStage::Waiting) => {
-                part.stage = self.begin_part(context, &goal, &part)?
+                part.stage = self.begin_part(context, &goal, &mut part)?
             }
             (DrainUpdate::Planned { plan, .. }, DrainStage::Running { .. }) => {
                 (part.moves, part.notes) = (Some(plan.description.clone()), plan.notes.clone())
             }
             (DrainUpdate::End { failure, notes, .. }, _) => {
-                self.end_part(context, &goal, &part, failure.as_ref());
+                self.end_part(context, &goal, &mut part, failure.as_ref());
                 part.stage = failure.clone().map_or(DrainStage::Done, DrainStage::Failed);
                 part.notes.extend(notes.iter().cloned());
             }
@@ -108,7 +110,7 @@ impl State {
         &mut self,
         context: &mut Context<'_>,
         goal: &DrainGoal,
-        part: &DrainPart,
+        part: &mut DrainPart,
     ) -> Result<DrainStage, Refusal> {
         let cluster = self.clusters.get(&part.cluster).ok_or_else(|| unknown("cluster", &part.cluster.0))?;
         if let Some(server) = part.servers.iter().find(|server| !cluster.members.contains_key(server)) {
@@ -121,16 +123,36 @@ impl State {
         let (epoch, mut earlier_downtimes, mut new_rules) = (cluster.epoch, Vec::new(), Vec::new());
         if let DrainGoal::Drain { for_ms, why, .. } = goal {
             self.audit_drain(context, goal, part, &format!("started: {why}"));
+            let until_ms = self.new_suspension(context, *for_ms, why)?.until_ms;
+            part.until_ms = Some(until_ms);
             for server in &part.servers {
-                earlier_downtimes.push((server.clone(), self.downtimes.get(server).cloned()));
-                self.set_downtime(context, server, Some(*for_ms), why)?;
-                if !self.rules.contains_key(server) {
-                    new_rules.push(server.clone());
-                    self.set_promotion_rule(context, server, PromotionRule::MustNot, Some(*for_ms))?;
+                let by_drains: Vec<u64> = self.drains_of(server).filter_map(|part| part.until_ms).collect();
+                match self.downtimes.get(server).cloned() {
+                    Some(longer) if longer.until_ms > until_ms && !by_drains.contains(&longer.until_ms) => {
+                        part.kept_until_ms.push(longer.until_ms);
+                    }
+                    earlier => {
+                        earlier_downtimes.push((server.clone(), earlier));
+                        self.set_downtime(context, server, Some(*for_ms), why)?;
+                    }
                 }
+                match self.rules.get(server).map(|rule| rule.until_ms) {
+                    None => new_rules.push(server.clone()),
+                    Some(Some(earlier)) if by_drains.contains(&earlier) && earlier < until_ms => {}
+                    Some(earlier) => {
+                        part.kept_until_ms.extend(earlier.filter(|earlier| !by_drains.contains(earlier)));
+                        continue;
+                    }
+                }
+                self.set_promotion_rule(context, server, PromotionRule::MustNot, Some(*for_ms))?;
             }
         }
         Ok(DrainStage::Running { epoch, earlier_downtimes, new_rules })
+    }
+
+    /// Returns the recorded work of drains and returns on a server.
+    fn drains_of(&self, server: &ServerId) -> impl Iterator<Item = &DrainPart> {
+        self.drains.values().flat_map(|drain| &drain.parts).filter(move |part| part.servers.contains(server))
     }
 
     /// A failed switchover or operation rolls itself back, and a switchover that has succeeded is not reversed.
@@ -138,7 +160,7 @@ impl State {
         &mut self,
         context: &mut Context<'_>,
         goal: &DrainGoal,
-        part: &DrainPart,
+        part: &mut DrainPart,
         failure: Option<&DrainFailure>,
     ) {
         let returned: Vec<_> = part.servers.iter().map(|server| (server.clone(), None)).collect();
@@ -150,18 +172,33 @@ impl State {
                 (DrainStage::Running { .. }, None, DrainGoal::Return) => (&returned, &part.servers),
                 _ => (&[], &[]),
             };
+        let is_kept = |state: &Self, server, until_ms| match failure {
+            Some(_) => part.until_ms != Some(until_ms),
+            None => state.drains_of(server).any(|drain| drain.kept_until_ms.contains(&until_ms)),
+        };
         // A refusal means that the server has been forgotten, and its downtime and its rule with it.
         for (server, earlier) in downtimes {
+            if let Some(kept) = self.downtimes.get(server).filter(|it| is_kept(self, server, it.until_ms)) {
+                part.notes.push(format!("the downtime that {} has set stays: {}", kept.by, kept.why));
+                continue;
+            }
             let earlier = earlier.as_ref().filter(|earlier| earlier.until_ms > self.log_time_ms);
             let (for_ms, why) = earlier
                 .map_or((None, ""), |earlier| (Some(earlier.until_ms - self.log_time_ms), &earlier.why));
             drop(self.set_downtime(context, server, for_ms, why));
         }
         for server in rules {
-            let rule = self.rules.get(server);
-            if rule.is_some_and(|set| set.rule == PromotionRule::MustNot && set.until_ms.is_some()) {
+            let rule = self.rules.get(server).filter(|set| set.rule == PromotionRule::MustNot);
+            if rule.and_then(|set| set.until_ms).is_some_and(|until_ms| !is_kept(self, server, until_ms)) {
                 drop(self.set_promotion_rule(context, server, PromotionRule::Neutral, None));
             }
+        }
+        if let (DrainStage::Running { epoch, .. }, Some(_)) = (&part.stage, failure)
+            && let Some(cluster) = self.clusters.get(&part.cluster).filter(|cluster| cluster.epoch != *epoch)
+            && let Some(primary) = cluster.primary_member()
+        {
+            part.notes
+                .push(format!("the primary has changed to {}, which stays the primary", primary.address));
         }
         let result = failure.map_or_else(|| "done".to_owned(), |failure| format!("failed: {failure}"));
         self.audit_drain(context, goal, part, &result);
