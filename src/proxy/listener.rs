@@ -101,7 +101,7 @@ impl Listener {
         let changed = self.route.send_if_modified(|old| {
             let changed = *old != route;
             if let Some(sessions) = self.sessions.as_ref().filter(|_| changed && !old.groups.is_empty()) {
-                sessions.catalogs.clear();
+                sessions.findings.clear();
             }
             *old = route;
             changed

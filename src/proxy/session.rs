@@ -3,7 +3,7 @@
 //! A session relays commands (`pump`) until a switchover holds it at a transaction boundary or its server is
 //! lost. If its whole state is known, it then continues on the next primary (`relocate`). Otherwise it is closed.
 
-mod catalogs;
+mod findings;
 pub mod ids;
 mod link;
 mod login;

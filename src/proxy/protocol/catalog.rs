@@ -172,7 +172,6 @@ impl Catalog {
         if access == Access::Calls || self.shadows_builtin || reach.calls_routines {
             reach = Reach { runs_statements: true, ..all };
         }
-        reach.reads |= Results::DIAGNOSTICS.when(access == Access::Calls && self.has_hidden_routines);
         if reach.is_opaque {
             let lasting = Results::INSERT_ID | Results::SEQUENCES.when(self.has_sequences);
             (reach.runs_statements, reach.has_private_state) = (true, all.has_private_state);
@@ -180,6 +179,13 @@ impl Catalog {
             reach.reads |= lasting;
         }
         reach
+    }
+
+    /// Returns the results of earlier statements that a statement with this access may read through stored code.
+    /// `FOUND_ROWS()` is defined only after a query.
+    pub(super) fn reads(&self, access: Access, is_after_query: bool) -> Results {
+        let assumed = Results::WARNINGS | Results::ROW_COUNT | Results::FOUND_ROWS.when(is_after_query);
+        self.reach(access).reads | assumed.when(access == Access::Calls && self.has_hidden_routines)
     }
 
     /// Returns whether a routine may have left a temporary table that is in the binlog.

@@ -5,10 +5,10 @@ use std::io::{Read as _, Write as _};
 use bytes::{Buf as _, BytesMut};
 use flate2::{Compression, bufread::ZlibDecoder, write::ZlibEncoder};
 
-use super::{HEADER, Malformed, header, put_header};
+use super::{HEADER, Malformed, PAYLOAD_MAX, header, put_header};
 
 const FRAME_HEADER: usize = HEADER + 3;
-/// The most that is put into one frame.
+/// A frame takes no further packet once it has this size.
 const FRAME_MAX: usize = 64 << 10;
 /// Less than this is sent as it is, because it fits into one network packet anyway.
 const COMPRESSED_MIN: usize = 1 << 10;
@@ -21,10 +21,8 @@ pub struct Frames {
     next_sequence: u8,
     /// The sequence number of the next packet inside the frames.
     next_packet: u8,
-    /// What has been sent of the current packet's length.
-    length: Vec<u8>,
-    /// The bytes that are left of the current packet's payload.
-    remaining: usize,
+    /// The start of a packet that cannot be sent yet.
+    unsent: BytesMut,
 }
 
 impl Frames {
@@ -60,40 +58,40 @@ impl Frames {
         Ok(Some(FRAME_HEADER + length))
     }
 
-    /// Appends the frames that carry `plain`.
-    pub fn encode(&mut self, plain: &mut [u8], out: &mut Vec<u8>) {
-        for part in plain.chunks_mut(FRAME_MAX) {
-            self.renumber(part);
-            let part = &*part;
-            let compressed = compress(part);
-            let (content, original) =
-                compressed.as_deref().map_or((part, 0), |content| (content, part.len()));
-            put_header(out, content.len(), self.next_sequence);
-            out.extend_from_slice(&original.to_le_bytes()[..3]);
-            out.extend_from_slice(content);
-            self.next_sequence = self.next_sequence.wrapping_add(1);
+    /// Appends frames with the packets that are complete. Some drivers cannot read a packet from more than two.
+    pub fn encode(&mut self, plain: &[u8], out: &mut Vec<u8>) {
+        self.unsent.extend_from_slice(plain);
+        while let Some(packets) = self.take_packets() {
+            for part in packets.chunks(PAYLOAD_MAX) {
+                let compressed = compress(part);
+                let (content, original) =
+                    compressed.as_deref().map_or((part, 0), |content| (content, part.len()));
+                put_header(out, content.len(), self.next_sequence);
+                out.extend_from_slice(&original.to_le_bytes()[..3]);
+                out.extend_from_slice(content);
+                self.next_sequence = self.next_sequence.wrapping_add(1);
+            }
+        }
+        if self.unsent.is_empty() {
+            self.unsent = BytesMut::new();
         }
     }
 
-    /// Numbers the packets of a frame. A server continues from the frame's number after each flush, and some drivers
-    /// rely on that between two results.
-    fn renumber(&mut self, frame: &mut [u8]) {
-        let is_at_packet = self.remaining == 0 && self.length.is_empty();
-        if is_at_packet && header(frame).is_some_and(|(length, _)| HEADER + length <= frame.len()) {
-            self.next_packet = self.next_sequence;
-        }
-        let mut at = self.remaining;
-        while let Some(byte) = frame.get_mut(at) {
-            at += 1;
-            if self.length.len() < 3 {
-                self.length.push(*byte);
-                continue;
+    /// Takes and numbers the packets of the next frame. A server continues from the frame's number after each flush,
+    /// and some drivers rely on that between two results.
+    fn take_packets(&mut self) -> Option<BytesMut> {
+        let mut end = 0;
+        while let Some((length, _)) = header(&self.unsent[end..])
+            && end < FRAME_MAX
+            && end + HEADER + length <= self.unsent.len()
+        {
+            if end == 0 && length < FRAME_MAX {
+                self.next_packet = self.next_sequence;
             }
-            (*byte, self.next_packet) = (self.next_packet, self.next_packet.wrapping_add(1));
-            at += (&self.length[..]).get_uint_le(3) as usize;
-            self.length.clear();
+            (self.unsent[end + 3], self.next_packet) = (self.next_packet, self.next_packet.wrapping_add(1));
+            end += HEADER + length;
         }
-        self.remaining = at - frame.len();
+        (end > 0).then(|| self.unsent.split_to(end))
     }
 }
 
@@ -119,8 +117,10 @@ mod tests {
 
     #[test]
     fn frames_are_decoded_in_pieces_and_corrupt_ones_do_not_grow() {
-        let (mut plain, mut encoded) = (b"abc".repeat(FRAME_MAX / 3 + 9), Vec::new());
-        Frames::default().encode(&mut plain, &mut encoded);
+        let (mut frames, mut plain, mut encoded) = (Frames::default(), Vec::new(), Vec::new());
+        crate::proxy::protocol::put_packet(&mut plain, 0, &[&b"abc".repeat(FRAME_MAX / 2)]);
+        plain.chunks(999).for_each(|piece| frames.encode(piece, &mut encoded));
+        assert_eq!(frames.next_sequence, 1, "a packet stays in one frame");
         assert!(encoded.len() < plain.len() / 10);
         assert_eq!(decode(&encoded).unwrap(), plain);
         for at in 0..encoded.len() {

@@ -180,6 +180,7 @@ pub struct Effects {
     pub is_unrepeatable: bool,
     /// The new settings depend on the earlier ones.
     pub reads_settings: bool,
+    pub has_several_assignments: bool,
     pub changes_schema: bool,
     pub changes_role: bool,
     /// The request has a `BEGIN`, which releases the locks of `LOCK TABLES`.

@@ -45,6 +45,7 @@ pub struct Summary {
     pub status: Option<StatusFlags>,
     /// The text of the error that ended the response.
     pub error: Option<String>,
+    pub error_code: Option<u16>,
     pub warnings: u16,
     /// The affected rows, if the last result was not a result set.
     pub affected_rows: Option<u64>,
@@ -207,6 +208,7 @@ impl Response {
     fn on_collected(&mut self, payload: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
         match (self.stage, payload[0]) {
             (_, ERROR) => {
+                self.summary.error_code = ParseBuf(&payload[1..]).checked_eat_u16_le();
                 (self.summary.error, self.summary.status) = (Some(error_text(payload)), None);
                 self.stage = Stage::Complete;
             }

@@ -18,6 +18,9 @@ use super::{
     transaction::Transaction,
 };
 
+const ER_PARSE_ERROR: u16 = 1064;
+const ER_UNKNOWN_SYSTEM_VARIABLE: u16 = 1193;
+
 /// What a session has done on its current server since its login or reset.
 #[derive(Debug, Default)]
 struct History {
@@ -25,6 +28,8 @@ struct History {
     counts: Counts,
     /// The state that the text has mentioned.
     mentioned: Results,
+    /// The last statement about named locks has taken one.
+    has_taken_lock: bool,
     /// The counters no longer include the statements of `init_connect`.
     was_reset: bool,
     /// The session has used tables under an earlier role, which may reach other stored code.
@@ -94,8 +99,8 @@ impl SessionState {
         self.obstacle.get_or_insert(reason);
     }
 
-    pub(crate) fn may_hold_named_locks(&self) -> bool {
-        self.history.mentioned.intersects(Results::NAMED_LOCKS)
+    pub(crate) fn seems_to_hold_named_locks(&self) -> bool {
+        self.history.has_taken_lock
     }
 
     /// Returns whether the session may have a lock that blocks a fence, or a temporary table whose end the server
@@ -119,6 +124,7 @@ impl SessionState {
         self.snapshot = None;
         self.on_status(summary);
         self.diagnostics.on_command(summary);
+        self.lost = self.lost.without(Results::ROW_COUNT.when(self.diagnostics.row_count.is_some()));
     }
 
     /// Records a command that MariaDB and MySQL count as a `SET`.
@@ -134,7 +140,9 @@ impl SessionState {
     /// Records a request and its response.
     pub(super) fn on_request(&mut self, effects: &Effects, summary: &Summary) {
         let has_failed = summary.error.is_some();
-        let may_have_run = !has_failed || effects.statements > 1;
+        let may_have_assigned = effects.has_several_assignments
+            && !matches!(summary.error_code, Some(ER_PARSE_ERROR | ER_UNKNOWN_SYSTEM_VARIABLE));
+        let may_have_run = !has_failed || effects.statements > 1 || may_have_assigned;
         if let Some(reason) = effects.obstacle {
             self.obstruct(reason);
         }
@@ -147,7 +155,6 @@ impl SessionState {
         self.transaction.on_statement(effects, summary);
         self.diagnostics.on_statement(effects, summary);
         self.update_history(effects, has_failed);
-        // A `SET` checks all of its assignments before it makes the first.
         for name in effects.variables.iter().filter(|_| !has_failed) {
             self.variables.retain(|other| other != name);
             self.variables.push(name.clone());
@@ -172,6 +179,8 @@ impl SessionState {
         history.mentioned |= Results::NAMED_LOCKS.when(effects.takes_named_locks)
             | Results::USER_VARIABLES.when(effects.uses_user_variables)
             | Results::SEQUENCES.when(effects.advances_sequences);
+        history.has_taken_lock = effects.takes_named_locks
+            || history.has_taken_lock && !effects.reads.intersects(Results::NAMED_LOCKS);
         history.depends_on_charset |= effects.depends_on_charset;
         history.depends_on_quotes |= effects.depends_on_quotes;
         // The settings under which such a text was read can no longer be checked, so it may have done anything.
@@ -233,8 +242,11 @@ impl SessionState {
 
     /// Returns the lost results that the request, or stored code that it runs, may ask for.
     fn lost_reads(&self, effects: &Effects) -> Results {
-        let hidden =
-            self.catalog.as_ref().map_or(Results::NONE, |catalog| catalog.reach(effects.access).reads);
+        let is_after_query = self.diagnostics.row_count.is_none_or(|count| count < 0);
+        let hidden = self
+            .catalog
+            .as_ref()
+            .map_or(Results::NONE, |catalog| catalog.reads(effects.access, is_after_query));
         // Another role may reach other stored code.
         self.lost
             & (effects.reads | hidden | (Results::SEQUENCES | Results::INSERT_ID).when(effects.changes_role))

@@ -133,7 +133,7 @@ impl Link {
             return Poll::Ready(Ok(()));
         }
         if let Some(frames) = &mut self.frames {
-            frames.encode(&mut outbox.split_off(self.framed), outbox);
+            frames.encode(&outbox.split_off(self.framed), outbox);
             self.framed = outbox.len();
         }
         while self.written < outbox.len() {

@@ -32,6 +32,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of packets that the server may send in a login by the proxy.
 const ROUNDS_MAX: usize = 8;
 const ER_HANDSHAKE_ERROR: u16 = 1043;
+const ER_ACCESS_DENIED: u16 = 1045;
 const OK: u8 = 0;
 const MORE_DATA: u8 = 1;
 const SWITCH_PLUGIN: u8 = 0xfe;
@@ -39,6 +40,17 @@ const SWITCH_PLUGIN: u8 = 0xfe;
 const SEND_PUBLIC_KEY: u8 = 2;
 const CACHE_HIT: u8 = 3;
 const CACHE_MISS: u8 = 4;
+
+/// The server's error for a login by the proxy whose password is wrong.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{0}")]
+pub struct WrongPassword(String);
+
+impl From<WrongPassword> for io::Error {
+    fn from(error: WrongPassword) -> Self {
+        Self::new(io::ErrorKind::PermissionDenied, error)
+    }
+}
 
 pub struct LoggedIn {
     pub client: Link,
@@ -283,6 +295,9 @@ async fn authenticate(
         let Packet { sequence, payload } = server.read_packet().await?;
         let answer = match &payload[..] {
             [OK, ..] => return Ok(server),
+            [ERROR, rest @ ..] if rest.starts_with(&ER_ACCESS_DENIED.to_le_bytes()) => {
+                return Err(WrongPassword(error_text(&payload)).into());
+            }
             [ERROR, ..] => return Err(denied(error_text(&payload))),
             [SWITCH_PLUGIN, request @ ..] => {
                 let mut parts = request.splitn(2, |byte| *byte == 0);

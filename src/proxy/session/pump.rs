@@ -120,7 +120,7 @@ impl Session {
             // A command that waits must be woken when the hold ends.
             let is_idle = timers.is_at_boundary && is_flushed && self.client.buffers.inbox.is_empty();
             let Relay { state, login, .. } = &self.relay;
-            let is_urgent = state.may_hold_named_locks() || state.may_disturb_fence(login.dialect);
+            let is_urgent = state.seems_to_hold_named_locks() || state.may_disturb_fence(login.dialect);
             server.registration.guard.traffic.drain.set_dormant(is_idle && !is_urgent);
             return Poll::Pending;
         }

@@ -124,7 +124,7 @@ impl Session {
         let (mut turn, (mut checks, mut catalog)) = (None, examination.unwrap_or_default());
         if can_be_asked {
             // The holder of a lock must learn at once that others can take it on the new primary.
-            if !self.relay.state.may_hold_named_locks() {
+            if !self.relay.state.seems_to_hold_named_locks() {
                 turn = sessions.pacing.wait_for_turn(&mut self.client).await;
             }
             (checks, catalog) = self.ask_old_primary(&mut link, &old).await;
@@ -164,9 +164,13 @@ impl Session {
     }
 
     async fn ask_old_primary(&mut self, link: &mut Link, old: &Address) -> Examination {
+        if self.sessions.findings.is_silent(old) {
+            return Examination::default();
+        }
         let (catalog, unknown) = (self.catalog_of(old).await, Catalog::unknown(self.relay.login.dialect));
         let checks =
             timeout(EXAMINATION_TIMEOUT, self.examine(link, catalog.as_deref().unwrap_or(&unknown))).await;
+        let checks = checks.inspect_err(|_| self.sessions.findings.on_timeout(old));
         (checks.ok().and_then(Result::ok).unwrap_or_default(), catalog)
     }
 
@@ -176,14 +180,14 @@ impl Session {
         self.client.close(LAST_RESPONSE_TIMEOUT).await;
     }
 
-    /// Returns `true` once the server greets a new connection, and `false` once it is no longer the primary.
+    /// Returns `true` once the server responds to a new connection, and `false` once it is no longer the primary.
     async fn is_running(&self, server: &Address) -> bool {
         let probing = async {
             let mut interval = PROBE_AFTER;
             loop {
                 sleep(interval).await;
                 interval = (interval * 2).min(RETRY_INTERVAL_MAX);
-                if let Ok(ServerConnection { stream, refusal: None }) = self.dial(server).finish().await {
+                if let Ok(ServerConnection { stream, .. }) = self.dial(server).finish().await {
                     tokio::spawn(handshake::finish(stream));
                     return;
                 }

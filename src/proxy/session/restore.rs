@@ -80,8 +80,9 @@ impl Session {
 
         let (sessions, settings) = (self.sessions.clone(), self.sessions.settings());
         let slot = sessions.pacing.logins.acquire().await;
-        let (mut link, greeting) =
-            login::repeat(self.dial(address), &self.relay.login, address, &settings).await?;
+        let logging_in =
+            async { login::repeat(self.dial(address), &self.relay.login, address, &settings).await };
+        let (mut link, greeting) = self.first_login().admit(logging_in).await?;
         let restored = match settings.check_version(greeting.dialect) {
             Ok(()) => self.restore(&mut link, &requests, plan, lost).await,
             Err(text) => Err(Failure::lasting(Reason::UnknownState, text)),

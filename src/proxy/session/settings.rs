@@ -17,7 +17,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use rustls_pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{catalogs::Catalogs, ids::Ids, pacing::Pacing};
+use super::{findings::SharedFindings, ids::Ids, pacing::Pacing};
 use crate::{
     model::address::Address,
     proxy::{
@@ -158,7 +158,7 @@ fn parse_passwords(text: &str) -> anyhow::Result<HashMap<Vec<u8>, Arc<str>>> {
 pub struct Sessions {
     settings: Mutex<Arc<Settings>>,
     pub ids: Arc<Ids>,
-    pub catalogs: Catalogs,
+    pub findings: SharedFindings,
     pub pacing: Pacing,
     pub moved: AtomicU64,
     /// The closed sessions, in the order of [`Reason::ALL`].
@@ -168,8 +168,8 @@ pub struct Sessions {
 
 impl Sessions {
     pub fn new(settings: Settings, ids: Arc<Ids>) -> Self {
-        let (catalogs, pacing, moved, unmoved, warned_at) = Default::default();
-        Self { settings: Mutex::new(Arc::new(settings)), ids, catalogs, pacing, moved, unmoved, warned_at }
+        let (findings, pacing, moved, unmoved, warned_at) = Default::default();
+        Self { settings: Mutex::new(Arc::new(settings)), ids, findings, pacing, moved, unmoved, warned_at }
     }
 
     pub fn settings(&self) -> Arc<Settings> {
@@ -178,6 +178,7 @@ impl Sessions {
 
     pub fn replace_settings(&self, settings: Settings) {
         *self.settings.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
+        self.findings.on_new_passwords();
     }
 
     pub fn count_unmoved(&self, reason: Reason) {

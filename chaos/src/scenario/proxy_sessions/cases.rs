@@ -116,7 +116,10 @@ pub fn fixtures(flavor: Flavor) -> Vec<String> {
         "CREATE PROCEDURE app.set_zone() SET time_zone = '+05:00'",
     ];
     let own: &[&str] = match flavor {
-        Flavor::Mysql => &["SET DEFAULT ROLE reader TO analyst"],
+        Flavor::Mysql => &[
+            "SET DEFAULT ROLE reader TO analyst",
+            "ALTER USER rotated FAILED_LOGIN_ATTEMPTS 3 PASSWORD_LOCK_TIME 1",
+        ],
         Flavor::Mariadb => &[
             "SET DEFAULT ROLE reader FOR analyst",
             "CREATE SEQUENCE restricted.numbers",
@@ -264,6 +267,8 @@ pub const PROMISED: &[Case] = &[
     closed("transaction", "one-time isolation level", &[Sql("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")]),
     closed("no_password", "account without a password in the file", &[]).with_account(UNLISTED),
     closed("login_failed", "account with an outdated password in the file", &[]).with_account(ROTATED),
+    closed("login_failed", "second session with an outdated password", &[]).with_account(ROTATED),
+    closed("login_failed", "third session with an outdated password", &[]).with_account(ROTATED),
 ];
 
 /// State that is easy to overlook, because it does not show in the statement's text or in the server's response.

@@ -25,7 +25,10 @@ pub fn reach(text: &str, dialect: Dialect, visible: &Visible) -> Reach {
     // The last name, and the word before that name or its schema.
     let (mut name, mut keyword, mut symbol) = (Word::default(), Word::default(), None);
     let mut on_token = |token: Token<'_>| {
-        let is_table = matches!(keyword.as_bytes(), b"into" | b"insert" | b"update" | b"from" | b"join");
+        let is_table = matches!(
+            keyword.as_bytes(),
+            b"into" | b"insert" | b"replace" | b"ignore" | b"low_priority" | b"update" | b"from" | b"join"
+        );
         let is_called = match token {
             Token::Symbol(b'.') => false,
             _ if keyword.as_bytes() == b"call" => true,

@@ -42,6 +42,35 @@ pub enum Verb {
     Other,
 }
 
+/// What a `SHOW VARIABLES` may list.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Listing {
+    #[default]
+    Nothing,
+    All,
+    /// Only variables that hold no result of an earlier statement.
+    Settings,
+    Results,
+}
+
+impl Listing {
+    fn after(self, token: Token<'_>) -> Self {
+        let only_names_settings = match token {
+            _ if matches!(self, Self::Nothing | Self::Results) => return self,
+            Token::Word(word) => {
+                matches!(word.as_bytes(), b"like" | b"where" | b"variable_name" | b"in" | b"or")
+            }
+            Token::Text(text) => {
+                let pattern = String::from_utf8_lossy(text).to_ascii_lowercase();
+                let may_match = |name: &str| pattern.split(['%', '_', '\\']).all(|part| name.contains(part));
+                !["last_insert_id", "identity", "last_gtid"].into_iter().any(may_match)
+            }
+            other => matches!(other, Token::Symbol(b'=' | b'(' | b')' | b',')),
+        };
+        if only_names_settings { Self::Settings } else { Self::Results }
+    }
+}
+
 /// The token before the current one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Previous {
@@ -77,8 +106,7 @@ pub struct Statement {
     /// The statement starts with `WITH`, so a name need not be that of a table.
     has_common_tables: bool,
     table: Option<TableName>,
-    /// The statement is a `SHOW VARIABLES` that may list the results of earlier statements.
-    lists_results: bool,
+    listing: Listing,
     pub is_counted_as_set: bool,
     pub kills_itself: bool,
     has_user_variable: bool,
@@ -127,6 +155,7 @@ impl Parser {
         if matches!(token, Token::Symbol(b';')) {
             return self.end_statement();
         }
+        self.statement.listing = self.statement.listing.after(token);
         if let Verb::Kill { query, soft } = self.statement.verb {
             self.on_kill_token(token, query, soft);
         }
@@ -154,12 +183,6 @@ impl Parser {
             Verb::Missing => return Previous::Other,
             Verb::Dynamic if text.trim_ascii_start().to_ascii_lowercase().starts_with(b"kill") => {
                 self.effects.kill = Some(Kill::Computed);
-            }
-            Verb::Show if self.statement.follows(b"like") && self.statement.words <= 4 => {
-                let pattern = String::from_utf8_lossy(text).to_ascii_lowercase();
-                let may_match = |name: &&str| pattern.split(['%', '_', '\\']).all(|part| name.contains(part));
-                self.statement.lists_results &=
-                    ["last_insert_id", "identity", "last_gtid"].iter().any(may_match);
             }
             _ => {}
         }
@@ -302,7 +325,7 @@ impl Parser {
             }
             (Verb::End, b"to") => statement.verb = Verb::Other,
             (Verb::Create, b"table" | b"sequence") if is_second => effects.counts.created_tables += 1,
-            (Verb::Show, b"variables") => statement.lists_results = !statement.follows(b"global"),
+            (Verb::Show, b"variables") if !statement.follows(b"global") => statement.listing = Listing::All,
             (Verb::Insert, b"into") | (Verb::Select | Verb::Change, b"from") => {
                 effects.reach(Access::Reads);
                 statement.expects_table = statement.depth == 0
@@ -395,6 +418,7 @@ impl Parser {
             }
             b':' => statement.assigns_user_variable = true,
             b',' if statement.depth == 0 && statement.verb == Verb::Set(SetPosition::Value) => {
+                self.effects.has_several_assignments = true;
                 (statement.verb, statement.prefix_scope) = (Verb::Set(SetPosition::Target), None);
             }
             _ => {}
@@ -427,7 +451,10 @@ impl Parser {
         effects.read(
             Results::USER_VARIABLES.when(statement.has_user_variable && !statement.assigns_user_variable),
         );
-        effects.read((Results::INSERT_ID | Results::LAST_GTID).when(statement.lists_results));
+        effects.read(
+            (Results::INSERT_ID | Results::LAST_GTID)
+                .when(matches!(statement.listing, Listing::All | Listing::Results)),
+        );
         effects.is_unrepeatable |= statement.has_user_variable || effects.reads != Results::NONE;
         effects.inserts |= statement.verb == Verb::Insert;
         effects.counts.sets += u64::from(statement.is_counted_as_set);
