@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Observer, ObserverEvent,
+    Observer, ObserverEvent, RESTART_GAP,
     cluster_watch::{ClusterWatch, SharedWatch},
     record::{Assignment, ClusterRecord, TopologyVersion},
 };
@@ -20,6 +20,7 @@ impl Observer {
         let mut shrunk = BTreeSet::new();
         loop {
             for id in self.take_changed_clusters() {
+                self.overtake_logged_sequence(&id);
                 if self.follow_cluster(&id) {
                     shrunk.insert(id);
                 }
@@ -31,6 +32,19 @@ impl Observer {
             }
         }
         shrunk.iter().for_each(|id| self.drop_former_members(id));
+    }
+
+    /// Continues above a sequence number that an earlier process of this node has logged, and reports every verdict
+    /// again. Such a number appears if the log was behind at the start and the wall clock had gone backwards. No
+    /// verdict with a lower number counts.
+    fn overtake_logged_sequence(&mut self, id: &ClusterId) {
+        let node = self.context.node_id();
+        let logged = self.context.read(|state| Some(state.verdicts.get(id)?.get(&node)?.sequence));
+        if let Some(logged) = logged.filter(|logged| *logged > self.sequence) {
+            self.first_sequence = logged.saturating_add(RESTART_GAP);
+            self.sequence = self.first_sequence;
+            self.watches.values().for_each(|watch| watch.lock().last_report = None);
+        }
     }
 
     fn take_changed_clusters(&mut self) -> BTreeSet<ClusterId> {
