@@ -127,6 +127,10 @@ pub(crate) async fn run(
     switch_over: StartSwitchover,
     term: u64,
 ) {
+    // Until the earlier terms' entries are applied, the fence of a recovery would pass for an operator's change.
+    while context.ports.log.read_barrier().await.is_err() {
+        context.sleep(Duration::from_millis(STARTUP_INTERVAL_MS)).await;
+    }
     let worker = Worker::new(context.clone(), observer, switch_over, term);
     let (outcomes, ended) = mpsc::unbounded_channel();
     let (runner, work) = mpsc::unbounded_channel();

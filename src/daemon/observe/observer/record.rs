@@ -109,6 +109,9 @@ pub(super) struct TopologyVersion {
     pub moving: BTreeSet<ServerId>,
     /// Members whose GTID sets were rebuilt, each with the id of the operation that did it.
     pub rebuilt: BTreeSet<(u64, ServerId)>,
+    /// The ids of the newest recovery and the newest operation that have ended. Either may begin and end between two
+    /// turns of the observer.
+    last_ended: (Option<u64>, Option<u64>),
 }
 
 impl TopologyVersion {
@@ -117,6 +120,7 @@ impl TopologyVersion {
     pub fn only_began_operations(&self, before: &Self) -> bool {
         (self.epoch, self.is_recovering, &self.rebuilt)
             == (before.epoch, before.is_recovering, &before.rebuilt)
+            && self.last_ended == before.last_ended
             && self.moving.is_superset(&before.moving)
     }
 
@@ -128,7 +132,14 @@ impl TopologyVersion {
             .filter(|operation| operation.course.ended())
             .filter_map(|operation| Some((operation.id, operation.rebuilt_server()?.clone())))
             .collect();
-        Self { epoch: cluster.epoch, is_recovering: cluster.slot.is_some(), moving, rebuilt }
+        let last_ended = (
+            state
+                .recoveries_of(&cluster.id)
+                .rfind(|recovery| !recovery.running())
+                .map(|recovery| recovery.id),
+            operations().filter(|operation| operation.course.ended()).map(|operation| operation.id).max(),
+        );
+        Self { epoch: cluster.epoch, is_recovering: cluster.slot.is_some(), moving, rebuilt, last_ended }
     }
 }
 
