@@ -228,7 +228,24 @@ pub struct Reseed {
     pub ended_ms: Option<u64>,
 }
 
+/// How long after the operator's request the first copy may begin. The limits of the stages restart with each
+/// leader, so only this one holds while all nodes are down.
+const FIRST_COPY_WITHIN_MS: u64 = 1_800_000;
+
 impl Reseed {
+    /// Checks that a copy may still begin at the Unix time `wall_ms`.
+    #[doc(hidden)]
+    pub fn check_not_expired(&self, wall_ms: u64) -> Result<(), Refusal> {
+        if self.attempts.is_empty() && wall_ms.saturating_sub(self.started_wall_ms) > FIRST_COPY_WITHIN_MS {
+            return Err(Refusal::Invalid(format!(
+                "reseed {} was requested more than {} minutes ago, and erases nothing now; start it again",
+                self.id,
+                FIRST_COPY_WITHIN_MS / 60_000
+            )));
+        }
+        Ok(())
+    }
+
     pub fn is_running(&self) -> bool {
         self.ending.is_none()
     }

@@ -27,9 +27,6 @@ use quorate_model::{
 
 /// The number of records that are kept, unless more of them still hold a server.
 const RESEEDS_KEPT: usize = 200;
-/// How long after the operator's request the first copy may begin. The limits of the stages restart with each
-/// leader, so only this one holds while all nodes are down.
-const FIRST_COPY_WITHIN_MS: u64 = 1_800_000;
 
 impl State {
     pub(super) fn start_reseed(
@@ -131,15 +128,8 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let mut reseed = self.reseeds.get(&id).ok_or_else(|| unknown("reseed", &id.to_string()))?.clone();
         self.check_reseed_update(&reseed, update)?;
-        let is_first_copy = matches!(update, ReseedUpdate::BeginCopy(_)) && reseed.attempts.is_empty();
-        if is_first_copy
-            && context.command.wall_ms.saturating_sub(reseed.started_wall_ms) > FIRST_COPY_WITHIN_MS
-        {
-            return Err(Refusal::Invalid(format!(
-                "reseed {id} was requested more than {} minutes ago, and erases nothing now; cancel it and \
-                 start it again",
-                FIRST_COPY_WITHIN_MS / 60_000
-            )));
+        if matches!(update, ReseedUpdate::BeginCopy(_)) {
+            reseed.check_not_expired(context.command.wall_ms)?;
         }
         let address = reseed.address.clone();
         let event = match update {

@@ -11,7 +11,7 @@ use crate::{
         },
         replicated::{
             Change, Outcome,
-            reseed::{CopyStart, Reseed, ReseedStage, ReseedUpdate},
+            reseed::{CopyStart, Reseed, ReseedEnding, ReseedStage, ReseedUpdate},
         },
         step::{Step, StepEnd},
         structure::{Cluster, Member},
@@ -128,6 +128,10 @@ impl Worker {
                     .await
             }
             NextAction::Copy { start, executed } => {
+                if let Err(refusal) = reseed.check_not_expired(self.context.node.ports.host.wall_ms()) {
+                    let end = ReseedUpdate::End { ending: ReseedEnding::Failed, why: refusal.to_string() };
+                    return self.commit(end).await.map(drop);
+                }
                 self.begin_copy(cluster, member()?, start, executed).await
             }
             NextAction::Wait(_) => Ok(()),
