@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use crate::{
     mutant::{Mutant, is_injected},
     operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
+    plan::manual,
     replicated::{
-        Change,
+        Change, Recovery,
         recovery::{Ending, Revoked},
     },
     step::{Action, SourceOptions, Step, StepEnd},
@@ -235,10 +236,27 @@ impl PromotionMachine {
                     || d.special.catch_ups.iter().any(|catch_up| catch_up.recipient == *server)
             });
         let channel = revoked.channel.clone();
-        match moved {
+        match moved && !self.was_left_alone(&revoked.target.server, context) {
             true => Action::Point { channel, options, semi_sync_replica: None, wait: false },
             false => Action::StartReceiver { channel },
         }
+    }
+
+    /// Returns whether a replica has a manual state and no recovery of this epoch has had a use for it. It then still
+    /// has its source, and pointing it back would only start its threads.
+    fn was_left_alone(&self, server: &ServerId, context: &Context<'_>) -> bool {
+        let (state, id) = (context.state, &self.recovery.cluster);
+        let recoveries = || state.recoveries_of(id).filter(|recovery| recovery.epoch == self.recovery.epoch);
+        let was_candidate =
+            |recovery: &Recovery| recovery.passed_over.iter().any(|passed| passed.server == *server);
+        let mut decisions = recoveries().flat_map(|recovery| &recovery.decision).chain(&self.decision);
+        state.clusters.get(id).is_some_and(|cluster| manual::recorded(cluster, server).is_some())
+            && !recoveries().any(was_candidate)
+            && !self.incomplete.redirected.contains(server)
+            && !decisions.any(|decision| {
+                decision.moves_early(server)
+                    || decision.special.catch_ups.iter().any(|catch_up| catch_up.recipient == *server)
+            })
     }
 
     /// Returns the options for a replica's original source: its recorded intermediate source, or else the old
