@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     receiver::{self, channel},
-    sessions,
+    sessions, silent_source,
 };
 use crate::{
     core::{step::StepEnd, structure::desired::StoppedThreads},
@@ -42,9 +42,18 @@ pub(super) async fn set(run: &mut StepRun<'_>, name: &str, on: bool) -> Result<S
     if run.flavor() == Flavor::MariaDb && StoppedThreads::observed(&facts).applier {
         return Err(run.refuse("its SQL thread is stopped, and restarting the IO thread would start it"));
     }
-    receiver::stop(run, name).await?;
-    run.change_all(&[switch]).await?;
-    receiver::start(run, name).await?;
+    if run.flavor() == Flavor::MariaDb && channel(&facts, name).is_some_and(|found| !found.applier_running) {
+        // These steps protect the relay log of a failed applier.
+        receiver::stop(run, name).await?;
+        run.change_all(&[switch]).await?;
+        receiver::start(run, name).await?;
+    } else {
+        // One round trip, so that the start runs even if this node dies. The next leader could not tell the stop
+        // from an operator's.
+        let mut statements = silent_source::stop_statements(run, &facts, name)?;
+        statements.extend([switch, run.syntax()?.control("START", "IO_THREAD", name)]);
+        run.change_all(&statements).await?;
+    }
     let mut facts = run.facts().await?;
     while channel(&facts, name).is_none_or(|found| found.receiver != Receiver::Running) {
         if run.time_left() <= POLL_INTERVAL * 2 {
