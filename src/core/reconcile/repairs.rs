@@ -16,14 +16,19 @@ use crate::{
     replicated::{
         Change, Ending, RecoveryKind,
         command::{REPAIR_LEVEL, StartOperation, StartRecovery},
+        recovery::StepResult,
     },
+    step::Action,
     structure::{
-        Durability, MemberState,
+        Durability, Member, MemberState,
+        desired::StoppedThreads,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
 };
-use quorate_model::server::ServerId;
+use quorate_model::{facts::ServerFacts, server::ServerId};
 
+/// How long after the start of a rollback a stopped receiver is attributed to it, and not to an operator.
+const ROLLBACK_FOLLOWED_MS: u64 = 1_800_000;
 /// The problems of a primary that are repaired by switching ackers on or off.
 const ACKER_COUNT_CODES: [Code; 3] =
     [Code::LockedSemiSyncPrimary, Code::PrimaryWithTooFewAckers, Code::PrimaryWithTooManyAckers];
@@ -46,6 +51,46 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
         return Vec::new();
     }
     placement::left_behind_in(cx.state, &cx.cluster.id).into_iter().filter_map(finding).collect()
+}
+
+/// Finds receivers that the last recovery stopped and that its rollback could not start. Each is started once.
+pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
+    let (state, cluster) = (cx.state, cx.cluster);
+    let last = state.recoveries_of(&cluster.id).next_back().filter(|recovery| {
+        (recovery.ending, recovery.epoch) == (Some(Ending::Cancelled), cluster.epoch)
+            && recovery
+                .undo
+                .as_ref()
+                .is_some_and(|undo| state.log_time_ms < undo.since_ms + ROLLBACK_FOLLOWED_MS)
+    });
+    let Some(recovery) = last.filter(|_| cx.primary().is_some_and(|(_, facts)| facts.writable())) else {
+        return Vec::new();
+    };
+    let was_not_started = |member: &Member| {
+        let (start, address) = (Action::StartReceiver { channel: String::new() }, member.address.to_string());
+        let attempt = recovery.steps.iter().rfind(|step| step.step == start.name() && step.server == address);
+        let mut later = state.operations_of(&cluster.id).filter(|operation| operation.id > recovery.id);
+        attempt.is_some_and(|step| step.result() != StepResult::Done)
+            && !later.any(|operation| operation.changed_servers().any(|changed| *changed == member.server))
+    };
+    let is_due = |(member, facts): &(&Member, &ServerFacts)| {
+        StoppedThreads::observed(facts).receiver
+            && facts.channels.iter().all(|channel| channel.applier_running && !channel.has_until_condition)
+            && member.state == MemberState::Normal
+            && manual::recorded(cluster, &member.server).is_none()
+            && !state.downtimes.contains_key(&member.server)
+            && was_not_started(member)
+    };
+    let finding = |(member, _): (&Member, _)| {
+        let task = match server_request::plan(state, &cx.topology(), &member.server, &ServerRequest::Start) {
+            Ok((plan, start)) => cx
+                .repair((plan, format!("{start}: recovery {} left it stopped", recovery.id)), Vec::new())
+                .into(),
+            Err(refusal) => Task::Fail(refusal.to_string()),
+        };
+        Finding::new(task).about(&member.address).version(recovery.id)
+    };
+    cx.members().filter(is_due).map(finding).collect()
 }
 
 /// Finds fenced servers that have a rejoin task. Each is compared with the primary, then rejoined or

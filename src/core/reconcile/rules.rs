@@ -216,6 +216,10 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         Pacing { report: Report::Warning, ..Pacing::repair("rejoin a server").backoff(2_000, 8_000) },
         repairs::rejoin,
     ),
+    Rule::repairs(
+        Pacing::repair("start a receiver that a recovery left stopped"),
+        repairs::stopped_by_recovery,
+    ),
     // Failures that a majority of the nodes must see.
     Rule::repairs(Pacing::repair("move the replicas of a dead source"), repairs::dead_source)
         .then(repairs::move_replicas),

@@ -3,7 +3,11 @@
 use super::{NOTHING, Table, world::World};
 use crate::{
     analysis::Code,
-    replicated::{Ending, recovery::Revoked, state::Rule},
+    replicated::{
+        Ending, StepRecord,
+        recovery::{Revoked, StepResult, Undo},
+        state::Rule,
+    },
     samples::{self, id},
     structure::rejoin_tasks::RejoinTaskStage,
 };
@@ -29,6 +33,25 @@ fn rolled_back(w: &mut World) {
     recovery.old_primary = samples::member(Flavor::MySql, 1).target();
     recovery.decision.as_mut().unwrap().candidate = samples::member(Flavor::MySql, 2).target();
     recovery.left_behind = vec![(id(2), "down".into())];
+}
+
+/// Records a rollback whose start of the receiver of server 2 had this result. That receiver is stopped.
+fn receiver_stopped_after(w: &mut World, result: StepResult) {
+    let since_ms = w.state.log_time_ms;
+    let recovery = w.after_failover();
+    (recovery.epoch, recovery.ending) = (2, Some(Ending::Cancelled));
+    recovery.undo = Some(Undo { why: String::new(), fence_unknown: false, since_ms });
+    let (step, server, outcome) = ("start_receiver".into(), "db2:3306".into(), String::new());
+    recovery.steps.push(StepRecord {
+        result: Some(result),
+        step,
+        server,
+        outcome,
+        node: 1,
+        at_ms: 0,
+        took_ms: 0,
+    });
+    w.facts(2).channels[0].receiver = Receiver::Stopped;
 }
 
 /// Records servers 1 and 2 as the desired co-primary pair.
@@ -65,6 +88,12 @@ pub const TABLES: &[Table] = &[
         ("a rollback left it behind", rolled_back, "LeftBehind"),
         ("a rollback left it behind, and the primary is down", |w| { rolled_back(w); w.kill(1); }, NOTHING),
         ("it follows the new primary already", |w| w.after_failover().left_behind = vec![(id(2), "down".into())], NOTHING),
+    ]),
+    ("start a receiver that a recovery left stopped", &[
+        ("the rollback could not reach it", |w| receiver_stopped_after(w, StepResult::Failed), "StartOperation"),
+        ("it was stopped after the rollback", |w| receiver_stopped_after(w, StepResult::Done), NOTHING),
+        ("it is in downtime", |w| { receiver_stopped_after(w, StepResult::Failed); w.downtime(2) }, NOTHING),
+        ("the primary is down", |w| { receiver_stopped_after(w, StepResult::Failed); w.kill(1) }, NOTHING),
     ]),
     ("rejoin a server", &[
         ("it is fenced", |w| drop(w.state.orders.insert(7, samples::order(3))), "Rejoin"),
