@@ -28,6 +28,8 @@ pub struct PendingCommits {
     sessions: BTreeMap<u64, PendingCommit>,
     /// When the last sample was taken.
     sampled_ms: u64,
+    /// When a probe last showed a new GTID position.
+    moved_ms: u64,
     /// The last reading of the bytes written to the binlogs.
     binlog_bytes: Option<u64>,
 }
@@ -36,6 +38,8 @@ pub struct PendingCommits {
 struct PendingCommit {
     /// When the session was first seen in this commit.
     since_ms: u64,
+    /// The earliest time at which the session's statement can have begun.
+    began_ms: u64,
     /// Whether the session is known to be writing, and not only waiting for temporary space.
     is_write: bool,
     waits_for_space: bool,
@@ -64,6 +68,9 @@ impl PendingCommits {
         if position_moved || has_grown {
             before.clear();
         }
+        if position_moved {
+            self.moved_ms = at_ms;
+        }
         self.sampled_ms = at_ms;
         let Some(queue) = queue.filter(|queue| !queue.is_held_back) else { return };
         let pending = |session: &CommittingSession| {
@@ -75,6 +82,11 @@ impl PendingCommits {
     /// Returns whether the last sample showed no commit.
     pub(crate) fn is_empty(&self) -> bool {
         self.sessions.is_empty()
+    }
+
+    /// Returns how many pending commits began before the GTID position last moved, so that it may include them.
+    pub(crate) fn possibly_listed(&self) -> usize {
+        self.sessions.values().filter(|commit| commit.is_write && commit.began_ms <= self.moved_ms).count()
     }
 
     /// Returns the stall as of the last sample, if there is one.
@@ -118,6 +130,7 @@ impl PendingCommit {
         let allowance_ms = allowance_ms.or(unmeasured_ms);
         Self {
             since_ms,
+            began_ms: at_ms.saturating_sub(statement_ms).min(before.map_or(at_ms, |before| before.began_ms)),
             is_write: !session.waits_for_space
                 || session.transaction.is_some()
                 || before.is_some_and(|before| before.is_write),
