@@ -152,17 +152,14 @@ impl Servers for SimServers {
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
         async move {
             self.environment.query(address, Statement::Ping).await.map_err(|error| error.to_string())?;
-            let at_start = self.environment.sim.with(|world| {
-                world
-                    .fleet
-                    .server(world.server_at(address).expect("it has just responded"))
-                    .executed_at_start
-                    .to_string()
+            let (file, at_start) = self.environment.sim.with(|world| {
+                let server = world.fleet.server(world.server_at(address).expect("it has just responded"));
+                (format!("binlog.{:06}", server.binlog_number), server.executed_at_start.to_string())
             });
             let row: &[&str] = match sql {
-                "SHOW BINARY LOG STATUS" | "SHOW MASTER STATUS" => &["binlog.000002", "4", "", ""],
-                "SHOW BINLOG EVENTS IN 'binlog.000002' LIMIT 1,1" => {
-                    &["binlog.000002", "4", "Previous_gtids", "1", "9", &at_start]
+                "SHOW BINARY LOG STATUS" | "SHOW MASTER STATUS" => &[&file, "4", "", ""],
+                _ if sql.starts_with("SHOW BINLOG EVENTS IN 'binlog.") && sql.ends_with("' LIMIT 1,1") => {
+                    &[&file, "4", "Previous_gtids", "1", "9", &at_start]
                 }
                 other => panic!("the query is not simulated: {other}"),
             };

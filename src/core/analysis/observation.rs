@@ -1,12 +1,13 @@
 //! One node's probe results for one server: the last facts, their time, and the result of the last probe.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use super::{commit_stall::PendingCommits, receiver::ReceiverIdle};
 use quorate_model::{
     access::Access,
+    address::Address,
     boot::BootObservation,
     facts::{ServerFacts, is_same_start},
     gtid::GtidSet,
@@ -112,6 +113,40 @@ pub struct Discontinuity {
     /// Whether a crash after the first reading can have cost it only uncommitted transactions: it synced every
     /// commit to disk, or its commits were stalled.
     pub was_durable: bool,
+    /// When the second reading arrived.
+    pub noticed_ms: Option<u64>,
+    /// The server's own transactions that its replicas had received around that time, by the binlog that they were
+    /// reading. A restart begins a new binlog, so the name tells which run of the server sent them.
+    pub received: BTreeMap<String, GtidSet>,
+}
+
+impl Discontinuity {
+    /// Notes what a replica has received from the restarted `primary`. A replica that has restarted too is ignored,
+    /// because it may show an outdated binlog name.
+    #[doc(hidden)]
+    pub fn note_received(&mut self, primary: &ServerFacts, address: &Address, replica: &ServerFacts) {
+        let channels = replica.channels.iter().filter(|channel| channel.is_from(&primary.identity, address));
+        for channel in channels.filter(|_| replica.uptime_s > primary.uptime_s) {
+            let own = channel.received.written_by(&primary.identity);
+            self.received
+                .entry(channel.read_position.0.clone())
+                .and_modify(|all| all.merge(&own))
+                .or_insert(own);
+        }
+    }
+
+    /// Returns the transactions that the server is known to have had before it began the binlog `file`.
+    pub(crate) fn reached_before(&self, file: &str) -> GtidSet {
+        let mut reached = self.before.clone();
+        let is_earlier = |name: &str| {
+            let parts = name.rsplit_once('.').zip(file.rsplit_once('.'));
+            parts.is_some_and(|((stem, number), (own_stem, own))| {
+                stem == own_stem && (number.len(), number) < (own.len(), own)
+            })
+        };
+        self.received.iter().filter(|(name, _)| is_earlier(name)).for_each(|(_, set)| reached.merge(set));
+        reached
+    }
 }
 
 impl Observation {
@@ -144,6 +179,8 @@ impl Observation {
                 before: reached,
                 after: now.executed.clone(),
                 has_restarted,
+                noticed_ms: self.answered_ms,
+                received: BTreeMap::new(),
                 was_durable: before.durability == Some((1, 1)) || self.pending_commits.stall().is_some(),
             }));
         }

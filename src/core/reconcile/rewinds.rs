@@ -83,15 +83,47 @@ pub(super) fn shrunk(cx: &Context<'_>) -> Vec<Finding> {
     task.map(|task| Finding::new(task).version(cx.cluster.generation)).into_iter().collect()
 }
 
+/// Returns the servers that restarted as the primary and have no rewind on record: the primary itself, and its
+/// predecessor if that is quarantined.
+fn restarted_servers<'a>(cx: &'a Context<'_>) -> Vec<(&'a Member, &'a ServerFacts, &'a Discontinuity)> {
+    let primary = unsuspected_primary(cx)
+        .and_then(|(primary, facts)| Some((primary, facts, discontinuity(cx, primary)?)));
+    let replaced = cx.cluster.members.values().filter_map(|member| {
+        let server = &member.server;
+        let seen = cx.observation(server)?.discontinuity.as_deref()?;
+        let is_suspect = matches!(member.state, MemberState::Quarantined { .. })
+            && cx.state.feature_level >= READINESS_LEVEL
+            && (seen.epoch + 1, seen.confirmed)
+                == (cx.cluster.epoch, cx.state.confirmed.get(server).copied())
+            && !cx.cluster.rewinds.contains_key(server);
+        is_suspect.then_some((member, &**cx.fresh.get(server)?, seen))
+    });
+    primary.into_iter().chain(replaced).filter(|(_, _, seen)| seen.has_restarted).collect()
+}
+
 /// Finds a primary that has restarted, and reads the name of its current binlog.
 pub(super) fn restarted(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((primary, facts)) = unsuspected_primary(cx) else { return Vec::new() };
-    let Some(seen) = discontinuity(cx, primary).filter(|seen| seen.has_restarted) else { return Vec::new() };
-    let sql = match cx.cluster.flavor == Flavor::MySql && facts.version.at_least((8, 2, 0)) {
-        true => "SHOW BINARY LOG STATUS",
-        false => "SHOW MASTER STATUS",
+    let finding = |(member, facts, seen): (&Member, &ServerFacts, &Discontinuity)| {
+        let sql = match cx.cluster.flavor == Flavor::MySql && facts.version.at_least((8, 2, 0)) {
+            true => "SHOW BINARY LOG STATUS",
+            false => "SHOW MASTER STATUS",
+        };
+        Finding::new(query(member, sql.to_owned()))
+            .about(&member.server)
+            .version((&seen.before, &seen.received))
     };
-    vec![Finding::new(query(primary, sql.to_owned())).version(&seen.before)]
+    restarted_servers(cx).into_iter().map(finding).collect()
+}
+
+/// Returns the task that records the loss of a replaced primary, if it has reused GTIDs that its successor has. A
+/// reseed would otherwise take those transactions for shared ones, and not save them.
+fn record_if_reused(cx: &Context<'_>, member: &Member, before: &GtidSet, kept: GtidSet) -> Option<Task> {
+    let holders = cx.cluster.members.keys().filter(|server| **server != member.server).cloned().collect();
+    let rewind = Rewind { lost: kept.lost_since(before), kept, holders, is_accepted: false };
+    let is_reused = [&member.server, cx.cluster.primary.as_ref()?]
+        .iter()
+        .all(|server| may_hold(cx.fresh.get(*server), &rewind));
+    (is_reused && !rewind.lost.is_empty()).then(|| propose(cx, member, rewind))
 }
 
 fn query(server: &Member, sql: String) -> Task {
@@ -99,17 +131,21 @@ fn query(server: &Member, sql: String) -> Task {
 }
 
 /// Reads the event that lists the transactions before that binlog, and compares them with the earlier set.
-pub(super) fn compare_binlog_start(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
-    let (primary, facts) = unsuspected_primary(cx)?;
-    let (Response::Rows(mut rows), seen) = (response, discontinuity(cx, primary)?) else { return None };
+pub(super) fn compare_binlog_start(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
+    let (primary, facts, seen) =
+        restarted_servers(cx).into_iter().find(|(member, ..)| member.server.0 == subject)?;
+    let Response::Rows(mut rows) = response else { return None };
     match &rows.remove(&primary.address)?.ok()?[..] {
-        [_, _, Some(kind), _, _, Some(list)] if kind == "Previous_gtids" || kind == "Gtid_list" => {
+        [Some(file), _, Some(kind), _, _, Some(list)] if kind == "Previous_gtids" || kind == "Gtid_list" => {
             let mut kept = GtidSet::parse(cx.cluster.flavor, list.trim_matches(['[', ']'])).ok()?;
             // MySQL's list omits what the server got from a backup.
             facts.purged.iter().for_each(|purged| kept.merge(purged));
-            let own = seen.before.written_by(&primary.identity);
+            let own = seen.reached_before(file).written_by(&primary.identity);
             kept.merge(&seen.before.subtract(&own));
-            record_if_lost(cx, seen, &own, &kept)
+            match cx.is_primary(&primary.server) {
+                true => record_if_lost(cx, seen, &own, &kept),
+                false => record_if_reused(cx, primary, &own, kept),
+            }
         }
         [Some(file), _, Some(kind), _, _, _] if kind == "Start_encryption" => read_event(primary, file, 2),
         [Some(file), _, _, _] | [Some(file), _, _, _, _] => read_event(primary, file, 1),

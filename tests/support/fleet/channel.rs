@@ -17,6 +17,8 @@ pub struct Channel {
     pub delay_ms: u64,
     /// The source as last seen: `server_uuid` and `server_id`.
     pub source_identity: Option<(Option<String>, u32)>,
+    /// The number of the source's binlog at the last connection; `None` before the first to this source.
+    pub source_binlog: Option<u32>,
     pub receiver: Receiver,
     /// The receiver's last error.
     pub receiver_error: Option<(u32, String)>,
@@ -126,6 +128,7 @@ impl Channel {
             options,
             delay_ms: 0,
             source_identity: None,
+            source_binlog: None,
             receiver: Receiver::Stopped,
             receiver_error: None,
             applier_running: false,

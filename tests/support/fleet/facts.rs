@@ -130,8 +130,9 @@ impl SimServer {
     }
 }
 
-fn position(transactions: usize, has_part: bool) -> (String, u64) {
-    ("binlog.000001".to_owned(), BINLOG_HEAD + transactions as u64 * TRANSACTION + u64::from(has_part))
+fn position(channel: &Channel, transactions: usize, has_part: bool) -> (String, u64) {
+    let file = channel.source_binlog.map(|number| format!("binlog.{number:06}")).unwrap_or_default();
+    (file, BINLOG_HEAD + transactions as u64 * TRANSACTION + u64::from(has_part))
 }
 
 /// Returns the channel facts that do not depend on the current time.
@@ -152,8 +153,8 @@ fn channel_facts(flavor: Flavor, channel: &Channel) -> facts::Channel {
         applier_error: channel.applier_error.clone(),
         received: channel.received.clone(),
         by_gtid: true,
-        read_position: position(channel.read, channel.incomplete.is_some()),
-        executed_position: position(channel.read - channel.relay.len(), false),
+        read_position: position(channel, channel.read, channel.incomplete.is_some()),
+        executed_position: position(channel, channel.read - channel.relay.len(), false),
         lag_s: None,
         lag_by: Default::default(),
         delay_s: channel.delay_ms / 1000,

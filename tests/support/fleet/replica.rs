@@ -157,6 +157,7 @@ impl SimServer {
             channel.discard_relay(shown);
         }
         if channel.options.source != change.source {
+            channel.source_binlog = None;
             channel.source_identity = channel.source_identity.take().map(|(_, id)| (None, id));
         }
         channel.options = change.clone();

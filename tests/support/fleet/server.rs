@@ -98,6 +98,8 @@ pub struct SimServer {
     pub started_ms: u64,
     /// The GTID set when the process started, with which its first binlog file begins.
     pub executed_at_start: GtidSet,
+    /// The number in the name of the current binlog. Each start begins a new one.
+    pub binlog_number: u32,
     pub switches: Switches,
     pub semi: SemiSync,
     /// The server's data.
@@ -159,6 +161,7 @@ impl SimServer {
             has_short_stop_timeout: false,
             power_failed: false,
             power_failed_ms: None,
+            binlog_number: 1,
             next_id: 10,
             effects: Vec::new(),
             facts: None,
@@ -274,6 +277,7 @@ impl SimServer {
         self.started_ms = now_ms;
         let power_failed = std::mem::take(&mut self.power_failed);
         self.log.recover();
+        self.binlog_number += 1;
         self.executed_at_start = self.log.executed_as_read();
         self.configure();
         let (flavor, config) = (self.spec.flavor, self.boot_config());

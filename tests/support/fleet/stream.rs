@@ -54,6 +54,7 @@ enum Down {
     Accepted {
         uuid: Option<String>,
         server_id: u32,
+        binlog_number: u32,
         semi_sync: bool,
     },
     /// The connection or the login was refused, with this error.
@@ -240,6 +241,7 @@ impl Fleet {
         let accepted = Down::Accepted {
             uuid: server.spec.uuid.clone(),
             server_id: server.spec.server_id,
+            binlog_number: server.binlog_number,
             semi_sync: server.spec.has_semi_sync(),
         };
         let until = server.log.entries().len();
@@ -383,7 +385,7 @@ impl Fleet {
         };
         let retry_ms = server.channels[at].options.connect_retry_s * 1000;
         match message {
-            Down::Accepted { uuid, server_id, semi_sync } => {
+            Down::Accepted { uuid, server_id, binlog_number, semi_sync } => {
                 server.facts_stale = true;
                 let semi_sync = semi_sync && server.spec.has_semi_sync() && server.semi.replica_enabled;
                 server.semi.replica_on = semi_sync;
@@ -391,6 +393,7 @@ impl Fleet {
                 channel.semi_sync = semi_sync;
                 channel.receiver = Receiver::Running(id);
                 channel.receiver_error = None;
+                channel.source_binlog = Some(binlog_number);
                 channel.source_identity = Some((uuid, server_id));
                 channel.heartbeats.connected(now, channel.options.heartbeat_ms);
                 // The header of the source's binlog makes the applier roll an incomplete transaction back.

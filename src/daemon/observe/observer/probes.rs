@@ -174,6 +174,7 @@ impl Observer {
             self.views.announce_change(&cluster.id);
         }
         if let Some(facts) = facts.filter(|_| has_answered(observation)) {
+            let asked_before_ms = watched.watch.asked_ms;
             (watched.watch.asked_ms, observation.asked_ms) = (Some(began_ms), Some(began_ms));
             if is_primary && events::needs_inventory(&facts) {
                 watched.probe.inventory_without_inspection();
@@ -185,6 +186,7 @@ impl Observer {
             observation.pending_commits.record(commits.as_ref(), position_moved, at_ms);
             watch.track_catch_up(server, &facts, receiver, (began_ms, at_ms));
             watch.compare_with_upstream(cluster, server, at_ms);
+            watch.note_received_around_restart(cluster, asked_before_ms);
         } else if is_primary && matches!(observation.last_attempt, Some((_, ProbeResult::Refused))) {
             watch.note_sent_transactions(server);
         }
@@ -203,6 +205,24 @@ impl Observer {
 }
 
 impl ClusterWatch {
+    /// Notes what the replicas have from a restarted primary, until each server has been read since the restart.
+    /// `asked_before_ms` is the start of the previous probe of the server that has just responded.
+    fn note_received_around_restart(
+        &mut self,
+        cluster: &Cluster,
+        asked_before_ms: Option<u64>,
+    ) -> Option<()> {
+        let observation = self.primary_observation()?;
+        let seen = observation.discontinuity.as_deref();
+        let mut seen = seen.filter(|seen| seen.has_restarted && asked_before_ms <= seen.noticed_ms)?.clone();
+        let (primary, facts) = (cluster.primary_member()?, observation.facts.as_ref()?);
+        for replica in self.observations.values().flat_map(|observation| &observation.facts) {
+            seen.note_received(facts, &primary.address, replica);
+        }
+        self.observations.get_mut(&primary.server)?.discontinuity = Some(Arc::new(seen));
+        Some(())
+    }
+
     /// Notes what the disconnected replicas have from a primary that is down. Its last probe missed the latest commits.
     fn note_sent_transactions(&mut self, primary: &ServerId) {
         let Some(last) = self.observations.get(primary).and_then(|seen| seen.facts.as_ref()) else { return };
