@@ -163,6 +163,8 @@ pub struct Clocks {
     /// Total time for which the machine was suspended. `CLOCK_BOOTTIME` includes it and `CLOCK_MONOTONIC`
     /// does not.
     suspended_ms: AtomicU64,
+    /// The last reading of `CLOCK_MONOTONIC`.
+    last_read_ms: AtomicU64,
     boot_ms: u64,
     /// Offset of the wall clock from simulated time.
     wall_ms: AtomicI64,
@@ -173,7 +175,7 @@ impl Clocks {
     pub fn new(true_time: Clock, drift: i64, boot_ms: u64, wall_ms: i64) -> Self {
         let (suspended_ms, wall_ms) = (AtomicU64::new(0), AtomicI64::new(wall_ms));
         let began_ms = true_time.now_ms();
-        Self { true_time, began_ms, drift, suspended_ms, boot_ms, wall_ms }
+        Self { true_time, began_ms, drift, suspended_ms, last_read_ms: AtomicU64::new(0), boot_ms, wall_ms }
     }
 
     fn elapsed_ms(&self) -> u64 {
@@ -181,9 +183,13 @@ impl Clocks {
         (true_ms + true_ms * self.drift / 1_000_000).max(0) as u64
     }
 
-    /// Records that the machine was suspended for `ms`.
+    fn monotonic_ms(&self) -> u64 {
+        self.elapsed_ms() - self.suspended_ms.load(Relaxed)
+    }
+
+    /// Records that the machine was suspended for `ms`. The monotonic clock never falls below its last reading.
     pub fn suspended(&self, ms: u64) {
-        self.suspended_ms.fetch_add(ms, Relaxed);
+        self.suspended_ms.fetch_add(ms.min(self.monotonic_ms() - self.last_read_ms.load(Relaxed)), Relaxed);
     }
 
     /// Moves the wall clock by `by_ms`.
@@ -219,8 +225,9 @@ const EPOCH_MS: i64 = 1_790_000_000_000;
 
 impl Host for SimHost {
     fn now_ms(&self) -> u64 {
-        let elapsed_ms = self.clocks.elapsed_ms();
-        1_000 + elapsed_ms - self.clocks.suspended_ms.load(Relaxed).min(elapsed_ms)
+        let monotonic_ms = self.clocks.monotonic_ms();
+        self.clocks.last_read_ms.store(monotonic_ms, Relaxed);
+        1_000 + monotonic_ms
     }
 
     fn boottime_ms(&self) -> u64 {
