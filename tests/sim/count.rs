@@ -4,10 +4,10 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use quorate::core::{
-    analysis::Code,
-    refusal::Refusal,
+    analysis::{Code, observation::ProbeResult},
     replicated::{
         Change, Command, Ending, Outcome, RecoveryKind,
+        command::StartRecovery,
         drain::DrainUpdate,
         drill::DrillChange,
         reseed::{ReseedEnding, ReseedUpdate},
@@ -62,8 +62,8 @@ pub const STATES: &[&str] = &[
     "stopped acker retired",
 ];
 
-/// States that only tier A reaches. Only there can a leader's other proposals overtake a recovery start (as
-/// in the multi-threaded daemon), and only there do server identities change and procedures run.
+/// States that only tier A reaches. Only there is a recovery start delayed on its way to Raft (as in the
+/// multi-threaded daemon), and only there do server identities change and procedures run.
 pub const MODEL_STATES: &[&str] = &[
     "verdict withdrawn while a start was proposed",
     "identity changed",
@@ -142,20 +142,12 @@ impl World {
             self.procedure_state(command).into_iter().for_each(|state| self.counts.record(state));
         }
         let reached = match event {
-            Event::Committed { entry, outcome: Some(Outcome::Refused(refusal)), .. } => {
-                match &entry.payload {
-                    EntryPayload::Command(command) if matches!(command.change, Change::StartRecovery(_)) => {
-                        self.counts.record("start refused");
-                        // The leader had a majority of verdicts when it proposed, but the log has a newer
-                        // verdict.
-                        if !matches!(refusal, Refusal::NoMajority { .. } | Refusal::StillAnswers { .. }) {
-                            return;
-                        }
-                        "verdict withdrawn while a start was proposed"
-                    }
-                    _ => return,
+            Event::Committed { entry, outcome: Some(Outcome::Refused(_)), .. } => match &entry.payload {
+                EntryPayload::Command(command) if matches!(command.change, Change::StartRecovery(_)) => {
+                    "start refused"
                 }
-            }
+                _ => return,
+            },
             Event::SnapshotInstalled { .. } => {
                 self.counts.record("snapshot installed");
                 if !running {
@@ -242,6 +234,19 @@ impl World {
         })
     }
 
+    /// Returns whether a node whose verdict calls the primary dead in `start` reaches that primary again. The leader
+    /// logs no verdict ahead of a start, so the recovery begins and has to deal with the withdrawal.
+    fn is_verdict_withdrawn(&self, start: &StartRecovery) -> bool {
+        let last_probe = |node| {
+            let actors = self.nodes.get(&node)?.process.as_ref()?.actors.as_ref()?;
+            actors.observer.latest(&start.cluster)?.observations.remove(&start.subject)?.last_attempt
+        };
+        start.evidence.iter().map(|dated| &dated.verdict).any(|verdict| {
+            verdict.failure().is_some_and(|(_, code, evidence)| code == Code::DeadPrimary && evidence.hard)
+                && matches!(last_probe(verdict.node), Some((_, ProbeResult::Answered)))
+        })
+    }
+
     fn count_change(&mut self, event: &Event, change: &Change) {
         use quorate::core::{replicated::Phase, structure::rejoin_tasks::RejoinTaskStage};
         let recovery = |id: &u64| self.group.state.recoveries.get(id);
@@ -251,6 +256,9 @@ impl World {
                     .and_then(|(_, _, id)| recovery(&id))
                     .is_some_and(|recovery| recovery.supersedes.is_some());
                 let mut reached = Vec::new();
+                if self.is_verdict_withdrawn(start) {
+                    reached.push("verdict withdrawn while a start was proposed");
+                }
                 if superseded {
                     reached.push("recovery superseded");
                 }
