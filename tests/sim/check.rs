@@ -34,7 +34,7 @@ mod p3_one_slot;
 mod p4_begins_fresh;
 mod p4_ends_once;
 mod p4_one_owner;
-mod p4_procedures_end;
+pub mod p4_procedures_end;
 mod p5_barriers;
 mod p6_acknowledged;
 mod p7_undone;

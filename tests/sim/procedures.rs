@@ -145,5 +145,9 @@ async fn start_reseed(actors: &Actors, cluster: &Cluster, recipient: &Member) ->
     let plan = actors
         .tools
         .read(|state| reseed::plan(state, state.find_cluster(&cluster.id.0)?, &request, &readings))?;
+    // A reseed would make an impostor the member, whereas the fault ends by putting the real server back.
+    if !recipient.identity.matches(&plan.start.member.identity) {
+        return Err(Refusal::Invalid("the operator meant another server".into()));
+    }
     Ok(Change::StartReseed(Box::new(plan.start)))
 }

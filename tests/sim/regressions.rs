@@ -23,8 +23,22 @@ pub fn is_bare(seed: u64) -> bool {
 }
 
 /// Tier A seeds that run like any other seed. New regression seeds belong here.
-const COMPLETE: &[(u64, &str)] =
-    &[(517, "a replica's errant transactions are shown while an operation on it waits")];
+const COMPLETE: &[(u64, &str)] = &[
+    (517, "a replica's errant transactions are shown while an operation on it waits"),
+    (107798, "the verdicts of a node count although it restarted with an old log and an earlier wall clock"),
+    (
+        107235,
+        "a rewind is noticed although only a replica with a dead connection shows the lost transactions",
+    ),
+    (102868, "a reseed saves the transactions with which a replaced primary has reused GTIDs"),
+    (101667, "a resumed rollback does not start a replica that an operator has stopped"),
+    (108102, "a reading from before a very short operation does not undo the record of an operator's stop"),
+    (104109, "a new leader does not take the fence of a switchover for an operator's read-only"),
+    (108729, "the leader's death during a change of semi-sync does not leave the receiver stopped"),
+    (101902, "receivers that a rollback could not reach are started later"),
+    (104485, "MariaDB commits that began after the last GTID do not explain why a candidate lacks it"),
+    (104267, "a reseed that is too old for its first copy fails at once"),
+];
 
 /// Tier A seeds that run with backups, topology changes and fault combinations.
 const FULL: &[(u64, &str)] = &[

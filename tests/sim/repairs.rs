@@ -17,6 +17,8 @@ impl World {
         for after_ms in [15_000, 20_000, 25_000, 30_000] {
             self.at(healed_ms + after_ms, Self::repair);
         }
+        // A forced failover may wait 20 s for its candidate before it is rolled back.
+        self.at(healed_ms + 38_000, Self::accept_data_loss);
     }
 
     /// Reverts the operator's own requests, and acknowledges the recoveries.

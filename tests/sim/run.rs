@@ -92,6 +92,11 @@ pub fn run(seed: u64, scenario: &Scenario, keep_timeline: bool) -> Report {
     }
 }
 
+/// How long a run continues for a reseed. MySQL takes 60 s to stop an applier inside an incomplete transaction, and
+/// a reseed waits 120 s for an operator's decision.
+const RESEED_OVERTIME_MS: u64 = 90_000;
+const RESEED_POLL_MS: usize = 10_000;
+
 /// Simulates until the scheduled end, or until the run is quiescent after the faults. Tier B always runs to
 /// the end, because its proposals and barriers never stop. Returns whether the run became quiescent.
 async fn simulate(sim: &Sim, scenario: &Scenario) -> bool {
@@ -106,6 +111,16 @@ async fn simulate(sim: &Sim, scenario: &Scenario) -> bool {
         }
     }
     sim.run_until(scenario.end).await;
+    for at in (scenario.end..=scenario.end + RESEED_OVERTIME_MS).step_by(RESEED_POLL_MS).skip(1) {
+        if !sim.with(|world| check::p4_procedures_end::unfinished_reseeds(world).next().is_some()) {
+            break;
+        }
+        sim.run_until(at).await;
+    }
+    if let Some(now) = sim.with(|world| (world.now > scenario.end).then_some(world.now)) {
+        // The end of a reseed may start an operation.
+        sim.run_until(now + RESEED_POLL_MS as u64).await;
+    }
     false
 }
 

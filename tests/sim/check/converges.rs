@@ -4,7 +4,7 @@
 
 use quorate::{
     core::{
-        replicated::{Ending, Job, Operation, OperationStatus, Recovery},
+        replicated::{Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedEnding},
         structure::{Durability, Member, MemberState},
     },
     model::server::ServerId,
@@ -92,7 +92,7 @@ fn needs_operator(world: &World) -> bool {
 
 /// Returns whether Quorate reports that a primary has lost transactions, and a power failure has really caused that.
 /// An operator must then decide which history to keep.
-fn awaits_decision_on_rewind(world: &World) -> bool {
+pub fn awaits_decision_on_rewind(world: &World) -> bool {
     let rewound = world
         .group
         .state
@@ -281,9 +281,11 @@ fn check_repointed_sources(world: &World, primary: ServerNo) -> Result<(), Strin
         if left_behind.contains(&id) || server_no == primary || world.errant.contains_key(&server_no) {
             continue;
         }
-        // An operator may have moved the replica since.
-        let later_operations =
-            state.operations.values().rev().take_while(|o| last_success.is_some_and(|r| o.id > r.id));
+        // An operator may have moved the replica since. A reseed puts it below the primary again.
+        let reseeds =
+            state.reseeds.values().filter(|r| r.server == *id && r.ending == Some(ReseedEnding::Done));
+        let placed_at = reseeds.map(|reseed| reseed.id).chain(last_success.map(|recovery| recovery.id)).max();
+        let later_operations = state.operations.values().rev().take_while(|o| Some(o.id) > placed_at);
         let moved = later_operations
             .filter(|o| o.course == OperationStatus::Done)
             .flat_map(|o| o.stages.iter().flatten());

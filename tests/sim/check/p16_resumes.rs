@@ -61,11 +61,21 @@ impl World {
             || !state.downtimes.is_empty()
             || !state.policy.allow_known_loss && cluster.durability.ackers().is_empty();
         let source = &self.fleet.server(primary).spec.address;
+        // The primary may still list an impostor whose machine has died, and which then counts as an unknown acker.
+        let is_member = |identity| cluster.members.values().any(|member| member.identity.matches(identity));
+        if !cluster.duplicates.is_empty()
+            && self.fleet.server(primary).dumps.iter().any(|dump| !is_member(&dump.replica))
+        {
+            return None;
+        }
         let mut replicas = Vec::new();
         for member in cluster.members.values().filter(|member| member.address != *source) {
             let no = self.server_at(&member.address)?;
             let [channel] = &self.fleet.server(no).channels[..] else { return None };
+            // A replica may not have noticed yet that its connection ended with its source's machine.
+            let dumps = &self.fleet.server(self.server_at(&channel.options.source)?).dumps;
             if member.state != MemberState::Normal
+                || dumps.iter().all(|dump| Some(dump.stream) != channel.receiver.stream())
                 || has_diverged(self, no, primary)
                 || channel.relay.len() > BACKLOG_MAX
             {

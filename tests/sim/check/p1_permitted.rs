@@ -25,9 +25,12 @@ impl Check for Permitted {
     }
 
     fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+        // The end of a reseed may create an operation or a rejoin task.
+        let state = &world.group.state;
+        let has_follow_up =
+            |index| state.operations.contains_key(&index) || state.orders.contains_key(&index);
         if let Some((index, command, _)) = applied_command(event)
-            // The end of a reseed may start an operation.
-&& (authorizes_steps(&command.change) || world.group.state.operations.contains_key(&index))
+            && (authorizes_steps(&command.change) || has_follow_up(index))
         {
             self.allowed.insert(index);
         }

@@ -26,20 +26,22 @@ impl Check for ProceduresEnd {
         let drains =
             state.drains.values().filter(|drain| drain.is_running()).map(|drain| ("drain", drain.id));
         let drills = state.drills.running.values().map(|drill| ("drill", drill.record.id));
-        let is_catching_up = |reseed: &&Reseed| {
-            let channels =
-                world.server_at(&reseed.address).map_or(&[][..], |no| &world.fleet.server(no).channels);
-            reseed.stage == ReseedStage::CatchingUp
-                && channels.iter().any(|channel| channel.applier_running && !channel.relay.is_empty())
-        };
-        let reseeds = state
-            .running_reseeds()
-            .filter(|reseed| !is_catching_up(reseed))
-            .map(|reseed| ("reseed", reseed.id));
+        let reseeds = unfinished_reseeds(world).map(|reseed| ("reseed", reseed.id));
         drains
             .chain(drills)
             .chain(reseeds)
             .next()
             .map_or(Ok(()), |(kind, id)| Err(format!("{kind} {id} is still running")))
     }
+}
+
+/// Returns the running reseeds, except those that wait for a slow applier.
+pub fn unfinished_reseeds(world: &World) -> impl Iterator<Item = &Reseed> {
+    let is_catching_up = |reseed: &&Reseed| {
+        let channels =
+            world.server_at(&reseed.address).map_or(&[][..], |no| &world.fleet.server(no).channels);
+        reseed.stage == ReseedStage::CatchingUp
+            && channels.iter().any(|channel| channel.applier_running && !channel.relay.is_empty())
+    };
+    world.group.state.running_reseeds().filter(move |reseed| !is_catching_up(reseed))
 }

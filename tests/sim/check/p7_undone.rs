@@ -3,15 +3,22 @@
 
 use quorate::{
     core::{
-        replicated::{Ending, Recovery},
+        replicated::{Ending, JobKind, OperationStatus, Recovery},
+        step::ServerCommand,
         structure::{Cluster, MemberState},
     },
-    model::server::ServerId,
+    model::server::{Flavor, ServerId},
 };
 
-use super::{Check, converges::is_left_unrestored};
+use super::{
+    Check,
+    converges::{awaits_decision_on_rewind, is_left_unrestored},
+};
 use crate::{
-    fleet::{ServerNo, channel::Receiver},
+    fleet::{
+        ServerNo,
+        channel::{Channel, Receiver},
+    },
     trace::Event,
     world::World,
 };
@@ -62,8 +69,18 @@ impl Check for Undone {
             let mut open = state.operations.values().filter(|operation| !operation.course.ended());
             let is_moving =
                 open.any(|operation| operation.changed_servers().any(|changed| *changed == target.server));
-            let must_be_running = is_direct_replica(cluster, &target.server) && !reported && !is_moving;
-            if must_be_running && is_receiver_stopped(world, server_no) {
+            let holds_lost_transactions = awaits_decision_on_rewind(world)
+                && cluster
+                    .unresolved_rewind()
+                    .is_some_and(|(_, rewind)| rewind.holders.contains(&target.server));
+            let must_be_running = is_direct_replica(cluster, &target.server)
+                && !holds_lost_transactions
+                && !reported
+                && !is_moving;
+            if must_be_running
+                && !is_stopped_on_request(world, &target.server)
+                && is_receiver_stopped(world, server_no)
+            {
                 return Err(format!(
                     "the receiver of server {} was stopped by a recovery and never restarted",
                     server_no.0
@@ -80,8 +97,27 @@ fn is_direct_replica(cluster: &Cluster, server: &ServerId) -> bool {
     cluster.primary.is_some() && member.is_some_and(|member| member.source == cluster.primary)
 }
 
-/// Returns whether the server's receiver was stopped deliberately. One that failed has an error.
+/// Returns whether the server's receiver was stopped deliberately. One that failed has an error. MariaDB's must stay
+/// stopped behind a failed applier, because its start would delete the relay log.
 fn is_receiver_stopped(world: &World, no: ServerNo) -> bool {
-    let channels = &world.fleet.server(no).channels;
-    channels.iter().any(|c| c.receiver == Receiver::Stopped && c.receiver_error.is_none())
+    let server = world.fleet.server(no);
+    let would_lose =
+        |c: &Channel| server.flavor() == Flavor::MariaDb && c.applier_error.is_some() && !c.relay.is_empty();
+    server
+        .channels
+        .iter()
+        .any(|c| c.receiver == Receiver::Stopped && c.receiver_error.is_none() && !would_lose(c))
+}
+
+/// Returns whether the last completed request to stop or start the server's replication was a stop.
+fn is_stopped_on_request(world: &World, server: &ServerId) -> bool {
+    let done =
+        world.group.state.operations.values().filter(|op| !op.each && op.course == OperationStatus::Done);
+    let jobs =
+        done.flat_map(|operation| operation.stages.iter().flatten()).filter(|job| job.server == *server);
+    let last = jobs.rev().find_map(|job| match job.deed {
+        JobKind::Tend { chore: ServerCommand::Replicate { on, .. }, .. } => Some(on),
+        _ => None,
+    });
+    last == Some(false)
 }
