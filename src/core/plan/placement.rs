@@ -111,6 +111,20 @@ fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
     jobs.any(|job| job.server == *server && !matches!(job.deed, JobKind::Tend { .. }))
 }
 
+/// Returns the channel that a promotion has left on a MySQL server whose fence has got no further than
+/// `offline_mode`. Its applier may be inside an incomplete transaction, which blocks read-only until it is removed.
+#[doc(hidden)]
+pub fn channel_blocking_fence(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<String> {
+    let (cluster, [channel]) = (state.cluster_of(server)?, &facts.channels[..]) else { return None };
+    let may_block = cluster.members.get(server)?.state == MemberState::Replaced
+        && facts.offline_mode == Some(true)
+        && !facts.read_only
+        && channel.receiver == Receiver::Stopped
+        && channel.applier_running
+        && cluster.source_of(channel).is_some();
+    may_block.then(|| channel.name.clone())
+}
+
 impl WritableReplica {
     /// Returns the change that creates a rejoin task to fence the server, if the primary is writable too. The
     /// primary must have been read *after* the server: an operator who changes roles manually makes the old
@@ -205,6 +219,24 @@ mod tests {
         let command =
             Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
         state.apply(index, &command)
+    }
+
+    #[test]
+    fn only_the_stopped_channel_of_a_half_fenced_former_primary_is_removed() {
+        let blocks = |member_state, offline_mode, receiver| {
+            let mut state = state();
+            let (server, mut facts) = (samples::id(2), samples::facts(Flavor::MySql, 2));
+            state.clusters.values_mut().next().unwrap().members.get_mut(&server).unwrap().state =
+                member_state;
+            facts.channels = vec![samples::channel(Flavor::MySql, 1)];
+            (facts.read_only, facts.offline_mode, facts.channels[0].receiver) =
+                (false, Some(offline_mode), receiver);
+            channel_blocking_fence(&state, &server, &facts).is_some()
+        };
+        assert!(blocks(MemberState::Replaced, true, Receiver::Stopped));
+        assert!(!blocks(MemberState::Normal, true, Receiver::Stopped));
+        assert!(!blocks(MemberState::Replaced, false, Receiver::Stopped));
+        assert!(!blocks(MemberState::Replaced, true, Receiver::Running));
     }
 
     #[test]

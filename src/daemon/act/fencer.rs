@@ -24,7 +24,7 @@ use crate::{
         act::driver::Driver,
         base::{context::NodeContext, group::SYSTEM_USER},
     },
-    model::{facts::ServerFacts, server::ServerId},
+    model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
     mutant::{Mutant, is_injected},
 };
 
@@ -73,7 +73,11 @@ impl Fencer {
         // A read-only replica has readers, which a fence would disconnect. A server that is only in
         // `offline_mode` has none: it is halfway through a fence that may have been aborted.
         let needs_fence = !facts.read_only || task.cause == RejoinCause::Replaced;
+        let blocking = self.context.read(|state| placement::channel_blocking_fence(state, server, facts));
         self.spawn_exclusive(server, move |this| async move {
+            if let Some(channel) = blocking.filter(|_| this.context.leadership().is_leader) {
+                this.remove_channel(&task, channel).await;
+            }
             match needs_fence {
                 true => this.fence(task).await,
                 false => this.record_fenced(&task).await,
@@ -159,6 +163,17 @@ impl Fencer {
         let task = self.context.read(|state| state.rejoin_task_of(server).cloned());
         if let Some(task) = task.filter(|task| task.stage == RejoinTaskStage::Waiting) {
             self.fence(task).await;
+        }
+    }
+
+    /// Tries to remove a channel that blocks the fence. The fence that follows reports whether it is still blocked.
+    async fn remove_channel(&self, task: &RejoinTask, channel: String) {
+        let driver =
+            Driver::new(&self.context, self.context.leadership().term, Authorization::Fence(task.id));
+        let until = GtidSet::empty(task.target.identity.flavor);
+        let step = Step::new(task.target.clone(), Action::Detach { channel, until });
+        if let Ok(end) = driver.step(step.clone(), FENCE_TIMEOUT).await {
+            tracing::info!(order = task.id, %step, %end, "tried to remove a channel that blocks the fence");
         }
     }
 
