@@ -92,10 +92,9 @@ pub fn run(seed: u64, scenario: &Scenario, keep_timeline: bool) -> Report {
     }
 }
 
-/// How long a run continues for a reseed. MySQL takes 60 s to stop an applier inside an incomplete transaction, and
-/// a reseed waits 120 s for an operator's decision.
-const RESEED_OVERTIME_MS: u64 = 90_000;
-const RESEED_POLL_MS: usize = 10_000;
+/// How long a run continues for work whose own time limit outlasts it.
+const OVERTIME_MS: u64 = 90_000;
+const OVERTIME_POLL_MS: usize = 10_000;
 
 /// Simulates until the scheduled end, or until the run is quiescent after the faults. Tier B always runs to
 /// the end, because its proposals and barriers never stop. Returns whether the run became quiescent.
@@ -111,15 +110,15 @@ async fn simulate(sim: &Sim, scenario: &Scenario) -> bool {
         }
     }
     sim.run_until(scenario.end).await;
-    for at in (scenario.end..=scenario.end + RESEED_OVERTIME_MS).step_by(RESEED_POLL_MS).skip(1) {
-        if !sim.with(|world| check::p4_procedures_end::unfinished_reseeds(world).next().is_some()) {
+    for at in (scenario.end..=scenario.end + OVERTIME_MS).step_by(OVERTIME_POLL_MS).skip(1) {
+        if !sim.with(|world| check::p4_procedures_end::needs_overtime(world)) {
             break;
         }
         sim.run_until(at).await;
     }
     if let Some(now) = sim.with(|world| (world.now > scenario.end).then_some(world.now)) {
         // The end of a reseed may start an operation.
-        sim.run_until(now + RESEED_POLL_MS as u64).await;
+        sim.run_until(now + OVERTIME_POLL_MS as u64).await;
     }
     false
 }

@@ -63,7 +63,9 @@ pub fn check_semi_sync_restored(world: &World) -> Result<(), String> {
     };
     let (allowed, too_close): (Vec<ServerNo>, Vec<ServerNo>) =
         replicas.iter().filter(is_connected).partition(|no| world.may_acknowledge(**no));
-    if allowed.len() < acks as usize {
+    let can_apply =
+        |no: &&ServerNo| world.fleet.server(**no).channels.iter().all(|c| c.applier_error.is_none());
+    if allowed.iter().filter(can_apply).count() < acks as usize {
         return Ok(());
     }
     if let Some(no) = too_close.iter().find(|no| world.fleet.server(**no).semi.replica_on) {

@@ -2,7 +2,13 @@
 
 use super::Check;
 use crate::{trace::Event, world::World};
-use quorate::core::replicated::reseed::{Reseed, ReseedStage};
+use quorate::core::{
+    replicated::{
+        JobKind,
+        reseed::{Reseed, ReseedStage},
+    },
+    step::ServerCommand,
+};
 
 pub struct ProceduresEnd;
 
@@ -36,7 +42,7 @@ impl Check for ProceduresEnd {
 }
 
 /// Returns the running reseeds, except those that wait for a slow applier.
-pub fn unfinished_reseeds(world: &World) -> impl Iterator<Item = &Reseed> {
+fn unfinished_reseeds(world: &World) -> impl Iterator<Item = &Reseed> {
     let is_catching_up = |reseed: &&Reseed| {
         let channels =
             world.server_at(&reseed.address).map_or(&[][..], |no| &world.fleet.server(no).channels);
@@ -44,4 +50,13 @@ pub fn unfinished_reseeds(world: &World) -> impl Iterator<Item = &Reseed> {
             && channels.iter().any(|channel| channel.applier_running && !channel.relay.is_empty())
     };
     world.group.state.running_reseeds().filter(move |reseed| !is_catching_up(reseed))
+}
+
+/// Returns whether work is running whose own time limit outlasts the run. A reseed waits 60 s for a MySQL applier
+/// inside an incomplete transaction and 120 s for an operator, and `quorate replica start` waits 45 s for the source.
+pub fn needs_overtime(world: &World) -> bool {
+    let running = world.group.state.operations.values().filter(|operation| !operation.course.ended());
+    let mut jobs = running.flat_map(|operation| operation.stages.iter().flatten());
+    jobs.any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::Replicate { on: true, .. }, .. }))
+        || unfinished_reseeds(world).next().is_some()
 }
