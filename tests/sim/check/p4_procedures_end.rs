@@ -2,7 +2,13 @@
 
 use super::Check;
 use crate::{trace::Event, world::World};
-use quorate::core::replicated::reseed::{Reseed, ReseedStage};
+use quorate::core::{
+    replicated::{
+        JobKind,
+        reseed::{Reseed, ReseedStage},
+    },
+    step::ServerCommand,
+};
 
 pub struct ProceduresEnd;
 
@@ -26,20 +32,31 @@ impl Check for ProceduresEnd {
         let drains =
             state.drains.values().filter(|drain| drain.is_running()).map(|drain| ("drain", drain.id));
         let drills = state.drills.running.values().map(|drill| ("drill", drill.record.id));
-        let is_catching_up = |reseed: &&Reseed| {
-            let channels =
-                world.server_at(&reseed.address).map_or(&[][..], |no| &world.fleet.server(no).channels);
-            reseed.stage == ReseedStage::CatchingUp
-                && channels.iter().any(|channel| channel.applier_running && !channel.relay.is_empty())
-        };
-        let reseeds = state
-            .running_reseeds()
-            .filter(|reseed| !is_catching_up(reseed))
-            .map(|reseed| ("reseed", reseed.id));
+        let reseeds = unfinished_reseeds(world).map(|reseed| ("reseed", reseed.id));
         drains
             .chain(drills)
             .chain(reseeds)
             .next()
             .map_or(Ok(()), |(kind, id)| Err(format!("{kind} {id} is still running")))
     }
+}
+
+/// Returns the running reseeds, except those that wait for a slow applier.
+fn unfinished_reseeds(world: &World) -> impl Iterator<Item = &Reseed> {
+    let is_catching_up = |reseed: &&Reseed| {
+        let channels =
+            world.server_at(&reseed.address).map_or(&[][..], |no| &world.fleet.server(no).channels);
+        reseed.stage == ReseedStage::CatchingUp
+            && channels.iter().any(|channel| channel.applier_running && !channel.relay.is_empty())
+    };
+    world.group.state.running_reseeds().filter(move |reseed| !is_catching_up(reseed))
+}
+
+/// Returns whether work is running whose own time limit outlasts the run. A reseed waits 60 s for a MySQL applier
+/// inside an incomplete transaction and 120 s for an operator, and `quorate replica start` waits 45 s for the source.
+pub fn needs_overtime(world: &World) -> bool {
+    let running = world.group.state.operations.values().filter(|operation| !operation.course.ended());
+    let mut jobs = running.flat_map(|operation| operation.stages.iter().flatten());
+    jobs.any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::Replicate { on: true, .. }, .. }))
+        || unfinished_reseeds(world).next().is_some()
 }
