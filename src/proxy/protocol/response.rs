@@ -86,7 +86,7 @@ pub struct Response {
     wants_file: bool,
     /// The result holds output parameters. An OK packet follows, although MySQL's EOF packet does not announce it.
     has_parameters: bool,
-    /// The sequence number of the last packet.
+    /// The sequence number before that of the client's next packet.
     pub(super) sequence: u8,
     /// The client has asked for a cursor, or reads from one.
     pub(super) may_have_cursor: bool,
@@ -154,6 +154,9 @@ impl Response {
                         return Err(Malformed("a status packet of more than 1 MiB"));
                     }
                     let Some(payload) = payload.get(..length) else { break };
+                    if first == LOCAL_INFILE {
+                        self.sequence = sequence;
+                    }
                     if let Some(edited) = self.on_collected(payload)? {
                         out.extend_from_slice(&input[copied..at]);
                         put_packet(out, sequence, &[&edited]);
@@ -163,7 +166,6 @@ impl Response {
                     self.on_skipped();
                 }
             }
-            self.sequence = sequence;
             (self.remaining, self.is_continued, self.has_begun) =
                 (HEADER + length, length == PAYLOAD_MAX, true);
         }
