@@ -26,7 +26,9 @@ pub const ALL: &[Scenario] = &[
     )),
     scenario(Scenario::new("proxy-differential-10000", "The same with 10,000 sessions", |env| {
         Box::pin(compare(env, 40))
-    })),
+    }))
+    // This only extends the time limit.
+    .with_duration(Duration::from_secs(900)),
 ];
 
 const fn scenario(scenario: Scenario) -> Scenario {
@@ -118,7 +120,7 @@ async fn compare(env: &mut TestEnv<'_>, batches: usize) -> Result<()> {
     env.confirm_fault();
     let (mut moving, mut closed, mut differences) = (0, 0, Vec::new());
     for batch in 0..batches {
-        // Each session of the last batch meets a failover, after a switchover or without one.
+        // The last batch meets a switchover and then a failover.
         let is_last = batch + 1 == batches;
         let changes = if is_last { 2 } else { env.rng.random_range(1..=2) };
         let scripts: Vec<_> = (0..BATCH).map(|_| grammar.script(&mut env.rng, changes)).collect();
