@@ -25,6 +25,8 @@ pub fn is_bare(seed: u64) -> bool {
 /// Tier A seeds that run like any other seed. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
     (517, "a replica's errant transactions are shown while an operation on it waits"),
+    (306219, "two probes that are answered out of order are not taken for a rewind"),
+    (305667, "a node that first reads a stalled primary does not assume that its commits are listed"),
     (107798, "the verdicts of a node count although it restarted with an old log and an earlier wall clock"),
     (
         107235,

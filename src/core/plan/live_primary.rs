@@ -33,7 +33,10 @@ pub fn refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refu
     // MariaDB lists the waiting commits too, which no replica can receive.
     let is_receiving = candidate.channels.iter().any(|channel| channel.receiver == Receiver::Running);
     let waiting = match cluster.flavor == Flavor::MariaDb && is_receiving {
-        true => primary.pending_commits.possibly_listed() as u64,
+        true => {
+            primary.pending_commits.possibly_listed(observed(&decision.candidate.server)?.source_heard_ms)
+                as u64
+        }
         false => 0,
     };
     (count_beyond(&held, &missing) > waiting).then(|| Refusal::PossibleDataLoss {

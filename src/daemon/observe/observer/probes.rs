@@ -133,6 +133,13 @@ impl Observer {
         {
             return watched.probe.reprobe();
         }
+        // Two probes can be under way at once. The older reading must not pass for a restart or for lost transactions.
+        if Some(began_ms) < observation.answered_ms
+            && let (Some(now), Some(last)) = (&facts, &observation.facts)
+            && (now.uptime_s < last.uptime_s || !now.executed.contains(&last.executed))
+        {
+            return watched.probe.reprobe();
+        }
         // The previous facts may give up their lists only if the new facts are certain to replace them.
         let has_same_lists = facts.as_mut().is_some_and(|facts| {
             watched.watch.recognizes(&watched.target.identity, watched.confirmed, facts)
@@ -174,7 +181,7 @@ impl Observer {
             self.views.announce_change(&cluster.id);
         }
         if let Some(facts) = facts.filter(|_| has_answered(observation)) {
-            let asked_before_ms = watched.watch.asked_ms;
+            let (asked_before_ms, is_first) = (watched.watch.asked_ms, last_facts.is_none());
             (watched.watch.asked_ms, observation.asked_ms) = (Some(began_ms), Some(began_ms));
             if is_primary && events::needs_inventory(&facts) {
                 watched.probe.inventory_without_inspection();
@@ -184,6 +191,9 @@ impl Observer {
                 observation.note_discontinuity(&last, (cluster.epoch, watched.confirmed));
             }
             observation.pending_commits.record(commits.as_ref(), position_moved, at_ms);
+            if is_first {
+                observation.pending_commits.note_first_reading();
+            }
             watch.track_catch_up(server, &facts, receiver, (began_ms, at_ms));
             watch.compare_with_upstream(cluster, server, at_ms);
             watch.note_received_around_restart(cluster, asked_before_ms);
