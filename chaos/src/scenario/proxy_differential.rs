@@ -47,7 +47,7 @@ const CONCURRENCY: usize = 8;
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
 const DIFFERENCES_SHOWN: usize = 20;
 
-/// One execution of a script.
+/// A session that runs a script, directly or through the proxy.
 struct Run<'a> {
     script: &'a Script,
     /// The number that the run's rows and locks have.

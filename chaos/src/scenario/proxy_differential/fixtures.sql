@@ -12,7 +12,8 @@ ALTER TABLE marked AUTO_INCREMENT=300000000
 CREATE VIEW evens AS SELECT n FROM digits WHERE n % 2 = 0
 
 [plain exotic]
-mariadb: CREATE SEQUENCE ids
+# With a cache, only the session that refills it would get a GTID.
+mariadb: CREATE SEQUENCE ids NOCACHE
 
 [spare]
 CREATE TABLE digits (n INT PRIMARY KEY)

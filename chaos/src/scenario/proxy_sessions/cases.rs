@@ -113,6 +113,8 @@ pub fn fixtures(flavor: Flavor) -> Vec<String> {
         "CREATE VIEW app.assigning AS SELECT app.assign()",
         "CREATE PROCEDURE app.make_table() CREATE TEMPORARY TABLE scratch (n INT)",
         "CREATE PROCEDURE app.make_table_and_fail() BEGIN CALL make_table(); SIGNAL SQLSTATE '45000'; END",
+        "CREATE PROCEDURE app.set_precision() SET div_precision_increment = 9",
+        "CREATE PROCEDURE app.next_read_only() SET TRANSACTION READ ONLY",
         "CREATE PROCEDURE app.set_zone() SET time_zone = '+05:00'",
     ];
     let own: &[&str] = match flavor {
@@ -285,6 +287,12 @@ pub const HIDDEN: &[Case] = &[
         "SELECT * FROM scratch",
     ),
     hidden("empty variable", &[Sql("SET @a = ''")], VARIABLE),
+    hidden("precision from a procedure", &[Sql("CALL set_precision()")], "SELECT 1 / 3"),
+    hidden(
+        "SET TRANSACTION from a procedure",
+        &[Sql("CALL next_read_only()")],
+        "DELETE FROM notes WHERE id = 0",
+    ),
     hidden("time zone from a procedure", &[Sql("CALL set_zone()")], ZONE),
     hidden("variable in a versioned comment", &[Sql("SELECT 1 /*!50000 , @a := 1 */")], VARIABLE),
     hidden("variable after two minus signs", &[Sql("SELECT 1--(@a := 1)")], VARIABLE),
