@@ -52,7 +52,7 @@ impl Counters {
         self.get("Com_set_option")
     }
 
-    /// Returns whether anybody has run `FLUSH STATUS` in this time. On MySQL it resets the counters of all sessions.
+    /// Returns whether `FLUSH STATUS` has run within this time. On MySQL it resets the counters of all sessions.
     pub(super) fn was_flushed_within(&self, time: Duration) -> bool {
         self.get("Uptime_since_flush_status") + 1 < time.as_secs()
     }

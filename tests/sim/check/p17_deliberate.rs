@@ -73,7 +73,7 @@ impl Check for Deliberate {
     }
 }
 
-/// Returns whether a server has restarted since `since_ms`, and has started its applier by itself.
+/// Returns whether a server has restarted since `since_ms`, and has started its applier automatically.
 fn was_started_by_restart(world: &World, server: &ServerId, since_ms: u64) -> bool {
     let member = world.group.state.clusters.values().find_map(|cluster| cluster.members.get(server));
     let server = member.and_then(|member| world.server_at(&member.address)).map(|no| world.fleet.server(no));

@@ -42,7 +42,7 @@ pub enum Verb {
     Other,
 }
 
-/// What a `SHOW VARIABLES` may list.
+/// The variables that a `SHOW VARIABLES` statement may list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Listing {
     #[default]
