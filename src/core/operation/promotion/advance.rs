@@ -37,8 +37,14 @@ impl PromotionMachine {
         self.resumed = resumed;
         self.inputs = context.known.clone();
         self.keeps_manual_state = manual::spared_by(context.state, &self.recovery);
-        if resumed || self.recovery.supersedes.is_some() {
+        let may_have_fenced = |superseded: u64| {
+            let undo = context.state.recoveries.get(&superseded).and_then(|recovery| recovery.undo.as_ref());
+            undo.is_none_or(|undo| undo.fence_unknown)
+        };
+        if resumed || self.recovery.supersedes.is_some_and(may_have_fenced) {
             self.fences.assume_earlier_fences();
+        }
+        if resumed || self.recovery.supersedes.is_some() {
             // A rollback must also cover every replica that the earlier leader or recovery may have changed.
             self.touched = self.recovery.revoked.iter().map(|r| r.target.server.clone()).collect();
         }

@@ -262,6 +262,25 @@ fn replicas_moved_by_a_superseded_recovery_are_pointed_back() {
     }
 }
 
+#[test]
+fn a_rollback_does_not_wait_for_a_dead_primary_that_the_superseded_recovery_never_reached() {
+    let refused = StepEnd::Refused { why: "nothing listens there".into() };
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
+    world.ends.insert(("stop_receiver", id(3)), frozen());
+    world.ends.insert(("start_receiver", id(3)), refused.clone());
+    world.ends.insert(("kill_predecessors", id(1)), refused);
+    let effects = world.feed(Event::Begin { resumed: false });
+    world.settle(effects);
+    assert!(world.recovery().is_rolling_back() && !world.recovery().fence_unknown());
+    let mut second = world.recovery().clone();
+    (second.supersedes, second.undo) = (Some(second.id), None);
+    world.machine = PromotionMachine::new(second, Policy::default(), world.now_ms);
+    let effects = world.feed(Event::Begin { resumed: false });
+    world.settle(effects);
+    world.wait(20_000);
+    assert_eq!(world.recovery().ending, Some(Ending::Cancelled), "{:?}", world.trace);
+}
+
 /// A lost session must not leave a replica below the former candidate while there is time to retry
 /// (simulation seed 2107543).
 #[test]
