@@ -165,7 +165,10 @@ pub(super) async fn resume(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd,
 async fn prepare_start(run: &mut StepRun<'_>, name: &str) -> Result<String, StepEnd> {
     let syntax = run.syntax()?;
     let facts = sessions::kill_stale_sessions(run).await?;
-    if channel(&facts, name).is_some_and(|channel| start_would_lose(run.flavor(), &facts, channel)) {
+    let Some(channel) = channel(&facts, name) else {
+        return Err(run.refuse("the replication channel does not exist"));
+    };
+    if start_would_lose(run.flavor(), &facts, channel) {
         return Err(run.refuse(
             "both replication threads are stopped with unapplied relay log, which MariaDB would \
              delete when they start",
