@@ -24,6 +24,7 @@ pub fn is_bare(seed: u64) -> bool {
 
 /// Tier A seeds that run like any other seed. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (608471, "no failover leaves the only acker stopped because its applier has failed"),
     (517, "a replica's errant transactions are shown while an operation on it waits"),
     (409014, "a probe from the millisecond of an operator's stop does not undo its record"),
     (408750, "a replica that has lost its own transactions is named by a problem of the primary"),

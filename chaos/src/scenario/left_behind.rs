@@ -28,6 +28,16 @@ pub const ALL: &[Scenario] = &[
     )
     .with_topology(|shape| shape.replicas = 1),
     Scenario::new(
+        "applier-fails-in-failover",
+        "The only acker's applier fails during a failover, which is cancelled: commits resume when the primary returns",
+        |env| Box::pin(applier_fails_in_failover(env)),
+    )
+    .with_topology(|shape| {
+        shape.replicas = 1;
+        shape.enable_semi_sync();
+    })
+    .with_outcomes(&[Outcome::Cancelled]),
+    Scenario::new(
         "unapplied-relay-log",
         "The primary dies and the replicas reboot with unapplied relay log: no replica is promoted \
          without applying it",
@@ -88,6 +98,11 @@ async fn break_applier(env: &TestEnv<'_>) -> Result<()> {
     let replica = env.topology.server(2);
     replica.exec_unlogged(&["INSERT INTO app.writes VALUES (-77, 0)"]).await?;
     env.primary().admin(&["INSERT INTO app.writes VALUES (-77, 1)"]).await?;
+    wait_for_applier_error(env).await
+}
+
+async fn wait_for_applier_error(env: &TestEnv<'_>) -> Result<()> {
+    let replica = env.topology.server(2);
     wait::every(Duration::from_millis(50), "the applier to stop with an error", TIMEOUT, async || {
         replica.replica_status().await.filter(|s| s.applier == "No" && !s.error.is_empty()).map(drop)
     })
@@ -123,6 +138,34 @@ async fn only_a_broken_applier(env: &mut TestEnv<'_>) -> Result<()> {
     replica.exec_unlogged(&["DELETE FROM app.writes WHERE id=-77"]).await?;
     replica.admin(&[&env.topology.flavor.start_replica("")]).await?;
     env.await_recovery(&[1], since).await
+}
+
+async fn applier_fails_in_failover(env: &mut TestEnv<'_>) -> Result<()> {
+    let (primary, replica) = (env.primary(), env.topology.server(2));
+    // The applier waits for the lock, and then fails with a duplicate key.
+    replica.exec_unlogged(&["INSERT INTO app.writes VALUES (-77, 0)"]).await?;
+    let lock = ["BEGIN", "SELECT id FROM app.writes WHERE id=-9 LOCK IN SHARE MODE"];
+    let lock_holder = replica.hold(&lock).await?;
+    primary.admin(&["INSERT INTO app.writes VALUES (-9, 0), (-77, 1)"]).await?;
+    env.mark_fault();
+    primary.kill().await?;
+    env.confirm_fault();
+    wait::every(Duration::from_millis(50), "the choice of a candidate", TIMEOUT, async || {
+        let newest = env.group.recoveries().await.ok()?.into_iter().next()?;
+        newest.new_primary.filter(|address| !address.is_empty())
+    })
+    .await?;
+    drop(lock_holder);
+    wait_for_applier_error(env).await?;
+    let acks_before = env.client().count();
+    primary.launch(env.run_dir)?;
+    wait::until("commits on the returned primary", TIMEOUT, async || {
+        (env.client().count() > acks_before + 100).then_some(())
+    })
+    .await?;
+    env.record.outcome = Outcome::Cancelled;
+    replica.exec_unlogged(&["DELETE FROM app.writes WHERE id=-77"]).await?;
+    replica.admin(&[&env.topology.flavor.start_replica("")]).await
 }
 
 /// Kills the primary and the replicas together, while the replicas have unapplied relay log.

@@ -27,9 +27,9 @@ use crate::{
     analysis::{Class, Code, Finding, Severity, Verdict, checks::grants, observation::Observation},
     refusal::Refusal,
     replicated::{Decision, RecoveryKind, State, command::StartRecovery},
-    structure::{Cluster, Member},
+    structure::{Cluster, Member, MemberState},
 };
-use quorate_model::{address::Address, policy::Policy, server::ServerId};
+use quorate_model::{address::Address, facts::Receiver, policy::Policy, server::ServerId};
 
 /// One node's knowledge of a cluster, beyond the replicated state.
 #[derive(Debug, Clone, Default)]
@@ -121,6 +121,18 @@ pub fn evaluate(state: &State, cluster: &Cluster, probes: &Probes) -> Readiness 
 #[doc(hidden)]
 pub fn promotion_refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
     predicted_decision(state, cluster, probes)?.err()
+}
+
+/// Returns whether a failover would stop a receiver that cannot be started again without deleting its relay log. Even
+/// a failover that is refused would then do harm.
+#[doc(hidden)]
+pub fn would_strand_a_replica(state: &State, cluster: &Cluster, probes: &Probes) -> bool {
+    let present = aftermath::Present { cluster, policy: state.policy_of(&cluster.id), probes };
+    let in_service = cluster.members.values().filter(|member| member.state == MemberState::Normal);
+    in_service.filter_map(|member| present.facts(member)).any(|facts| {
+        let mut receiving = facts.channels.iter().filter(|channel| channel.receiver != Receiver::Stopped);
+        receiving.any(|channel| super::applied::stop_would_strand(facts, channel).is_some())
+    })
 }
 
 /// Returns the decision of a failover that started now, or `None` if the cluster has no primary.

@@ -215,7 +215,7 @@ pub(super) fn reopen(cx: &Context<'_>, _subject: &str, response: Response) -> Op
     Some(cx.repair_with(jobs, description, agreed))
 }
 
-fn restarted_read_only(cx: &Context<'_>) -> bool {
+pub(super) fn restarted_read_only(cx: &Context<'_>) -> bool {
     cx.policy.reopen_restarted_primary
         && cx.desired().is_some_and(|desired| desired.read_only_in_epoch != Some(cx.cluster.epoch))
         && cx.cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)

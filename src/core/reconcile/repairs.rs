@@ -5,13 +5,17 @@ use std::collections::BTreeSet;
 use super::{
     context::Context,
     intent::{Response, Task},
+    primary::restarted_read_only,
     rules::Finding,
 };
 use crate::{
     analysis::{Class, Code},
     plan::{
+        applied::start_would_lose,
         arrange::{self, ServerRequest, orphans, pair, server_request},
-        manual, placement, repair, revoked, second_step,
+        manual, placement,
+        rejoin::permanent_refusal,
+        repair, revoked, second_step,
     },
     replicated::{
         Change, Ending, RecoveryKind,
@@ -21,17 +25,30 @@ use crate::{
     step::Action,
     structure::{
         Durability, Member, MemberState,
-        desired::StoppedThreads,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
 };
-use quorate_model::{facts::ServerFacts, server::ServerId};
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    server::ServerId,
+};
 
 /// How long after the start of a rollback a stopped receiver is attributed to it, and not to an operator.
 const ROLLBACK_FOLLOWED_MS: u64 = 1_800_000;
 /// The problems of a primary that are repaired by switching ackers on or off.
 const ACKER_COUNT_CODES: [Code; 3] =
     [Code::LockedSemiSyncPrimary, Code::PrimaryWithTooFewAckers, Code::PrimaryWithTooManyAckers];
+
+fn has_failed(channel: &Channel) -> bool {
+    !channel.applier_running && channel.applier_error.is_some()
+}
+
+/// Returns whether a replica has the primary as its source, and cannot be pointed because its applier has failed.
+fn has_failed_in_place(cx: &Context<'_>, facts: &ServerFacts) -> bool {
+    cx.cluster.primary_member().is_some_and(|primary| {
+        matches!(&facts.channels[..], [one] if has_failed(one) && one.is_from(&primary.identity, &primary.address))
+    })
+}
 
 /// Finds replicas that a change of the primary or a rollback left behind. Each gets a rejoin task.
 pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
@@ -41,6 +58,11 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
         // Only a reading shows whether an operator has stopped a replica in downtime.
         let is_unread = facts.is_none() && cx.state.downtimes.contains_key(server);
         let is_manual = is_unread || manual::of(cx.state, cx.cluster, server, facts).is_some();
+        // Its task could only wait, and would block the start of its receiver and the operator's repair.
+        let is_direct = cx.cluster.members.get(server)?.source == cx.cluster.primary;
+        if is_direct && facts.is_none_or(|facts| has_failed_in_place(cx, facts)) {
+            return None;
+        }
         let (applies, server) = (change.level() <= cx.state.feature_level && !is_manual, server.clone());
         applies.then(|| Finding::new(Task::Propose(change)).about(server).version(cx.cluster.epoch))
     };
@@ -54,6 +76,9 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
 }
 
 /// Finds receivers that the last recovery stopped and that its rollback could not start. Each is started once.
+///
+/// If the applier has failed, the start makes MariaDB delete the relay log. This assumes that the source can send the
+/// same transactions again. The plan checks for a rewind, and the step reads the source just before the start.
 pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
     let (state, cluster) = (cx.state, cx.cluster);
     let last = state.recoveries_of(&cluster.id).next_back().filter(|recovery| {
@@ -63,23 +88,33 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
                 .as_ref()
                 .is_some_and(|undo| state.log_time_ms < undo.since_ms + ROLLBACK_FOLLOWED_MS)
     });
-    let Some(recovery) = last.filter(|_| cx.primary().is_some_and(|(_, facts)| facts.writable())) else {
+    // Without an acker, the first writes after a restart would hang and use up the primary's connections.
+    let is_back = |(_, facts): &(&Member, &ServerFacts)| facts.writable() || restarted_read_only(cx);
+    let Some((recovery, (primary, _))) = last.zip(cx.primary().filter(is_back)) else {
         return Vec::new();
     };
-    let was_not_started = |member: &Member| {
+    let was_not_started = |member: &Member, facts: &ServerFacts| {
         let (start, address) = (Action::StartReceiver { channel: String::new() }, member.address.to_string());
-        let attempt = recovery.steps.iter().rfind(|step| step.step == start.name() && step.server == address);
+        let cannot_be_pointed = has_failed_in_place(cx, facts);
+        let mut own_steps = recovery.steps.iter().filter(|step| step.server == address);
+        let attempt = own_steps.rfind(|step| cannot_be_pointed || step.step == start.name());
         let mut later = state.operations_of(&cluster.id).filter(|operation| operation.id > recovery.id);
         attempt.is_some_and(|step| step.result() != StepResult::Done)
             && !later.any(|operation| operation.changed_servers().any(|changed| *changed == member.server))
     };
     let is_due = |(member, facts): &(&Member, &ServerFacts)| {
-        StoppedThreads::observed(facts).receiver
-            && facts.channels.iter().all(|channel| channel.applier_running && !channel.has_until_condition)
+        // A receiver that was stopped while it reconnected still shows that error.
+        facts.channels.iter().any(|channel| channel.receiver == Receiver::Stopped)
+            && permanent_refusal(facts).is_none()
+            && facts.channels.iter().all(|channel| {
+                (channel.applier_running || has_failed(channel)) && !channel.has_until_condition
+            })
+            && !(facts.channels.iter().any(|channel| start_would_lose(cluster.flavor, facts, channel))
+                && may_have_reused_gtids(cx, primary))
             && member.state == MemberState::Normal
             && manual::recorded(cluster, &member.server).is_none()
             && !state.downtimes.contains_key(&member.server)
-            && was_not_started(member)
+            && was_not_started(member, facts)
     };
     let finding = |(member, _): (&Member, _)| {
         let task = match server_request::plan(state, &cx.topology(), &member.server, &ServerRequest::Start) {
@@ -91,6 +126,14 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
         Finding::new(task).about(&member.address).version(recovery.id)
     };
     cx.members().filter(is_due).map(finding).collect()
+}
+
+/// Returns whether the primary took writes after a restart that may have lost some. While its commits hang, its binlog
+/// cannot be checked for a rewind.
+fn may_have_reused_gtids(cx: &Context<'_>, primary: &Member) -> bool {
+    let seen = cx.observation(&primary.server).and_then(|seen| seen.discontinuity.as_deref());
+    seen.is_some_and(|seen| seen.has_restarted && !seen.was_durable)
+        && !cx.cluster.starts.servers.get(&primary.server).is_some_and(|start| start.starts_read_only())
 }
 
 /// Finds fenced servers that have a rejoin task. Each is compared with the primary, then rejoined or

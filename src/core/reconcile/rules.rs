@@ -217,7 +217,8 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         repairs::rejoin,
     ),
     Rule::repairs(
-        Pacing::repair("start a receiver that a recovery left stopped"),
+        // The wait lets a rewind of the returned primary be recorded first.
+        Pacing::repair("start a receiver that a recovery left stopped").after(GRACE_MS),
         repairs::stopped_by_recovery,
     ),
     // Failures that a majority of the nodes must see.

@@ -255,7 +255,7 @@ pub fn lead(context: NodeContext, observer: ObserverHandle, _discovery: Arc<Disc
         canary_tasks: BTreeSet::new(),
         refusals: Refusals::default(),
         undecided: UndecidedFailovers::default(),
-        stalled: BTreeMap::new(),
+        peer_watermarks: BTreeMap::new(),
         hook_runs: hooks::HookRuns::default(),
         verdict_log: VerdictLog::default(),
         admission: Admission::default(),
@@ -288,8 +288,8 @@ struct Leader {
     canary_tasks: BTreeSet<ClusterId>,
     refusals: Refusals,
     undecided: UndecidedFailovers,
-    /// The other voters' watermarks for the clusters whose primary cannot commit.
-    stalled: BTreeMap<ClusterId, crate::daemon::observe::observer::readiness::PeerWatermarks>,
+    /// The other voters' watermarks for the clusters whose failover is decided from the probes first.
+    peer_watermarks: BTreeMap<ClusterId, crate::daemon::observe::observer::readiness::PeerWatermarks>,
     hook_runs: hooks::HookRuns,
     verdict_log: VerdictLog,
     admission: Admission,
@@ -368,7 +368,7 @@ impl Leader {
         self.canary_tasks.clear();
         self.refusals = Refusals::default();
         self.undecided = UndecidedFailovers::default();
-        self.stalled.clear();
+        self.peer_watermarks.clear();
         self.clear_hook_runs();
         self.verdict_log = VerdictLog::default();
         self.admission = Admission::default();

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let before = sessions::kill_stale_sessions(run).await?;
     if let Some(found) = channel(&before, name)
-        && has_delayed_relay_log(&before, found)
+        && (has_delayed_relay_log(&before, found) || found.by_gtid && found.applier_error.is_some())
         && start_would_lose(run.flavor(), &before, found)
     {
         delay::check_can_resend(run, &found.source, &before, found).await?;

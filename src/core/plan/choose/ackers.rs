@@ -2,7 +2,7 @@
 
 use super::{Candidate, DecisionInputs, eligibility::implied_by_position, revoked};
 use crate::{
-    plan::{acker_placement, watermarks},
+    plan::{acker_placement, applied::stop_would_strand, watermarks},
     refusal::Refusal,
     replicated::{
         recovery::{Decision, Recovery, RecoveryKind, Waiver},
@@ -48,7 +48,16 @@ pub(super) fn assign(
         decision.special.unread_retired = unread.map(|member| member.address.clone()).collect();
     }
     let is_placed = |member: &Member| acker_placement::is_allowed(state, cluster, candidate.member, member);
-    let usable = siblings.iter().filter(|m| is_placed(m) && !decision.special.ahead.contains(&m.server));
+    // Pointing such a replica is refused, so every attempt that needs it would be rolled back.
+    let is_stranded = |member: &Member| {
+        let facts = inputs.facts.get(&member.server).filter(|_| recovery.kind != RecoveryKind::Switchover);
+        facts.is_some_and(|facts| {
+            facts.channels.iter().any(|channel| stop_would_strand(facts, channel).is_some())
+        })
+    };
+    let usable = siblings
+        .iter()
+        .filter(|m| is_placed(m) && !is_stranded(m) && !decision.special.ahead.contains(&m.server));
     let (mut ackers, others): (Vec<&Member>, Vec<&Member>) =
         usable.copied().partition(|member| is_acker(recovery, inputs, member));
     let spare = others.into_iter().filter(|member| {

@@ -543,6 +543,19 @@ fn policy_decides_whether_to_promote_with_too_few_ackers() {
 }
 
 #[test]
+fn a_failover_does_not_depend_on_an_acker_that_cannot_be_repointed() {
+    let mut case = Case::mariadb([(2, "0-1-10", "0-1-10"), (3, "0-1-9", "0-1-10"), (4, "0-1-10", "0-1-10")]);
+    case.inputs.old_primary = Some(maria("0-1-10"));
+    case.semi_sync(1, &[2, 3]);
+    case.state.policy.on_too_few_ackers = TooFewAckers::Refuse;
+    case.recovery.to = Some(id(2));
+    assert_eq!(case.decide().unwrap().ackers[0].target.server, id(3));
+    let channel = &mut case.facts(3).channels[0];
+    (channel.applier_running, channel.applier_error) = (false, Some((1062, "Duplicate entry".into())));
+    assert_eq!(case.decide().unwrap_err().reason(), "TOO_FEW_ACKERS");
+}
+
+#[test]
 fn a_switchover_to_the_only_acker_enables_semi_sync_on_another_replica() {
     for (policy, acks) in [(Ackers::Exact, Some(1)), (Ackers::AsTheyAre, None)] {
         let mut case = Case::with_kind(RecoveryKind::Switchover);

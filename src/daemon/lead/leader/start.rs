@@ -8,7 +8,11 @@ use crate::{
     core::{
         agreement::{self, AgreedFailure, DatedVerdict},
         analysis::{Code, Finding, PrimaryEvidence, Repair, Verdict, observation::ProbeResult, rows},
-        plan::{admission::Demand, external_change, live_primary, readiness::Probes},
+        plan::{
+            admission::Demand,
+            external_change, live_primary,
+            readiness::{Probes, promotion_refusal, would_strand_a_replica},
+        },
         refusal::Refusal,
         replicated::{Change, Outcome, Recovery, RecoveryKind, State, command::StartRecovery},
         structure::{Cluster, Member},
@@ -193,21 +197,29 @@ impl Leader {
                  {promoted}`; otherwise make it read-only"
             ))));
         }
-        if code != Code::PrimaryCannotCommit {
+        let is_alive = code == Code::PrimaryCannotCommit;
+        let would_only_harm = |probes: &Probes| {
+            self.context.read(|state| {
+                would_strand_a_replica(state, cluster, probes)
+                    && promotion_refusal(state, cluster, probes).is_some()
+            })
+        };
+        if !is_alive && !probes.as_ref().is_some_and(would_only_harm) {
             return Some(None);
         }
-        let (mut probes, peers) = (probes?, self.stalled.entry(cluster.id.clone()).or_default());
+        let (mut probes, peers) = (probes?, self.peer_watermarks.entry(cluster.id.clone()).or_default());
         peers
             .latest(&self.context, &cluster.id)?
             .into_iter()
             .for_each(|more| probes.known.merge_watermarks(more));
-        Some(self.context.read(|state| live_primary::refusal(state, cluster, &probes)))
+        let refusal = if is_alive { live_primary::refusal } else { promotion_refusal };
+        Some(self.context.read(|state| refusal(state, cluster, &probes)))
     }
 
     /// Forgets a failure that is over, so that the next one is reported again.
     pub(super) fn on_primary_back(&mut self, id: &ClusterId) {
         self.refusals.forget(id);
-        self.stalled.remove(id);
+        self.peer_watermarks.remove(id);
         self.on_failure_over(id);
         self.on_refused_failure_over(id);
     }

@@ -19,6 +19,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "FROM information_schema.INNODB_TRX",
     "FROM performance_schema.session_connect_attrs",
     "INTO @quorate_",
+    "SELECT BINLOG_GTID_POS(",
     "SHOW BINARY LOG STATUS",
     "SHOW BINLOG EVENTS",
     "SHOW MASTER STATUS",
