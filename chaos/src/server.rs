@@ -95,7 +95,7 @@ impl Server {
     }
 
     /// Returns the installation that the server runs now.
-    fn install(&self) -> &Install {
+    pub fn install(&self) -> &Install {
         self.upgraded.get().unwrap_or(&self.original)
     }
 

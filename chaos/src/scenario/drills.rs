@@ -48,6 +48,11 @@ fn shape(shape: &mut TopologySpec) {
 
 /// Returns the address of the first primary, which names the cluster, and that of the temporary primary.
 async fn prepare(env: &mut TestEnv<'_>) -> Result<(String, String)> {
+    // The production guide asks for this on MariaDB 11. The other scenarios keep the default, which is harder.
+    let release = env.primary().install().release;
+    for server in env.topology.servers.iter().filter(|_| release.is_mariadb && release.number[0] >= 11) {
+        server.admin(&["SET GLOBAL slave_net_timeout=3"]).await?;
+    }
     wait_for_feature_level(env).await?;
     turn_semi_sync_on(env).await?;
     Ok((env.primary().address(), env.topology.server(TEMPORARY).address()))

@@ -18,7 +18,8 @@ const FRAGMENTS: [(&str, &str); 3] = [
         "my-mariadb.cnf",
         "gtid_strict_mode = ON\nlog_slave_updates = ON\n\
          # If the server already writes binlogs, keep their name.\nlog_bin = binlog\n\
-         # For scheduled events. Omit it if the primary has events that must not run.\nevent_scheduler = ON\n",
+         # For scheduled events. Omit it if the primary has events that must not run.\nevent_scheduler = ON\n\
+         # Needed on MariaDB 11. Set MASTER_HEARTBEAT_PERIOD=0.5 first.\n#slave_net_timeout = 3\n",
     ),
 ];
 
