@@ -150,6 +150,7 @@ pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
             Bundle::mariadb_10_5(),
             Bundle::jdbc(),
             Bundle::mariadb_backup(),
+            Bundle::mariadb_backup_11_8(),
         ];
         return lock::write(&all);
     }

@@ -74,14 +74,16 @@ impl DatabaseHosts {
         let dir = run_dir.path().join(format!("{name}-hosts"));
         std::fs::create_dir_all(&dir)?;
         if flavor == Flavor::Mariadb {
-            if std::env::var_os(flavor.variable()).is_some_and(|program| !program.is_empty()) {
-                let why = "mariadb-backup is installed only for the default version of MariaDB";
-                return Err(HarnessError::Skipped(why.into()).into());
-            }
-            std::os::unix::fs::symlink(
-                install_tools(flavor)?.parent().context("no directory")?,
-                dir.join("bin"),
-            )?;
+            let bundle = match install::ensure(flavor)?.release.number {
+                [10, 11, _] => Bundle::mariadb_backup(),
+                [11, 8, _] => Bundle::mariadb_backup_11_8(),
+                _ => {
+                    let why = "mariadb-backup is installed only for MariaDB 10.11 and 11.8";
+                    return Err(HarnessError::Skipped(why.into()).into());
+                }
+            };
+            let program = install::unpacked_program(&bundle, "mariadb-backup")?;
+            std::os::unix::fs::symlink(program.parent().context("no directory")?, dir.join("bin"))?;
             std::fs::write(dir.join("ssh"), SSH)?;
         }
         Ok(DatabaseHosts { flavor, dir })

@@ -88,6 +88,15 @@ impl Bundle {
         }
     }
 
+    /// Returns the optional bundle with the programs that copy MariaDB 11.8.
+    pub fn mariadb_backup_11_8() -> Bundle {
+        Bundle {
+            name: "mariadb-backup-11.8",
+            suites: Bundle::mariadb_11_8().suites,
+            ..Bundle::mariadb_backup()
+        }
+    }
+
     /// Returns the optional bundle with an older MariaDB.
     pub fn mariadb_10_5() -> Bundle {
         Bundle {

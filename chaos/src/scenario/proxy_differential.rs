@@ -109,7 +109,7 @@ async fn all<T>(futures: impl Iterator<Item = impl Future<Output = Result<T>>>) 
 }
 
 async fn compare(env: &mut TestEnv<'_>, batches: usize) -> Result<()> {
-    let grammar = Grammar::of(env.topology.flavor);
+    let grammar = Grammar::of(env.topology.flavor, env.primary().install().release.number);
     create_fixtures(env).await?;
     let proxy = Proxy::start_moving_sessions(env, "proxy", &ACCOUNTS.map(|(account, _)| account)).await?;
     let uses_tls =

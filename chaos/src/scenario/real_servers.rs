@@ -2,7 +2,9 @@
 //! pairs.
 
 use super::{Scenario, planned, primary_faults};
-use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::TestEnv, wait};
+use crate::{
+    flavor::Flavor, harness_error::HarnessError, record::Outcome, server::Server, test_env::TestEnv, wait,
+};
 use anyhow::{Result, ensure};
 use std::time::Duration;
 
@@ -179,6 +181,9 @@ async fn primary_with_channel(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn tagged_errant(env: &mut TestEnv<'_>) -> Result<()> {
+    if env.primary().install().release.number < [8, 3, 0] {
+        return Err(HarnessError::Skipped("GTIDs have tags only since MySQL 8.3".into()).into());
+    }
     env.mark_fault();
     env.confirm_fault();
     // A tagged transaction that every server has must not get in the way.

@@ -71,9 +71,14 @@ pub fn fixtures(flavor: Flavor) -> Vec<String> {
 }
 
 impl Grammar {
-    pub fn of(flavor: Flavor) -> Self {
+    pub fn of(flavor: Flavor, version: [u32; 3]) -> Self {
         let mut topics: Vec<Topic> = Vec::new();
         for line in lines(include_str!("sessions.txt"), flavor) {
+            // After `SET ROLE NONE`, MySQL 8.0 denies the account's own grants on the current schema until a `USE`.
+            let line = match line.starts_with("SET ROLE ") && version[..2] == [8, 0] {
+                true => "SET ROLE {reader|NONE; USE $db|missing}",
+                false => line,
+            };
             match (topics.last_mut().filter(|_| !line.starts_with('[')), line.strip_prefix("? ")) {
                 (None, _) => topics.push(Topic { is_local: line.ends_with("local"), ..Topic::default() }),
                 (Some(topic), Some(probe)) => topic.probes.push(probe),
