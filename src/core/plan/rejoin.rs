@@ -7,7 +7,7 @@
 pub(crate) mod origin;
 
 use self::origin::Circumstances;
-use super::applied::{has_delayed_relay_log, is_applied};
+use super::applied::{has_delayed_relay_log, is_applied, stop_would_strand};
 use crate::{
     mutant::{Mutant, is_injected},
     replicated::Recovery,
@@ -127,7 +127,10 @@ pub fn reason_to_wait(task: &RejoinTask, returned: &ServerFacts) -> Option<Strin
     let can_repoint_now = returned.identity.flavor == Flavor::MySql && channel.by_gtid
         || has_delayed_relay_log(returned, channel);
     let waits = task.cause == RejoinCause::LeftBehind && !can_repoint_now && !is_applied(returned, channel);
-    waits.then(|| "it has not applied its whole relay log yet".to_owned())
+    waits.then(|| match stop_would_strand(returned, channel) {
+        Some(why) => format!("{why}, copy the relay logs, and run START SLAVE on the server"),
+        None => "it has not applied its whole relay log yet".to_owned(),
+    })
 }
 
 /// Returns the channel on which a returned server receives, or may receive, from a source other than the

@@ -77,8 +77,8 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Finds receivers that the last recovery stopped and that its rollback could not start. Each is started once.
 ///
-/// If the applier has failed, the start makes MariaDB delete the relay log. This assumes that the source can send the
-/// same transactions again. The plan checks for a rewind, and the step reads the source just before the start.
+/// A start that would make MariaDB delete the relay log is only reported. Nothing proves that the replica can fetch
+/// the commits that it acknowledged again.
 pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
     let (state, cluster) = (cx.state, cx.cluster);
     let last = state.recoveries_of(&cluster.id).next_back().filter(|recovery| {
@@ -89,10 +89,8 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
                 .is_some_and(|undo| state.log_time_ms < undo.since_ms + ROLLBACK_FOLLOWED_MS)
     });
     // Without an acker, the first writes after a restart would hang and use up the primary's connections.
-    let is_back = |(_, facts): &(&Member, &ServerFacts)| facts.writable() || restarted_read_only(cx);
-    let Some((recovery, (primary, _))) = last.zip(cx.primary().filter(is_back)) else {
-        return Vec::new();
-    };
+    let is_back = |(_, facts): (&Member, &ServerFacts)| facts.writable() || restarted_read_only(cx);
+    let Some(recovery) = last.filter(|_| cx.primary().is_some_and(is_back)) else { return Vec::new() };
     let was_not_started = |member: &Member, facts: &ServerFacts| {
         let (start, address) = (Action::StartReceiver { channel: String::new() }, member.address.to_string());
         let cannot_be_pointed = has_failed_in_place(cx, facts);
@@ -109,15 +107,20 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
             && facts.channels.iter().all(|channel| {
                 (channel.applier_running || has_failed(channel)) && !channel.has_until_condition
             })
-            && !(facts.channels.iter().any(|channel| start_would_lose(cluster.flavor, facts, channel))
-                && may_have_reused_gtids(cx, primary))
             && member.state == MemberState::Normal
             && manual::recorded(cluster, &member.server).is_none()
             && !state.downtimes.contains_key(&member.server)
             && was_not_started(member, facts)
     };
-    let finding = |(member, _): (&Member, _)| {
+    let finding = |(member, facts): (&Member, &ServerFacts)| {
+        let would_lose =
+            facts.channels.iter().any(|channel| start_would_lose(cluster.flavor, facts, channel));
         let task = match server_request::plan(state, &cx.topology(), &member.server, &ServerRequest::Start) {
+            Ok(_) if would_lose => Task::Fail(format!(
+                "its SQL thread has failed, and a start deletes its relay log. Copy the relay logs, then run \
+                 `quorate replica start {}`",
+                member.address
+            )),
             Ok((plan, start)) => cx
                 .repair((plan, format!("{start}: recovery {} left it stopped", recovery.id)), Vec::new())
                 .into(),
@@ -126,14 +129,6 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
         Finding::new(task).about(&member.address).version(recovery.id)
     };
     cx.members().filter(is_due).map(finding).collect()
-}
-
-/// Returns whether the primary took writes after a restart that may have lost some. While its commits hang, its binlog
-/// cannot be checked for a rewind.
-fn may_have_reused_gtids(cx: &Context<'_>, primary: &Member) -> bool {
-    let seen = cx.observation(&primary.server).and_then(|seen| seen.discontinuity.as_deref());
-    seen.is_some_and(|seen| seen.has_restarted && !seen.was_durable)
-        && !cx.cluster.starts.servers.get(&primary.server).is_some_and(|start| start.starts_read_only())
 }
 
 /// Finds fenced servers that have a rejoin task. Each is compared with the primary, then rejoined or

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     applier, apply, delay,
     receiver::{self, channel},
-    sessions,
+    sessions, source,
 };
 use crate::{
     core::{
@@ -22,11 +22,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Starts both threads and waits until they are running.
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let before = sessions::kill_stale_sessions(run).await?;
-    if let Some(found) = channel(&before, name)
-        && (has_delayed_relay_log(&before, found) || found.by_gtid && found.applier_error.is_some())
-        && start_would_lose(run.flavor(), &before, found)
-    {
-        delay::check_can_resend(run, &found.source, &before, found).await?;
+    match channel(&before, name).filter(|found| start_would_lose(run.flavor(), &before, found)) {
+        Some(found) if found.by_gtid && found.applier_error.is_some() => {
+            source::check_has_relay_log(run, found).await.map_err(|why| {
+                run.refuse(format!(
+                    "this would delete relay log that is not applied yet, and {} {why}",
+                    found.source
+                ))
+            })?;
+        }
+        Some(found) if has_delayed_relay_log(&before, found) => {
+            delay::check_can_resend(run, &found.source, &before, found).await?;
+        }
+        _ => {}
     }
     let mut facts = run.change_all(&[run.syntax()?.control("START", "", name)]).await?;
     loop {

@@ -177,9 +177,7 @@ pub(super) async fn check_can_resend(
     facts: &ServerFacts,
     found: &Channel,
 ) -> Result<(), StepEnd> {
-    let binlog = (found.source == *from && found.applier_error.is_some())
-        .then_some(found.executed_position.0.as_str());
-    let checked = source::read(run, from, binlog).await.and_then(|source| can_resend(&source, facts, found));
+    let checked = source::read(run, from).await.and_then(|source| can_resend(&source, facts, found));
     checked.map_err(|why| {
         run.refuse(format!("this would delete relay log that is not applied yet, and {from} {why}"))
     })

@@ -29,7 +29,7 @@ pub(super) async fn skip_purged(
         run.note(format!("committed empty transactions for {lacking}"));
         return skip::commit_empty(run, &lacking).await;
     }
-    let source = source::read(run, from, None).await.map_err(|why| run.refuse(format!("{from} {why}")))?;
+    let source = source::read(run, from).await.map_err(|why| run.refuse(format!("{from} {why}")))?;
     let Some(purged) = source.purged.filter(|purged| !purged.intersection(&lacking).is_empty()) else {
         return Ok(done(facts));
     };

@@ -1,36 +1,26 @@
 //! Reads the source of a step's target, over a separate connection.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 
 use crate::{
     executor::batch::StepRun,
-    model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::Flavor},
-    session::{FactsReader, Link, Purpose, Scope, literal},
+    model::{
+        address::Address,
+        facts::{Channel, ServerFacts},
+    },
+    session::{FactsReader, Purpose, Scope, literal},
 };
 
 /// Returns the facts of the server at `address`, including its purged set. The error text is meant to follow
-/// that address in a sentence. Given one of its binlogs, everything before that may count as purged.
-pub(super) async fn read(
-    run: &mut StepRun<'_>,
-    address: &Address,
-    binlog: Option<&str>,
-) -> Result<ServerFacts, String> {
+/// that address in a sentence.
+pub(super) async fn read(run: &mut StepRun<'_>, address: &Address) -> Result<ServerFacts, String> {
     let (options, within) = (run.options.clone(), run.time_left() / 2);
     let user = options.keyring.for_server(address).map(|set| set.account.user.clone()).unwrap_or_default();
     let read = async {
         let mut session =
             options.connect(address, Purpose::Probe).await.map_err(|error| error.to_string())?;
-        let mut reader = FactsReader::new(user);
-        if let Some(binlog) = binlog.filter(|_| session.flavor() == Flavor::MariaDb)
-            && let Some(facts) = read_while_commits_wait(&mut reader, &mut *session, binlog, within).await
-        {
-            session.close().await;
-            return Ok(facts);
-        }
         let scope = Scope { inventory: true, ..Scope::default() };
-        let reading = reader.read_scope(&mut *session, scope, within).await;
+        let reading = FactsReader::new(user).read_scope(&mut *session, scope, within).await;
         session.close().await;
         reading.map(|reading| reading.facts).map_err(|error| error.to_string())
     };
@@ -40,17 +30,33 @@ pub(super) async fn read(
     }
 }
 
-/// Reads a MariaDB server whose commits wait for an acknowledgement. They hold a lock that an inventory needs.
-async fn read_while_commits_wait(
-    reader: &mut FactsReader,
-    session: &mut (dyn Link + 'static),
-    binlog: &str,
-    within: Duration,
-) -> Option<ServerFacts> {
-    let mut facts = reader.read_scope(session, Scope::default(), within).await.ok()?.facts;
-    facts.semi_sync.source_waiting.filter(|waiting| *waiting > 0)?;
-    let sets =
-        session.run(&format!("SELECT BINLOG_GTID_POS({},4) AS place", literal(binlog)), within).await.ok()?;
-    facts.purged = Some(GtidSet::parse(Flavor::MariaDb, sets.first()?.first()?.get("place")?).ok()?);
-    Some(facts)
+/// Checks that a MariaDB source can send a channel's unapplied relay log again. The error text is meant to follow its
+/// address in a sentence.
+///
+/// This compares binlog coordinates, because a source that has lost transactions reuses their GTIDs. It takes no
+/// inventory, which would block behind commits that wait for this replica.
+pub(super) async fn check_has_relay_log(run: &mut StepRun<'_>, channel: &Channel) -> Result<(), String> {
+    let (options, within) = (run.options.clone(), run.time_left() / 2);
+    let (first, (last, end)) = (literal(&channel.executed_position.0), &channel.read_position);
+    let sql = format!(
+        "SELECT BINLOG_GTID_POS({first},4) AS at_start, BINLOG_GTID_POS({},{end}) AS at_end, \
+         (SELECT COUNT(*) FROM information_schema.processlist) < @@max_connections AS has_room",
+        literal(last)
+    );
+    let query = async {
+        let mut session =
+            options.connect(&channel.source, Purpose::Probe).await.map_err(|error| error.to_string())?;
+        let sets = session.run(&sql, within).await;
+        session.close().await;
+        sets.map_err(|error| error.to_string())
+    };
+    let sets = options.before(Instant::now() + within, query).await.ok_or("does not respond")?;
+    let sets = sets.map_err(|why| format!("cannot be read ({why})"))?;
+    let row = sets.first().and_then(|set| set.first()).ok_or("did not report its binlogs")?;
+    match (row.get("at_start"), row.get("at_end"), row.get("has_room")) {
+        (None, _, _) => Err(format!("no longer has the binlog {first}")),
+        (_, None, _) => Err(format!("has lost the end of its binlog {last}")),
+        (_, _, Some("1")) => Ok(()),
+        _ => Err("has no free connection for the replica".to_owned()),
+    }
 }

@@ -16,6 +16,7 @@ on_both! {
     catching_up_is_unknown_after_a_timeout_and_refused_after_an_error,
     pointing_elsewhere_applies_what_was_received_first,
     pointing_elsewhere_keeps_the_backlog_of_a_slow_applier,
+    a_start_keeps_relay_log_whose_gtids_the_source_has_reused,
     pointing_keeps_the_receiver_running_if_the_applier_fails_again,
     pointing_with_an_outdated_position_fetches_nothing_twice,
 }
@@ -297,6 +298,36 @@ async fn the_receiver_is_not_restarted_while_the_applier_is_stopped(install: Ins
         replica.facts().await.executed_or_received().contains(&primary_facts.executed),
         "the relay log is intact"
     );
+}
+
+async fn a_start_keeps_relay_log_whose_gtids_the_source_has_reused(install: Install) {
+    let (primary, replica) = pair(&install).await;
+    if install.flavor == Flavor::MySql {
+        replica.sql("SET GLOBAL super_read_only=OFF").await;
+    }
+    replica.sql("SET SESSION sql_log_bin=0; INSERT INTO app.t (id, v) VALUES (200, 9)").await;
+    primary.sql("FLUSH LOCAL BINARY LOGS; INSERT INTO app.t (id, v) VALUES (200, 1)").await;
+    let began = Instant::now();
+    while replica.facts().await.channels[0].applier_running {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the applier has not stopped");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    replica.sql(stop_receiver(install.flavor)).await;
+    let held = replica.facts().await.executed_or_received();
+    if install.flavor == Flavor::MariaDb {
+        primary.kill_sessions_of("repl").await;
+        let dumps = "SELECT COUNT(*) FROM information_schema.processlist WHERE user='repl'";
+        primary.until("the dump thread ends", dumps, |count| count == Some("0")).await;
+        primary.sql("RESET MASTER").await;
+        for id in 300..320 {
+            primary.sql(&format!("INSERT INTO app.t (id, v) VALUES ({id}, 1)")).await;
+        }
+    }
+    assert!(primary.facts().await.executed.contains(&held));
+    let start = Action::Tend(quorate::core::step::ServerCommand::Replicate { channel: channel(), on: true });
+    let end = run(&executor(1), &replica.target().await, start).await;
+    assert_eq!(matches!(end, StepEnd::Refused { .. }), install.flavor == Flavor::MariaDb, "{end}");
+    assert!(replica.facts().await.executed_or_received().contains(&held));
 }
 
 async fn pointing_keeps_the_receiver_running_if_the_applier_fails_again(install: Install) {
