@@ -19,7 +19,10 @@ function sampleFleet() {
   clusters.forEach(([alias, members], index) => Object.assign(state.clusters[index], {
     alias, members, primary: `${alias}-db1.example:3306`, durability: alias === 'analytics' || alias === 'sessions' ? 'async' : 'semi_sync',
   }))
-  Object.assign(state.clusters[0], { primary: 'db2.example:3306', primary_epoch: 2, blocked: true })
+  const cooldown = { reason: 'CLUSTER_BLOCKED', severity: 'info', text: 'the cluster is in a cooldown after recovery 1815', fix: '' }
+  Object.assign(state.clusters[0], {
+    primary: 'db2.example:3306', primary_epoch: 2, blocked: true, readiness: { ready: false, obstacles: [cooldown], datacenter: '' },
+  })
   state.figures = { c1: { unhealthy_members: 1 }, c3: { datacenters: ['north', 'south'] }, c6: { datacenters: ['north'] } }
   state.problems = [{ cluster: 'c2', alias: 'analytics', severity: 'warning', text: 'analytics-db7.example:3306 lags by 34 s' }]
   state.recoveries = [
