@@ -38,12 +38,12 @@ use self::{
     environment::{ExecutorContext, System},
     keepalive::{Keepalive, LoginPacers},
     session_cache::SessionCache,
-    write_probe::{WriteProbe, WriteProbes},
+    write_probe::{Write, WriteProbe, WriteProbes},
 };
 pub use self::{copy::CloneSession, inspect::ChannelConfig, permit::Permit, stall_detector::StallDetector};
 use crate::{
     core::{
-        step::{Action, ServerCommand, Step, StepEnd},
+        step::{Step, StepEnd},
         structure::Target,
     },
     model::{address::Address, server::ServerId},
@@ -186,8 +186,9 @@ impl Executor {
     pub async fn run(&self, permit: &Permit, step: &Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
         let options = self.options();
-        if step.action == Action::Tend(ServerCommand::WriteProbe) {
+        if let Some(write) = Write::of(step) {
             let probe = WriteProbe {
+                write,
                 options: &options,
                 target: &step.target,
                 permit,

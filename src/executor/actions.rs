@@ -36,7 +36,10 @@ mod verify;
 mod write_barrier;
 mod write_probe;
 
-pub(super) use self::sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection};
+pub(super) use self::{
+    pseudo_gtid::marker_statement,
+    sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection},
+};
 use super::batch::{StepRun, done};
 use crate::core::step::{Action, StepEnd};
 

@@ -4,6 +4,8 @@
 //! safely end it then. So it has its own session: in the executor's session it would keep this node from
 //! fencing or repairing that server. No caller depends on the result. Every node's probes detect a hung probe
 //! write in the same way as a client's.
+//!
+//! On MySQL, not even `KILL` ends a commit that waits, so the other writes that recur on a primary are sent here too.
 
 use std::{
     collections::BTreeMap,
@@ -13,19 +15,24 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{ExecutorContext, NOT_POISONED, Permit, StallDetector, batch::GUARD_ERROR, session_cache};
+use super::{
+    ExecutorContext, NOT_POISONED, Permit, StallDetector, actions::marker_statement, batch::GUARD_ERROR,
+    session_cache,
+};
 use crate::{
     core::{
-        step::{StepEnd, StepReport},
+        step::{Action, ServerCommand, Step, StepEnd, StepReport},
         structure::Target,
     },
-    model::address::Address,
+    model::{address::Address, server::Flavor},
     session::{Link, Purpose, SessionError, identity_condition},
 };
 
 /// The user-level lock that a session holds while its probe write runs. At most one can hang on a server,
 /// whichever node sent it.
 pub(super) const LOCK: &str = "quorate/write_probe";
+/// The same for the write that releases waiting commits, one of which may be a probe write.
+pub(super) const RELEASE_LOCK: &str = "quorate/release_commits";
 
 /// How long after the server's previous response the write may start, by the server's clock. A frozen server
 /// runs what it was sent when it resumes, and may have been replaced by then.
@@ -59,8 +66,46 @@ pub(super) struct WriteProbes {
     idle: Arc<Mutex<Sessions>>,
 }
 
+/// A write that must not run in the executor's session.
+pub(super) enum Write {
+    Probe,
+    /// A statement that is logged and changes nothing.
+    Empty {
+        statement: String,
+        lock: &'static str,
+    },
+}
+
+impl Write {
+    /// Returns the write that a step consists of. MariaDB's DDL stays in the executor's session, where it cannot overtake
+    /// a fence: `read_only` would not stop this account.
+    pub(super) fn of(step: &Step) -> Option<Self> {
+        let Action::Tend(command) = &step.action else { return None };
+        match (command, step.target.identity.flavor) {
+            (ServerCommand::WriteProbe, _) => Some(Self::Probe),
+            (ServerCommand::Mark { name }, Flavor::MySql) => {
+                Some(Self::Empty { statement: marker_statement(name)?, lock: LOCK })
+            }
+            // The acknowledgement of any later transaction covers the earlier ones.
+            (ServerCommand::ReleaseCommits { .. }, Flavor::MySql) => Some(Self::Empty {
+                statement: "DROP VIEW IF EXISTS quorate.release_commits".to_owned(),
+                lock: RELEASE_LOCK,
+            }),
+            _ => None,
+        }
+    }
+
+    fn lock(&self) -> &'static str {
+        match self {
+            Self::Probe => LOCK,
+            Self::Empty { lock, .. } => lock,
+        }
+    }
+}
+
 /// One running probe write.
 pub(super) struct WriteProbe<'a> {
+    pub(super) write: Write,
     pub(super) options: &'a ExecutorContext,
     pub(super) target: &'a Target,
     pub(super) permit: &'a Permit,
@@ -138,6 +183,9 @@ impl WriteProbe<'_> {
             "CAST(@@global.read_only AS CHAR) IN ('0','OFF') AND UNIX_TIMESTAMP(NOW(6))<{:.6}",
             now_s + DEADLINE_S
         );
+        if let Write::Empty { statement, .. } = &self.write {
+            return self.send(session, &allowed, statement).await;
+        }
         let insert = format!(
             "INSERT INTO quorate.write_probe (id, at, padding) SELECT 1, NOW(6), REPEAT('.',{PADDING}) FROM DUAL \
              WHERE {allowed} ON DUPLICATE KEY UPDATE at=NOW(6)"
@@ -162,9 +210,10 @@ impl WriteProbe<'_> {
             return Ok(postponed(why));
         }
         let identity = identity_condition(&self.target.identity);
-        let release = format!("DO RELEASE_LOCK('{LOCK}')");
+        let lock = self.write.lock();
+        let release = format!("DO RELEASE_LOCK('{lock}')");
         let guard = format!(
-            "SELECT ~0 + IF(({identity}) AND {allowed} AND GET_LOCK('{LOCK}',0)=1,0,1) AS quorate_write_probe"
+            "SELECT ~0 + IF(({identity}) AND {allowed} AND GET_LOCK('{lock}',0)=1,0,1) AS quorate_write_probe"
         );
         let answer = session.run_all(&format!("{guard}; {statements}; {release}"), self.time_left()).await?;
         let Some(error) = answer.error else { return Ok(StepEnd::Done(StepReport::default())) };

@@ -26,7 +26,7 @@ use super::{
 };
 use grants::{
     Grant, grants, is_housekeeping,
-    reconciler::{is_persisting, is_probe_write},
+    reconciler::{is_empty_write, is_persisting, is_probe_write},
 };
 
 /// Tolerance for event times, which are whole milliseconds.
@@ -71,8 +71,8 @@ fn late_arrival_note(statement: &Statement, grants: &[Grant]) -> Option<String> 
 
 fn find_violation(statement: &Statement, grants: &[Grant]) -> Option<String> {
     let Statement { server, node, sql, .. } = statement;
-    // A probe write may hang, so it has a session of its own, which does not hold a node's session lock.
-    let is_identified = node.is_some() || is_probe_write(sql);
+    // These writes may hang, so they have a session of their own, which does not hold a node's session lock.
+    let is_identified = node.is_some() || is_probe_write(sql) || is_empty_write(sql);
     if grants.iter().any(|grant| (is_identified || grant.without_lock) && grant.allows(statement)) {
         return None;
     }

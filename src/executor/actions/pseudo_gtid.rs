@@ -28,18 +28,24 @@ const DROP: &str = "drop view if exists ";
 const MARKER_PATTERNS: [(&str, &str); 3] =
     [("quorate.", "mark_"), ("_pseudo_gtid_.", "_asc:"), (".", "_pseudo_gtid_hint__")];
 
-/// Writes a marker. The statement changes nothing and is logged verbatim in every binlog format.
+/// Returns the statement for a marker with a valid name. It changes nothing and is logged verbatim in every binlog format.
+pub(in crate::executor) fn marker_statement(name: &str) -> Option<String> {
+    let is_valid = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    is_valid.then(|| format!("DROP VIEW IF EXISTS quorate.`mark_{name}`"))
+}
+
+/// Writes a marker on MariaDB. For MySQL, see `executor::write_probe`.
 pub(super) async fn write_marker(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
     if !facts.writable() {
         return Err(run.refuse("Pseudo-GTID markers can only be written on a writable primary"));
     }
-    if !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
+    let Some(statement) = marker_statement(name) else {
         return Err(
             run.refuse("the name of a Pseudo-GTID marker may only contain letters, digits and underscores")
         );
-    }
-    Ok(done(run.change_all(&[format!("DROP VIEW IF EXISTS quorate.`mark_{name}`")]).await?))
+    };
+    Ok(done(run.change_all(&[statement]).await?))
 }
 
 /// The state of a scan through binlog events.

@@ -208,22 +208,12 @@ pub(super) async fn release_applier(run: &mut StepRun<'_>) -> Result<(), StepEnd
 }
 
 /// Releases commits that replicas received before they began to acknowledge. `held` is what enough of them
-/// have received.
-pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
-    match run.flavor() {
-        // The acknowledgement of any later transaction covers the earlier ones. This statement is logged and
-        // changes nothing.
-        Flavor::MySql => {
-            Ok(done(run.change_all(&["DROP VIEW IF EXISTS quorate.release_commits".to_owned()]).await?))
-        }
-        Flavor::MariaDb => release_mariadb_commits(run, held).await,
-    }
-}
-
+/// have received. For MySQL, see `executor::write_probe`.
+///
 /// On MariaDB a second waiting commit keeps every later one out of the binlog, so a new transaction would not
 /// help. `KILL QUERY` ends the wait and reports success to the client, which is right only if the replicas
 /// hold the commit.
-async fn release_mariadb_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
+pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
     let query = format!("SELECT QUERY_ID AS id FROM information_schema.PROCESSLIST WHERE {WAITS_FOR_ACK}");
     loop {
         let result = run.query(&query).await?;

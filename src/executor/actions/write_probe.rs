@@ -3,7 +3,10 @@
 use super::sessions;
 use crate::{
     core::step::StepEnd,
-    executor::{batch::StepRun, write_probe::LOCK},
+    executor::{
+        batch::StepRun,
+        write_probe::{LOCK, RELEASE_LOCK},
+    },
 };
 
 /// Refuses to write in the executor's main session, where a write that hangs would block every other step.
@@ -14,7 +17,12 @@ pub(super) async fn write(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
 /// Kills a probe write that hangs. It would block `read_only`, and commit as an errant transaction once the
 /// disk has space.
 pub(super) async fn kill_hung(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
-    let sets = run.query(&format!("SELECT IS_USED_LOCK('{LOCK}') AS id")).await?;
-    let holder: Option<u64> = sets.first().and_then(|set| set.first()?.number("id"));
-    sessions::kill(run, holder.as_slice()).await.map(drop)
+    let sets = run
+        .query(&format!(
+            "SELECT IS_USED_LOCK('{LOCK}') AS id UNION ALL SELECT IS_USED_LOCK('{RELEASE_LOCK}')"
+        ))
+        .await?;
+    let holders: Vec<u64> =
+        sets.iter().flat_map(|set| set.rows().filter_map(|row| row.number("id"))).collect();
+    sessions::kill(run, &holders).await.map(drop)
 }

@@ -2,6 +2,7 @@
 //! acknowledgement.
 
 use mysql_async::prelude::Queryable;
+use quorate::core::step::ServerCommand;
 
 use super::*;
 
@@ -11,6 +12,7 @@ on_both! {
     killing_writers_acknowledges_no_member_of_a_commit_group,
     a_candidate_that_lost_what_it_must_hold_takes_no_writes,
     a_fence_kills_what_blocks_it,
+    own_writes_that_hang_do_not_prevent_a_fence,
     make_read_only_gives_up_on_a_lock_and_leaves_the_server_writable,
     an_old_primary_that_lost_transactions_must_be_made_writable_manually,
     semi_sync_is_switched_on_and_not_off_under_waiting_commits,
@@ -111,6 +113,22 @@ async fn assert_no_commit_is_acknowledged(install: Install, actions: &[Action]) 
     is_over.send_replace(true);
     for client in clients {
         assert!(!client.await.expect("the client's task"), "a write that no replica has was acknowledged");
+    }
+}
+
+async fn own_writes_that_hang_do_not_prevent_a_fence(install: Install) {
+    let server = Server::start(&install, 1, &[]).await;
+    let (executor, target) = (executor(1), server.target().await);
+    let marker = ServerCommand::Mark { name: "a".into() };
+    let release = ServerCommand::ReleaseCommits { held: GtidSet::empty(install.flavor) };
+    for command in [marker, release].into_iter().take(if install.flavor == Flavor::MySql { 2 } else { 1 }) {
+        done(run(&executor, &target, unfence(install.flavor, Some(1))).await);
+        let end =
+            run_within(&executor, &Step::new(target.clone(), Action::Tend(command)), Duration::from_secs(2))
+                .await;
+        assert!(matches!(end, StepEnd::Unknown { .. }), "no replica acknowledges it: {end}");
+        let report = done(run(&executor, &target, Action::Fence).await);
+        assert!(!report.facts.expect("facts").writable());
     }
 }
 

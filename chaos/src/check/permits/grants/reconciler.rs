@@ -68,6 +68,11 @@ fn is_persisting_sides_off(sql: &str) -> bool {
     is_persisting(sql) && all_changes(sql, |part| !part.contains("_ENABLED=") || part.ends_with("=OFF"))
 }
 
+/// Returns whether `sql` only drops a view that never exists, as a Pseudo-GTID marker or to release waiting commits.
+pub fn is_empty_write(sql: &str) -> bool {
+    all_changes(sql, |part| part.starts_with("DROP VIEW IF EXISTS QUORATE."))
+}
+
 fn is_releasing_commits(sql: &str) -> bool {
     all_changes(sql, |part| {
         part == "DROP VIEW IF EXISTS QUORATE.RELEASE_COMMITS" || part.starts_with("KILL QUERY ID ")
