@@ -89,7 +89,8 @@ pub(super) fn assign(
 /// others remain.
 ///
 /// The promotion is rolled back if that replica fails to replicate. So a failover takes only a healthy one that
-/// is meant to acknowledge, and did not because of its location or a recent restart.
+/// is meant to acknowledge, and did not because of its location or a recent restart. Across datacenters, that includes
+/// a replica that was added beside the primary later.
 fn is_spare(
     state: &State,
     cluster: &Cluster,
@@ -109,7 +110,7 @@ fn is_spare(
         RecoveryKind::Failover | RecoveryKind::Forced => {
             state.feature_level >= READINESS_LEVEL
                 && (is_across || policy == Ackers::Enough)
-                && wanted == Some(true)
+                && wanted.unwrap_or(is_across)
                 && facts.channels.first().is_some_and(|channel| channel.applier_running && channel.by_gtid)
                 && !candidate.stranded.contains(&member.address.to_string())
         }
