@@ -50,9 +50,18 @@ pub(super) const ROWS: &[MemberRow] = &[
         applies: |s| {
             is_settled_non_primary(s)
                 && s.member.state == MemberState::Normal
-                && s.order.is_some_and(|order| order.cause == RejoinCause::LeftBehind)
+                && (s.order.is_some_and(|order| order.cause == RejoinCause::LeftBehind)
+                    || dead_end(s).is_some())
         },
         says: |s| {
+            if let Some(end) = dead_end(s) {
+                return format!(
+                    "{} may miss writes from {}, because it is below {}, which is out of service; move it or reseed it",
+                    s.title(),
+                    primary(s),
+                    end.address
+                );
+            }
             let order = s.order.map(|order| order.id).unwrap_or_default();
             format!(
                 "{} was left behind by the last failover or switchover; rejoin task {order} will \
@@ -79,6 +88,21 @@ pub(super) const ROWS: &[MemberRow] = &[
         },
     },
 ];
+
+/// Returns an out-of-service server in a replica's chain of sources, unless a rejoin task will change that.
+fn dead_end<'a>(s: &ServerView<'a>) -> Option<&'a Member> {
+    let members = &s.cluster.members;
+    let sources = std::iter::successors(s.source.filter(|_| s.order.is_none()), |member| {
+        members.get(member.source.as_ref()?)
+    });
+    // A ring has no end, so the walk is limited.
+    sources.take(members.len()).take_while(|member| s.cluster.primary.as_ref() != Some(&member.server)).find(
+        |member| {
+            matches!(member.state, MemberState::Quarantined { .. })
+                || member.state == MemberState::Replaced && !s.policy.rejoin
+        },
+    )
+}
 
 /// Returns the primary's desired co-primary, if the primary has no channel from it.
 fn missing_partner<'a>(s: &ServerView<'a>) -> Option<&'a Member> {
