@@ -105,7 +105,8 @@ pub struct Discontinuity {
     pub epoch: u64,
     /// The log index of the server's last `quorate confirm`. A later one settles the matter.
     pub confirmed: Option<u64>,
-    /// The executed set of the first reading, with what the server sent to its replicas afterwards.
+    /// The executed set of the first reading, with what the server sent to its replicas afterwards. Empty if this node
+    /// has no such reading.
     pub before: GtidSet,
     /// The executed set of the second reading.
     pub after: GtidSet,
@@ -150,6 +151,25 @@ impl Discontinuity {
 }
 
 impl Observation {
+    /// Compares this node's first reading of the primary with its recorded start. After a restart, only the replicas can
+    /// tell what it had before.
+    #[doc(hidden)]
+    pub fn note_unseen_restart(&mut self, recorded_start_s: u64, (epoch, confirmed): (u64, Option<u64>)) {
+        let Some(now) = &self.facts else { return };
+        if now.started_at_s.is_some_and(|start_s| !is_same_start(start_s, recorded_start_s)) {
+            self.discontinuity = Some(Arc::new(Discontinuity {
+                epoch,
+                confirmed,
+                before: GtidSet::empty(now.identity.flavor),
+                after: now.executed.clone(),
+                has_restarted: true,
+                noticed_ms: self.answered_ms,
+                received: BTreeMap::new(),
+                was_durable: false,
+            }));
+        }
+    }
+
     /// Compares the primary's new facts with those `before`. An earlier loss is not forgotten.
     pub fn note_discontinuity(&mut self, before: &ServerFacts, (epoch, confirmed): (u64, Option<u64>)) {
         let (Some(now), sent) = (&self.facts, self.sent_before_outage.take()) else { return };

@@ -254,7 +254,10 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
     let wrote_unsynced =
         cx.cluster.starts.servers.get(&primary.server).is_some_and(|start| start.wrote_unsynced);
     // Durable settings say nothing about a restore from a backup. That takes a reading from before the restart.
-    let is_compared = cx.observation(&primary.server).is_some_and(|seen| seen.discontinuity.is_some());
+    let is_compared = cx
+        .observation(&primary.server)
+        .and_then(|seen| seen.discontinuity.as_ref())
+        .is_some_and(|seen| !seen.before.is_empty());
     if facts.durability == Some((1, 1)) && !wrote_unsynced && is_compared {
         return None;
     }

@@ -200,6 +200,12 @@ impl Observer {
             }
             let was_primary_in =
                 std::mem::replace(&mut watched.watch.primary_in, is_primary.then_some(cluster.epoch));
+            if is_primary
+                && last_facts.is_none()
+                && let Some(run) = cluster.primary_run()
+            {
+                observation.note_unseen_restart(run.started_at_s, (cluster.epoch, watched.confirmed));
+            }
             if let Some(epoch) = watched.watch.primary_in.or(was_primary_in)
                 && let Some(last) = last_facts.filter(|last| last.identity.matches(&facts.identity))
             {
