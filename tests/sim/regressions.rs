@@ -24,6 +24,10 @@ pub fn is_bare(seed: u64) -> bool {
 
 /// Tier A seeds that run like any other seed. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (702171, "a hung write that should release commits does not keep the leader from unfencing"),
+    (703474, "a replica below a quarantined server is reported"),
+    (703833, "a replica that was added beside the primary acknowledges for a candidate elsewhere"),
+    (705534, "a leader that started while the primary was down notices its reused GTIDs"),
     (608471, "no failover leaves the only acker stopped because its applier has failed"),
     (517, "a replica's errant transactions are shown while an operation on it waits"),
     (409014, "a probe from the millisecond of an operator's stop does not undo its record"),

@@ -22,6 +22,8 @@ const COMPARISON_WINDOW_MS: u64 = 5_000;
 pub struct Rejoined {
     /// The target and the cause of each rejoin task.
     targets: BTreeMap<u64, (Address, RejoinCause)>,
+    /// What each writable replica had when it was fenced. It keeps its source, which may send more at any time.
+    at_fence: BTreeMap<u64, GtidSet>,
 }
 
 impl Check for Rejoined {
@@ -38,7 +40,8 @@ impl Check for Rejoined {
         if let Some(order) = world.group.state.orders.get(order) {
             self.targets.insert(order.id, (order.target.address.clone(), order.cause));
         }
-        let order = self.targets.get(order);
+        let (id, order) = (*order, self.targets.get(order));
+        let keeps_source = order.is_some_and(|(_, cause)| *cause == RejoinCause::Writable);
         let was_replica = order.is_some_and(|(_, cause)| *cause == RejoinCause::LeftBehind);
         let target = order.and_then(|(address, _)| world.server_at(address));
         // The product cannot see a write that arrives after it has read the server.
@@ -53,6 +56,9 @@ impl Check for Rejoined {
         let (Some(target), Some(primary)) = (target, primary) else { return Ok(()) };
         let server = world.fleet.server(target);
         let executed = server.log.executed_as_read();
+        if keeps_source && *stage == RejoinTaskStage::Fenced {
+            self.at_fence.insert(id, executed.clone());
+        }
         let primary = world.fleet.server(primary);
         if primary.power_failed_ms.is_some_and(|failed| failed + COMPARISON_WINDOW_MS >= proposed) {
             // The primary may have lost transactions since the comparison.
@@ -85,7 +91,9 @@ impl Check for Rejoined {
             RejoinTaskStage::Rejoined => {}
             _ => return Ok(()),
         }
-        let alone = executed.subtract(&primary.log.executed_as_read());
+        let mut compared = self.at_fence.remove(&id).unwrap_or_else(|| executed.clone());
+        compared.merge(&executed.written_by(&server.spec.identity()));
+        let alone = compared.subtract(&primary.log.executed_as_read());
         // Transactions that the primary has sent but not yet committed are not errant.
         let alone = alone.subtract(&alone.written_by(&primary.spec.identity()));
         let own = alone.written_by(&server.spec.identity());
