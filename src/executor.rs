@@ -38,7 +38,7 @@ use self::{
     environment::{ExecutorContext, System},
     keepalive::{Keepalive, LoginPacers},
     session_cache::SessionCache,
-    write_probe::{Write, WriteProbe, WriteProbes},
+    write_probe::{WriteProbe, WriteProbes},
 };
 pub use self::{copy::CloneSession, inspect::ChannelConfig, permit::Permit, stall_detector::StallDetector};
 use crate::{
@@ -186,7 +186,7 @@ impl Executor {
     pub async fn run(&self, permit: &Permit, step: &Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
         let options = self.options();
-        if let Some(write) = Write::of(step) {
+        if let Some(write) = self.write_probes.write_of(step) {
             let probe = WriteProbe {
                 write,
                 options: &options,

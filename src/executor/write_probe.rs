@@ -9,7 +9,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -30,9 +33,11 @@ use crate::{
 
 /// The user-level lock that a session holds while its probe write runs. At most one can hang on a server,
 /// whichever node sent it.
-pub(super) const LOCK: &str = "quorate/write_probe";
-/// The same for the write that releases waiting commits, one of which may be a probe write.
-pub(super) const RELEASE_LOCK: &str = "quorate/release_commits";
+const LOCK: &str = "quorate/write_probe";
+/// The same for Pseudo-GTID markers.
+const MARKER_LOCK: &str = "quorate/marker";
+/// The same for the writes that release commits. They take turns, because one may have to release another.
+const RELEASE_LOCKS: [&str; 3] = ["quorate/release_0", "quorate/release_1", "quorate/release_2"];
 
 /// How long after the server's previous response the write may start, by the server's clock. A frozen server
 /// runs what it was sent when it resumes, and may have been replaced by then.
@@ -64,43 +69,32 @@ type Sessions = BTreeMap<(Address, String), (Box<dyn Link>, Instant)>;
 #[derive(Debug, Default)]
 pub(super) struct WriteProbes {
     idle: Arc<Mutex<Sessions>>,
+    releases: AtomicUsize,
 }
 
 /// A write that must not run in the executor's session.
 pub(super) enum Write {
     Probe,
-    /// A statement that is logged and changes nothing.
-    Empty {
-        statement: String,
-        lock: &'static str,
-    },
+    /// The statement of a Pseudo-GTID marker.
+    Marker(String),
+    /// An empty transaction, whose acknowledgement covers the earlier ones. Holds an index into `RELEASE_LOCKS`.
+    Release(usize),
 }
 
 impl Write {
-    /// Returns the write that a step consists of. MariaDB's DDL stays in the executor's session, where it cannot overtake
-    /// a fence: `read_only` would not stop this account.
-    pub(super) fn of(step: &Step) -> Option<Self> {
-        let Action::Tend(command) = &step.action else { return None };
-        match (command, step.target.identity.flavor) {
-            (ServerCommand::WriteProbe, _) => Some(Self::Probe),
-            (ServerCommand::Mark { name }, Flavor::MySql) => {
-                Some(Self::Empty { statement: marker_statement(name)?, lock: LOCK })
-            }
-            // The acknowledgement of any later transaction covers the earlier ones.
-            (ServerCommand::ReleaseCommits { .. }, Flavor::MySql) => Some(Self::Empty {
-                statement: "DROP VIEW IF EXISTS quorate.release_commits".to_owned(),
-                lock: RELEASE_LOCK,
-            }),
-            _ => None,
-        }
-    }
-
     fn lock(&self) -> &'static str {
         match self {
             Self::Probe => LOCK,
-            Self::Empty { lock, .. } => lock,
+            Self::Marker(_) => MARKER_LOCK,
+            Self::Release(turn) => RELEASE_LOCKS[*turn],
         }
     }
+}
+
+/// Returns the query for the connections whose writes are running, in the column `id`.
+pub(super) fn writers_query() -> String {
+    let locks = [LOCK, MARKER_LOCK].into_iter().chain(RELEASE_LOCKS);
+    locks.map(|lock| format!("SELECT IS_USED_LOCK('{lock}') AS id")).collect::<Vec<_>>().join(" UNION ALL ")
 }
 
 /// One running probe write.
@@ -114,6 +108,20 @@ pub(super) struct WriteProbe<'a> {
 }
 
 impl WriteProbes {
+    /// Returns the write that a step consists of. MariaDB's DDL stays in the executor's session, where it cannot overtake
+    /// a fence: `read_only` would not stop this account.
+    pub(super) fn write_of(&self, step: &Step) -> Option<Write> {
+        let Action::Tend(command) = &step.action else { return None };
+        match (command, step.target.identity.flavor) {
+            (ServerCommand::WriteProbe, _) => Some(Write::Probe),
+            (ServerCommand::Mark { name }, Flavor::MySql) => marker_statement(name).map(Write::Marker),
+            (ServerCommand::ReleaseCommits { .. }, Flavor::MySql) => {
+                Some(Write::Release(self.releases.fetch_add(1, Ordering::Relaxed) % RELEASE_LOCKS.len()))
+            }
+            _ => None,
+        }
+    }
+
     /// Runs one probe write. A write that was postponed counts as done, with a note: the next one follows soon.
     pub(super) async fn run(&self, probe: WriteProbe<'_>) -> StepEnd {
         let address = &probe.target.address;
@@ -130,7 +138,13 @@ impl WriteProbes {
             },
         };
         let end = probe.write(&mut *session).await.unwrap_or_else(|error| match error.code() {
-            Some(code) if POSTPONED.contains(&code) => postponed(&error.to_string()),
+            Some(code) if POSTPONED.contains(&code) && !matches!(probe.write, Write::Release(_)) => {
+                postponed(&error.to_string())
+            }
+            Some(GUARD_ERROR) => StepEnd::Refused {
+                why: "an earlier attempt still waits, or the server is slow or no longer the primary"
+                    .to_owned(),
+            },
             _ if error.keeps_session() => StepEnd::Refused { why: error.to_string() },
             _ => StepEnd::Unknown { why: error.to_string() },
         });
@@ -183,8 +197,14 @@ impl WriteProbe<'_> {
             "CAST(@@global.read_only AS CHAR) IN ('0','OFF') AND UNIX_TIMESTAMP(NOW(6))<{:.6}",
             now_s + DEADLINE_S
         );
-        if let Write::Empty { statement, .. } = &self.write {
-            return self.send(session, &allowed, statement).await;
+        match &self.write {
+            Write::Probe => {}
+            Write::Marker(statement) => return self.send(session, &allowed, statement).await,
+            Write::Release(turn) => {
+                // An attempt that waits also keeps the metadata lock on its view's name.
+                let statement = format!("DROP VIEW IF EXISTS quorate.release_commits_{turn}");
+                return self.send(session, &allowed, &statement).await;
+            }
         }
         let insert = format!(
             "INSERT INTO quorate.write_probe (id, at, padding) SELECT 1, NOW(6), REPEAT('.',{PADDING}) FROM DUAL \

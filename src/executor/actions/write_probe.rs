@@ -3,10 +3,7 @@
 use super::sessions;
 use crate::{
     core::step::StepEnd,
-    executor::{
-        batch::StepRun,
-        write_probe::{LOCK, RELEASE_LOCK},
-    },
+    executor::{batch::StepRun, write_probe::writers_query},
 };
 
 /// Refuses to write in the executor's main session, where a write that hangs would block every other step.
@@ -17,11 +14,7 @@ pub(super) async fn write(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
 /// Kills a probe write that hangs. It would block `read_only`, and commit as an errant transaction once the
 /// disk has space.
 pub(super) async fn kill_hung(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
-    let sets = run
-        .query(&format!(
-            "SELECT IS_USED_LOCK('{LOCK}') AS id UNION ALL SELECT IS_USED_LOCK('{RELEASE_LOCK}')"
-        ))
-        .await?;
+    let sets = run.query(&writers_query()).await?;
     let holders: Vec<u64> =
         sets.iter().flat_map(|set| set.rows().filter_map(|row| row.number("id"))).collect();
     sessions::kill(run, &holders).await.map(drop)

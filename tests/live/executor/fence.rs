@@ -121,15 +121,19 @@ async fn own_writes_that_hang_do_not_prevent_a_fence(install: Install) {
     let (executor, target) = (executor(1), server.target().await);
     let marker = ServerCommand::Mark { name: "a".into() };
     let release = ServerCommand::ReleaseCommits { held: GtidSet::empty(install.flavor) };
-    for command in [marker, release].into_iter().take(if install.flavor == Flavor::MySql { 2 } else { 1 }) {
-        done(run(&executor, &target, unfence(install.flavor, Some(1))).await);
-        let end =
-            run_within(&executor, &Step::new(target.clone(), Action::Tend(command)), Duration::from_secs(2))
-                .await;
-        assert!(matches!(end, StepEnd::Unknown { .. }), "no replica acknowledges it: {end}");
-        let report = done(run(&executor, &target, Action::Fence).await);
-        assert!(!report.facts.expect("facts").writable());
+    // MariaDB's commits are released without a write.
+    let releases = vec![release; if install.flavor == Flavor::MySql { 2 } else { 0 }];
+    done(run(&executor, &target, Action::EnableSemiSyncSource { acks: 1 }).await);
+    for command in [marker].into_iter().chain(releases) {
+        let step = Step::new(target.clone(), Action::Tend(command));
+        let end = run_within(&executor, &step, Duration::from_secs(2)).await;
+        assert!(
+            matches!(end, StepEnd::Unknown { .. }),
+            "it is written, and no replica acknowledges it: {end}"
+        );
     }
+    let report = done(run(&executor, &target, Action::Fence).await);
+    assert!(!report.facts.expect("facts").writable());
 }
 
 async fn a_fence_kills_what_blocks_it(install: Install) {
