@@ -58,8 +58,9 @@ pub(super) fn assign(
     let usable = siblings
         .iter()
         .filter(|m| is_placed(m) && !is_stranded(m) && !decision.special.ahead.contains(&m.server));
-    let (mut ackers, others): (Vec<&Member>, Vec<&Member>) =
+    let (mut ackers, mut others): (Vec<&Member>, Vec<&Member>) =
         usable.copied().partition(|member| is_acker(recovery, inputs, member));
+    others.sort_by_key(|member| !cluster.desired.ackers.contains_key(&member.server));
     let spare = others.into_iter().filter(|member| {
         let facts = inputs.facts.get(&member.server);
         facts.is_some_and(|facts| is_spare(state, cluster, recovery, candidate, (member, facts)))
@@ -89,8 +90,8 @@ pub(super) fn assign(
 /// others remain.
 ///
 /// The promotion is rolled back if that replica fails to replicate. So a failover takes only a healthy one that
-/// is meant to acknowledge, and did not because of its location or a recent restart. Across datacenters, that includes
-/// a replica that was added beside the primary later.
+/// is meant to acknowledge, and did not because of its location or a recent restart. Across datacenters, one that was
+/// added beside the primary later is the last resort before a refusal.
 fn is_spare(
     state: &State,
     cluster: &Cluster,
@@ -110,7 +111,9 @@ fn is_spare(
         RecoveryKind::Failover | RecoveryKind::Forced => {
             state.feature_level >= READINESS_LEVEL
                 && (is_across || policy == Ackers::Enough)
-                && wanted.unwrap_or(is_across)
+                && wanted.unwrap_or(
+                    is_across && state.policy_of(&cluster.id).on_too_few_ackers == TooFewAckers::Refuse,
+                )
                 && facts.channels.first().is_some_and(|channel| channel.applier_running && channel.by_gtid)
                 && !candidate.stranded.contains(&member.address.to_string())
         }

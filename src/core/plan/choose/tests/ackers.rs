@@ -56,6 +56,17 @@ fn a_failover_enables_a_healthy_replica_that_was_beside_the_old_primary() {
 }
 
 #[test]
+fn a_replica_that_was_never_meant_to_acknowledge_is_the_last_resort() {
+    let mut case = across_datacenters(RecoveryKind::Failover);
+    case.state.policy.on_too_few_ackers = quorate_model::policy::TooFewAckers::Refuse;
+    case.recovery.semi_sync = Some((1, vec![id(3)]));
+    cluster_of(&mut case).desired.ackers.remove(&id(2));
+    assert_eq!(acknowledging_after(&mut case, 3), [4]);
+    cluster_of(&mut case).desired.ackers.insert(id(4), false);
+    assert_eq!(acknowledging_after(&mut case, 3), [2]);
+}
+
+#[test]
 fn a_drained_primary_does_not_acknowledge_unless_it_may_start_doing_so() {
     for (replica_side, expected) in [(Some(false), vec![4]), (None, vec![1, 4])] {
         let mut case = across_datacenters(RecoveryKind::Switchover);
