@@ -85,12 +85,13 @@ fn problem(row: &MemberRow, server: &ServerView<'_>) -> Problem {
         Some(downtime) => (Severity::Info, format!("{text} (in downtime: {})", downtime.why)),
         None => (row.severity, text),
     };
+    let lacks_task = row.code == Code::LeftBehindReplica && server.order.is_none();
     Problem {
         code: row.code,
         orchestrator: orchestrator::name(row.code, &server.replica_summary()),
         class: row.class,
         severity,
-        repair: row.repair,
+        repair: if lacks_task { Repair::Nothing } else { row.repair },
         subject: server.member.server.clone(),
         address: server.member.address.clone(),
         text,
