@@ -105,9 +105,10 @@ pub struct Discontinuity {
     pub epoch: u64,
     /// The log index of the server's last `quorate confirm`. A later one settles the matter.
     pub confirmed: Option<u64>,
-    /// The executed set of the first reading, with what the server sent to its replicas afterwards. Empty if this node
-    /// has no such reading.
+    /// The executed set of the first reading, with what the server sent to its replicas afterwards.
     pub before: GtidSet,
+    /// Whether this node has that reading. Otherwise `before` comes from the replicas alone.
+    pub was_read_before: bool,
     /// The executed set of the second reading.
     pub after: GtidSet,
     pub has_restarted: bool,
@@ -155,12 +156,13 @@ impl Observation {
     /// tell what it had before.
     #[doc(hidden)]
     pub fn note_unseen_restart(&mut self, recorded_start_s: u64, (epoch, confirmed): (u64, Option<u64>)) {
-        let Some(now) = &self.facts else { return };
+        let (Some(now), sent) = (&self.facts, self.sent_before_outage.take()) else { return };
         if now.started_at_s.is_some_and(|start_s| !is_same_start(start_s, recorded_start_s)) {
             self.discontinuity = Some(Arc::new(Discontinuity {
                 epoch,
                 confirmed,
-                before: GtidSet::empty(now.identity.flavor),
+                before: sent.map_or_else(|| GtidSet::empty(now.identity.flavor), |sent| *sent),
+                was_read_before: false,
                 after: now.executed.clone(),
                 has_restarted: true,
                 noticed_ms: self.answered_ms,
@@ -197,6 +199,7 @@ impl Observation {
                 epoch,
                 confirmed,
                 before: reached,
+                was_read_before: true,
                 after: now.executed.clone(),
                 has_restarted,
                 noticed_ms: self.answered_ms,

@@ -190,7 +190,9 @@ pub(super) fn replication_group(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds a primary that needs Pseudo-GTID markers, because policy enables them and a replica replicates by
 /// file and position.
 pub(super) fn pseudo_gtid(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((primary, _)) = cx.primary().filter(|_| cx.policy.binlog_marks_ms > 0) else {
+    // After a rewind, the marker would reuse a GTID.
+    let is_on = cx.policy.binlog_marks_ms > 0 && cx.cluster.unresolved_rewind().is_none();
+    let Some((primary, _)) = cx.primary().filter(|_| is_on) else {
         return Vec::new();
     };
     let facts = cx.view.observations.values().filter_map(|observation| observation.facts.as_ref());

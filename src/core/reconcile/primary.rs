@@ -257,7 +257,7 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
     let is_compared = cx
         .observation(&primary.server)
         .and_then(|seen| seen.discontinuity.as_ref())
-        .is_some_and(|seen| !seen.before.is_empty());
+        .is_some_and(|seen| seen.was_read_before);
     if facts.durability == Some((1, 1)) && !wrote_unsynced && is_compared {
         return None;
     }

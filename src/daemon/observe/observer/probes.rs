@@ -267,12 +267,14 @@ impl ClusterWatch {
 
     /// Notes what the disconnected replicas have from a primary that is down. Its last probe missed the latest commits.
     fn note_sent_transactions(&mut self, primary: &ServerId) {
-        let Some(last) = self.observations.get(primary).and_then(|seen| seen.facts.as_ref()) else { return };
-        let mut sent = GtidSet::empty(last.identity.flavor);
+        let Some(identity) = self.servers.get(primary).map(|watched| &watched.target.identity) else {
+            return;
+        };
+        let mut sent = GtidSet::empty(identity.flavor);
         for facts in self.observations.values().filter(|seen| has_answered(seen)).flat_map(|seen| &seen.facts)
         {
             if matches!(&facts.channels[..], [channel] if channel.receiver == Receiver::Connecting) {
-                sent.merge(&facts.executed_or_received().written_by(&last.identity));
+                sent.merge(&facts.executed_or_received().written_by(identity));
             }
         }
         self.observations
