@@ -348,6 +348,10 @@ impl World {
                 let no = self
                     .select_server(selector)
                     .filter(|no| self.is_server_running(*no) && Some(*no) != self.primary())?;
+                // A real server would hold this commit back, as it does those of the clients.
+                if self.fleet.server(no).holds_commits_indefinitely() {
+                    return None;
+                }
                 self.fleet.write_errant(no, 1_000_000 + now, now);
                 self.errant.entry(no).or_insert(now);
                 Some(Box::new(|_| true))

@@ -39,6 +39,11 @@ impl SemiSync {
 }
 
 impl SimServer {
+    /// Returns whether no commit succeeds without an acknowledgement.
+    pub fn holds_commits_indefinitely(&self) -> bool {
+        self.semi.source_enabled && self.semi.source_on && self.semi.source.timeout_ms >= u64::from(u32::MAX)
+    }
+
     /// Returns the number of connected semi-sync replicas.
     pub fn semi_sync_clients(&self) -> u32 {
         self.dumps.iter().filter(|dump| dump.semi_sync).count() as u32
