@@ -1,7 +1,7 @@
 //! A step never discards a transaction that the server had received or executed, except those that the
 //! decision lists as lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::model::{gtid::GtidSet, server::Flavor};
 
@@ -20,6 +20,8 @@ pub struct RelayLog {
     /// Whether an injected fault has stopped a receiver in this run. On MariaDB, restarting the receiver
     /// deletes the relay log if the applier is stopped too.
     receiver_stopped_by_fault: bool,
+    /// The reseeds that have been seen to start.
+    reseeds: BTreeSet<u64>,
 }
 
 impl Check for RelayLog {
@@ -28,6 +30,10 @@ impl Check for RelayLog {
     }
 
     fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+        // A paused node's step can end long after its statements. What a later reseed erases is for P13 to check.
+        for reseed in world.group.state.running_reseeds().filter(|reseed| self.reseeds.insert(reseed.id)) {
+            self.before.retain(|(_, server, _), _| world.server_at(&reseed.address) != Some(*server));
+        }
         match event {
             Event::Fault { what, .. } if what.starts_with("StopReceiver") => {
                 self.receiver_stopped_by_fault = true;
