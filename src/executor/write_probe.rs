@@ -34,9 +34,9 @@ use crate::{
 /// The user-level lock that a session holds while its probe write runs. At most one can hang on a server,
 /// whichever node sent it.
 const LOCK: &str = "quorate/write_probe";
-/// The same for Pseudo-GTID markers.
+/// The lock that a session holds while it writes a Pseudo-GTID marker.
 const MARKER_LOCK: &str = "quorate/marker";
-/// The same for the writes that release commits. They take turns, because one may have to release another.
+/// The locks of the writes that release commits. They take turns, because one may have to release another.
 const RELEASE_LOCKS: [&str; 3] = ["quorate/release_0", "quorate/release_1", "quorate/release_2"];
 
 /// How long after the server's previous response the write may start, by the server's clock. A frozen server
