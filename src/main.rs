@@ -7,11 +7,8 @@ use std::{future::Future, io::IsTerminal, path::Path, process::ExitCode};
 use quorate::{
     cli::{self, CliError, Color, Command, Connect, NodesCommand, ProxyArgs, args::LogFormat},
     config::Config,
-    daemon::{
-        self,
-        process::{disaster_recovery::RecoveredGroup, log_writer::LogWriter},
-    },
-    mutant, proxy,
+    daemon::process::{disaster_recovery::RecoveredGroup, log_writer::LogWriter},
+    entry, mutant, proxy,
 };
 
 #[global_allocator]
@@ -32,7 +29,7 @@ fn main() -> ExitCode {
             Ok(runtime) => runtime,
             Err(error) => return cli::report(&CliError::local(format!("cannot start: {error}")), json),
         };
-    let Some(cli) = cli else { return runtime.block_on(cli::orchestrator::run(arguments)) };
+    let Some(cli) = cli else { return runtime.block_on(entry::orchestrator_client(arguments.collect())) };
     let result = runtime.block_on(async {
         match &cli.verb {
             Command::Serve { config, check: true, .. } => check(config, json),
@@ -42,13 +39,13 @@ fn main() -> ExitCode {
             Command::Proxy(args) => proxy(args.clone(), &cli.connect, cli.color).await,
             Command::Nodes(NodesCommand::Restore { config, backup }) => {
                 let config = load(config)?;
-                rescue(daemon::disaster_recovery::restore(&config, backup), json).await
+                rescue(entry::restore(&config, backup), json).await
             }
             Command::Nodes(NodesCommand::Rebuild { config, .. }) => {
                 let config = load(config)?;
-                rescue(daemon::disaster_recovery::rebuild(&config), json).await
+                rescue(entry::rebuild(&config), json).await
             }
-            _ => return Ok(cli::run(cli).await),
+            _ => return Ok(entry::client(cli).await),
         }
         .map(|()| ExitCode::SUCCESS)
     });
@@ -88,7 +85,7 @@ async fn serve(file: &Path, observe_only: bool, log_format: LogFormat, color: Co
         tracing::warn!(?mistake, "this node is running with an injected bug, for testing");
     }
     config.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-    let result = daemon::run(config, observe_only).await;
+    let result = entry::serve(config, observe_only).await;
     journal.finish();
     result.map_err(|error| CliError::local(chain(&error)))
 }
@@ -103,7 +100,7 @@ async fn proxy(args: ProxyArgs, connect: &Connect, color: Color) -> Result<(), C
         let (ways, login) = (cli::channels(connect).map_err(text)?, cli::login(connect).map_err(text)?);
         Ok(proxy::Nodes { ways, login, timeout: connect.timeout.0 })
     };
-    let result = proxy::run_with_certificate(options, nodes, connect.tls_cert.clone()).await;
+    let result = entry::proxy(options, &nodes, connect.tls_cert.clone()).await;
     journal.finish();
     result.map_err(|error| CliError::local(chain(&error)))
 }
