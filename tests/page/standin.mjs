@@ -125,8 +125,11 @@ export const event = (index, overrides = {}) => ({
   index, part: 0, time_unix_ms: Date.now(), log_ms: index, kind: 'discovered', cluster: 'c1', server: '', recovery: 0, by: 'quorate', text: `discovered orders (event ${index})`, alias: 'orders', ...overrides,
 })
 
-/** @param {ReturnType<typeof fleet> | undefined} state @param {{ port?: number, node?: string }} [options] */
-export async function startMockNode(state, { port = 0, node } = {}) {
+/**
+ * Starts a mock node. Only a standalone one keeps the process alive, so that a test that fails before `close` still exits.
+ * @param {ReturnType<typeof fleet> | undefined} state @param {{ port?: number, node?: string, standalone?: boolean }} [options]
+ */
+export async function startMockNode(state, { port = 0, node, standalone = false } = {}) {
   /** @type {Set<import('node:http').ServerResponse>} */
   const watchers = new Set()
   const server = createServer(async (incoming, response) => {
@@ -173,6 +176,7 @@ export async function startMockNode(state, { port = 0, node } = {}) {
     }
   })
   await new Promise(listening => server.listen(port, '127.0.0.1', () => listening(undefined)))
+  if (!standalone) server.unref()
   const address = /** @type {import('node:net').AddressInfo} */ (server.address())
   return {
     url: `http://127.0.0.1:${address.port}/`,
@@ -191,6 +195,6 @@ export async function startMockNode(state, { port = 0, node } = {}) {
 
 if (process.argv[1] === new URL(import.meta.url).pathname) {
   const { values } = parseArgs({ options: { port: { type: 'string', default: '7399' }, clusters: { type: 'string', default: '12' }, servers: { type: 'string', default: '6' }, node: { type: 'string' } } })
-  const result = await startMockNode(fleet({ clusters: Number(values.clusters), servers: Number(values.servers) }), { port: Number(values.port), node: values.node })
+  const result = await startMockNode(fleet({ clusters: Number(values.clusters), servers: Number(values.servers) }), { port: Number(values.port), node: values.node, standalone: true })
   console.log(result.url)
 }
