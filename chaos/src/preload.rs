@@ -1,4 +1,4 @@
-//! Controls one node's clocks and fsync calls through a file that the preloaded library (chaos/preload) reads.
+//! Controls one process's clocks and fsync calls through a file that the preloaded library (chaos/preload) reads.
 //! Stopping a process and holding its monotonic clock back by the same time simulates a suspended machine.
 
 use crate::{harness_error::harness_failure, paths};

@@ -18,9 +18,11 @@ use std::{
     time::Duration,
 };
 
-use libc::{c_int, c_uint, clockid_t, timespec};
+use libc::{c_int, c_uint, c_void, clockid_t, pthread_cond_t, pthread_mutex_t, time_t, timespec, timeval};
 
 const SECOND: i64 = 1_000_000_000;
+/// A time in seconds above which it is a date, and not the time since the machine started.
+const EARLIEST_DATE: time_t = 1_000_000_000;
 const CONTROL_COUNT: usize = 5;
 
 type Controls = [AtomicI64; CONTROL_COUNT];
@@ -47,6 +49,70 @@ pub unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) ->
         shift(unsafe { &mut *time }, control(which));
     }
     ended
+}
+
+unsafe extern "C" {
+    fn pthread_cond_clockwait(
+        condition: *mut pthread_cond_t,
+        mutex: *mut pthread_mutex_t,
+        clock: clockid_t,
+        deadline: *const timespec,
+    ) -> c_int;
+}
+
+fn wall_clock() -> timespec {
+    let mut now = timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `now` is writable.
+    unsafe { clock_gettime(libc::CLOCK_REALTIME, &mut now) };
+    now
+}
+
+/// Replaces libc's `gettimeofday`.
+///
+/// # Safety
+/// As for libc's function, `time` must be null or writable.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn gettimeofday(time: *mut timeval, _zone: *mut c_void) -> c_int {
+    // SAFETY: the caller's promise.
+    if let Some(time) = unsafe { time.as_mut() } {
+        let now = wall_clock();
+        *time = timeval { tv_sec: now.tv_sec, tv_usec: now.tv_nsec / 1_000 };
+    }
+    0
+}
+
+/// Replaces libc's `time`.
+///
+/// # Safety
+/// As for libc's function, `copy` must be null or writable.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn time(copy: *mut time_t) -> time_t {
+    let seconds = wall_clock().tv_sec;
+    // SAFETY: the caller's promise.
+    if let Some(copy) = unsafe { copy.as_mut() } {
+        *copy = seconds;
+    }
+    seconds
+}
+
+/// Replaces libc's `pthread_cond_timedwait`, with which the servers wait. Its deadline comes from a shifted clock,
+/// so it is shifted back for the kernel.
+///
+/// # Safety
+/// As for libc's function, all three pointers must be valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn pthread_cond_timedwait(
+    condition: *mut pthread_cond_t,
+    mutex: *mut pthread_mutex_t,
+    deadline: *const timespec,
+) -> c_int {
+    // SAFETY: the caller's promise.
+    let mut deadline = unsafe { *deadline };
+    let is_date = deadline.tv_sec > EARLIEST_DATE;
+    let (clock, which) = if is_date { (libc::CLOCK_REALTIME, 0) } else { (libc::CLOCK_MONOTONIC, 1) };
+    shift(&mut deadline, -control(which));
+    // SAFETY: the caller's pointers, and a deadline on the stack.
+    unsafe { pthread_cond_clockwait(condition, mutex, clock, &deadline) }
 }
 
 /// Replaces libc's `fsync`.
@@ -92,7 +158,7 @@ fn inject_sync_fault() -> Option<c_int> {
 
 fn shift(time: &mut timespec, by: i64) {
     let nanoseconds = time.tv_nsec + by % SECOND;
-    time.tv_sec += by / SECOND + nanoseconds.div_euclid(SECOND);
+    time.tv_sec = time.tv_sec.saturating_add(by / SECOND + nanoseconds.div_euclid(SECOND));
     time.tv_nsec = nanoseconds.rem_euclid(SECOND);
 }
 
