@@ -24,10 +24,11 @@ use crate::{
     product::Build,
     report::{self, ReportArgs},
     reseed,
-    run_dir::RunDir,
+    run_dir::{self, RunDir},
     scenario::Scenario,
     selftest,
     server::options::{Settings, Tls},
+    shops::{self, RunShopArgs, ShopsArgs},
     sim::{self, SimArgs},
     suite::{self, SuiteArgs},
     topology::TopologySpec,
@@ -76,6 +77,11 @@ enum ChaosCommand {
     KillMatrix(KillMatrixArgs),
     /// Run randomly chosen scenarios for a given time
     Suite(SuiteArgs),
+    /// Draw clusters, applications and faults from seeds, run them, and reduce those that fail
+    Shops(ShopsArgs),
+    /// Run one shop of a batch
+    #[command(hide = true)]
+    RunShop(RunShopArgs),
     /// Run the test programs and the scenarios of scripts/chaos.list, as scripts/test does
     Gate(GateArgs),
     /// Run the live tests and core scenarios on each server version, and print a table
@@ -230,6 +236,8 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
         ChaosCommand::Run(args) => play::run(&args),
         ChaosCommand::KillMatrix(args) => kill_matrix::command(&args),
         ChaosCommand::Suite(args) => suite::command(&args),
+        ChaosCommand::Shops(args) => shops::command(&args),
+        ChaosCommand::RunShop(args) => shops::run_shop(&args),
         ChaosCommand::Gate(args) => gate::command(&args),
         ChaosCommand::Versions(args) => versions::command(&args),
         ChaosCommand::Report(args) => report::command(&args),
@@ -307,6 +315,7 @@ pub fn run_interruptible<T>(run: &RunDir, work: impl Future<Output = Result<T>>)
         Some(done) => Ok(done),
         None => {
             run.remove();
+            run_dir::sweep();
             eprintln!("chaos: interrupted; everything was stopped");
             std::process::exit(130);
         }

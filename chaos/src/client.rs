@@ -11,6 +11,7 @@
 //! A write without a response has an unknown outcome and never counts as acknowledged.
 
 pub mod backpressure;
+pub mod handle;
 pub mod mixed;
 
 use crate::{evidence_level::EvidenceLevel, server::Server, topology::Topology};
@@ -129,6 +130,11 @@ impl Client {
         self.mixed_tasks = mixed::start(&self.shared, &topology.servers, first_large, long);
     }
 
+    /// Returns a handle for further sessions.
+    pub fn handle(&self) -> handle::ClientHandle {
+        handle::ClientHandle(self.shared.clone())
+    }
+
     /// Starts the next large transaction of the mixed workload now.
     pub fn request_large_transaction(&self) {
         self.shared.mixed.request_large();
@@ -190,6 +196,20 @@ impl Shared {
 
     fn is_set(&self, flag: &AtomicBool) -> bool {
         flag.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the main client writes to a server, and returns its number.
+    async fn current_server(&self) -> usize {
+        loop {
+            match self.current.load(Ordering::Relaxed) {
+                number if number != 0 && !self.is_suspended() => return number,
+                _ => tokio::time::sleep(mixed::RETRY_INTERVAL).await,
+            }
+        }
+    }
+
+    fn is_suspended(&self) -> bool {
+        self.is_set(&self.paused) || self.is_set(&self.stop)
     }
 
     /// Inserts one row and returns whether it was acknowledged.

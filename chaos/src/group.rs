@@ -31,7 +31,7 @@ pub struct Group {
 }
 
 /// The subcommands that may switch the primary over, which Quorate refuses during a long transaction.
-const PLANNED_CHANGES: [&str; 4] = ["switchover", "drain", "evacuate", "drill"];
+pub const PLANNED_CHANGES: [&str; 4] = ["switchover", "drain", "evacuate", "drill"];
 
 /// How often a switchover is tried. On a busy machine a slow commit of the client can cause a refusal.
 pub const SWITCHOVER_ATTEMPTS: u32 = 3;

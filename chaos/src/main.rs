@@ -42,6 +42,7 @@ mod runner;
 mod scenario;
 mod selftest;
 mod server;
+mod shops;
 mod sim;
 mod sql;
 mod suite;

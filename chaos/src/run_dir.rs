@@ -73,7 +73,7 @@ impl Drop for RunDir {
 }
 
 /// Kills the children and removes the directories of harness processes that no longer exist.
-fn sweep() {
+pub fn sweep() {
     for entry in std::fs::read_dir(paths::scratch()).into_iter().flatten().flatten() {
         let dir = entry.path();
         let Ok(owner) = std::fs::read_to_string(dir.join("owner")) else { continue };

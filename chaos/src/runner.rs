@@ -380,6 +380,16 @@ fn save_artefacts(run_dir: &RunDir, plan: &Plan<'_>, name: &str, record: &mut Re
 /// Copies a run's trace and logs to a permanent directory.
 fn copy_artefacts(run_dir: &RunDir, name: &str, to: &Path, record: &Record) -> Result<()> {
     let _ = std::fs::remove_dir_all(to);
+    copy_logs(run_dir, name, to)?;
+    let trace = run_dir.path().join(format!("{name}-{}", trace::FILE));
+    if trace.exists() {
+        trace::copy_with_record(&trace, &to.join(trace::FILE), record)?;
+    }
+    Ok(())
+}
+
+/// Copies the logs of a run's servers and nodes to a directory.
+pub fn copy_logs(run_dir: &RunDir, name: &str, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(run_dir.path())?.flatten() {
         let file = entry.file_name().to_string_lossy().into_owned();
@@ -388,8 +398,6 @@ fn copy_artefacts(run_dir: &RunDir, name: &str, to: &Path, record: &Record) -> R
             std::fs::copy(entry.path(), to.join(short))?;
         } else if entry.path().join("node.log").exists() {
             std::fs::copy(entry.path().join("node.log"), to.join(format!("{short}.log")))?;
-        } else if short == trace::FILE {
-            trace::copy_with_record(&entry.path(), &to.join(short), record)?;
         }
     }
     Ok(())

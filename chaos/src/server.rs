@@ -11,6 +11,7 @@ use crate::{
     install::Install,
     my_cnf::{self, ExtraOption, because},
     net::NetHost,
+    preload::{self, FaultControls},
     process::{Proc, ProcessSpec},
     run_dir::RunDir,
     sql::{APP, Account, Address, Db, ROOT, dialect::ReplicaStatus},
@@ -44,11 +45,14 @@ pub struct Server {
     process: Mutex<Option<Arc<Proc>>>,
     /// Options beyond the production guide.
     extra: Mutex<Vec<ExtraOption>>,
+    clock_controls: Option<FaultControls>,
 }
 
 /// The variable that lowers the servers' CPU priority. On a saturated machine, their many threads otherwise
 /// keep a node's single worker waiting for so long that the node reports a pause and rolls its work back.
 const NICENESS_VARIABLE: &str = "QUORATE_SERVER_NICENESS";
+
+const CONTROLS_EXTENSION: &str = "dials";
 
 impl Server {
     /// Starts a server on a copy of the template, without waiting for it to respond.
@@ -64,7 +68,9 @@ impl Server {
         let socket = run.sockets().join(format!("{}-{port}.sock", host.ip));
         let log = data.with_extension("log");
         let extra = Mutex::new(options::extra(install.release, &settings, number));
+        let controls_file = settings.has_clock_controls.then(|| data.with_extension(CONTROLS_EXTENSION));
         let server = Server {
+            clock_controls: controls_file.map(|file| FaultControls::create(&file)).transpose()?,
             number,
             host,
             port,
@@ -131,11 +137,16 @@ impl Server {
         let mut args: Vec<OsString> = options::program(self.install(), &self.data, &self.socket);
         let identity = my_cnf::identity_options(self.server_id(), &self.host.ip.to_string(), self.port);
         args.extend(identity.into_iter().chain(self.settings_as_options()).map(OsString::from));
+        let preloaded = [
+            (preload::PRELOAD, preload::library()),
+            (preload::FILE, self.data.with_extension(CONTROLS_EXTENSION)),
+        ];
+        let env = preloaded.into_iter().filter(|_| self.clock_controls.is_some());
         let start = ProcessSpec {
             name: self.to_string(),
             program: self.install().program.clone(),
             args,
-            env: Vec::new(),
+            env: env.map(|(name, path)| (name.to_owned(), path.display().to_string())).collect(),
             log: self.log.clone(),
             namespace: self.host.namespace,
         };
@@ -159,6 +170,13 @@ impl Server {
     /// Adds options that take effect at the next start.
     pub fn add_options(&self, reason: &'static str, options: impl IntoIterator<Item = impl ToString>) {
         self.extra_options().extend(because(reason, options));
+    }
+
+    /// Returns the controls for the server's clock.
+    pub fn clock_controls(&self) -> Result<&FaultControls> {
+        self.clock_controls
+            .as_ref()
+            .with_context(|| format!("{self} was started without the preload library"))
     }
 
     /// Returns the options beyond the production guide.

@@ -132,6 +132,25 @@ const MARKER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 impl<'a> TestEnv<'a> {
     /// Starts servers and nodes, lets the group adopt the topology, and begins the load.
     pub async fn start(setup: Setup<'a>, record: &mut Record) -> Result<TestEnv<'a>> {
+        let Setup { run_dir, install, net, shape, name, test_case, .. } = &setup;
+        let (flavor, test_case): (Flavor, _) = (install.flavor, *test_case);
+        let further = (2..=shape.clusters).map(|number| format!("{name}-c{number}"));
+        let names: Vec<String> = [name.clone()].into_iter().chain(further).collect();
+        let topologies =
+            try_join_all(names.iter().map(|name| Topology::start(run_dir, install, net, shape, name)))
+                .await
+                .context(HarnessError::Failed(format!("the {flavor} topology did not start")))?;
+        let mut env = TestEnv::assemble(setup, topologies, record).await?;
+        env.get_ready(test_case).await?;
+        Ok(env)
+    }
+
+    /// Starts the nodes beside running topologies, without forming a group yet.
+    pub async fn assemble(
+        setup: Setup<'a>,
+        mut topologies: Vec<Topology>,
+        record: &mut Record,
+    ) -> Result<TestEnv<'a>> {
         let Setup {
             run_dir,
             install,
@@ -145,13 +164,6 @@ impl<'a> TestEnv<'a> {
             evidence_level,
             test_case,
         } = setup;
-        let flavor: Flavor = install.flavor;
-        let further = (2..=shape.clusters).map(|number| format!("{name}-c{number}"));
-        let names: Vec<String> = [name.clone()].into_iter().chain(further).collect();
-        let mut topologies =
-            try_join_all(names.iter().map(|name| Topology::start(run_dir, install, net, &shape, name)))
-                .await
-                .context(HarnessError::Failed(format!("the {flavor} topology did not start")))?;
         let topology = topologies.remove(0);
         record.server_options =
             [my_cnf::shared_machine_options(install.release), topology.server(1).settings_as_options()]
@@ -159,7 +171,7 @@ impl<'a> TestEnv<'a> {
         let other_cluster = |topology| OtherCluster { topology, client: None, watch: None, primary: 1 };
         let group = Group::start(run_dir, net, node_spec, nodes, &name).await?;
         let meter = Meter::start(&group);
-        let mut env = TestEnv {
+        Ok(TestEnv {
             run_dir,
             net,
             voters: group.nodes.len(),
@@ -181,9 +193,7 @@ impl<'a> TestEnv<'a> {
             actions: Vec::new(),
             duration: Duration::ZERO,
             other_clusters: topologies.into_iter().map(other_cluster).collect(),
-        };
-        env.get_ready(test_case).await?;
-        Ok(env)
+        })
     }
 
     async fn get_ready(&mut self, test_case: Option<TestCase>) -> Result<()> {
@@ -228,24 +238,31 @@ impl<'a> TestEnv<'a> {
         if self.evidence_level == EvidenceLevel::Light {
             self.wait_for_ownership_marker().await;
         }
-        let mut client = Client::start(&self.topology, self.evidence_level);
+        let mut workload = Workload::SingleRows;
         if let Some(test_case) = test_case.filter(|_| self.evidence_level == EvidenceLevel::Full) {
-            let (workload, reason) = test_case.workload();
+            let reason;
+            (workload, reason) = test_case.workload();
             self.record
                 .notes
                 .extend(reason.map(|reason| format!("the workload is {workload:?}, because {reason}")));
-            let first_large = match workload {
-                Workload::Mixed => Some(self.rng.random_range(Duration::ZERO..FIRST_LARGE_WITHIN)),
-                Workload::LargeOnRequest => Some(Duration::MAX),
-                Workload::NothingLarge | Workload::SingleRows => None,
-            };
-            if workload != Workload::SingleRows {
-                client.add_mixed_sessions(&self.topology, first_large, &self.group.long_transactions);
-            }
+        }
+        self.start_load(workload);
+        Ok(())
+    }
+
+    /// Starts the clients and the poller.
+    pub fn start_load(&mut self, workload: Workload) {
+        let mut client = Client::start(&self.topology, self.evidence_level);
+        let first_large = match workload {
+            Workload::Mixed => Some(self.rng.random_range(Duration::ZERO..FIRST_LARGE_WITHIN)),
+            Workload::LargeOnRequest => Some(Duration::MAX),
+            Workload::NothingLarge | Workload::SingleRows => None,
+        };
+        if workload != Workload::SingleRows {
+            client.add_mixed_sessions(&self.topology, first_large, &self.group.long_transactions);
         }
         self.client = Some(client);
         self.watch = Some(Watch::start(&self.topology, self.evidence_level));
-        Ok(())
     }
 
     pub fn cluster_count(&self) -> usize {

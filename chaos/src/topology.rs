@@ -28,6 +28,8 @@ pub struct TopologySpec {
     pub settings: Settings,
     /// Number of topologies like this one that run at the same time.
     pub clusters: usize,
+    /// How many times less often than usual the clients write and the servers are polled.
+    pub slowdown: u32,
 }
 
 impl Default for TopologySpec {
@@ -39,6 +41,7 @@ impl Default for TopologySpec {
             channel: "",
             settings: Settings::default(),
             clusters: 1,
+            slowdown: 1,
         }
     }
 }
@@ -90,11 +93,13 @@ impl Topology {
     /// cores, and even idle servers cost CPU, so twenty servers at the rate meant for four would starve the
     /// nodes on a slow machine.
     pub fn scale_interval(&self, interval: Duration) -> Duration {
-        interval * ((self.servers.len() * self.spec.clusters).saturating_sub(1) / 2).max(1) as u32
+        interval
+            * self.spec.slowdown
+            * ((self.servers.len() * self.spec.clusters).saturating_sub(1) / 2).max(1) as u32
     }
 
-    /// Starts servers and replication; returns when every replica's threads run and the roles are set.
-    pub async fn start(
+    /// Starts the servers without replication, and returns when all of them respond.
+    pub async fn launch(
         run: &RunDir,
         install: &Install,
         net: &Net,
@@ -127,6 +132,18 @@ impl Topology {
         for server in &topology.servers {
             server.wait_until_responding().await?;
         }
+        Ok(topology)
+    }
+
+    /// Starts servers and replication; returns when every replica's threads run and the roles are set.
+    pub async fn start(
+        run: &RunDir,
+        install: &Install,
+        net: &Net,
+        shape: &TopologySpec,
+        name: &str,
+    ) -> Result<Topology> {
+        let topology = Topology::launch(run, install, net, shape, name).await?;
         // In parallel: on MySQL each CHANGE + START takes tens of milliseconds.
         let mut tasks = tokio::task::JoinSet::new();
         for server in topology.servers.iter().skip(1).cloned() {

@@ -28,7 +28,7 @@ const DDL_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_FOR: Duration = Duration::from_secs(3);
 /// Timeout of one statement. It must cover the commit of a large transaction on a busy machine.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A transaction of several statements, or a DDL statement, that a session has begun.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +65,7 @@ impl MixedState {
         self.large_requested.notify_one();
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Transaction>> {
+    pub(super) fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Transaction>> {
         self.transactions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -207,12 +207,7 @@ impl Session {
 
     /// Waits until the main client writes to a server, moves there, and returns the id of a new transaction.
     async fn begin(&mut self, rows: usize) -> i64 {
-        let number = loop {
-            match self.shared.current.load(Ordering::Relaxed) {
-                number if number != 0 && !self.is_suspended() => break number,
-                _ => sleep(RETRY_INTERVAL).await,
-            }
-        };
+        let number = self.shared.current_server().await;
         if self.connection.as_ref().is_none_or(|(server, _)| *server != number) {
             self.connection = Some((number, self.servers[number - 1].app(STATEMENT_TIMEOUT)));
         }
@@ -225,7 +220,7 @@ impl Session {
     async fn commit(&mut self, id: i64, sql: &str) -> Option<()> {
         let shared = self.shared.clone();
         let _committing = shared.mixed.committing.read().await;
-        if self.is_suspended() {
+        if shared.is_suspended() {
             self.connection = None;
             return None;
         }
@@ -242,9 +237,5 @@ impl Session {
         db.exec(sql).await.ok()?;
         self.connection = Some((server, db));
         Some(server)
-    }
-
-    fn is_suspended(&self) -> bool {
-        self.shared.is_set(&self.shared.paused) || self.shared.is_set(&self.shared.stop)
     }
 }

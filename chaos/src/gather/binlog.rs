@@ -2,7 +2,7 @@
 //!
 //! The files are read directly, so that dead servers are covered too. Only the necessary parts of the format
 //! are parsed ("Binary Log Event Structure" in both manuals): event headers, the commit time in MySQL's GTID
-//! event, table maps, inserted rows of two BIGINT columns, and the clients' `INSERT`.
+//! event, compressed transactions, table maps, inserted rows of two BIGINT columns, and the clients' `INSERT`.
 //! A file truncated by a kill is read up to its
 //! last whole event.
 
@@ -10,6 +10,7 @@ use crate::check::evidence::Commit;
 use std::collections::BTreeMap;
 
 const MAGIC: [u8; 4] = [0xfe, b'b', b'i', b'n'];
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const HEADER: usize = 19;
 const CHECKSUM: usize = 4;
 
@@ -20,6 +21,7 @@ const WRITE_ROWS_V1: u8 = 23;
 const WRITE_ROWS_V2: u8 = 30;
 const MYSQL_GTID: u8 = 33;
 const ANONYMOUS_GTID: u8 = 34;
+const TRANSACTION_PAYLOAD: u8 = 40;
 /// MariaDB's last status variable of a statement that reads the clock, with its microseconds.
 const HRNOW: u8 = 128;
 
@@ -29,32 +31,15 @@ const COMMIT_TIME: usize = 1 + 16 + 8 + 1 + 8 + 8;
 
 /// Returns the rows that originated on the server with `server_id`, labelled with its `number`.
 pub fn commits(file: &[u8], server_id: u32, number: usize) -> Vec<Commit> {
-    let Some(mut rest) = file.strip_prefix(&MAGIC) else { return Vec::new() };
     let mut parser =
-        BinlogParser { number, checksum: 0, tables: BTreeMap::new(), commit_ms: None, found: Vec::new() };
-    // The event header has the type at offset 4, the originating server id at 5 and the event size at 9.
-    while let Some(size) = number_at(rest, 9, 4).map(|size| size as usize).filter(|size| *size >= HEADER) {
-        let Some(event) = rest.get(..size) else { break };
-        rest = &rest[size..];
-        let (kind, origin_server_id) = (event[4], number_at(event, 5, 4));
-        if kind == FORMAT_DESCRIPTION {
-            // The event's last five bytes are the checksum algorithm and its own checksum.
-            parser.checksum = if event[size - 1 - CHECKSUM] == 1 { CHECKSUM } else { 0 };
-            continue;
-        }
-        let body = &event[HEADER..(size - parser.checksum).max(HEADER)];
-        // A malformed event is ignored.
-        if origin_server_id == Some(u64::from(server_id)) {
-            let _ = parser.parse_event(kind, number_at(event, 0, 4).unwrap_or(0), body);
-        }
-    }
+        BinlogParser { number, server_id, tables: BTreeMap::new(), commit_ms: None, found: Vec::new() };
+    parser.parse_events(file.strip_prefix(&MAGIC).unwrap_or_default());
     parser.found
 }
 
 struct BinlogParser {
     number: usize,
-    /// Length of each event's checksum, or 0 if checksums are off.
-    checksum: usize,
+    server_id: u32,
     /// By table id: whether it is the clients' table.
     tables: BTreeMap<u64, bool>,
     /// Commit time of the current transaction.
@@ -63,6 +48,28 @@ struct BinlogParser {
 }
 
 impl BinlogParser {
+    /// Parses the events of a file, or of a compressed transaction.
+    fn parse_events(&mut self, mut rest: &[u8]) {
+        let mut checksum = 0;
+        // The event header has the type at offset 4, the originating server id at 5 and the event size at 9.
+        while let Some(size) = number_at(rest, 9, 4).map(|size| size as usize).filter(|size| *size >= HEADER)
+        {
+            let Some(event) = rest.get(..size) else { break };
+            rest = &rest[size..];
+            let (kind, origin_server_id) = (event[4], number_at(event, 5, 4));
+            if kind == FORMAT_DESCRIPTION {
+                // The event's last five bytes are the checksum algorithm and its own checksum.
+                checksum = if event[size - 1 - CHECKSUM] == 1 { CHECKSUM } else { 0 };
+                continue;
+            }
+            let body = &event[HEADER..(size - checksum).max(HEADER)];
+            // A malformed event is ignored.
+            if origin_server_id == Some(u64::from(self.server_id)) {
+                let _ = self.parse_event(kind, number_at(event, 0, 4).unwrap_or(0), body);
+            }
+        }
+    }
+
     fn parse_event(&mut self, kind: u8, seconds: u64, body: &[u8]) -> Option<()> {
         match kind {
             QUERY => {
@@ -87,6 +94,11 @@ impl BinlogParser {
                 let time =
                     if immediate >> 55 == 0 { immediate } else { number_at(body, COMMIT_TIME + 7, 7)? };
                 self.commit_ms = Some(time as f64 / 1000.0);
+            }
+            TRANSACTION_PAYLOAD => {
+                // A few fields about the compression come first.
+                let frame = body.windows(ZSTD_MAGIC.len()).position(|bytes| bytes == ZSTD_MAGIC)?;
+                self.parse_events(&zstd::decode_all(&body[frame..]).ok()?);
             }
             TABLE_MAP => {
                 let name = |at: usize| {

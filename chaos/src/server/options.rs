@@ -33,6 +33,8 @@ pub struct Settings {
     pub net_timeout: Option<u32>,
     /// Whether a replica may get a named channel.
     pub named_channels: bool,
+    /// Whether the servers' clocks can be stepped.
+    pub has_clock_controls: bool,
     /// TLS of the servers.
     pub tls: Tls,
     /// A statement that every session of the harness and its clients runs first.

@@ -5,19 +5,41 @@ use super::{NamedRow, REPL};
 use crate::flavor::Flavor;
 use std::time::Duration;
 
+/// How a replica tells its source where to begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Positioning {
+    Gtid,
+    /// From the source's first binlog on.
+    FileAndPosition,
+}
+
 impl Flavor {
     /// Points a channel of a replica at its source, by GTID.
     pub fn change_source(self, host: &str, port: u16, heartbeat: Duration, channel: &str) -> String {
+        self.change_source_by(Positioning::Gtid, host, port, heartbeat, channel)
+    }
+
+    /// Points a channel of a replica at its source.
+    pub fn change_source_by(
+        self,
+        positioning: Positioning,
+        host: &str,
+        port: u16,
+        heartbeat: Duration,
+        channel: &str,
+    ) -> String {
         let (user, password, seconds) = (REPL.user, REPL.password, heartbeat.as_secs_f64());
+        let (auto_position, use_gtid) =
+            if positioning == Positioning::Gtid { (1, "slave_pos") } else { (0, "no") };
         match self {
             Flavor::Mysql => format!(
                 "CHANGE REPLICATION SOURCE TO SOURCE_HOST='{host}', SOURCE_PORT={port}, SOURCE_USER='{user}', \
-                 SOURCE_PASSWORD='{password}', SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1, \
+                 SOURCE_PASSWORD='{password}', SOURCE_AUTO_POSITION={auto_position}, GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1, \
                  SOURCE_RETRY_COUNT=86400, SOURCE_HEARTBEAT_PERIOD={seconds} FOR CHANNEL '{channel}'"
             ),
             Flavor::Mariadb => format!(
                 "CHANGE MASTER '{channel}' TO MASTER_HOST='{host}', MASTER_PORT={port}, MASTER_USER='{user}', \
-                 MASTER_PASSWORD='{password}', MASTER_USE_GTID=slave_pos, MASTER_CONNECT_RETRY=1, \
+                 MASTER_PASSWORD='{password}', MASTER_USE_GTID={use_gtid}, MASTER_CONNECT_RETRY=1, \
                  MASTER_HEARTBEAT_PERIOD={seconds}"
             ),
         }
@@ -28,6 +50,35 @@ impl Flavor {
         match self {
             Flavor::Mysql => format!("START REPLICA FOR CHANNEL '{channel}'"),
             Flavor::Mariadb => format!("START SLAVE '{channel}'"),
+        }
+    }
+
+    /// Sets options of a stopped channel.
+    pub fn change_channel(self, channel: &str, options: &str) -> String {
+        match self {
+            Flavor::Mysql => format!("CHANGE REPLICATION SOURCE TO {options} FOR CHANNEL '{channel}'"),
+            Flavor::Mariadb => format!("CHANGE MASTER '{channel}' TO {options}"),
+        }
+    }
+
+    /// Stops both threads of a channel.
+    pub fn stop_channel(self, channel: &str) -> String {
+        self.start_replica(channel).replacen("START", "STOP", 1)
+    }
+
+    /// Removes a stopped channel.
+    pub fn remove_channel(self, channel: &str) -> String {
+        match self {
+            Flavor::Mysql => format!("RESET REPLICA ALL FOR CHANNEL '{channel}'"),
+            Flavor::Mariadb => format!("RESET SLAVE '{channel}' ALL"),
+        }
+    }
+
+    /// Shows the end of the binlog.
+    pub fn binlog_status(self) -> &'static str {
+        match self {
+            Flavor::Mysql => "SHOW BINARY LOG STATUS",
+            Flavor::Mariadb => "SHOW MASTER STATUS",
         }
     }
 

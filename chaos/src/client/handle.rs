@@ -1,0 +1,26 @@
+//! Lets other sessions follow the main client, and add their writes to its record.
+
+use super::{Ack, Shared, insert_write, mixed::Transaction};
+use crate::sql::Db;
+use std::sync::{Arc, atomic::Ordering};
+use std::time::Instant;
+
+#[derive(Clone)]
+pub struct ClientHandle(pub(super) Arc<Shared>);
+
+impl ClientHandle {
+    /// Waits until the main client writes to a server, and returns its number.
+    pub async fn current_server(&self) -> usize {
+        self.0.current_server().await
+    }
+
+    /// Inserts one row, and returns whether it was acknowledged. The write is recorded with those of the mixed
+    /// workload, because it may wait as long as they do.
+    pub async fn write(&self, server: usize, db: &mut Db) -> bool {
+        let (id, sent) = (self.0.next_id.fetch_add(1, Ordering::Relaxed), Instant::now());
+        let ack =
+            db.exec(&insert_write(id)).await.ok().map(|()| Ack { id, server, sent, at: Instant::now() });
+        self.0.mixed.lock().push(Transaction { id, rows: 1, ack });
+        ack.is_some()
+    }
+}

@@ -1,0 +1,235 @@
+//! The applications of a shop. They run beside the harness's clients, and write where the main client does.
+
+use crate::{
+    client::handle::ClientHandle,
+    server::Server,
+    sql::{Db, SqlError},
+};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::{task::JoinSet, time::sleep};
+
+/// The tables of the applications. `entries` has no key, so a transaction that is applied twice or not at all
+/// changes its contents without stopping the applier.
+pub const SCHEMA: &[&str] = &[
+    "GRANT ALL ON app.* TO app",
+    "CREATE TABLE app.entries (n BIGINT)",
+    "CREATE TABLE app.cache (id INT PRIMARY KEY, n BIGINT)",
+    "CREATE TABLE app.accounts (id INT PRIMARY KEY, n BIGINT)",
+    "CREATE TABLE app.queue (n BIGINT, is_done BOOL)",
+    "CREATE TABLE app.documents (id INT PRIMARY KEY, body MEDIUMTEXT)",
+    "CREATE TABLE app.orders (id INT PRIMARY KEY, n INT)",
+    "CREATE TABLE app.heartbeat (id INT PRIMARY KEY, n BIGINT)",
+    "CREATE TABLE app.notes (id BIGINT PRIMARY KEY, server INT)",
+    "CREATE TABLE app.control (id INT PRIMARY KEY, is_open BOOL)",
+    "INSERT INTO app.cache VALUES (1, 0)",
+    "INSERT INTO app.accounts VALUES (1, 0)",
+    "INSERT INTO app.control VALUES (1, TRUE)",
+];
+/// The table that only administrators' local writes fill.
+pub const LOCAL_WRITES_TABLE: &str = "app.notes";
+/// The table from which the fault `drift` deletes.
+pub const DRIFT_TABLE: &str = "app.accounts";
+/// Opens a transaction that keeps [`migration`] waiting.
+pub const REPORT: &[&str] = &["BEGIN", "SELECT COUNT(*) FROM app.orders"];
+pub const BACKUP: &[&str] = &["FLUSH TABLES WITH READ LOCK"];
+
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+const LARGE_STATEMENT_BYTES: usize = 200_000;
+
+pub fn migration(n: u64) -> String {
+    format!("ALTER TABLE app.orders MODIFY n INT DEFAULT {n}")
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Application {
+    /// Runs in every shop, and shows a repeated or skipped transaction.
+    Bookkeeping,
+    KeylessUpdates,
+    LargeStatements,
+    TemporaryTables,
+    Heartbeat,
+    BatchDomain,
+    Migrations,
+    Pool,
+    QueryTimeouts,
+    /// Runs on the server with this number.
+    Reports(usize),
+    /// Runs on the server with this number.
+    Backups(usize),
+}
+
+/// The running applications. Dropping this stops them.
+pub struct Applications {
+    pool_write: Arc<Mutex<Option<Instant>>>,
+    _tasks: JoinSet<()>,
+}
+
+impl Applications {
+    pub fn start(
+        applications: &[Application],
+        servers: &[Arc<Server>],
+        client: &ClientHandle,
+    ) -> Applications {
+        let (pool_write, mut tasks) = (Arc::default(), JoinSet::new());
+        for application in applications {
+            let context = Context {
+                servers: servers.to_vec(),
+                client: client.clone(),
+                pool_write: Arc::clone(&pool_write),
+            };
+            tasks.spawn(context.run(*application));
+        }
+        Applications { pool_write, _tasks: tasks }
+    }
+
+    /// Returns when the pool last wrote successfully; `None` if there is no pool.
+    pub fn last_pool_write(&self) -> Option<Instant> {
+        *self.pool_write.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Context {
+    servers: Vec<Arc<Server>>,
+    client: ClientHandle,
+    pool_write: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Context {
+    async fn run(self, application: Application) {
+        let every = Duration::from_millis;
+        match application {
+            Application::Bookkeeping => {
+                self.repeat(every(100), |n| {
+                    let table = if n % 2 == 0 { DRIFT_TABLE } else { "app.cache" };
+                    vec![format!("INSERT INTO app.entries VALUES ({n})"), format!("UPDATE {table} SET n=n+1")]
+                })
+                .await
+            }
+            Application::KeylessUpdates => {
+                self.repeat(every(200), |n| {
+                    vec![
+                        "DELETE FROM app.queue WHERE is_done".into(),
+                        "UPDATE app.queue SET is_done=TRUE".into(),
+                        format!("INSERT INTO app.queue VALUES ({n}, FALSE), ({n}, FALSE)"),
+                    ]
+                })
+                .await
+            }
+            Application::LargeStatements => {
+                // 40 MB in the first seconds, and one statement a second from then on.
+                self.repeat(every(1_000), |n| {
+                    let body = |part| format!("{n}.{part}{}", "x".repeat(LARGE_STATEMENT_BYTES));
+                    let statement = |part| format!("REPLACE INTO app.documents VALUES (1, '{}')", body(part));
+                    (0..if n <= 2 { 100 } else { 1 }).map(statement).collect()
+                })
+                .await
+            }
+            Application::TemporaryTables => {
+                self.repeat(every(300), |n| {
+                    vec![
+                        "CREATE TEMPORARY TABLE app.scratch (n BIGINT)".into(),
+                        format!("INSERT INTO app.scratch VALUES ({n})"),
+                        "DO SLEEP(0.2)".into(),
+                        "INSERT INTO app.entries SELECT n FROM app.scratch".into(),
+                        "DROP TEMPORARY TABLE app.scratch".into(),
+                    ]
+                })
+                .await
+            }
+            Application::Heartbeat => {
+                self.repeat(every(200), |n| vec![format!("REPLACE INTO app.heartbeat VALUES (1, {n})")]).await
+            }
+            Application::BatchDomain => {
+                self.repeat(every(200), |n| {
+                    let rows = format!("INSERT INTO app.entries SELECT {n} FROM app.seq_1_to_50");
+                    vec!["SET SESSION gtid_domain_id=99".into(), rows]
+                })
+                .await
+            }
+            Application::Migrations => self.repeat(every(3_000), |n| vec![migration(n)]).await,
+            Application::Pool => self.pool().await,
+            Application::QueryTimeouts => self.query_timeouts().await,
+            Application::Reports(server) => self.hold_locks(server, REPORT, every(2_000), every(1_000)).await,
+            Application::Backups(server) => self.hold_locks(server, BACKUP, every(1_500), every(4_000)).await,
+        }
+    }
+
+    async fn connect(&self) -> (usize, Db) {
+        let number = self.client.current_server().await;
+        (number, self.servers[number - 1].app(STATEMENT_TIMEOUT))
+    }
+
+    /// Sends the statements of round 1, 2 and so on, and reconnects after any error.
+    async fn repeat(&self, interval: Duration, statements: impl Fn(u64) -> Vec<String>) {
+        let (mut server, mut db) = self.connect().await;
+        for round in 1.. {
+            let mut is_usable = self.client.current_server().await == server;
+            for statement in statements(round) {
+                is_usable = is_usable && db.exec(&statement).await.is_ok();
+            }
+            if !is_usable {
+                (server, db) = self.connect().await;
+            }
+            sleep(interval).await;
+        }
+    }
+
+    /// Writes like an application behind a virtual IP address: only a new connection goes to the new primary.
+    async fn pool(&self) {
+        let mut db = self.connect().await.1;
+        loop {
+            self.client.current_server().await;
+            match db.exec("INSERT INTO app.entries VALUES (-1)").await {
+                Ok(()) => {
+                    *self.pool_write.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now())
+                }
+                Err(SqlError::Server { .. }) => {}
+                Err(SqlError::Io(_) | SqlError::Timeout) => db = self.connect().await.1,
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Writes like a driver with a query timeout, which cancels a slow statement from a second connection.
+    async fn query_timeouts(&self) {
+        loop {
+            let (server, mut db) = self.connect().await;
+            let Ok(Some(id)) = db.value("SELECT CONNECTION_ID()").await else {
+                sleep(QUERY_TIMEOUT).await;
+                continue;
+            };
+            while self.client.current_server().await == server {
+                let cancel = async {
+                    sleep(QUERY_TIMEOUT).await;
+                    let _ = self.servers[server - 1]
+                        .app(STATEMENT_TIMEOUT)
+                        .exec(&format!("KILL QUERY {id}"))
+                        .await;
+                    std::future::pending().await
+                };
+                let is_acknowledged = tokio::select! {
+                    is_acknowledged = self.client.write(server, &mut db) => is_acknowledged,
+                    never = cancel => never,
+                };
+                sleep(Duration::from_millis(20)).await;
+                if !is_acknowledged {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Takes a lock again and again on one server, while that is not the primary.
+    async fn hold_locks(&self, server: usize, statements: &[&str], held: Duration, free: Duration) {
+        loop {
+            sleep(free).await;
+            if self.client.current_server().await != server
+                && let Ok(_session) = self.servers[server - 1].hold(statements).await
+            {
+                sleep(held).await;
+            }
+        }
+    }
+}

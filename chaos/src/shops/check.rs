@@ -1,0 +1,64 @@
+//! The checks of a shop. Each is a pure function of a snapshot and the ledger.
+//!
+//! They describe a state that the cluster must reach: after each step the harness takes snapshots until no check
+//! fails, and reports what still fails when the time is up. `docs/testing.md` lists what they excuse.
+
+pub mod claims;
+pub mod data;
+pub mod liveness;
+pub mod predictions;
+pub mod problems;
+pub mod settings;
+
+use super::snapshot::{Ledger, ServerState, Snapshot};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Violation {
+    /// The check and the way in which it failed, such as `data/tables-differ`.
+    pub kind: String,
+    /// The number of the server that it is about.
+    pub server: Option<usize>,
+    pub text: String,
+}
+
+impl Violation {
+    pub fn new(kind: impl Into<String>, text: impl Into<String>) -> Violation {
+        Violation { kind: kind.into(), server: None, text: text.into() }
+    }
+
+    /// Creates a violation whose text continues a sentence that begins with the server.
+    fn of(server: &ServerState, kind: impl Into<String>, text: impl AsRef<str>) -> Violation {
+        Violation {
+            kind: kind.into(),
+            server: Some(server.number),
+            text: format!("{server} {}", text.as_ref()),
+        }
+    }
+}
+
+pub type Check = fn(&Snapshot, &Ledger) -> Vec<Violation>;
+
+/// The checks that apply after every step.
+pub const AFTER_EACH_STEP: &[Check] = &[
+    liveness::writes_resume,
+    liveness::pools_follow,
+    liveness::replicas_follow,
+    predictions::readiness,
+    claims::nothing_lost,
+    claims::replicates,
+    claims::no_errant_transactions,
+    data::local_writes_stay,
+    data::one_writable_server,
+    problems::nothing_unnoticed,
+    problems::nothing_invented,
+    problems::no_needless_failover,
+    settings::channels,
+    settings::roles,
+];
+
+/// The checks that apply while the applications are paused.
+pub const AT_REST: &[Check] = &[data::tables, settings::variables];
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,51 @@
+//! Checks that the servers in service hold the primary's data.
+
+use super::Violation;
+use crate::shops::{
+    applications::LOCAL_WRITES_TABLE,
+    snapshot::{Ledger, ServerState, Snapshot},
+};
+use std::collections::BTreeSet;
+
+/// Requires equal tables on the primary and on every replica that is in service and replicates.
+pub fn tables(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+    let Some(primary) = now.primary().and_then(|primary| primary.facts.as_ref()) else { return Vec::new() };
+    let differences = |replica: &ServerState| {
+        let facts =
+            replica.facts.as_ref().filter(|_| now.is_in_service(replica) && now.follows_primary(replica))?;
+        let is_compared = |table: &&String| {
+            *table != LOCAL_WRITES_TABLE
+                && !ledger.drifted_tables.contains(*table)
+                && !facts.channels.iter().any(|channel| channel.ignored_tables.contains(table))
+        };
+        let all: BTreeSet<&String> = primary.checksums.keys().chain(facts.checksums.keys()).collect();
+        let differ = |table: &&String| primary.checksums.get(*table) != facts.checksums.get(*table);
+        let tables: Vec<&str> =
+            all.into_iter().filter(is_compared).filter(differ).map(String::as_str).collect();
+        let text = format!("differs from the primary in {}", tables[..tables.len().min(4)].join(", "));
+        (!tables.is_empty()).then(|| Violation::of(replica, "data/tables-differ", text))
+    };
+    now.replicas().filter_map(differences).collect()
+}
+
+/// Requires that a replica's local write reaches the primary only if that replica was promoted, or was its source.
+pub fn local_writes_stay(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+    let Some(primary) = now.primary() else { return Vec::new() };
+    let mut upstream: BTreeSet<usize> = ledger.primaries.iter().copied().chain([primary.number]).collect();
+    for _ in &now.servers {
+        let sources = ledger.edges.iter().filter(|(replica, _)| upstream.contains(replica));
+        upstream.extend(sources.map(|(_, source)| *source).collect::<Vec<_>>());
+    }
+    let foreign = primary.facts.iter().flat_map(|facts| facts.local_writes_of.difference(&upstream));
+    let violation = |origin| {
+        let text = format!("is the primary, and has a row that was written only on server {origin}");
+        Violation::of(primary, "data/local-write-spread", text)
+    };
+    foreign.map(violation).collect()
+}
+
+pub fn one_writable_server(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
+    let is_writable = |server: &&ServerState| server.facts.as_ref().is_some_and(|facts| facts.is_writable);
+    let strays = now.replicas().filter(|_| now.has_quorum && now.primary().is_some()).filter(is_writable);
+    strays.map(|it| Violation::of(it, "data/second-writer", "is writable, but is not the primary")).collect()
+}

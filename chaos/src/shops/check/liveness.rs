@@ -1,0 +1,130 @@
+//! Checks that the cluster comes back without an operator wherever that is safe.
+
+use super::Violation;
+use crate::shops::snapshot::{Ledger, ServerState, Snapshot};
+
+/// How long after its restart an acker cannot vouch for what it acknowledged before. The manual says 5 s and a
+/// probe.
+const RESTART_DOUBT_MS: f64 = 8_000.0;
+
+/// Requires writes if a reachable server may be the primary and has every acknowledged write.
+pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+    let is_wanted = now.has_quorum && !now.is_suspended() && ledger.read_only_since_ms.is_none();
+    if now.writes_flow || !is_wanted || has_unreachable_writer(now) {
+        return Vec::new();
+    }
+    let Some(primary) = now.primary() else {
+        let is_whole = now.status.is_some() && now.servers.iter().all(|server| server.facts.is_some());
+        let text = "every server responds, but Quorate names no primary";
+        return is_whole.then(|| Violation::new("liveness/no-primary", text)).into_iter().collect();
+    };
+    let has_every_write = |server: &ServerState| server.facts.as_ref().is_some_and(|it| it.has_every_write);
+    let violation = match &primary.facts {
+        Some(facts) if !facts.has_every_write || lacks_ackers(now, ledger, primary) => None,
+        Some(facts) if facts.is_writable => {
+            Some(Violation::of(primary, "liveness/commits-hang", "is writable, but acknowledges no write"))
+        }
+        Some(_) => {
+            Some(Violation::of(primary, "liveness/stays-read-only", "has every write, but stays read-only"))
+        }
+        None if has_unread_ackers(now, ledger, primary) => None,
+        None => {
+            now.replicas().find(|it| now.may_be_promoted(it, ledger) && has_every_write(it)).map(|replica| {
+                let text = format!("has every write, but does not replace {primary}");
+                Violation::of(replica, "liveness/not-promoted", text)
+            })
+        }
+    };
+    violation.into_iter().collect()
+}
+
+/// Returns whether a recovery has passed its point of no return without publishing, and its candidate is down.
+fn has_unreachable_writer(now: &Snapshot) -> bool {
+    let last = now.events.iter().rfind(|event| event.kind == "intent" || event.kind == "published");
+    let candidate =
+        last.filter(|event| event.kind == "intent").and_then(|event| now.at(event.server.as_ref()?));
+    candidate.is_some_and(|candidate| candidate.is_down)
+}
+
+/// Returns whether too few replicas are left for the commits of a semi-sync primary.
+fn lacks_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool {
+    let Some(status) = &now.status else { return false };
+    let datacenter = |server: &ServerState| now.member(server).map(|member| member.datacenter.clone());
+    let may_acknowledge = |replica: &&ServerState| {
+        replica.source() == Some(primary.number)
+            && now.is_in_service(replica)
+            && !now.is_in_downtime(replica)
+            && !ledger.stopped.contains(&replica.number)
+            && !ledger.lagging.contains(&replica.number)
+            && (!status.durability.across_datacenters || datacenter(replica) != datacenter(primary))
+    };
+    let needed = primary.facts.as_ref().map_or(0, |facts| facts.acks_needed).max(status.durability.acks);
+    now.replicas().filter(may_acknowledge).count() < needed
+}
+
+/// Returns whether so many ackers failed before a failover could read them that they alone may have acknowledged a
+/// write. Only the harness knows then that another replica has everything.
+fn has_unread_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool {
+    let (Some(status), Some(failure)) = (&now.status, ledger.last_outage(primary.number)) else {
+        return false;
+    };
+    let decision =
+        now.events.iter().find(|event| event.kind == "decided" && event.time_ms >= failure.from_ms);
+    let read_ms = decision.map_or(f64::INFINITY, |event| event.time_ms);
+    let is_unread = |acker: &&ServerState| {
+        let mut outages = ledger.outages.iter().filter(|outage| outage.server == acker.number);
+        outages.any(|it| {
+            it.from_ms < read_ms
+                && it.to_ms + RESTART_DOUBT_MS > failure.from_ms
+                && (acker.is_down || !it.is_pause)
+        })
+    };
+    let ackers = status.durability.ackers.iter().filter_map(|address| now.at(address));
+    status.durability.acks > 0 && ackers.filter(is_unread).count() >= status.durability.acks
+}
+
+/// Requires that an application's pool writes again when other clients do.
+pub fn pools_follow(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
+    let is_stuck = now.writes_flow && now.pool_writes == Some(false);
+    let text = "the primary takes writes, but a connection pool still fails on another server";
+    is_stuck.then(|| Violation::new("liveness/pool-stuck", text)).into_iter().collect()
+}
+
+/// Requires that a running server replicates, unless the story or its own data gives a reason.
+pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+    if !now.writes_flow || !now.has_quorum || now.is_suspended() {
+        return Vec::new();
+    }
+    let is_stranded = |replica: &&ServerState| {
+        let Some(facts) = &replica.facts else { return false };
+        let number = replica.number;
+        // Without GTIDs, only a primary can have written what the others lack.
+        let may_be_ahead = facts.has_errant_gtids.unwrap_or(ledger.primaries.contains(&number));
+        let source = replica.source().map(|source| now.server(source));
+        let waits_for_source = source.is_some_and(|source| {
+            let is_broken = source.facts.is_some() && !now.follows_primary(source);
+            is_broken || now.is_in_downtime(source)
+        });
+        let is_excused = may_be_ahead
+            || waits_for_source
+            || now.is_in_downtime(replica)
+            || [&ledger.stopped, &ledger.lagging, &ledger.unmatchable].iter().any(|it| it.contains(&number))
+            || (!ledger.changed_locally.is_empty() && replica.channel().is_some_and(|it| it.applier_failed))
+            || ledger.changed_locally.contains(&number);
+        !now.follows_primary(replica) && !is_excused
+    };
+    let violation = |replica: &ServerState| {
+        let (kind, state) = match replica.channel() {
+            _ if !now.is_in_service(replica) => ("out-of-service", "it is out of service".to_owned()),
+            None => ("no-source", "it has no source".to_owned()),
+            Some(channel) if channel.applier_failed => ("applier-failed", channel.error.clone()),
+            Some(channel) => {
+                let source = channel.source.unwrap_or_default();
+                ("left-behind", format!("its source is server {source}. {}", channel.error))
+            }
+        };
+        let text = format!("has nothing that the primary lacks, but does not replicate: {}", state.trim());
+        Violation::of(replica, format!("liveness/replica-{kind}"), text)
+    };
+    now.replicas().filter(is_stranded).map(violation).collect()
+}

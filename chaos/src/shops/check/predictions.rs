@@ -1,0 +1,67 @@
+//! Checks that what Quorate predicts then happens.
+
+use super::Violation;
+use crate::shops::snapshot::{Ledger, Prediction, Snapshot};
+use serde_json::Value;
+
+/// Compares readiness just before the primary's failure with the outcome.
+pub fn readiness(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    let is_ready = now.status.as_ref().is_some_and(|status| status.readiness.ready);
+    if is_ready && !now.has_quorum {
+        let text = "`status` says ready, although no majority of the nodes could confirm a failure";
+        violations.push(Violation::new("predictions/ready-without-quorum", text));
+    }
+    let Some(Prediction { primary, readiness }) = &ledger.prediction else { return violations };
+    let primary = now.server(*primary);
+    let is_replaced = now.primary().is_some_and(|it| it.number != primary.number);
+    // An obstacle that is only information may end by itself.
+    let fault = readiness.obstacles.iter().find(|obstacle| obstacle.severity.as_deref() == Some("warning"));
+    if readiness.ready && !is_replaced {
+        let text = "was not replaced, although the cluster was ready just before it failed";
+        violations.push(Violation::of(primary, "predictions/ready-but-not-replaced", text));
+    }
+    if let Some(fault) = fault.filter(|_| is_replaced) {
+        let text = format!("was replaced, although readiness had ruled that out with {}", fault.reason);
+        violations.push(Violation::of(primary, "predictions/replaced-but-not-ready", text));
+    }
+    violations
+}
+
+/// The result of a command or of its dry run.
+#[derive(Clone, Debug, Default)]
+pub struct Answer {
+    /// The reason and text of its refusal or failure.
+    pub refusal: Option<(String, String)>,
+    pub output: Value,
+}
+
+/// Compares a dry run with the run that followed it at once.
+pub fn dry_run(now: &Snapshot, command: &str, plan: &Answer, run: &Answer) -> Option<Violation> {
+    let verb = command.split(' ').next().unwrap_or_default();
+    let (kind, text) = match (&plan.refusal, &run.refusal) {
+        (None, Some((reason, text))) => ("fails", format!("accepted it, but it ended in {reason}: {text}")),
+        (Some((reason, text)), None) => ("succeeds", format!("ended in {reason}, but it succeeded: {text}")),
+        (Some(_), Some(_)) => return None,
+        (None, None) => {
+            let [planned, done] = [plan, run].map(|answer| effects(now, &answer.output));
+            ("differs", (planned != done).then(|| format!("planned {planned:?}, but it did {done:?}"))?)
+        }
+    };
+    Some(Violation::new(format!("predictions/{verb}-{kind}"), format!("the dry run of `{command}` {text}")))
+}
+
+/// Returns the new sources in a plan or result, and the new primary. Candidates that the operator has not ranked
+/// count as the same, because the choice among them goes by their lag at that moment.
+fn effects(now: &Snapshot, output: &Value) -> Vec<String> {
+    let output = if output["operation"].is_object() { &output["operation"] } else { output };
+    let moves = output["jobs"].as_array().into_iter().flatten().filter(|job| job["to"].is_string());
+    let mut effects: Vec<String> =
+        moves.map(|job| format!("{} below {}", job["server"], job["to"])).collect();
+    let candidate = output["new_primary"].as_str().filter(|_| output["kind"] == "switchover");
+    if let Some(member) = candidate.and_then(|address| now.member(now.at(address)?)) {
+        effects.push(format!("promote a server with the rule {:?}", member.promotion_rule));
+    }
+    effects.sort();
+    effects
+}

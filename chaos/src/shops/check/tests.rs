@@ -1,0 +1,281 @@
+//! Shows for each check that it accepts a healthy cluster, and detects a fault that is put into it.
+
+use super::{predictions::Answer, *};
+use crate::{check::evidence::Event, shops::snapshot::*};
+use serde_json::json;
+
+fn address(number: usize) -> String {
+    format!("db{number}:3306")
+}
+
+/// Returns a primary and two replicas, about which Quorate says the truth.
+fn healthy() -> (Snapshot, Ledger) {
+    let options = Options::from([("Retry_Count".to_owned(), "5000".to_owned())]);
+    let server = |number| {
+        let channel = Channel {
+            source: Some(1),
+            receiver_runs: true,
+            applier_runs: true,
+            options: options.clone(),
+            ..Channel::default()
+        };
+        let facts = Facts {
+            is_writable: number == 1,
+            logs_updates: true,
+            has_errant_gtids: Some(false),
+            has_every_write: true,
+            channels: (number > 1).then_some(channel).into_iter().collect(),
+            checksums: [("app.entries".into(), "7".into())].into(),
+            variables: [("sync_binlog".into(), "1".into()), ("read_only".into(), "ON".into())].into(),
+            ..Facts::default()
+        };
+        ServerState { number, address: address(number), is_down: false, facts: Some(facts) }
+    };
+    let member = |number| Member {
+        address: address(number),
+        source: (number > 1).then(|| address(1)),
+        state: "normal".into(),
+        live: Some(Live {
+            fresh: true,
+            receiver: Some("running".into()),
+            applier_running: Some(true),
+            gtid_ahead: None,
+        }),
+        ..Member::default()
+    };
+    let tree = vec![Member { replicas: vec![member(2), member(3)], ..member(1) }];
+    let status = Status { primary: Some(address(1)), tree, ..Status::default() };
+    let servers: Vec<ServerState> = (1..=3).map(server).collect();
+    let given = |it: &ServerState| GivenOptions {
+        variables: it.facts.clone().unwrap().variables,
+        channel: it.channel().map(|channel| channel.options.clone()),
+    };
+    let given = servers.iter().map(|it| (it.number, given(it))).collect();
+    let now = Snapshot {
+        servers,
+        status: Some(status),
+        has_quorum: true,
+        writes_flow: true,
+        ..Snapshot::default()
+    };
+    (now.clone(), Ledger { before_step: now, primaries: vec![1], given, ..Ledger::default() })
+}
+
+fn facts(now: &mut Snapshot, number: usize) -> &mut Facts {
+    now.servers[number - 1].facts.as_mut().unwrap()
+}
+
+fn status(now: &mut Snapshot) -> &mut Status {
+    now.status.as_mut().unwrap()
+}
+
+fn member(now: &mut Snapshot, number: usize) -> &mut Member {
+    &mut status(now).tree[0].replicas[number - 2]
+}
+
+fn problem(now: &mut Snapshot, code: &str, severity: &str, server: usize) {
+    let problem = Problem {
+        code: code.into(),
+        severity: severity.into(),
+        server: Some(address(server)),
+        text: String::new(),
+    };
+    status(now).problems.push(problem);
+}
+
+fn event(now: &mut Snapshot, time_ms: f64, kind: &str, server: usize, text: &str) {
+    let (kind, server, text) = (kind.into(), Some(address(server)), text.into());
+    now.events.push(Event { index: 0, time_ms, log_ms: 0, kind, server, recovery: Some(9), text });
+}
+
+/// Kills a server, which Quorate notices.
+fn kill(now: &mut Snapshot, ledger: &mut Ledger, number: usize, at_ms: f64) {
+    (now.servers[number - 1].is_down, now.servers[number - 1].facts) = (true, None);
+    now.writes_flow &= number != 1;
+    ledger.outages.push(Outage { server: number, from_ms: at_ms, to_ms: f64::INFINITY, is_pause: false });
+    problem(now, "Dead", "critical", number);
+}
+
+/// Stops a replica's applier, which Quorate notices.
+fn stop(now: &mut Snapshot, number: usize) {
+    facts(now, number).channels[0].applier_runs = false;
+    member(now, number).live.as_mut().unwrap().applier_running = Some(false);
+    problem(now, "StoppedReplica", "warning", number);
+}
+
+fn semi_sync(now: &mut Snapshot) {
+    status(now).durability = Durability {
+        mode: "semi_sync".into(),
+        acks: 1,
+        ackers: vec![address(2), address(3)],
+        ..Durability::default()
+    };
+}
+
+#[track_caller]
+fn finds(expected: &[&str], change: impl FnOnce(&mut Snapshot, &mut Ledger)) {
+    let (mut now, mut ledger) = healthy();
+    change(&mut now, &mut ledger);
+    let found = AFTER_EACH_STEP.iter().chain(AT_REST).flat_map(|check| check(&now, &ledger));
+    assert_eq!(found.map(|violation| violation.kind).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_healthy_cluster_passes() {
+    finds(&[], |_, _| ());
+}
+
+#[test]
+fn tables_may_differ_only_by_filters_and_local_writes() {
+    let differ = |now: &mut Snapshot| drop(facts(now, 2).checksums.insert("app.entries".into(), "8".into()));
+    finds(&["data/tables-differ"], |now, _| differ(now));
+    finds(&["data/tables-differ"], |now, _| facts(now, 2).checksums.clear());
+    finds(&[], |now, _| {
+        differ(now);
+        facts(now, 2).channels[0].ignored_tables = vec!["app.entries".into()];
+    });
+    finds(&["data/local-write-spread"], |now, _| facts(now, 1).local_writes_of = [2].into());
+    finds(&[], |now, ledger| (facts(now, 1).local_writes_of, ledger.primaries) = ([2].into(), vec![2, 1]));
+    finds(&["data/second-writer"], |now, _| facts(now, 3).is_writable = true);
+}
+
+#[test]
+fn writes_must_resume_where_a_safe_primary_exists() {
+    finds(&["liveness/not-promoted"], |now, ledger| kill(now, ledger, 1, 0.0));
+    finds(&[], |now, ledger| {
+        kill(now, ledger, 1, 0.0);
+        facts(now, 2).has_every_write = false;
+        member(now, 3).promotion_rule = Some("must_not".into());
+    });
+    finds(&[], |now, ledger| {
+        kill(now, ledger, 1, 0.0);
+        status(now).paused.push(Obstacle { reason: "MAINTENANCE".into(), severity: None });
+    });
+    finds(&["liveness/commits-hang"], |now, _| now.writes_flow = false);
+    finds(&["liveness/stays-read-only"], |now, _| {
+        (now.writes_flow, facts(now, 1).is_writable) = (false, false)
+    });
+    finds(&["liveness/pool-stuck"], |now, _| now.pool_writes = Some(false));
+}
+
+#[test]
+fn a_dead_acker_excuses_the_outage_only_if_the_failover_had_not_read_it() {
+    let both_die = |acker_dies_ms: f64| {
+        move |now: &mut Snapshot, ledger: &mut Ledger| {
+            semi_sync(now);
+            kill(now, ledger, 1, 100.0);
+            event(now, 200.0, "decided", 2, "");
+            kill(now, ledger, 2, acker_dies_ms);
+        }
+    };
+    finds(&[], both_die(150.0));
+    finds(&["liveness/not-promoted"], both_die(250.0));
+    finds(&[], |now, ledger| {
+        both_die(250.0)(now, ledger);
+        event(now, 220.0, "intent", 2, "");
+    });
+}
+
+#[test]
+fn a_replica_must_replicate_unless_there_is_a_reason() {
+    finds(&["liveness/replica-left-behind"], |now, _| stop(now, 2));
+    finds(&[], |now, ledger| {
+        stop(now, 2);
+        ledger.stopped.insert(2);
+    });
+}
+
+#[test]
+fn readiness_must_agree_with_the_outcome() {
+    let ready = Readiness { ready: true, ..Readiness::default() };
+    finds(&["predictions/ready-but-not-replaced"], |_, ledger| {
+        ledger.prediction = Some(Prediction { primary: 1, readiness: ready.clone() });
+    });
+    finds(&["predictions/replaced-but-not-ready"], |_, ledger| {
+        let obstacles =
+            vec![Obstacle { reason: "NO_SAFE_CANDIDATE".into(), severity: Some("warning".into()) }];
+        ledger.prediction =
+            Some(Prediction { primary: 2, readiness: Readiness { obstacles, ..Readiness::default() } });
+    });
+    finds(&["predictions/ready-without-quorum"], |now, _| {
+        (now.has_quorum, status(now).readiness) = (false, ready.clone())
+    });
+}
+
+#[test]
+fn a_dry_run_must_agree_with_the_run() {
+    let moved =
+        |to: &str| Answer { refusal: None, output: json!({"jobs": [{"server": "db3:3306", "to": to}]}) };
+    let refused = Answer { refusal: Some(("CANNOT_FOLLOW".into(), String::new())), ..Answer::default() };
+    let kind =
+        |plan: &Answer, run: &Answer| Some(predictions::dry_run(&healthy().0, "move x", plan, run)?.kind);
+    assert_eq!((kind(&moved("a"), &moved("a")), kind(&refused, &refused)), (None, None));
+    assert_eq!(kind(&moved("a"), &moved("b")).unwrap(), "predictions/move-differs");
+    assert_eq!(kind(&moved("a"), &refused).unwrap(), "predictions/move-fails");
+    assert_eq!(kind(&refused, &moved("a")).unwrap(), "predictions/move-succeeds");
+}
+
+#[test]
+fn claims_must_be_true() {
+    finds(&["claims/nothing-lost"], |now, ledger| {
+        event(now, 0.0, "recovery_ended", 1, claims::NOTHING_LOST[0]);
+        ledger.losses.insert(9, 1);
+    });
+    finds(&[], |_, ledger| ledger.losses = [(9, 1)].into());
+    finds(&["claims/replicates"], |now, _| member(now, 3).source = Some(address(2)));
+    finds(&["claims/replicates"], |now, ledger| {
+        stop(now, 2);
+        ledger.changed_locally.insert(2);
+        event(now, 0.0, "rejoined", 2, claims::REPLICATES);
+    });
+    finds(&["claims/no-errant"], |now, _| facts(now, 2).has_errant_gtids = Some(true));
+    finds(&["claims/no-errant"], |now, _| {
+        (facts(now, 2).has_errant_gtids, facts(now, 2).local_writes_of) = (None, [2].into())
+    });
+}
+
+/// A reworded claim would otherwise switch its check off.
+#[test]
+fn the_product_still_makes_each_claim_in_these_words() {
+    let core = crate::paths::root().join("src/core").display().to_string();
+    for words in claims::NOTHING_LOST.into_iter().chain([claims::REPLICATES, claims::NO_ERRANT]) {
+        assert!(crate::process::run("grep", &["-rqF", words, &core]).is_ok(), "{words}");
+    }
+}
+
+#[test]
+fn problems_are_neither_missed_nor_invented() {
+    finds(&["unnoticed/down"], |now, ledger| {
+        kill(now, ledger, 2, 0.0);
+        status(now).problems.clear();
+    });
+    finds(&["unnoticed/stale"], |now, ledger| {
+        stop(now, 2);
+        ledger.stopped.insert(2);
+        status(now).problems.clear();
+    });
+    finds(&["invented/HistoryRewritten"], |now, _| problem(now, "HistoryRewritten", "critical", 1));
+    finds(&["invented/failover"], |now, ledger| {
+        ledger.outages.push(Outage { server: 1, from_ms: 0.0, to_ms: 3_000.0, is_pause: true });
+        event(now, 1_500.0, "recovery_started", 1, "");
+        ledger.losses.insert(9, 1);
+    });
+}
+
+#[test]
+fn options_must_stay_as_they_were_given() {
+    finds(&["settings/variable"], |now, _| {
+        drop(facts(now, 2).variables.insert("sync_binlog".into(), "0".into()))
+    });
+    finds(&[], |now, _| drop(facts(now, 2).variables.insert("read_only".into(), "OFF".into())));
+    finds(&["settings/channel"], |now, _| {
+        drop(facts(now, 2).channels[0].options.insert("Retry_Count".into(), "10".into()))
+    });
+    finds(&["settings/events"], |_, ledger| ledger.given_events = 1);
+    finds(&["settings/read-only"], |now, ledger| {
+        (ledger.read_only_since_ms, now.last_write_ms) = (Some(0.0), 500.0)
+    });
+    finds(&["settings/primary-has-source"], |now, _| {
+        facts(now, 1).channels.push(Channel { source: Some(2), ..Channel::default() });
+    });
+}

@@ -1,0 +1,350 @@
+//! The table of dimensions: everything that a shop may have beyond the production guide's cluster.
+//!
+//! To add a dimension, add a row. No check needs to know about it, because the checks read the servers.
+
+use super::{
+    applications::Application,
+    blueprint::{Blueprint, Format},
+    shop::Servers,
+};
+use crate::flavor::Flavor::{self, Mariadb, Mysql};
+
+/// What a row can be turned on for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    Cluster,
+    /// All servers, one of them, or all but one.
+    Servers,
+    /// One replica.
+    Replica,
+}
+
+pub struct Row {
+    pub name: &'static str,
+    pub about: &'static str,
+    pub scope: Scope,
+    /// The only flavor that has it.
+    pub flavor: Option<Flavor>,
+    /// The share of shops that try to turn it on.
+    pub percent: u32,
+    /// Rows with which it cannot be combined.
+    pub excludes: &'static [&'static str],
+    pub servers_min: usize,
+    pub apply: fn(&mut Blueprint, Servers),
+}
+
+const fn row(
+    scope: Scope,
+    name: &'static str,
+    about: &'static str,
+    apply: fn(&mut Blueprint, Servers),
+) -> Row {
+    Row { name, about, scope, flavor: None, percent: 8, excludes: &[], servers_min: 2, apply }
+}
+
+impl Row {
+    const fn only_on(self, flavor: Flavor) -> Row {
+        // The row is then as frequent among all shops as one that both flavors have.
+        Row { flavor: Some(flavor), percent: self.percent * 3 / 2, ..self }
+    }
+
+    const fn in_percent(self, percent: u32) -> Row {
+        Row { percent, ..self }
+    }
+
+    const fn without(self, excludes: &'static [&'static str]) -> Row {
+        Row { excludes, ..self }
+    }
+
+    const fn with_servers(self, servers_min: usize) -> Row {
+        Row { servers_min, ..self }
+    }
+}
+
+/// The rows of each dimension.
+pub const DIMENSIONS: [(&str, &[Row]); 5] = [
+    ("Replication", REPLICATION),
+    ("Topology", TOPOLOGY),
+    ("Server settings", SETTINGS),
+    ("Channel options", CHANNELS),
+    ("Applications", APPLICATIONS),
+];
+
+pub fn all() -> impl Iterator<Item = &'static Row> {
+    DIMENSIONS.into_iter().flat_map(|(_, rows)| rows)
+}
+
+pub fn named(name: &str) -> Option<&'static Row> {
+    all().find(|row| row.name == name)
+}
+
+use Scope::{Cluster, Replica, Servers as AnyServers};
+
+const REPLICATION: &[Row] = &[
+    row(Cluster, "positions", "no GTIDs; Pseudo-GTID markers", |shop, all| {
+        by_position(shop, all);
+        if shop.flavor == Mysql {
+            shop.add_option(all, "--gtid-mode=OFF");
+        }
+    })
+    .in_percent(25),
+    row(Replica, "position", "one replica without GTIDs", by_position).without(&["positions"]),
+    row(Cluster, "semi-sync", "each commit waits for one replica", |shop, _| {
+        shop.commands.push("semi-sync on shop".into());
+    })
+    .in_percent(42),
+    row(Cluster, "remote-semi-sync", "semi-sync across datacenters", |shop, _| {
+        shop.has_datacenters = true;
+        shop.commands.push("semi-sync on shop --across-datacenters".into());
+    })
+    .in_percent(18)
+    .with_servers(4)
+    .without(&["semi-sync"]),
+    row(Cluster, "two-acks", "each commit waits for two replicas", |shop, _| {
+        shop.commands.push("semi-sync on shop --acks 2".into());
+    })
+    .only_on(Mysql)
+    .with_servers(4)
+    .without(&["semi-sync", "remote-semi-sync"]),
+    row(Cluster, "no-known-loss", "the policy forbids a known loss", |shop, _| {
+        shop.policy.push("allow_known_loss=false");
+    }),
+    row(AnyServers, "stock-heartbeats", "a heartbeat every 30 s", |shop, servers| {
+        shop.add_channel_option(
+            servers,
+            shop.pick("SOURCE_HEARTBEAT_PERIOD=30", "MASTER_HEARTBEAT_PERIOD=30"),
+        );
+    }),
+];
+
+const TOPOLOGY: &[Row] = &[
+    row(Cluster, "chain", "the last server replicates from the one before", |shop, _| {
+        let last = shop.servers.len();
+        shop.servers[last - 1].source = Some(last - 1);
+    })
+    .in_percent(25)
+    .with_servers(3),
+    row(Cluster, "long-chain", "from server 3 on, each replicates from the one before", |shop, _| {
+        shop.servers.iter_mut().skip(2).for_each(|server| server.source = Some(server.number - 1));
+    })
+    .in_percent(5)
+    .with_servers(4)
+    .without(&["chain"]),
+    row(Replica, "pair", "the primary also replicates from this server", |shop, replica| {
+        shop.servers[0].source = replica.named();
+    })
+    .without(&["chain", "long-chain"]),
+    row(Cluster, "datacenters", "the servers are in three datacenters", |shop, _| {
+        shop.has_datacenters = true
+    }),
+    row(Cluster, "five-nodes", "five nodes instead of three", |shop, _| shop.nodes = 5).in_percent(4),
+    row(Replica, "delayed", "applies 3 s late", |shop, replica| {
+        shop.add_channel_option(replica, shop.pick("SOURCE_DELAY=3", "MASTER_DELAY=3"));
+    }),
+    row(Replica, "filtered", "ignores one table", |shop, replica| {
+        shop.add_option(replica, "--replicate-ignore-table=app.cache");
+        shop.each(replica).for_each(|server| server.can_be_source = false);
+    })
+    .in_percent(12),
+    row(Replica, "must-not", "is never promoted", |shop, replica| shop.add_rule(replica, "must-not"))
+        .in_percent(15),
+    row(Replica, "prefer", "is the preferred candidate", |shop, replica| shop.add_rule(replica, "prefer"))
+        .without(&["must-not"]),
+    row(Replica, "multi-source", "also replicates from another cluster", |shop, replica| {
+        shop.each(replica)
+            .for_each(|server| (server.has_second_source, server.can_be_source) = (true, false));
+    })
+    .in_percent(5),
+    row(Replica, "no-logged-updates", "does not log what it applies", unlogged),
+    row(Replica, "no-binlog", "has no binlog", |shop, replica| {
+        unlogged(shop, replica);
+        shop.add_option(replica, "--skip-log-bin");
+    })
+    .in_percent(5),
+];
+
+const SETTINGS: &[Row] = &[
+    row(AnyServers, "statement-format", "binlog_format=STATEMENT", |shop, servers| {
+        set_format(shop, servers, Format::Statement);
+    })
+    .in_percent(20),
+    row(AnyServers, "mixed-format", "binlog_format=MIXED", |shop, servers| {
+        set_format(shop, servers, Format::Mixed)
+    })
+    .only_on(Mysql)
+    .in_percent(6)
+    .without(&["statement-format"]),
+    row(AnyServers, "row-format", "binlog_format=ROW", |shop, servers| {
+        set_format(shop, servers, Format::Row)
+    })
+    .only_on(Mariadb)
+    .in_percent(35)
+    .without(&["statement-format"]),
+    row(AnyServers, "minimal-row-image", "binlog_row_image=MINIMAL", |shop, servers| {
+        shop.add_option(servers, "--binlog-row-image=MINIMAL");
+    }),
+    row(AnyServers, "no-checksums", "binlog_checksum=NONE", |shop, servers| {
+        shop.add_option(servers, "--binlog-checksum=NONE");
+    }),
+    row(AnyServers, "binlog-compression", "compressed binlogs", |shop, servers| {
+        shop.add_option(servers, shop.pick("--binlog-transaction-compression=ON", "--log-bin-compress=ON"));
+    })
+    .in_percent(12),
+    row(AnyServers, "small-binlogs", "binlogs rotate every few seconds", |shop, servers| {
+        shop.add_option(servers, "--max-binlog-size=131072");
+    }),
+    row(AnyServers, "parallel-appliers", "four applier threads", |shop, servers| {
+        shop.add_option(servers, "--slave-parallel-threads=4");
+    })
+    .only_on(Mariadb)
+    .in_percent(25),
+    row(AnyServers, "unordered-commits", "replica_preserve_commit_order=OFF", |shop, servers| {
+        shop.add_option(servers, "--replica-preserve-commit-order=OFF");
+    })
+    .only_on(Mysql),
+    row(Cluster, "domain-each", "each server has its own GTID domain", |shop, all| {
+        shop.each(all).for_each(|server| server.options.push(format!("--gtid-domain-id={}", server.number)));
+    })
+    .only_on(Mariadb),
+    row(AnyServers, "no-strict-mode", "gtid_strict_mode=OFF", |shop, servers| {
+        shop.add_option(servers, "--gtid-strict-mode=OFF");
+    })
+    .only_on(Mariadb),
+    row(AnyServers, "idempotent", "replica_exec_mode=IDEMPOTENT", |shop, servers| {
+        shop.add_option(servers, shop.pick("--replica-exec-mode=IDEMPOTENT", "--slave-exec-mode=IDEMPOTENT"));
+    }),
+    row(Cluster, "init-rpl-role", "init_rpl_role=SLAVE", |shop, all| {
+        shop.add_option(all, "--init-rpl-role=SLAVE")
+    })
+    .only_on(Mariadb)
+    .in_percent(20),
+    row(AnyServers, "relay-log-recovery", "relay_log_recovery=ON", |shop, servers| {
+        shop.add_option(servers, "--relay-log-recovery=ON");
+    }),
+    row(Cluster, "binary-collation", "a case-sensitive default collation", |shop, all| {
+        shop.add_option(all, "--character-set-server=utf8mb4");
+        shop.add_option(all, "--collation-server=utf8mb4_bin");
+    }),
+];
+
+const CHANNELS: &[Row] = &[
+    row(Cluster, "named-channel", "the channels have a name", |shop, _| shop.channel_name = "main"),
+    row(AnyServers, "retries", "other limits for reconnecting", |shop, servers| {
+        let retries = shop.pick("SOURCE_CONNECT_RETRY=2, SOURCE_RETRY_COUNT=5000", "MASTER_CONNECT_RETRY=2");
+        shop.add_channel_option(servers, retries);
+    }),
+    row(AnyServers, "channel-tls", "replication is encrypted", |shop, servers| {
+        shop.offers_tls = true;
+        shop.add_channel_option(servers, shop.pick("SOURCE_SSL=1", "MASTER_SSL=1"));
+    }),
+    row(AnyServers, "channel-compression", "replication is compressed", |shop, servers| match shop.flavor {
+        Mysql => shop.add_channel_option(servers, "SOURCE_COMPRESSION_ALGORITHMS='zstd'"),
+        Mariadb => shop.add_option(servers, "--slave-compressed-protocol=ON"),
+    }),
+    row(AnyServers, "source-bind", "SOURCE_BIND", |shop, servers| {
+        shop.add_channel_option(servers, "SOURCE_BIND='{host}'");
+    })
+    .only_on(Mysql),
+    row(AnyServers, "gtid-only", "GTID_ONLY and REQUIRE_ROW_FORMAT", |shop, servers| {
+        shop.add_channel_option(servers, "REQUIRE_ROW_FORMAT=1, GTID_ONLY=1");
+        shop.each(servers).for_each(|server| server.needs_rows = true);
+    })
+    .only_on(Mysql)
+    .without(&["positions", "position"]),
+    row(AnyServers, "applier-account", "PRIVILEGE_CHECKS_USER, with every schema", |shop, servers| {
+        checked_applier(shop, servers, "GRANT ALL ON *.* TO applier@localhost");
+    })
+    .only_on(Mysql),
+    row(AnyServers, "restricted-applier", "PRIVILEGE_CHECKS_USER, with one schema", |shop, servers| {
+        checked_applier(shop, servers, "GRANT ALL ON app.* TO applier@localhost");
+    })
+    .only_on(Mysql)
+    .in_percent(5)
+    .without(&["applier-account", "events"]),
+];
+
+const APPLICATIONS: &[Row] = &[
+    row(Cluster, "keyless-updates", "updates and deletes in a table without a key", |shop, _| {
+        shop.applications.push(Application::KeylessUpdates);
+    }),
+    row(Cluster, "large-statements", "statements of 200 kB", |shop, _| {
+        shop.applications.push(Application::LargeStatements);
+    }),
+    // Their rows contain UUID(), which a statement does not replicate.
+    row(Cluster, "large-transactions", "transactions of 24 MB", |shop, _| shop.has_large_transactions = true)
+        .in_percent(6)
+        .without(&["statement-format"]),
+    row(Cluster, "pool", "a pool that keeps its connections until they break", |shop, _| {
+        shop.applications.push(Application::Pool);
+    }),
+    row(Cluster, "query-timeouts", "a driver that sends KILL QUERY after 0.5 s", |shop, _| {
+        shop.applications.push(Application::QueryTimeouts);
+    })
+    .in_percent(15),
+    row(Cluster, "temporary-tables", "a job that uses a temporary table", |shop, _| {
+        shop.applications.push(Application::TemporaryTables);
+    }),
+    row(Cluster, "heartbeat-writer", "a row that is rewritten five times a second", |shop, _| {
+        shop.applications.push(Application::Heartbeat);
+    }),
+    row(Cluster, "batch-domain", "batch jobs in a GTID domain of their own", |shop, _| {
+        shop.local_statements.push("GRANT BINLOG REPLAY ON *.* TO app");
+        shop.applications.push(Application::BatchDomain);
+    })
+    .only_on(Mariadb),
+    row(Cluster, "events", "a scheduled event", |shop, all| {
+        shop.add_option(all, "--event-scheduler=ON");
+        shop.local_statements.push(shop.pick(
+            "GRANT EVENT, SET_ANY_DEFINER ON *.* TO quorate",
+            "GRANT EVENT, SET USER, BINLOG ADMIN ON *.* TO quorate",
+        ));
+        shop.logged_statements.push(
+            "CREATE DEFINER=app EVENT app.tick ON SCHEDULE EVERY 1 SECOND \
+             DO INSERT INTO app.entries SELECT 0 FROM app.control WHERE is_open",
+        );
+    }),
+    row(Replica, "reports", "reports hold a table that the primary alters", |shop, replica| {
+        shop.add_application(replica, Application::Reports);
+        shop.applications.push(Application::Migrations);
+    }),
+    row(Replica, "backups", "backups take the global read lock", |shop, replica| {
+        shop.add_application(replica, Application::Backups);
+    }),
+    row(Replica, "local-write", "has a row that was written there", |shop, replica| {
+        shop.each(replica).for_each(|server| server.has_local_write = true);
+    })
+    .in_percent(12),
+];
+
+/// Lets these servers replicate by file and position, and prepares Quorate as the manual says.
+fn by_position(shop: &mut Blueprint, servers: Servers) {
+    shop.each(servers).for_each(|server| server.by_position = true);
+    shop.policy.extend(["failover_by_position=true", "binlog_marks_ms=1000"]);
+    if shop.flavor == Mysql {
+        shop.local_statements.push("GRANT SYSTEM_USER ON *.* TO quorate");
+    }
+}
+
+fn unlogged(shop: &mut Blueprint, servers: Servers) {
+    shop.add_option(servers, shop.pick("--log-replica-updates=OFF", "--log-slave-updates=OFF"));
+    shop.each(servers).for_each(|server| server.can_be_source = false);
+}
+
+fn set_format(shop: &mut Blueprint, servers: Servers, format: Format) {
+    shop.add_option(servers, &format!("--binlog-format={format:?}"));
+    shop.each(servers).for_each(|server| server.format = format);
+    if format == Format::Statement {
+        // The clients' SYSDATE() must give equal rows on all servers.
+        shop.add_option(Servers::All, "--sysdate-is-now");
+    }
+}
+
+fn checked_applier(shop: &mut Blueprint, servers: Servers, grant: &'static str) {
+    shop.local_statements.extend([
+        "CREATE USER applier@localhost",
+        "GRANT REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN ON *.* TO applier@localhost",
+        grant,
+    ]);
+    shop.add_channel_option(servers, "PRIVILEGE_CHECKS_USER='applier'@'localhost', REQUIRE_ROW_FORMAT=1");
+    shop.each(servers).for_each(|server| server.needs_rows = true);
+}

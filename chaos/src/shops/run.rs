@@ -1,0 +1,383 @@
+//! Runs one shop on real servers: sets it up, takes each step of its story, and checks after each.
+
+mod commands;
+mod evidence;
+mod faults;
+mod observe;
+mod setup;
+
+use super::{
+    applications::{Applications, DRIFT_TABLE},
+    blueprint::Blueprint,
+    check::{AFTER_EACH_STEP, AT_REST, Check, Violation},
+    result::{Finding, ShopResult},
+    shop::Shop,
+    snapshot::{Ledger, Prediction, Snapshot},
+    story::{Action, CLUSTER, Fault, Moment, Step, Target},
+};
+use crate::{
+    install, net::Net, product::Product, run_dir::RunDir, server::Server, sql::Db, test_env::TestEnv, wall,
+};
+use anyhow::Result;
+use faults::Injected;
+use observe::Depth;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// The bound within which every check must hold after an action.
+const SETTLE_WITHIN: Duration = Duration::from_secs(25);
+/// How long the cluster is watched after an action even if every check holds.
+const WATCH_AT_LEAST: Duration = Duration::from_secs(2);
+/// How long it is watched while no writes flow, although no check requires them.
+const WATCH_OUTAGE: Duration = Duration::from_secs(7);
+const POLL_INTERVAL: Duration = Duration::from_millis(700);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time between two actions of a step, in which Quorate can notice the first.
+const BETWEEN_ACTIONS: Duration = Duration::from_secs(3);
+/// The time for which a lagging replica receives nothing before the next action.
+const LAG: Duration = Duration::from_millis(800);
+/// A shop that takes longer is considered hung.
+const RUN_WITHIN: Duration = Duration::from_secs(600);
+
+/// Runs a shop, and copies its logs to `logs`. If `until` names a kind of violation, the run ends at the first one.
+pub async fn run(
+    run_dir: &RunDir,
+    product: &Product,
+    shop: &Shop,
+    until: Option<&str>,
+    logs: &Path,
+) -> ShopResult {
+    let began = Instant::now();
+    let mut result = ShopResult::default();
+    let work = async {
+        let (blueprint, net) = (Blueprint::of(shop)?, Net::namespaces()?);
+        let install = install::ensure(shop.flavor)?;
+        std::fs::create_dir_all(logs)?;
+        let mut run =
+            Run::new(setup::start(run_dir, &net, &install, product, shop, &blueprint).await?, until);
+        let ended = tokio::time::timeout(RUN_WITHIN, run.execute(shop, &blueprint)).await;
+        result = std::mem::take(&mut run.result);
+        run.save_journal(logs).await?;
+        ended.unwrap_or_else(|_| Err(anyhow::anyhow!("the shop did not finish within {RUN_WITHIN:?}")))
+    };
+    let ended = work.await.and(crate::runner::copy_logs(run_dir, setup::NAME, logs));
+    result.unchecked.extend(ended.err().map(|error| format!("{error:#}")));
+    result.seconds = began.elapsed().as_secs();
+    result
+}
+
+struct Run<'a> {
+    env: TestEnv<'a>,
+    applications: Option<Applications>,
+    second_source: Option<Arc<Server>>,
+    /// A root session on each server.
+    sessions: Vec<Db>,
+    /// A second fault is injected while the first action runs, so both share this.
+    injected: RefCell<Injected>,
+    /// The commands that end what the operator holds.
+    releases: Vec<Vec<String>>,
+    ledger: Ledger,
+    latest: Snapshot,
+    last_action: Instant,
+    /// The ids of the acknowledged writes that are lost.
+    lost: BTreeSet<i64>,
+    /// The primary and the newest write of another server for which `lost` is up to date.
+    counted: Option<(usize, Option<Instant>)>,
+    /// The number of steps that have begun.
+    step: usize,
+    until: Option<String>,
+    journal: RefCell<Vec<(f64, String)>>,
+    result: ShopResult,
+}
+
+impl<'a> Run<'a> {
+    fn new(env: TestEnv<'a>, until: Option<&str>) -> Run<'a> {
+        Run {
+            sessions: env.topology.servers.iter().map(|server| server.root(READ_TIMEOUT)).collect(),
+            env,
+            applications: None,
+            second_source: None,
+            injected: RefCell::default(),
+            releases: Vec::new(),
+            ledger: Ledger { primaries: vec![1], ..Ledger::default() },
+            latest: Snapshot::default(),
+            last_action: Instant::now(),
+            lost: BTreeSet::new(),
+            counted: None,
+            step: 0,
+            until: until.map(Into::into),
+            journal: RefCell::default(),
+            result: ShopResult::default(),
+        }
+    }
+
+    async fn execute(&mut self, shop: &Shop, blueprint: &Blueprint) -> Result<()> {
+        if !self.adopt(blueprint).await? {
+            self.result.ended_in_refusal = true;
+            return Ok(());
+        }
+        self.settle(AFTER_EACH_STEP, Depth::UnderLoad).await;
+        for step in &shop.story {
+            if self.is_stuck() || self.has_found_enough() {
+                break;
+            }
+            self.step += 1;
+            self.take(step).await?;
+        }
+        // The operator tidies up, first with the servers that are still there.
+        if !self.releases.is_empty() && !self.has_found_enough() {
+            self.take(&Step::of(Action::Release)).await?;
+        }
+        if self.is_anything_down() && !self.has_found_enough() {
+            self.take(&Step::of(Action::Revive)).await?;
+        }
+        if !self.has_found_enough() {
+            self.inspect_at_rest().await;
+        }
+        if !self.has_found_enough() {
+            let (violations, unchecked) = self.apply_scenario_checks().await?;
+            violations.into_iter().for_each(|violation| self.report(violation));
+            self.result.unchecked.extend(unchecked);
+        }
+        Ok(())
+    }
+
+    /// Takes one step, and checks the cluster with the step's faults and after them.
+    async fn take(&mut self, step: &Step) -> Result<()> {
+        self.note(format!("STEP {step}"));
+        (self.ledger.step_began_ms, self.ledger.before_step) = (wall::now(), self.latest.clone());
+        self.env.topology.servers.iter().try_for_each(|server| server.preserve_binlogs())?;
+        let (last, earlier) = step.actions.split_last().expect("a step has an action");
+        for action in earlier {
+            self.act(action, None).await?;
+            sleep(if matches!(action, Action::Fault(Fault::Lag, _)) { LAG } else { BETWEEN_ACTIONS }).await;
+        }
+        if step.second_fault.is_none() && is_failure_of_primary(last) && self.latest.writes_flow {
+            self.observe(Depth::UnderLoad).await;
+            let readiness = self.latest.status.as_ref().map(|status| status.readiness.clone());
+            self.note(format!("readiness: {readiness:?}"));
+            self.ledger.prediction =
+                readiness.map(|it| Prediction { primary: self.env.primary, readiness: it });
+        }
+        self.act(last, step.second_fault.as_ref()).await?;
+        self.settle(AFTER_EACH_STEP, Depth::UnderLoad).await;
+        self.ledger.prediction = None;
+        let is_refused = self.latest.primary().is_some_and(|primary| primary.is_down);
+        self.result.refused_failovers += usize::from(is_refused);
+        if !matches!(last, Action::Revive | Action::Release) {
+            self.result.ended_in_refusal = is_refused;
+        }
+        if !self.has_found_enough() && self.lift()? {
+            self.settle(AFTER_EACH_STEP, Depth::UnderLoad).await;
+        }
+        // The operator on call brings the servers back, if writes are still off.
+        let is_outage = !self.latest.writes_flow && self.ledger.read_only_since_ms.is_none();
+        if (is_outage || !self.has_quorum()) && !self.has_found_enough() && self.revive().await? {
+            self.settle(AFTER_EACH_STEP, Depth::UnderLoad).await;
+        }
+        Ok(())
+    }
+
+    async fn act(&mut self, action: &Action, second_fault: Option<&(Moment, Action)>) -> Result<()> {
+        let second = match second_fault {
+            Some((moment, Action::Fault(fault, targets))) => {
+                Some((*moment, *fault, targets, self.victims(targets).await, self.follow_events()?))
+            }
+            _ => None,
+        };
+        let this = &*self;
+        let second = async {
+            let Some((moment, fault, targets, mut victims, events)) = second else { return Ok(()) };
+            let Some(named) = events.wait_for(moment).await else { return Ok(()) };
+            if moment != Moment::Started && *targets == [Target::Candidate] {
+                victims.servers =
+                    this.env.topology.servers.iter().filter(|it| it.address() == named).cloned().collect();
+            }
+            this.inject(fault, victims).await
+        };
+        let first = async {
+            match action {
+                Action::Command(words) => return this.command(words, second_fault.is_some()).await.map(Some),
+                Action::Fault(fault, targets) => this.inject(*fault, this.victims(targets).await).await?,
+                Action::Revive => drop(this.revive().await?),
+                Action::Release => {}
+            }
+            if matches!(action, Action::Fault(Fault::Report, _)) {
+                this.migrate().await;
+            }
+            Ok(None)
+        };
+        let (outcome, ()) = tokio::try_join!(first, second)?;
+        outcome.into_iter().for_each(|outcome| self.record(outcome));
+        if *action == Action::Release {
+            self.ledger.read_only_since_ms = None;
+            for words in std::mem::take(&mut self.releases).into_iter().rev() {
+                let outcome = self.command(&words, false).await?;
+                if !outcome.is_done && words[0] == "read-only" {
+                    self.ledger.read_only_since_ms = Some(f64::INFINITY);
+                }
+                self.record(outcome);
+            }
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, outcome: commands::Outcome) {
+        self.result.commands += 1;
+        match outcome.is_done {
+            true => self.record_command(&outcome.args),
+            false => self.result.refused_commands += 1,
+        }
+        outcome.violation.into_iter().for_each(|violation| self.report(violation));
+    }
+
+    /// Takes a snapshot, and adds to the ledger what it shows.
+    async fn observe(&mut self, depth: Depth) {
+        let previous = std::mem::take(&mut self.latest.events);
+        self.latest = self.snapshot(depth).await;
+        let (now, ledger) = (&mut self.latest, &mut self.ledger);
+        // A node that is behind returns fewer events.
+        if now.events.len() < previous.len() {
+            now.events = previous;
+        }
+        let published =
+            now.events.iter().filter(|it| it.kind == "published" && it.time_ms >= ledger.step_began_ms);
+        let primaries = published.filter_map(|event| now.at(event.server.as_ref()?)).chain(now.primary());
+        ledger.primaries.extend(primaries.map(|server| server.number));
+        ledger.primaries.dedup();
+        self.env.primary = now.primary().map_or(self.env.primary, |primary| primary.number);
+        if now.status.as_ref().is_some_and(|status| status.recovery.is_none()) {
+            ledger
+                .edges
+                .extend(now.servers.iter().filter_map(|server| Some((server.number, server.source()?))));
+        }
+        let unmatchable = now.status.iter().flat_map(|status| &status.readiness.unmatchable);
+        ledger.unmatchable.extend(unmatchable.filter_map(|address| Some(now.at(address)?.number)));
+        {
+            let injected = self.injected.borrow();
+            (ledger.outages, ledger.lagging) = (injected.outages.clone(), injected.lagging.clone());
+            ledger.changed_locally = &injected.written | &injected.drifted;
+            ledger.drifted_tables = injected.drifted.iter().map(|_| DRIFT_TABLE.to_owned()).collect();
+        }
+        self.count_losses().await;
+    }
+
+    /// Watches the cluster until no check fails, and reports what still fails when the time is up. A violation that
+    /// was reported before is not waited for again.
+    async fn settle(&mut self, checks: &[Check], depth: Depth) {
+        self.last_action = Instant::now();
+        loop {
+            sleep(POLL_INTERVAL).await;
+            self.observe(depth).await;
+            let now = &self.latest;
+            let violations = checks.iter().flat_map(|check| check(now, &self.ledger));
+            let violations: Vec<Violation> = violations.filter(|it| !self.result.has(it)).collect();
+            let status = now.status.as_ref();
+            let is_busy = status.is_none_or(|it| it.recovery.is_some())
+                || !now.writes_flow && self.ledger.read_only_since_ms.is_none();
+            let silent = now.servers.iter().find(|server| !server.is_down && server.facts.is_none());
+            let unread = match silent {
+                Some(server) => Some(format!("{server} runs, but could not be read")),
+                None => {
+                    (status.is_none() && now.has_quorum).then(|| "`quorate status` could not be read".into())
+                }
+            };
+            let watch_for = match depth {
+                _ if !violations.is_empty() || unread.is_some() => SETTLE_WITHIN,
+                Depth::AtRest => Duration::ZERO,
+                Depth::UnderLoad if is_busy => WATCH_OUTAGE,
+                Depth::UnderLoad => WATCH_AT_LEAST,
+            };
+            let is_in_cooldown =
+                status.is_some_and(|it| it.paused.iter().any(|it| it.reason == "CLUSTER_BLOCKED"));
+            let elapsed = self.last_action.elapsed();
+            if is_in_cooldown && now.has_quorum && elapsed < SETTLE_WITHIN {
+                let _ = self.quorate(&["ack", "--cluster", CLUSTER, "--comment", "seen"]).await;
+            } else if elapsed >= watch_for {
+                self.result.unchecked.extend(unread.map(|what| format!("step {}: {what}", self.step)));
+                return violations.into_iter().for_each(|violation| self.report(violation));
+            }
+        }
+    }
+
+    /// Waits until a node has probed every server, so that the first commands are not refused for that.
+    async fn wait_until_probed(&mut self) {
+        let began = Instant::now();
+        while began.elapsed() < WATCH_OUTAGE {
+            sleep(POLL_INTERVAL).await;
+            self.observe(Depth::UnderLoad).await;
+            let now = &self.latest;
+            if now.servers.iter().all(|server| now.member(server).is_some_and(|member| member.live.is_some()))
+            {
+                return;
+            }
+        }
+    }
+
+    /// Pauses the applications, and compares the servers.
+    async fn inspect_at_rest(&mut self) {
+        self.note("the applications pause".into());
+        // Commits that hang have reached replicas, but are not visible on the primary yet.
+        let is_writable =
+            self.latest.primary().and_then(|it| it.facts.as_ref()).is_some_and(|it| it.is_writable);
+        let checks = if is_writable && !self.latest.writes_flow { &AT_REST[1..] } else { AT_REST };
+        self.env.client().pause_writes(true).await;
+        let _ = self.env.primary().app(READ_TIMEOUT).exec("UPDATE app.control SET is_open=FALSE").await;
+        self.settle(checks, Depth::AtRest).await;
+    }
+
+    fn is_anything_down(&self) -> bool {
+        let (servers, nodes) = (&self.env.topology.servers, &self.env.group.nodes);
+        servers.iter().any(|server| !server.is_running()) || nodes.iter().any(|node| !node.is_running())
+    }
+
+    /// Returns whether writes are off although everything is up, so that further steps would show nothing.
+    fn is_stuck(&self) -> bool {
+        !self.latest.writes_flow && self.releases.is_empty()
+    }
+
+    fn has_found_enough(&self) -> bool {
+        self.result.findings.iter().any(|finding| Some(&finding.violation.kind) == self.until.as_ref())
+    }
+
+    fn report(&mut self, violation: Violation) {
+        self.note(format!("VIOLATION {}: {}", violation.kind, violation.text));
+        for problem in self.latest.status.iter().flat_map(|status| &status.problems) {
+            self.note(format!("  problem {}: {}", problem.code, problem.text));
+        }
+        self.result.findings.push(Finding { step: self.step, violation });
+    }
+
+    fn note(&self, text: String) {
+        self.journal.borrow_mut().push((wall::now(), text));
+    }
+
+    /// Writes the harness's actions between Quorate's events, and the recoveries.
+    async fn save_journal(&self, dir: &Path) -> Result<()> {
+        let mut lines = self.journal.take();
+        let events = self.latest.events.iter().filter(|event| event.kind != "verdict");
+        lines.extend(events.map(|it| {
+            (it.time_ms, format!("    {} {}: {}", it.kind, it.server.as_deref().unwrap_or("-"), it.text))
+        }));
+        lines.sort_by(|a, b| a.0.total_cmp(&b.0));
+        let first_ms = lines.first().map_or(0.0, |(at_ms, _)| *at_ms);
+        let text: String =
+            lines.iter().map(|(at_ms, text)| format!("{:7.3} {text}\n", (at_ms - first_ms) / 1e3)).collect();
+        let servers = self.env.topology.servers.iter().map(|server| format!("{server}\n"));
+        std::fs::write(dir.join("journal.txt"), servers.collect::<String>() + &text)?;
+        let (_, recoveries, _) = self.run_quorate(&["--stale", "recoveries"]).await?;
+        Ok(std::fs::write(dir.join("recoveries.json"), recoveries)?)
+    }
+}
+
+/// Returns whether an action is the lasting failure of the primary alone, which is what readiness predicts.
+fn is_failure_of_primary(action: &Action) -> bool {
+    let Action::Fault(fault, targets) = action else { return false };
+    let lasts =
+        matches!(fault, Fault::Kill | Fault::Shutdown | Fault::Freeze | Fault::Isolate | Fault::Partition);
+    lasts && *targets == [Target::Primary]
+}

@@ -1,0 +1,148 @@
+//! Runs the operator's `quorate` commands, each after its dry run, and remembers what they hold.
+
+use super::Run;
+use crate::{
+    group::{PLANNED_CHANGES, SWITCHOVER_ATTEMPTS},
+    shops::{
+        check::{
+            Violation,
+            predictions::{self, Answer},
+        },
+        story::{CLUSTER, Target},
+    },
+    wall,
+};
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+/// The time in seconds after which the operator gives up waiting for a command.
+const COMMAND_TIMEOUT: &str = "60";
+const EXIT_USAGE: i32 = 2;
+/// The commands that have no `--dry-run`.
+const WITHOUT_DRY_RUN: [&str; 6] =
+    ["downtime", "maintenance", "recoveries-enabled", "promotion-rule", "nodes", "ack"];
+/// Reasons that describe the moment rather than the cluster, so that a dry run cannot foresee them.
+const MOMENTARY: [&str; 5] = ["LONG_STATEMENT", "NO_LEADER", "NO_QUORUM", "FATE_UNKNOWN", "NO_ANSWER"];
+
+impl Run<'_> {
+    /// Runs `quorate --json` against the nodes that can be reached, and returns its exit code and both outputs.
+    pub(super) async fn run_quorate(&self, args: &[&str]) -> Result<(i32, String, String)> {
+        let (program, flags) = self.env.group.client();
+        let mut command = std::process::Command::new("timeout");
+        command.args(["-k", "1", COMMAND_TIMEOUT]).arg(program).args(flags).arg("--json").args(args);
+        command.stdin(std::process::Stdio::null());
+        let output = tokio::task::spawn_blocking(move || command.output()).await?.context("run quorate")?;
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        Ok((output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr)))
+    }
+
+    /// Runs a command and notes its result in the journal.
+    pub(super) async fn quorate(&self, args: &[&str]) -> Result<Answer> {
+        let (code, stdout, stderr) = self.run_quorate(args).await?;
+        let output: Value = serde_json::from_str(&stdout).unwrap_or_default();
+        let error: Value =
+            stderr.lines().find_map(|line| serde_json::from_str(line).ok()).unwrap_or_default();
+        let read = |it: &Value| Some((it["reason"].as_str()?.to_owned(), it["text"].as_str()?.to_owned()));
+        let refusal = match code {
+            0 => read(&output["blocked_by"][0]),
+            _ => read(&error["error"])
+                .or_else(|| Some(("NO_ANSWER".into(), format!("exit code {code}: {stderr}")))),
+        };
+        let result = refusal.as_ref().map_or("done".into(), |(reason, text)| format!("{reason}: {text}"));
+        ensure!(code != EXIT_USAGE, "`quorate {}` is no valid command: {result}", args.join(" "));
+        self.note(format!("quorate {}: {result}", args.join(" ")));
+        Ok(Answer { refusal, output })
+    }
+
+    /// Runs a command of the story. Its dry run must agree with it, unless a second fault may intervene.
+    pub(super) async fn command(&self, words: &[String], is_disturbed: bool) -> Result<Outcome> {
+        let mut args = Vec::new();
+        for word in words {
+            args.push(match Target::parse(word).filter(|target| !target.is_node()) {
+                Some(target) => self.servers(target).await[0].address(),
+                None => word.clone(),
+            });
+        }
+        let borrowed: Vec<&str> = args.iter().map(String::as_str).collect();
+        let group = &self.env.group;
+        if PLANNED_CHANGES.contains(&borrowed[0]) {
+            group.long_transactions.suspend().await;
+        }
+        let is_momentary =
+            |answer: &Answer| answer.refusal.as_ref().is_some_and(|it| MOMENTARY.contains(&&*it.0));
+        let mut attempts = 1..SWITCHOVER_ATTEMPTS;
+        let (plan, run) = loop {
+            let plan = match WITHOUT_DRY_RUN.contains(&borrowed[0]) {
+                true => None,
+                false => Some(self.quorate(&[&borrowed[..], &["--dry-run"]].concat()).await?),
+            };
+            let run = self.supervised(&borrowed).await?;
+            if run.refusal.as_ref().is_none_or(|it| it.0 != MOMENTARY[0]) || attempts.next().is_none() {
+                break (plan, run);
+            }
+        };
+        group.long_transactions.resume();
+        let plan = plan.filter(|plan| !is_disturbed && !is_momentary(plan) && !is_momentary(&run));
+        let violation =
+            plan.and_then(|plan| predictions::dry_run(&self.latest, &words.join(" "), &plan, &run));
+        Ok(Outcome { args, is_done: run.refusal.is_none(), violation })
+    }
+
+    /// Runs a command. During a reseed, it also restarts the recipient as systemd would.
+    async fn supervised(&self, args: &[&str]) -> Result<Answer> {
+        let servers = &self.env.topology.servers;
+        let recipient =
+            servers.iter().find(|it| args[0] == "reseed" && args.contains(&it.address().as_str()));
+        match recipient
+            .filter(|server| server.is_running())
+            .zip(self.env.group.node_spec().database_hosts.as_ref())
+        {
+            Some((recipient, hosts)) => hosts.supervise(&self.env, recipient, self.quorate(args)).await,
+            None => self.quorate(args).await,
+        }
+    }
+
+    /// Records in the ledger what a successful command has asked for, and how to release it.
+    pub(super) fn record_command(&mut self, args: &[String]) {
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        let number = |address: &str| self.latest.at(address).map(|server| server.number).unwrap_or_default();
+        let release = match args[..] {
+            ["replica", "stop", server] => {
+                self.ledger.stopped.insert(number(server));
+                format!("replica start {server}")
+            }
+            ["detach", server] => {
+                self.ledger.stopped.insert(number(server));
+                format!("attach {server}")
+            }
+            ["replica", "start" | "restart", server] | ["attach" | "reseed", server, ..] => {
+                self.ledger.stopped.remove(&number(server));
+                return;
+            }
+            ["read-only", "on", server] if self.latest.primary().is_some_and(|it| it.address == server) => {
+                self.ledger.read_only_since_ms.get_or_insert(wall::now());
+                "read-only off primary".into()
+            }
+            ["drain", server, ..] => format!("return {server}"),
+            ["downtime", server, "--for", ..] => format!("downtime {server} --end"),
+            ["maintenance", _, "--for", ..] => format!("maintenance {CLUSTER} --end"),
+            ["recoveries-enabled", "off", ..] => "recoveries-enabled on".into(),
+            ["pair", _] => return self.ledger.is_paired = true,
+            ["delay", server, _] => {
+                let given =
+                    self.ledger.given.get_mut(&number(server)).and_then(|given| given.channel.as_mut());
+                return given.into_iter().for_each(|options| drop(options.remove("SQL_Delay")));
+            }
+            _ => return,
+        };
+        self.releases.push(release.split(' ').map(Into::into).collect());
+    }
+}
+
+/// The result of a command of the story.
+pub struct Outcome {
+    /// Its arguments, with the targets' addresses.
+    pub args: Vec<String>,
+    pub is_done: bool,
+    pub violation: Option<Violation>,
+}

@@ -1,0 +1,252 @@
+//! Takes a snapshot: reads every server as root, and asks Quorate for its status and events.
+
+use super::Run;
+use crate::{
+    check::evidence::Event,
+    flavor::Flavor,
+    gather,
+    server::Server,
+    shops::{
+        applications::LOCAL_WRITES_TABLE,
+        snapshot::{Channel, Facts, Options, ServerState, Snapshot, Status},
+        story::CLUSTER,
+    },
+    sql::{Db, NamedRow, dialect::ReplicaStatus},
+    wall,
+};
+use anyhow::Result;
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// Writes flow if one was acknowledged this recently.
+const RECENT: Duration = Duration::from_millis(1_500);
+/// The columns of the replica status that are options, without the prefix `Source_` or `Master_`.
+const OPTION_COLUMNS: [&str; 12] = [
+    "User",
+    "Bind",
+    "Connect_Retry",
+    "Retry_Count",
+    "SSL_Allowed",
+    "SQL_Delay",
+    "Auto_Position",
+    "Using_Gtid",
+    "Channel_Name",
+    "Connection_name",
+    "Replicate_Ignore_Table",
+    "Parallel_Mode",
+];
+/// The options that MySQL 8 shows only in `performance_schema`.
+const FURTHER_OPTIONS: &str = "SELECT CHANNEL_NAME, COMPRESSION_ALGORITHM, GTID_ONLY, PRIVILEGE_CHECKS_USER, \
+    REQUIRE_ROW_FORMAT FROM performance_schema.replication_connection_configuration \
+    JOIN performance_schema.replication_applier_configuration USING (CHANNEL_NAME)";
+
+/// How much a snapshot reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    UnderLoad,
+    /// Also the tables' checksums and the variables.
+    AtRest,
+}
+
+impl Run<'_> {
+    pub(super) async fn snapshot(&mut self, depth: Depth) -> Snapshot {
+        let (status, events) = tokio::join!(self.status(), self.events());
+        let servers = self.env.topology.servers.clone();
+        let addresses: Vec<String> = servers.iter().map(|server| server.address()).collect();
+        let primary =
+            status.as_ref().and_then(|it| addresses.iter().position(|a| Some(a) == it.primary.as_ref()));
+        let acks = self.env.client.as_ref().map(|client| client.acks()).unwrap_or_default();
+        let since = self.last_action.max(Instant::now() - RECENT);
+        let is_down: Vec<bool> = servers.iter().map(|server| self.is_down(server)).collect();
+        let writes_flow = primary.is_some_and(|at| {
+            !is_down[at] && acks.iter().any(|ack| ack.server == at + 1 && ack.sent >= since)
+        });
+        let pool_writes =
+            self.applications.as_ref().and_then(|it| it.last_pool_write()).map(|at| at >= since);
+        let required = (!writes_flow && depth == Depth::UnderLoad).then(|| self.required_writes());
+
+        let reader = Reader { addresses: &addresses, depth, required: required.as_ref() };
+        let read = async |(server, db): (&std::sync::Arc<Server>, &mut Db)| {
+            let is_down = is_down[server.number - 1];
+            let facts = if is_down { None } else { reader.facts(server, db).await.ok() };
+            ServerState { number: server.number, address: server.address(), is_down, facts }
+        };
+        let mut states = join_all(servers.iter().zip(&mut self.sessions).map(read)).await;
+        if let Some(at) = primary.filter(|at| states[*at].facts.is_some()) {
+            // The primary is read again, so that what a replica has just received from it is not errant.
+            let of_primary = gtids(self.env.topology.flavor, &mut self.sessions[at]).await.ok().flatten();
+            for facts in states.iter_mut().filter_map(|state| state.facts.as_mut()) {
+                let sets = facts.gtids.as_ref().zip(of_primary.as_ref());
+                facts.has_errant_gtids = sets.map(|(own, primary)| !is_subset(own, primary));
+            }
+        }
+        Snapshot {
+            servers: states,
+            status,
+            events,
+            has_quorum: self.has_quorum(),
+            writes_flow,
+            pool_writes,
+            last_write_ms: acks.iter().map(|ack| ack.sent).max().map_or(0.0, wall::unix_ms),
+        }
+    }
+
+    async fn status(&self) -> Option<Status> {
+        // Without a leader, the command fails and still prints what the node knows.
+        let (_, stdout, _) = self.run_quorate(&["--timeout", "3s", "status", CLUSTER]).await.ok()?;
+        let mut status: serde_json::Value = serde_json::from_str(&stdout).ok()?;
+        serde_json::from_value(status.pointer_mut("/clusters/0")?.take()).ok()
+    }
+
+    async fn events(&self) -> Vec<Event> {
+        let args = ["--timeout", "3s", "--stale", "events", "--from", "0", "--limit", "10000"];
+        let stdout = self.run_quorate(&args).await.map(|(_, stdout, _)| stdout).unwrap_or_default();
+        stdout.lines().filter_map(|line| Event::read(&serde_json::from_str(line).ok()?)).collect()
+    }
+
+    /// Returns the ids of the acknowledged writes that no earlier failover has lost.
+    fn required_writes(&self) -> BTreeSet<i64> {
+        self.acknowledged().iter().map(|ack| ack.id).filter(|id| !self.lost.contains(id)).collect()
+    }
+}
+
+/// Returns the ids of the clients' rows and DDL statements on a server.
+pub async fn held_writes(server: &Server) -> Result<BTreeSet<i64>> {
+    Ok(&gather::ids(server).await? | &gather::ddl_ids(server).await?)
+}
+
+struct Reader<'a> {
+    addresses: &'a [String],
+    depth: Depth,
+    /// The writes to look for.
+    required: Option<&'a BTreeSet<i64>>,
+}
+
+impl Reader<'_> {
+    async fn facts(&self, server: &Server, db: &mut Db) -> Result<Facts> {
+        let flavor = server.flavor();
+        let wanted = match self.depth {
+            Depth::AtRest => "",
+            Depth::UnderLoad => {
+                " WHERE Variable_name RLIKE '^(log_bin|log_slave_updates|event_scheduler|rpl_semi_sync_.*)$'"
+            }
+        };
+        let rows = db.named_rows(&format!("SHOW GLOBAL VARIABLES{wanted}")).await?;
+        let variables: Options =
+            rows.iter().map(|row| (cell(row, "Variable_name"), cell(row, "Value"))).collect();
+        let is_on = |name: &str| variables.get(name).is_some_and(|value| value == "ON");
+        let count =
+            variables.iter().find(|(name, _)| name.starts_with("rpl_semi_sync_") && name.ends_with("_count"));
+        let waits = is_on("rpl_semi_sync_source_enabled") || is_on("rpl_semi_sync_master_enabled");
+        let events =
+            db.column("SELECT EVENT_NAME FROM information_schema.EVENTS WHERE STATUS='ENABLED'").await?;
+        let origins = db.column(&format!("SELECT server FROM {LOCAL_WRITES_TABLE}")).await?;
+        let logs_updates = is_on("log_bin") && is_on("log_slave_updates");
+        Ok(Facts {
+            is_writable: db.value(flavor.read_only_query()).await?.is_some_and(|value| value == "0"),
+            logs_updates,
+            acks_needed: if waits { count.and_then(|(_, value)| value.parse().ok()).unwrap_or(1) } else { 0 },
+            gtids: gtids(flavor, db).await?,
+            has_errant_gtids: None,
+            channels: self.channels(flavor, db).await?,
+            running_events: if is_on("event_scheduler") { events.len() } else { 0 },
+            local_writes_of: origins.iter().filter_map(|number| number.parse().ok()).collect(),
+            has_every_write: match self.required {
+                Some(required) => required.is_subset(&held_writes(server).await?),
+                None => false,
+            },
+            checksums: if self.depth == Depth::AtRest { checksums(db).await? } else { BTreeMap::new() },
+            variables: if self.depth == Depth::AtRest { variables } else { Options::new() },
+        })
+    }
+
+    async fn channels(&self, flavor: Flavor, db: &mut Db) -> Result<Vec<Channel>> {
+        let further = match flavor {
+            // MySQL 5.7 lacks these options.
+            Flavor::Mysql => db.named_rows(FURTHER_OPTIONS).await.unwrap_or_default(),
+            Flavor::Mariadb => Vec::new(),
+        };
+        let channel = |row: &NamedRow| {
+            let status = ReplicaStatus::read(row);
+            let short =
+                |name: &str| name.trim_start_matches("Source_").trim_start_matches("Master_").to_owned();
+            let shown = row.keys().filter(|name| OPTION_COLUMNS.contains(&short(name).as_str()));
+            let mut options: Options = shown.map(|name| (short(name), cell(row, name))).collect();
+            for own in further.iter().filter(|it| cell(it, "CHANNEL_NAME") == status.channel) {
+                options.extend(
+                    own.keys().filter(|it| *it != "CHANNEL_NAME").map(|it| (it.clone(), cell(own, it))),
+                );
+            }
+            Channel {
+                source: self.addresses.iter().position(|address| *address == status.source).map(|at| at + 1),
+                receiver_runs: status.receiver == "Yes",
+                applier_runs: status.applier == "Yes",
+                applier_failed: status.applier != "Yes" && cell(row, "Last_SQL_Errno") != "0",
+                error: status.error,
+                is_delayed: cell(row, "SQL_Delay") != "0",
+                ignored_tables: cell(row, "Replicate_Ignore_Table")
+                    .split_terminator(',')
+                    .map(Into::into)
+                    .collect(),
+                options,
+            }
+        };
+        Ok(db.named_rows(flavor.replica_status()).await?.iter().map(channel).collect())
+    }
+}
+
+fn cell(row: &NamedRow, name: &str) -> String {
+    row.get(name).cloned().flatten().unwrap_or_default()
+}
+
+async fn checksums(db: &mut Db) -> Result<BTreeMap<String, String>> {
+    let query = "SELECT CONCAT('app.', TABLE_NAME) FROM information_schema.TABLES WHERE TABLE_SCHEMA='app'";
+    let tables = db.column(query).await?.join(", ");
+    let rows = db.named_rows(&format!("CHECKSUM TABLE {tables}")).await?;
+    Ok(rows.iter().map(|row| (cell(row, "Table"), cell(row, "Checksum"))).collect())
+}
+
+async fn gtids(flavor: Flavor, db: &mut Db) -> Result<Option<String>> {
+    let query = match flavor {
+        Flavor::Mysql => "SELECT IF(@@global.gtid_mode='ON', @@global.gtid_executed, NULL)",
+        Flavor::Mariadb => "SELECT @@global.gtid_binlog_state",
+    };
+    Ok(db.value(query).await?)
+}
+
+/// Returns whether `other` has every GTID of `own`. Both are MySQL's GTID sets or MariaDB's binlog states.
+fn is_subset(own: &str, other: &str) -> bool {
+    let other = intervals(other);
+    let is_held = |(origin, first, last): &(&str, u64, u64)| {
+        other.iter().any(|(its_origin, from, to)| its_origin == origin && from <= first && last <= to)
+    };
+    intervals(own).iter().all(is_held)
+}
+
+fn intervals(gtids: &str) -> Vec<(&str, u64, u64)> {
+    let mut intervals = Vec::new();
+    for part in gtids.split(',').map(str::trim) {
+        if let Some((uuid, ranges)) = part.split_once(':') {
+            let bounds = ranges.split(':').map(|range| range.split_once('-').unwrap_or((range, range)));
+            intervals.extend(
+                bounds.filter_map(|(first, last)| Some((uuid, first.parse().ok()?, last.parse().ok()?))),
+            );
+        } else if let Some((origin, last)) = part.rsplit_once('-') {
+            intervals.extend(last.parse().ok().map(|last| (origin, 1, last)));
+        }
+    }
+    intervals
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_subset;
+
+    #[test]
+    fn gtids_of_both_flavours_are_compared() {
+        assert!(is_subset("a-1:1-5,\nb-2:3", "a-1:1-9,\nb-2:1:3-4") && is_subset("", "a-1:1"));
+        assert!(!is_subset("a-1:1-5", "a-1:1-2:4-9") && !is_subset("b-2:1", "a-1:1"));
+        assert!(is_subset("0-101-7", "0-101-9,0-102-12") && !is_subset("0-101-10", "0-101-9,0-102-12"));
+    }
+}

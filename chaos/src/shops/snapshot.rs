@@ -1,0 +1,320 @@
+//! What the checks judge: the servers as they are, what Quorate says about them, and the harness's ledger.
+//!
+//! Nothing here says what was drawn. A server's filters and delay, for example, are read from the server.
+
+use crate::check::evidence::Event;
+use serde::Deserialize;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The options of a server or a channel, by name.
+pub type Options = BTreeMap<String, String>;
+
+/// The cluster at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    /// In order of their numbers.
+    pub servers: Vec<ServerState>,
+    /// The cluster in `quorate status`; `None` if no node responded.
+    pub status: Option<Status>,
+    pub events: Vec<Event>,
+    /// Whether a majority of the nodes runs, and is connected to each other and to the servers.
+    pub has_quorum: bool,
+    /// Whether the primary that Quorate names has just acknowledged a client's write.
+    pub writes_flow: bool,
+    /// Whether a connection pool has just written; `None` if there is none.
+    pub pool_writes: Option<bool>,
+    /// When the newest acknowledged write was sent.
+    pub last_write_ms: f64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ServerState {
+    pub number: usize,
+    pub address: String,
+    /// Whether it is dead, frozen or cut off from the nodes.
+    pub is_down: bool,
+    /// `None` if it is down or did not respond.
+    pub facts: Option<Facts>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    pub is_writable: bool,
+    /// Whether it writes what it applies to a binlog.
+    pub logs_updates: bool,
+    /// How many acknowledgements its commits wait for; 0 without semi-sync.
+    pub acks_needed: usize,
+    /// Its executed GTIDs; `None` if they are off.
+    pub gtids: Option<String>,
+    /// Whether it has GTIDs that the primary lacks; `None` if that cannot be told.
+    pub has_errant_gtids: Option<bool>,
+    pub channels: Vec<Channel>,
+    /// The number of scheduled events that are enabled, if the scheduler runs.
+    pub running_events: usize,
+    /// The servers whose local writes it holds.
+    pub local_writes_of: BTreeSet<usize>,
+    /// Whether it has every acknowledged write that no earlier failover has lost. Read only while no writes flow.
+    pub has_every_write: bool,
+    /// The checksum of each table. Read only while the applications are paused.
+    pub checksums: BTreeMap<String, String>,
+    /// Its global variables. Read only while the applications are paused.
+    pub variables: Options,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Channel {
+    /// The number of its source; `None` for a server outside the cluster.
+    pub source: Option<usize>,
+    pub receiver_runs: bool,
+    pub applier_runs: bool,
+    pub applier_failed: bool,
+    pub error: String,
+    pub is_delayed: bool,
+    pub ignored_tables: Vec<String>,
+    pub options: Options,
+}
+
+/// The keys of a cluster in `quorate status --json` that the checks read.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct Status {
+    pub primary: Option<String>,
+    pub durability: Durability,
+    pub tree: Vec<Member>,
+    pub problems: Vec<Problem>,
+    pub recovery: Option<u64>,
+    pub paused: Vec<Obstacle>,
+    pub readiness: Readiness,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct Durability {
+    pub mode: String,
+    pub acks: usize,
+    pub ackers: Vec<String>,
+    pub across_datacenters: bool,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct Member {
+    pub address: String,
+    pub source: Option<String>,
+    pub state: String,
+    pub datacenter: Option<String>,
+    pub promotion_rule: Option<String>,
+    pub downtime: Option<Value>,
+    pub live: Option<Live>,
+    pub replicas: Vec<Member>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct Live {
+    pub fresh: bool,
+    pub receiver: Option<String>,
+    pub applier_running: Option<bool>,
+    pub gtid_ahead: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct Problem {
+    pub code: String,
+    pub severity: String,
+    pub server: Option<String>,
+    pub text: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct Readiness {
+    pub ready: bool,
+    pub obstacles: Vec<Obstacle>,
+    pub unmatchable: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct Obstacle {
+    pub reason: String,
+    pub severity: Option<String>,
+}
+
+/// A time in which a server was dead, frozen or cut off.
+#[derive(Clone, Copy, Debug)]
+pub struct Outage {
+    pub server: usize,
+    pub from_ms: f64,
+    /// Infinite while it lasts.
+    pub to_ms: f64,
+    /// Whether the process was only stopped.
+    pub is_pause: bool,
+}
+
+/// What Quorate said just before its primary failed.
+#[derive(Clone, Debug)]
+pub struct Prediction {
+    pub primary: usize,
+    pub readiness: Readiness,
+}
+
+/// The options that the shop gave to one server.
+#[derive(Clone, Debug, Default)]
+pub struct GivenOptions {
+    pub variables: Options,
+    /// Of its channel from another member; `None` for a server that had none.
+    pub channel: Option<Options>,
+}
+
+/// What the harness has done and seen so far.
+#[derive(Clone, Debug, Default)]
+pub struct Ledger {
+    /// When the current step began, and the cluster then.
+    pub step_began_ms: f64,
+    pub before_step: Snapshot,
+    pub prediction: Option<Prediction>,
+    pub outages: Vec<Outage>,
+    /// The servers that have been the primary, in that order.
+    pub primaries: Vec<usize>,
+    /// Each replica with each source that it has had.
+    pub edges: BTreeSet<(usize, usize)>,
+    /// Replicas that the operator has stopped or detached.
+    pub stopped: BTreeSet<usize>,
+    /// Replicas that are cut off from their source.
+    pub lagging: BTreeSet<usize>,
+    /// Since when the operator wants the primary to be read-only.
+    pub read_only_since_ms: Option<f64>,
+    /// Whether the operator has set up a co-primary pair.
+    pub is_paired: bool,
+    /// Servers on which an administrator has changed rows.
+    pub changed_locally: BTreeSet<usize>,
+    /// Tables in which an administrator has changed rows without logging it.
+    pub drifted_tables: BTreeSet<String>,
+    /// Replicas of which Quorate has said that a failover may leave them stopped.
+    pub unmatchable: BTreeSet<usize>,
+    /// For each recovery, the number of acknowledged writes that its new primary lacks.
+    pub losses: BTreeMap<u64, usize>,
+    pub given: BTreeMap<usize, GivenOptions>,
+    /// The number of scheduled events that the first primary ran.
+    pub given_events: usize,
+}
+
+impl Member {
+    fn find(&self, address: &str) -> Option<&Member> {
+        let below = || self.replicas.iter().find_map(|replica| replica.find(address));
+        (self.address == address).then_some(self).or_else(below)
+    }
+
+    pub fn is_in_service(&self) -> bool {
+        self.state == "normal"
+    }
+}
+
+impl Channel {
+    pub fn runs(&self) -> bool {
+        self.receiver_runs && self.applier_runs
+    }
+}
+
+impl ServerState {
+    /// Returns its channel from another member.
+    pub fn channel(&self) -> Option<&Channel> {
+        self.facts.as_ref()?.channels.iter().find(|channel| channel.source.is_some())
+    }
+
+    pub fn source(&self) -> Option<usize> {
+        self.channel()?.source
+    }
+
+    /// Returns whether its own settings let it pass every transaction on at once.
+    pub fn is_full_copy(&self) -> bool {
+        self.facts.as_ref().is_some_and(|facts| {
+            let is_plain =
+                |it: &Channel| it.source.is_some() && !it.is_delayed && it.ignored_tables.is_empty();
+            facts.logs_updates && facts.channels.iter().all(is_plain)
+        })
+    }
+}
+
+impl std::fmt::Display for ServerState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "server {}", self.number)
+    }
+}
+
+impl Snapshot {
+    pub fn server(&self, number: usize) -> &ServerState {
+        &self.servers[number - 1]
+    }
+
+    pub fn at(&self, address: &str) -> Option<&ServerState> {
+        self.servers.iter().find(|server| server.address == address)
+    }
+
+    /// Returns the server that Quorate names as the primary.
+    pub fn primary(&self) -> Option<&ServerState> {
+        self.at(self.status.as_ref()?.primary.as_ref()?)
+    }
+
+    pub fn is_primary(&self, server: &ServerState) -> bool {
+        self.primary().is_some_and(|primary| primary.number == server.number)
+    }
+
+    /// Returns all servers but the primary.
+    pub fn replicas(&self) -> impl Iterator<Item = &ServerState> {
+        self.servers.iter().filter(|server| !self.is_primary(server))
+    }
+
+    pub fn member(&self, server: &ServerState) -> Option<&Member> {
+        self.status.as_ref()?.tree.iter().find_map(|root| root.find(&server.address))
+    }
+
+    pub fn is_in_service(&self, server: &ServerState) -> bool {
+        self.member(server).is_some_and(Member::is_in_service)
+    }
+
+    pub fn is_in_downtime(&self, server: &ServerState) -> bool {
+        self.member(server).is_some_and(|member| member.downtime.is_some())
+    }
+
+    /// Returns whether a server is the primary, or replicates from it through running channels. The primary
+    /// itself may be down.
+    pub fn follows_primary(&self, server: &ServerState) -> bool {
+        let source =
+            |server: &&ServerState| Some(self.server(server.channel().filter(|it| it.runs())?.source?));
+        std::iter::successors(Some(server), source).take(self.servers.len()).any(|it| self.is_primary(it))
+    }
+
+    /// Returns whether an operator's choice or a cooldown forbids automatic recoveries.
+    pub fn is_suspended(&self) -> bool {
+        const SUSPENSIONS: [&str; 5] =
+            ["RECOVERIES_DISABLED", "MAINTENANCE", "DOWNTIME", "CLUSTER_BLOCKED", "FLEET_BREAKER"];
+        self.status
+            .iter()
+            .flat_map(|status| &status.paused)
+            .any(|it| SUSPENSIONS.contains(&it.reason.as_str()))
+    }
+
+    /// Returns whether the manual's conditions let a replica be promoted ("Who is promoted").
+    pub fn may_be_promoted(&self, server: &ServerState, ledger: &Ledger) -> bool {
+        let is_allowed = |it: &Member| it.is_in_service() && it.promotion_rule.as_deref() != Some("must_not");
+        // A recovery that is stuck may have changed the channel.
+        let sources = [self, &ledger.before_step].map(|it| it.servers.get(server.number - 1)?.source());
+        server.is_full_copy()
+            && self.primary().is_some_and(|primary| sources.contains(&Some(primary.number)))
+            && server.channel().is_none_or(|channel| !channel.applier_failed)
+            && self.member(server).is_some_and(is_allowed)
+            && !ledger.stopped.contains(&server.number)
+    }
+
+    /// Returns the events of one kind that are about a server.
+    pub fn events_about<'a>(
+        &'a self,
+        server: &'a ServerState,
+        kind: &'a str,
+    ) -> impl Iterator<Item = &'a Event> {
+        self.events.iter().filter(move |it| it.kind == kind && it.server.as_ref() == Some(&server.address))
+    }
+}
+
+impl Ledger {
+    pub fn last_outage(&self, server: usize) -> Option<&Outage> {
+        self.outages.iter().rfind(|outage| outage.server == server)
+    }
+}
