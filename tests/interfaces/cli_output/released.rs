@@ -32,7 +32,7 @@ const SAVED_COMMANDS: [(&str, &[&str]); 7] = [
 ];
 
 /// Keys whose values depend on the time, on live servers or on the fake node, and are therefore not compared.
-const VOLATILE_KEYS: [&str; 16] = [
+const VOLATILE_KEYS: [&str; 18] = [
     "live",
     "lag_s",
     "age_ms",
@@ -49,6 +49,8 @@ const VOLATILE_KEYS: [&str; 16] = [
     "paused",
     "against",
     "problem_list",
+    "readiness",
+    "datacenter_readiness",
 ];
 
 fn releases() -> Vec<PathBuf> {
