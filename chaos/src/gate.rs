@@ -49,6 +49,8 @@ enum Part {
     Live,
     /// The scenarios of scripts/chaos.list
     Chaos,
+    /// The most important live tests and scenarios
+    Core,
 }
 
 /// A job that has ended.

@@ -16,6 +16,8 @@ const PURE: [&str; 5] = ["quorate_core", "quorate_model", "logic", "model", "sim
 const SLOW: [&str; 4] = ["cli_daemon", "fuzz", "model", "raft"];
 /// The modules of the live tests that are jobs of their own, longest first. The rest is one more job.
 const LIVE_MODULES: [&str; 3] = ["executor", "fleet", "client"];
+/// The live jobs that `core` leaves out. One validates the simulation, and the other consists of whole scenarios.
+const LIVE_BEYOND_CORE: [&str; 2] = ["live fleet", "live client"];
 
 /// When a job runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +61,10 @@ pub fn list(parts: &[Part], seed: u16) -> Result<Vec<Job>> {
     for program in test_programs()? {
         let name = program.name.as_str();
         if name == "live" {
-            jobs.extend(live_jobs(&program).into_iter().filter(|_| parts.contains(&Part::Live)));
+            jobs.extend(live_jobs(&program).into_iter().filter(|job| {
+                parts.contains(&Part::Live)
+                    || parts.contains(&Part::Core) && !LIVE_BEYOND_CORE.contains(&job.name.as_str())
+            }));
         } else if parts.contains(&Part::Unit) || parts.contains(&Part::Quick) && !SLOW.contains(&name) {
             jobs.push(Job {
                 place: if PURE.contains(&name) { Place::Background } else { Place::First },
@@ -67,10 +72,10 @@ pub fn list(parts: &[Part], seed: u16) -> Result<Vec<Job>> {
             });
         }
     }
-    if parts.contains(&Part::Chaos) {
+    if parts.contains(&Part::Chaos) || parts.contains(&Part::Core) {
         let list = std::fs::read_to_string(paths::root().join("scripts/chaos.list"))?;
         let (program, directory) = (std::env::current_exe()?, paths::root().to_owned());
-        for (name, place) in scenarios(&list, seed) {
+        for (name, place) in scenarios(&list, seed, !parts.contains(&Part::Chaos)) {
             let args = name.split_whitespace().map(str::to_owned).collect();
             jobs.push(Job { name, place, program: program.clone(), args, directory: directory.clone() });
         }
@@ -127,22 +132,29 @@ fn live_jobs(program: &Job) -> Vec<Job> {
 
 /// Returns the arguments and the place of each run in the list. A line runs on both flavours unless it names one. The
 /// seed selects the variant, and is part of the job so that a retry does not get an easier one.
-fn scenarios(list: &str, seed: u16) -> Vec<(String, Place)> {
+///
+/// A line's comment may hold the tags `alone`, and `core` or `core-FLAVOR`.
+fn scenarios(list: &str, seed: u16, only_core: bool) -> Vec<(String, Place)> {
     let mut runs = Vec::new();
     for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let (line, is_alone) =
-            line.strip_suffix("# alone").map_or((line, false), |line| (line.trim_end(), true));
+        let (line, tags) = line.split_once(" # ").unwrap_or((line, ""));
+        let has_tag = |tag: &str| tags.split(' ').any(|found| found == tag);
+        let is_wanted = !only_core || has_tag("core");
         let needs_seed = line.starts_with("run ") && !line.contains("--seed");
         let line = if needs_seed { format!("{line} --seed {seed}") } else { line.to_owned() };
-        let place = |usual| if is_alone { Place::Last } else { usual };
-        for (flavor, usual) in [("--flavor mysql", Place::Mysql), ("--flavor mariadb", Place::Mariadb)] {
-            if line.contains(flavor) {
+        let place = |usual| if has_tag("alone") { Place::Last } else { usual };
+        for (flavor, usual) in [("mysql", Place::Mysql), ("mariadb", Place::Mariadb)] {
+            if !is_wanted && !has_tag(&format!("core-{flavor}")) {
+                continue;
+            }
+            let flag = format!("--flavor {flavor}");
+            if line.contains(&flag) {
                 runs.push((line.clone(), place(usual)));
             } else if !line.contains("--flavor") && !line.starts_with("fleet ") {
-                runs.push((format!("{line} {flavor}"), place(usual)));
+                runs.push((format!("{line} {flag}"), place(usual)));
             }
         }
-        runs.extend(line.starts_with("fleet ").then(|| (line.clone(), place(Place::Shared))));
+        runs.extend((is_wanted && line.starts_with("fleet ")).then(|| (line.clone(), place(Place::Shared))));
     }
     runs
 }
@@ -161,6 +173,18 @@ mod tests {
             ("run c --flavor mysql --seed 7", Place::Last),
             ("fleet --servers 9", Place::Shared),
         ];
-        assert_eq!(scenarios(list, 7), expected.map(|(line, place)| (line.to_owned(), place)));
+        assert_eq!(scenarios(list, 7, false), expected.map(|(line, place)| (line.to_owned(), place)));
+    }
+
+    #[test]
+    fn the_core_consists_of_the_tagged_runs() {
+        let list = "run a\nrun b # core\nrun c # core-mariadb alone\nfleet --servers 9";
+        let expected = [
+            ("run b --seed 7 --flavor mysql", Place::Mysql),
+            ("run b --seed 7 --flavor mariadb", Place::Mariadb),
+            ("run c --seed 7 --flavor mariadb", Place::Last),
+        ];
+        assert_eq!(scenarios(list, 7, true), expected.map(|(line, place)| (line.to_owned(), place)));
+        assert_eq!(scenarios(list, 7, false).len(), 7);
     }
 }
