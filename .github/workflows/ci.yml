@@ -23,11 +23,6 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
-      - name: Install the linters and Node.js
-        run: |
-          rustup component add clippy rustfmt
-          apt-get update -qq
-          apt-get install -y -qq --no-install-recommends nodejs npm
       - name: Lint, build and test
         run: .ci/run
 

@@ -1,4 +1,4 @@
-name: Simulation and mutants
+name: Nightly
 
 on:
   schedule:
@@ -9,6 +9,19 @@ permissions:
   contents: read
 
 jobs:
+  test:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    container:
+      # The tests unpack Debian 12's database packages.
+      image: rust:1.95-bookworm
+      # The chaos scenarios create network namespaces and nftables rules.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Run all tests and scenarios
+        run: .ci/run all
+
   seeds:
     runs-on: ubuntu-latest
     timeout-minutes: 240
@@ -31,4 +44,4 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Check that every mutant is caught
-        run: cargo chaos install && cargo chaos mutants
+        run: scripts/setup install live && cargo chaos install && cargo chaos mutants
