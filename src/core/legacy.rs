@@ -72,7 +72,7 @@ pub(crate) fn event_subject(entry: &AuditEntry) -> Option<EventSubject> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replicated::{Change, Command, State};
+    use crate::replicated::{Change, Command};
 
     #[test]
     fn the_events_of_earlier_releases_are_understood() {
@@ -91,7 +91,7 @@ mod tests {
             ),
             (EventKind::Maintenance, "operation 17 is planned", None),
         ] {
-            let (mut state, by) = (State::default(), String::new());
+            let (mut state, by) = (crate::samples::state(), String::new());
             let change = Change::Note { kind, cluster: None, server: None, text: text.into() };
             state.apply(1, &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by, request_id: None, change });
             assert_eq!(state.audit[0].subject(), subject, "{text}");

@@ -7,7 +7,10 @@ use crate::{
     agreement::DatedVerdict,
     analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
     plan::watermarks::{Watermark, Watermarks},
-    replicated::recovery::{Phase, Recovery, RecoveryKind},
+    replicated::{
+        recovery::{Phase, Recovery, RecoveryKind},
+        state::{FEATURE_LEVEL, State},
+    },
     structure::{
         Cluster, Member, MemberState,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
@@ -19,6 +22,18 @@ use quorate_model::{
     gtid::GtidSet,
     server::{ClusterId, Flavor, Identity, ServerId, Version},
 };
+
+/// Returns an empty state at the feature level that this build ships. `State::default()` is the state before the
+/// first log entry, and has level 1.
+pub fn state() -> State {
+    State { feature_level: FEATURE_LEVEL, ..State::default() }
+}
+
+/// Returns `level`, for a test that is about a group at a lower feature level than this build's.
+pub fn older_level(level: u32) -> u32 {
+    assert!(level < FEATURE_LEVEL, "level {level} is the current one, which fixtures have by default");
+    level
+}
 
 /// Returns the id of server `n`.
 pub fn id(n: u32) -> ServerId {

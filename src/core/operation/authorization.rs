@@ -156,7 +156,7 @@ mod tests {
                 ..samples::cluster(Flavor::MySql, 3)
             };
             let (clusters, orders) = ([(name.clone(), cluster)].into(), [(7, samples::order(3))].into());
-            let state = State { clusters, orders, ..State::default() };
+            let state = State { clusters, orders, ..samples::state() };
             all.each_ref().map(|authorization| authorization.is_valid(&state))
         };
         assert_eq!(validity(None, 1), [true, true, true, true, false]);

@@ -320,7 +320,7 @@ mod tests {
         let state = State {
             clusters: [(cluster.id.clone(), cluster)].into(),
             recoveries: [(5, recovery)].into(),
-            ..State::default()
+            ..samples::state()
         };
         (state, observation(vec![event("nightly", EventStatus::Running)], "ON"))
     }

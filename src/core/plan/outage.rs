@@ -186,7 +186,7 @@ mod tests {
         let gone = site(&[("a:1", false), ("b:1", false)], &[(3, false)]);
         let text = lost_alert("dc2", &gone);
         assert_eq!(text, "datacenter dc2 is lost: a:1, b:1 do not answer, nor does node 3");
-        let mut state = State::default();
+        let mut state = crate::samples::state();
         let mut report = |text: String| {
             state.audit.push_back(AuditEntry {
                 subject: None,

@@ -203,10 +203,11 @@ mod tests {
     };
     use quorate_model::{policy::Policy, server::Flavor};
 
-    /// Returns a healthy cluster `c` of three servers whose primary is server 1.
+    /// Returns a healthy cluster `c` of three servers whose primary is server 1. Each has been seen in its role.
     fn state() -> State {
-        let cluster = samples::cluster(Flavor::MySql, 3);
-        State { clusters: [(cluster.id.clone(), cluster)].into(), feature_level: 2, ..State::default() }
+        let mut cluster = samples::cluster(Flavor::MySql, 3);
+        cluster.starts.servers = (1..=3).map(|n| (samples::id(n), Default::default())).collect();
+        State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() }
     }
 
     /// Returns the facts of server 3 after a reboot: replicating, but writable.

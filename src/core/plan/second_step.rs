@@ -128,7 +128,7 @@ mod tests {
     fn state(ended: u64, by: &str, ago_ms: u64) -> State {
         let mut cluster = samples::cluster(Flavor::MySql, 3);
         (cluster.primary, cluster.epoch) = (Some(samples::id(2)), 2);
-        let mut state = State { log_time_ms: 100_000, ..State::default() };
+        let mut state = State { log_time_ms: 100_000, ..samples::state() };
         let end = |ending| Recovery {
             ending: Some(ending),
             ended_ms: Some(100_000 - ago_ms),

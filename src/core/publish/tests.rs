@@ -14,7 +14,7 @@ use quorate_model::{gtid::GtidSet, server::Flavor};
 
 /// Returns the state and the event after a failover from `db1` to `db2` in a cluster of three.
 fn state_after_failover() -> (State, AuditEntry) {
-    let mut state = State::default();
+    let mut state = samples::state();
     let mut cluster = samples::cluster(Flavor::MySql, 3);
     cluster.alias = Some("orders".into());
     let target = |n| samples::member(Flavor::MySql, n).target();

@@ -443,7 +443,7 @@ mod tests {
     #[test]
     fn filters_ban_servers_and_exclude_clusters() {
         let cluster = samples::cluster(Flavor::MySql, 3);
-        let mut state = State::default();
+        let mut state = samples::state();
         state.clusters.insert(cluster.id.clone(), cluster.clone());
         state.policy.never_promote = vec!["^db2".into()];
         assert_eq!(state.rule_of(&samples::id(2)), PromotionRule::MustNot);
@@ -465,7 +465,7 @@ mod tests {
         for (member, host) in cluster.members.values_mut().zip(hosts) {
             member.address = Address::new(host, 3306);
         }
-        let mut state = State::default();
+        let mut state = samples::state();
         state.clusters.insert(cluster.id.clone(), cluster);
         let found = |name: &str| state.find_server(name).map(|(_, member)| member.address.host.clone()).ok();
         assert_eq!(found("db2:3306").as_deref(), Some(hosts[1]));
@@ -485,7 +485,7 @@ mod tests {
             member.address = address.parse().unwrap();
         }
         cluster.alias = Some("orders".into());
-        let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+        let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() };
         let find = |name: &str| state.find_server(name).map(|(_, member)| member.address.to_string());
         for (name, index) in [("db1.example.com", 0), ("DB1", 0), ("[::1]", 3), ("orders:3306", 4)] {
             assert_eq!(find(name).as_deref(), Ok(addresses[index]), "{name}");

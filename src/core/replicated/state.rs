@@ -312,7 +312,7 @@ mod tests {
 
     /// Returns a state with one event and one stored refusal, both worded as `text`.
     fn state_with(kind: EventKind, text: &str) -> State {
-        let mut state = State::default();
+        let mut state = crate::samples::state();
         let change = Change::Note { kind, cluster: None, server: None, text: text.into() };
         state.apply(
             1,

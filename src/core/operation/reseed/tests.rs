@@ -356,7 +356,6 @@ fn a_refused_copy_leaves_the_data_complete_unless_an_earlier_attempt_ran() {
         (true, true, "has incomplete data"),
     ] {
         let mut fixture = Fixture::new(Flavor::MariaDb);
-        fixture.state.feature_level = crate::replicated::state::READINESS_LEVEL;
         fixture.facts(4).channels[0].delay_s = if is_plain_replica { 0 } else { 60 };
         let mut world = World { fixture, copies: false, index: 0, ..World::start(Flavor::MariaDb) };
         world.start_again();

@@ -14,7 +14,7 @@ use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
 
 fn state() -> State {
     let cluster = samples::cluster(Flavor::MySql, 4);
-    State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() }
+    State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() }
 }
 
 /// Runs a sequence and returns a description of each action except reads, followed by the error if it failed.

@@ -209,7 +209,7 @@ mod tests {
         let facts = (1..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
         let reading = ClusterReading { facts, ..ClusterReading::begin(&cluster) };
         meanwhile(&mut cluster);
-        let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+        let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() };
         let request = ChangeRequest::Edges(MoveRequest::Below { servers: vec![id(3)], target: id(2) });
         Ok(start(&state, &reading, &request)?.0.stages.len())
     }

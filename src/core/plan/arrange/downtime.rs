@@ -97,7 +97,7 @@ mod tests {
         }
         let suspension = Suspension { by: String::new(), why: String::new(), until_ms: u64::MAX };
         let downtimes = downtimes.iter().map(|n| (id(*n), suspension.clone())).collect();
-        let state = State { downtimes, ..State::default() };
+        let state = State { downtimes, ..samples::state() };
         let topology = ClusterTopology::new(&cluster, &facts).with_state(&state);
         let edges = edges(&state, &topology);
         assert!(plan(&topology, &edges).is_ok());

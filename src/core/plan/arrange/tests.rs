@@ -252,7 +252,7 @@ fn errant_gtids_are_not_removed_from_a_source_or_if_they_would_be_resent() {
         .for_each(|probed| probed.executed = samples::set(&format!("{}:1", samples::id(2))));
     let rebuilt = |n| {
         server_request::plan(
-            &State::default(),
+            &samples::state(),
             &ClusterTopology::new(&cluster, &facts),
             &samples::id(n),
             &ServerRequest::RebuildErrant,
@@ -301,7 +301,7 @@ fn plans_rely_on_neither_a_moving_acker_nor_a_writable_replica() {
         (1..=4).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
     facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
     let (requested, moved, state) =
-        ([(samples::id(3), samples::id(2))].into(), samples::id(4), State::default());
+        ([(samples::id(3), samples::id(2))].into(), samples::id(4), samples::state());
     let mut topology = ClusterTopology::new(&cluster, &facts).with_state(&state);
     let checked = |topology: &ClusterTopology<'_>| {
         acks::enough::check(&state, topology, &mut plan(topology, &requested).unwrap(), &[])
@@ -321,7 +321,7 @@ fn return_and_attach_restore_the_former_sources() {
     facts.extend((1..=5).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))));
     (3..=5).for_each(|n| follow(&mut cluster, &mut facts, n, 2));
     let ids = |numbers: &[u32]| numbers.iter().map(|n| samples::id(*n)).collect::<Vec<_>>();
-    let mut state = State::default();
+    let mut state = samples::state();
     let mut done = |stages: Vec<Vec<Job>>, drained: &[u32]| {
         // Records a finished operation, applies its moves, and returns the resulting state and cluster.
         let id = state.operations.len() as u64 + 1;
@@ -441,7 +441,7 @@ fn each_move_request_yields_the_expected_sources() {
     let topology = ClusterTopology::new(&cluster, &facts);
     // The result is written as `SOURCE<REPLICA` pairs of server numbers.
     let edges = |request: MoveRequest| {
-        let edges = move_request::edges(&State::default(), &topology, &request).map(|(edges, _)| edges);
+        let edges = move_request::edges(&samples::state(), &topology, &request).map(|(edges, _)| edges);
         edges.map_err(|why| why.to_string()).map(|edges| {
             let number = |id: &ServerId| id.0.trim_start_matches(['0', '-']).to_owned();
             edges.iter().map(|(a, b)| format!("{}<{}", number(b), number(a))).collect::<Vec<_>>().join(" ")

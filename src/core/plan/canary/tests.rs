@@ -31,7 +31,7 @@ struct Case {
 
 impl Case {
     fn new() -> Self {
-        let mut state = State::default();
+        let mut state = samples::state();
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
         let facts = (2..=4).map(|n| (id(n), facts(n))).collect();

@@ -173,7 +173,7 @@ mod tests {
             (Durability::Async, 4, vec![], true),
         ] {
             let cluster = Cluster { durability, ..samples::cluster(Flavor::MySql, 2) };
-            let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+            let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() };
             let mut replica = samples::facts(Flavor::MySql, 2);
             let mut primary = replica.executed.clone();
             replica.executed.merge(&own(replica_has));
@@ -201,7 +201,7 @@ mod tests {
                 durability: Durability::Unprotected { why: String::new() },
                 ..samples::cluster(Flavor::MariaDb, 2)
             };
-            let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+            let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() };
             let facts = [(samples::id(2), replica)].into();
             let inputs =
                 DecisionInputs { facts, old_primary: Some(set(primary_has)), ..DecisionInputs::default() };
@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn a_lag_beyond_policy_is_refused_until_loss_is_waived() {
         let cluster = samples::cluster(Flavor::MySql, 2);
-        let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+        let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() };
         let facts = [(samples::id(2), samples::facts(Flavor::MySql, 2))].into();
         let inputs =
             DecisionInputs { facts, lags: [(samples::id(2), 61)].into(), ..DecisionInputs::default() };

@@ -40,7 +40,7 @@ impl Case {
     }
 
     fn with_kind(kind: RecoveryKind) -> Self {
-        let mut state = State::default();
+        let mut state = samples::state();
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
         let all = set(&format!("{PRIMARY}:1-10"));
@@ -80,6 +80,16 @@ impl Case {
             case.inputs.facts.insert(id(n), facts);
         }
         case
+    }
+
+    /// Lowers the feature level to one at which no candidate catches up from a donor.
+    fn without_donors(&mut self) {
+        self.state.feature_level = samples::older_level(DESIRED_STATE_LEVEL - 1);
+    }
+
+    /// Returns the server from which the chosen candidate catches up.
+    fn chosen_donor(&self) -> Option<ServerId> {
+        self.decide().unwrap().catch_up().map(|catch_up| catch_up.donor.server.clone())
     }
 
     fn member(&mut self, n: u32) -> &mut Member {
@@ -228,6 +238,8 @@ fn completeness_comes_first_then_version_then_rule_then_datacenter_then_what_is_
     );
     case.set_applied(2, 9);
     case.set_applied(3, 9);
+    assert_eq!((case.chosen(), case.chosen_donor()), (id(2), Some(id(4))), "what it fetches counts");
+    case.without_donors();
     assert_eq!(case.chosen(), id(4), "the most received transactions");
     assert_eq!(case.reason_for(2), format!("it lacks {PRIMARY}:10"));
     assert!(case.reason_for(4).contains("everything that the replicas received"), "{}", case.reason_for(4));
@@ -373,11 +385,13 @@ fn a_server_with_additional_binlog_filters_is_a_last_resort() {
 /// Excluding such a server would lose the transactions that only it received or, under semi-sync, prevent the
 /// failover.
 #[test]
-fn a_server_in_downtime_is_promoted_if_it_is_the_most_up_to_date() {
+fn a_server_in_downtime_that_is_the_most_up_to_date_is_a_donor_or_else_is_promoted() {
     let mut case = Case::new();
     case.downtime(3);
     case.set_applied(3, 12);
     case.add_errant(3, 1);
+    assert_eq!((case.chosen(), case.chosen_donor()), (id(2), Some(id(3))));
+    case.without_donors();
     assert_eq!(case.chosen(), id(3));
     case.semi_sync(1, &[2, 3, 4]);
     assert_eq!(case.chosen(), id(3));
@@ -427,7 +441,7 @@ fn transactions_that_no_replica_received_are_reported_as_lost() {
 fn transactions_only_on_an_excluded_server_are_reported_as_lost() {
     let mut case = Case::new();
     case.set_applied(3, 12);
-    case.set_rule(3, PromotionRule::MustNot);
+    case.channel(3).filtered = true;
     let decision = case.decide().unwrap();
     assert_eq!((decision.candidate.server, decision.lost), (id(2), set(&format!("{PRIMARY}:11-12"))));
 }
@@ -448,6 +462,8 @@ fn a_requested_candidate_is_promoted_or_refused_but_never_replaced() {
     case.recovery.to = Some(id(4));
     assert_eq!(case.chosen(), id(4));
     case.set_applied(3, 11);
+    assert_eq!((case.chosen(), case.chosen_donor()), (id(4), Some(id(3))));
+    case.facts(3).purged = Some(set(&format!("{PRIMARY}:1-11")));
     assert!(case.decide().is_err(), "never silently replaced");
     assert_eq!(case.reason_for(4), "it was requested, but another server has transactions that it lacks");
 }
@@ -525,7 +541,7 @@ fn under_semi_sync_only_a_complete_server_is_promoted() {
     let mut case = Case::new();
     case.semi_sync(1, &[2, 3, 4]);
     case.set_applied(3, 12);
-    case.set_rule(3, PromotionRule::MustNot);
+    case.channel(3).filtered = true;
     let refusal = case.decide().unwrap_err();
     assert!(refusal.to_string().contains(&format!("db2:3306 lacks {PRIMARY}:11-12")), "{refusal}");
 }
@@ -559,7 +575,7 @@ fn a_failover_does_not_depend_on_an_acker_that_cannot_be_repointed() {
 fn a_switchover_to_the_only_acker_enables_semi_sync_on_another_replica() {
     for (policy, acks) in [(Ackers::Exact, Some(1)), (Ackers::AsTheyAre, None)] {
         let mut case = Case::with_kind(RecoveryKind::Switchover);
-        (case.state.feature_level, case.state.policy.semi_sync_ackers) = (DESIRED_STATE_LEVEL, policy);
+        case.state.policy.semi_sync_ackers = policy;
         case.semi_sync(1, &[2]);
         case.facts(4).semi_sync.replica_enabled = Some(false);
         let decision = case.decide().unwrap();

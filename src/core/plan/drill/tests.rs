@@ -7,7 +7,6 @@ use crate::{
     replicated::{
         Change, Command, EventKind, Outcome, Phase, StepRecord,
         drill::{DRILLS_KEPT, DrillChange, DrillStart},
-        state::FEATURE_LEVEL,
     },
     samples::{self, id},
     structure::{Durability, Suspension},
@@ -35,7 +34,7 @@ impl World {
         let mut cluster = samples::cluster(Flavor::MySql, 4);
         cluster.members.get_mut(&id(4)).unwrap().source = Some(id(2));
         let clusters = [(cluster_id(), cluster)].into();
-        Self { state: State { feature_level: FEATURE_LEVEL, clusters, ..State::default() }, index: 0 }
+        Self { state: State { clusters, ..samples::state() }, index: 0 }
     }
 
     /// Returns a world in which drill 1 has started. db3 is delayed by an hour.

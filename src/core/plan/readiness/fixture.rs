@@ -4,7 +4,6 @@ use super::{outlook::Outlook, *};
 use crate::{
     analysis::observation::ProbeResult,
     plan::watermarks::Watermark,
-    replicated::state::FEATURE_LEVEL,
     samples::{self, id},
     structure::Durability,
 };
@@ -36,10 +35,9 @@ impl Fixture {
     pub fn new(flavor: Flavor, servers: u32) -> Self {
         let cluster = samples::cluster(flavor, servers);
         let state = State {
-            feature_level: FEATURE_LEVEL,
             voters: (1..=3).map(|n| (n, format!("i{n}"))).collect(),
             clusters: [(cluster.id.clone(), cluster)].into(),
-            ..State::default()
+            ..samples::state()
         };
         let mut fixture = Self { state, probes: Probes { now_ms: NOW_MS, ..Probes::default() } };
         for n in 1..=servers {

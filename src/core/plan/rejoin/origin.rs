@@ -230,11 +230,10 @@ mod tests {
             ..samples::recovery(Flavor::MySql)
         };
         let state = State {
-            feature_level: READINESS_LEVEL,
             log_time_ms: 200_000,
             clusters: [(cluster.id.clone(), cluster)].into(),
             recoveries: [(0, recovery)].into(),
-            ..State::default()
+            ..samples::state()
         };
         let returned =
             ServerFacts { semi_sync: samples::lossless_source(), ..samples::facts(Flavor::MySql, 1) };

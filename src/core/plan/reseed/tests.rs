@@ -31,7 +31,7 @@ pub(crate) fn written(flavor: Flavor, n: u32, last: u64) -> GtidSet {
 impl Fixture {
     pub fn new(flavor: Flavor) -> Self {
         let cluster = samples::cluster(flavor, 4);
-        let mut state = State { feature_level: RESEED_LEVEL, ..State::default() };
+        let mut state = samples::state();
         state.voters = (1..=3).map(|node| (node, String::new())).collect();
         state.clusters.insert(cluster.id.clone(), cluster);
         let facts = |n| ServerFacts {
@@ -133,7 +133,7 @@ fn assert_refusals(flavor: Flavor, cases: &[Case]) {
 fn an_unsafe_reseed_is_refused_on_both_flavors() {
     let cases: &[Case] = &[
         (|_| {}, "planned"),
-        (|s| s.state.feature_level = 9, "level"),
+        (|s| s.state.feature_level = samples::older_level(9), "level"),
         (|s| s.request.address = address(1), "is the primary"),
         (|s| s.member(3).source = Some(id(4)), "has replicas (db3:3306)"),
         (|s| s.facts(4).replicas = listed(77), "has replicas (server_id 77)"),

@@ -142,6 +142,6 @@ pub const TABLES: &[Table] = &[
     ]),
     ("commit a probe write", &[
         ("the primary is idle", |w| w.state.policy.write_probe_interval_ms = 1_000, "WriteProbe"),
-        ("a voter runs an older release", |w| { w.state.policy.write_probe_interval_ms = 1_000; w.state.feature_level = 7; }, NOTHING),
+        ("a voter runs an older release", |w| { w.state.policy.write_probe_interval_ms = 1_000; w.state.feature_level = samples::older_level(7); }, NOTHING),
     ]),
 ];

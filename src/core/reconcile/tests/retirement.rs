@@ -57,7 +57,7 @@ pub const TABLES: &[Table] = &[
             stopped(w); w.set_read_only(1, true);
             w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::RestartedReadOnly;
         }, NOTHING),
-        ("older nodes are in the group", |w| { stopped(w); w.state.feature_level = 10; }, NOTHING),
+        ("older nodes are in the group", |w| { stopped(w); w.state.feature_level = crate::samples::older_level(10); }, NOTHING),
     ]),
     ("retire a silent semi-sync replica", &[
         ("the policy's time is over", overdue, "cause: Silent"),

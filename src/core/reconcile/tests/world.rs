@@ -82,8 +82,7 @@ impl World {
         let ackers = (1..=3).map(|n| (id(n), true)).collect();
         cluster.desired = Desired { semi_sync: SemiSyncGoal::On { acks: 1 }, ackers, ..Desired::default() };
         cluster.starts.primary = Some(PrimaryRun { epoch: 1, started_at_s: 1, mode: WriteMode::Writable });
-        let mut state =
-            State { feature_level: FEATURE_LEVEL, group_id: Some("0a".into()), ..State::default() };
+        let mut state = State { group_id: Some("0a".into()), ..samples::state() };
         state.voters = (1..=3).map(|node| (node, String::new())).collect();
         state.policy.write_probe_interval_ms = 0;
         state.clusters.insert(cluster.id.clone(), cluster);

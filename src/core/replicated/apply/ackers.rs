@@ -141,7 +141,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use crate::{
-        replicated::{Change, Command, Outcome, State, state::READINESS_LEVEL},
+        replicated::{Change, Command, Outcome, State},
         samples::{self, id},
         structure::{Durability, retirement::RetirementCause},
     };
@@ -159,7 +159,7 @@ mod tests {
         cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![id(2), id(3)] };
         let (name, epoch) = (cluster.id.clone(), cluster.epoch);
         let clusters = [(name.clone(), cluster)].into();
-        let mut state = State { feature_level: READINESS_LEVEL, clusters, ..State::default() };
+        let mut state = State { clusters, ..samples::state() };
         let retire = |n| Change::RetireAcker {
             cluster: name.clone(),
             epoch,

@@ -91,7 +91,7 @@ mod tests {
     fn overrides_apply_to_one_cluster_and_follow_the_group_in_other_keys() {
         let cluster = samples::cluster(Flavor::MySql, 2);
         let (id, other) = (cluster.id.clone(), ClusterId("other".into()));
-        let mut state = State { clusters: [(id.clone(), cluster)].into(), ..State::default() };
+        let mut state = State { clusters: [(id.clone(), cluster)].into(), ..samples::state() };
         set_own(&mut state, &[("silence_ms", "600")]).unwrap();
         set_group(&mut state, Policy { lag_s: 30, silence_ms: 5_000, ..Policy::default() }).unwrap();
         assert_eq!((state.policy_of(&id).silence_ms, state.policy_of(&id).lag_s), (600, 30));

@@ -246,6 +246,7 @@ fn apply_operation_to_desired(desired: &mut Desired, cluster: &Cluster, operatio
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replicated::state::FEATURE_LEVEL;
     use crate::{
         plan::arrange::Plan,
         replicated::{Change, Command, Outcome},
@@ -255,7 +256,7 @@ mod tests {
 
     fn state(feature_level: u32, durability: Durability) -> State {
         let cluster = Cluster { durability, ..samples::cluster(Flavor::MySql, 3) };
-        State { feature_level, clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() }
+        State { feature_level, clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() }
     }
 
     fn cluster(state: &State) -> &Cluster {
@@ -289,7 +290,7 @@ mod tests {
 
     #[test]
     fn commands_change_the_desired_state_and_repairs_do_not() {
-        let mut state = state(8, Durability::Async);
+        let mut state = state(FEATURE_LEVEL, Durability::Async);
         run(&mut state, 2, acknowledge(true), false);
         run(&mut state, 3, acknowledge(false), false);
         run(&mut state, 1, ServerCommand::WaitForAcks { acks: 1 }, false);
@@ -348,7 +349,7 @@ mod tests {
 
     #[test]
     fn a_promoted_primary_is_recorded_as_writable_before_its_start_is() {
-        let state = state(8, Durability::Async);
+        let state = state(FEATURE_LEVEL, Durability::Async);
         assert!(cluster(&state).starts.servers.is_empty());
         let run = promoted_run(cluster(&state));
         assert_eq!((run.started_at_s, run.mode), (0, WriteMode::Writable));

@@ -84,7 +84,7 @@ mod tests {
     fn a_lock_refuses_a_switchover_but_no_step_of_a_failover() {
         let cluster = samples::cluster(Flavor::MySql, 3);
         let mut state =
-            State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..State::default() };
+            State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..samples::state() };
         let pause = Suspension { by: "t".into(), why: "t".into(), until_ms: 60_000 };
         state.locks.insert(id(2), ServerLock { id: 1, pause });
         assert!(state.start_lock_refusal(&cluster, RecoveryKind::Switchover).is_some());

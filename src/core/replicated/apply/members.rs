@@ -472,7 +472,7 @@ mod tests {
             "stage": RejoinTaskStage::Waiting, "since_ms": 0,
         });
         let task: RejoinTask = serde_json::from_value(task).expect("a valid rejoin task");
-        let mut state = State { feature_level, ..State::default() };
+        let mut state = State { feature_level, ..samples::state() };
         state.clusters.insert(id.clone(), cluster);
         state.orders.insert(7, task);
         member.identity.server_uid = Some("another".into());
@@ -486,7 +486,7 @@ mod tests {
 
     #[test]
     fn a_rejoin_task_follows_an_identity_change() {
-        let state = after_identity_change(2);
+        let state = after_identity_change(crate::replicated::state::FEATURE_LEVEL);
         assert_eq!(state.orders[&7].target.identity.server_uid.as_deref(), Some("another"));
         assert!(state.group_id.is_some());
         // At level 1 the result must match that of the first release.

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
     use crate::{
         analysis::Code,
-        replicated::{Change, Command, Outcome as Answer, state::FEATURE_LEVEL},
+        replicated::{Change, Command, Outcome as Answer},
         samples,
         structure::rejoin_tasks::RejoinCause,
     };
@@ -125,7 +125,7 @@ mod tests {
     fn observe_mode_records_a_failure_once_and_changes_no_server() {
         let cluster = samples::cluster(Flavor::MySql, 3);
         let (id, epoch) = (cluster.id.clone(), cluster.epoch);
-        let mut state = State { feature_level: FEATURE_LEVEL, ..State::default() };
+        let mut state = samples::state();
         state.clusters.insert(id.clone(), cluster);
         apply(&mut state, 1, Change::ObserveRecoveries { cluster: Some(id.clone()), why: "trial".into() });
         assert!(

@@ -378,7 +378,7 @@ mod tests {
     /// Returns a state with cluster `c`: primary 1 and four direct replicas.
     fn state() -> State {
         let cluster = samples::cluster(Flavor::MySql, 5);
-        State { clusters: [(cluster.id.clone(), cluster)].into(), feature_level: 3, ..State::default() }
+        State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() }
     }
 
     fn apply(state: &mut State, index: u64, change: Change) -> Outcome {
@@ -452,7 +452,7 @@ mod tests {
     fn a_repair_needs_a_majority_of_the_voters_and_names_it() {
         for (nodes, started) in [(vec![1], false), (vec![1, 9], false), (vec![1, 3], true)] {
             let voters = (1..=3).map(|node| (node, String::new())).collect();
-            let mut state = State { voters, feature_level: 7, ..state() };
+            let mut state = State { voters, ..state() };
             let Change::StartOperation(mut repair) = start(3, 2, &[]) else {
                 panic!("expected StartOperation")
             };

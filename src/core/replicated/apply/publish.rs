@@ -151,7 +151,7 @@ mod tests {
 
     impl Log {
         fn new() -> Self {
-            let mut state = State::default();
+            let mut state = samples::state();
             let cluster = samples::cluster(Flavor::MySql, 2);
             state.clusters.insert(cluster.id.clone(), cluster);
             Self(state, 1)
@@ -218,8 +218,9 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_delivery_is_a_problem_until_it_succeeds_or_is_abandoned() {
+    fn below_level_8_a_failing_delivery_is_a_problem_until_it_succeeds_or_is_abandoned() {
         let mut log = Log::new();
+        log.0.feature_level = samples::older_level(7);
         log.subscribe_to(&["published", "alert"]);
         let event = log.note(EventKind::Published);
         let failures = |log: &Log| log.0.clusters.values().next().unwrap().untold.len();

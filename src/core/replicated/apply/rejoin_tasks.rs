@@ -289,7 +289,7 @@ mod tests {
         cluster.durability = before;
         cluster.slot = active_recovery;
         let id = cluster.id.clone();
-        let mut state = State::default();
+        let mut state = samples::state();
         state.clusters.insert(id.clone(), cluster);
         let task = RejoinTask {
             id: 7,
@@ -320,7 +320,7 @@ mod tests {
     #[test]
     fn a_promotion_ends_the_downtime_from_level_2_on() {
         for (level, downtimes_left) in [(1, 1), (2, 0)] {
-            let mut state = State { feature_level: level, ..State::default() };
+            let mut state = State { feature_level: level, ..samples::state() };
             let downtime = Suspension { by: "anna".into(), why: "new disks".into(), until_ms: u64::MAX };
             state.downtimes.insert(samples::id(2), downtime);
             let tick = command(Change::Tick);

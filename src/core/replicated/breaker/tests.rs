@@ -26,7 +26,7 @@ impl Fleet {
     /// Returns a fleet in which `place(n)` names the datacenters of cluster `n`'s primary and of its replica.
     fn new(clusters: u32, place: fn(u32) -> [&'static str; 2]) -> Self {
         let voters = (1..=3).map(|node| (node, format!("i{node}"))).collect();
-        let mut state = State { voters, feature_level: FLEET_LEVEL, ..State::default() };
+        let mut state = State { voters, ..samples::state() };
         for n in 0..clusters {
             let mut cluster = Cluster::new(cluster_id(n), Flavor::MySql);
             for (server, datacenter) in (2 * n + 1..).zip(place(n)) {
@@ -108,7 +108,7 @@ fn the_default_limit_grows_with_the_fleet_and_a_chosen_one_does_not() {
     let rows: [Row; 6] = [
         (40, |_| {}, 5),
         (300, |_| {}, 30),
-        (300, |state| state.feature_level = FLEET_LEVEL - 1, 5),
+        (300, |state| state.feature_level = samples::older_level(FLEET_LEVEL - 1), 5),
         (300, |state| state.policy.breaker_recoveries = 7, 7),
         (300, |state| state.policy.breaker_percent = Some(0), 5),
         (300, |state| (state.policy.breaker_recoveries, state.policy.breaker_percent) = (7, Some(5)), 15),

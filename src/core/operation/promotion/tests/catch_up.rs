@@ -3,7 +3,6 @@
 use super::*;
 use crate::{
     plan::{placement, second_step},
-    replicated::state::DESIRED_STATE_LEVEL,
     structure::Suspension,
 };
 use quorate_model::policy::DrainPolicy;
@@ -11,7 +10,6 @@ use quorate_model::policy::DrainPolicy;
 /// Returns a failover in which only db3, which is delayed, has received transactions 11 and 12.
 pub(super) fn delayed_donor(semi_sync: bool) -> World {
     let mut world = World::new(RecoveryKind::Failover, semi_sync.then(|| (1, vec![id(2), id(3), id(4)])));
-    world.state.feature_level = DESIRED_STATE_LEVEL;
     let mut donor = facts(3, &format!("{OLD}:1-4"), &format!("{OLD}:1-12"));
     donor.channels[0].delay_s = 3_600;
     world.facts.insert(id(3), donor);
@@ -110,6 +108,8 @@ fn a_donor_that_applies_too_slowly_gets_its_delay_back() {
 fn a_donor_in_downtime_is_the_last_resort_and_is_not_kept() {
     let mut world = delayed_donor(true);
     world.facts.get_mut(&id(3)).unwrap().channels[0].delay_s = 0;
+    // A replica whose applier is stopped in a downtime would be left alone.
+    world.applier_runs_at_stop = true;
     world
         .state
         .downtimes
@@ -132,7 +132,6 @@ fn a_donor_in_downtime_is_the_last_resort_and_is_not_kept() {
 #[test]
 fn replicas_skip_purged_errant_transactions_before_they_are_pointed() {
     let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
-    world.state.feature_level = DESIRED_STATE_LEVEL;
     let own = format!("{}:1", id(2));
     let candidate = facts(2, &format!("{OLD}:1-12,{own}"), &format!("{OLD}:1-12"));
     world.facts.insert(id(2), ServerFacts { purged: Some(set(&own)), ..candidate });
@@ -149,7 +148,6 @@ fn a_switchover_is_undone_when_its_fence_finds_a_prepared_xa_transaction() {
     use crate::replicated::recovery::Waiver;
     for (waived, ending) in [(vec![], Ending::Cancelled), (vec![Waiver::PreparedXa], Ending::Succeeded)] {
         let mut world = World::new(RecoveryKind::Switchover, None);
-        world.state.feature_level = DESIRED_STATE_LEVEL;
         world.machine = PromotionMachine::new(
             Recovery { waived, ..world.recovery().clone() },
             Policy::default(),

@@ -63,14 +63,14 @@ fn failed_step_continues_with_the_separate_steps() {
 fn candidate_is_fenced_only_if_the_step_may_have_made_it_writable() {
     let (refused, unknown) =
         (StepEnd::Refused { why: "down".into() }, StepEnd::Unknown { why: "silent".into() });
-    for (end, fences) in [(refused.clone(), 0), (unknown, 1)] {
+    for (end, ending) in [(refused.clone(), Ending::Succeeded), (unknown, Ending::Failed)] {
         let mut world = drained(None);
         world.ends.insert(("promote", id(2)), end);
         world.ends.insert(("detach", id(2)), refused.clone());
         world.ends.insert(("make_read_only", id(2)), refused.clone());
         assert!(world.run(false));
-        assert_eq!(world.recovery().ending, Some(Ending::Failed));
-        assert_eq!(world.state.orders.len(), fences);
+        assert_eq!(world.recovery().ending, Some(ending));
+        assert_eq!(world.state.rejoin_task_of(&id(2)).is_some(), ending == Ending::Failed);
     }
 }
 

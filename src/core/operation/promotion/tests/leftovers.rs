@@ -79,7 +79,6 @@ fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candid
         for action in ["verify_write", "make_read_only"] {
             world.ends.insert((action, id(2)), StepEnd::Unknown { why: "no response".into() });
         }
-        world.state.feature_level = crate::replicated::command::TAKE_BACK_LEVEL;
         let receive_a_write = |world: &mut World, action: &Action| {
             if has_written && matches!(action, Action::MakeReadOnly { .. }) {
                 let written = set("00000000-0000-0000-0000-000000000002:1");
@@ -98,7 +97,6 @@ fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candid
 
 /// Runs a recovery to its end. Server 2 dies at the point of no return.
 fn run_with_dying_candidate(world: &mut World) {
-    world.state.feature_level = crate::replicated::state::READINESS_LEVEL;
     pointed(world, |world, _| {
         if world.machine.stage() == Stage::Commit {
             for action in ["stop_receiver", "detach", "make_read_only", "point"] {
@@ -160,7 +158,9 @@ fn a_dead_candidate_that_was_ahead_is_not_waited_for_and_rejoins_after_the_next_
 #[test]
 fn an_acker_that_stayed_with_a_failed_candidate_rejoins_after_the_next_recovery() {
     let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
-    world.ends.insert(("verify_write", id(2)), StepEnd::Unknown { why: "no response".into() });
+    for action in ["verify_write", "make_read_only"] {
+        world.ends.insert((action, id(2)), StepEnd::Unknown { why: "no response".into() });
+    }
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Failed));
     fail_over_again(&mut world, &id(4), Some(id(2)));

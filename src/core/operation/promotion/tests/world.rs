@@ -7,7 +7,12 @@ pub(super) use crate::{
     analysis::Class,
     plan::watermarks::{self, Watermarks},
     refusal::Refusal,
-    replicated::{Command, command::StartRecovery, recovery::Revoked},
+    replicated::{
+        Command,
+        command::{StartRecovery, TAKE_BACK_LEVEL},
+        recovery::Revoked,
+        state::FEATURE_LEVEL,
+    },
     samples::{self, dead, id, set},
     step::StepReport,
     structure::{
@@ -78,7 +83,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(kind: RecoveryKind, semi_sync: Option<(u32, Vec<ServerId>)>) -> Self {
         let voters = (1..=3).map(|n| (n, format!("i{n}"))).collect();
-        let mut state = State { voters, ..State::default() };
+        let mut state = State { voters, ..samples::state() };
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
         let mut world = World {

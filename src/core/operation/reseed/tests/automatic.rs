@@ -6,10 +6,7 @@ use crate::{
         arrange::rules::unshared_selection,
         reseed::automatic::{self, NextBinlog},
     },
-    replicated::{
-        reseed::{StartReseed, automatic::Hold},
-        state::FEATURE_LEVEL,
-    },
+    replicated::reseed::{StartReseed, automatic::Hold},
     structure::rejoin_tasks::{RejoinCause, RejoinTaskStage, Unconfirmed},
 };
 
@@ -21,7 +18,7 @@ impl World {
         fixture.semi_sync(&[2, 3]);
         fixture.diverge(4);
         (fixture.facts(4).channels, fixture.facts(4).routine) = (Vec::new(), Some(Default::default()));
-        (fixture.state.feature_level, fixture.state.policy.auto_reseed_after_ms) = (FEATURE_LEVEL, NOTICE_MS);
+        fixture.state.policy.auto_reseed_after_ms = NOTICE_MS;
         let mut world = Self { fixture, flavor, id: 0, index: 0, now_ms: 1_000, saves: true, copies: true };
         world.quarantine(4);
         world

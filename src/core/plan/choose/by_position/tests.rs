@@ -10,7 +10,7 @@ use quorate_model::server::Flavor;
 fn decision(change: impl Fn(&mut State, &mut Recovery, &mut DecisionInputs)) -> Result<Decision, Refusal> {
     let cluster = samples::cluster(Flavor::MySql, 4);
     let clusters = [(cluster.id.clone(), cluster)].into();
-    let mut state = State { clusters, feature_level: READINESS_LEVEL, ..State::default() };
+    let mut state = State { clusters, ..samples::state() };
     state.policy.failover_by_position = true;
     let (mut recovery, mut inputs) = (samples::recovery(Flavor::MySql), DecisionInputs::default());
     for (n, file, offset) in [(2, "b.999999", 900), (3, "b.1000000", 4), (4, "b.1000000", 500)] {

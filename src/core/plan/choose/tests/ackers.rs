@@ -1,13 +1,12 @@
 //! Tests which replicas acknowledge the new primary's commits.
 
 use super::*;
-use crate::{replicated::state::READINESS_LEVEL, structure::retirement::RetirementCause};
+use crate::structure::retirement::RetirementCause;
 
 /// Returns a case in which `db1` and `db2` are in one datacenter, and only `db3` and `db4` acknowledge, each from
 /// a datacenter of its own.
 fn across_datacenters(kind: RecoveryKind) -> Case {
     let mut case = Case::with_kind(kind);
-    case.state.feature_level = READINESS_LEVEL;
     case.recovery.semi_sync = Some((1, vec![id(3), id(4)]));
     case.inputs.facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(false));
     let cluster = cluster_of(&mut case);

@@ -10,7 +10,6 @@ fn of_primary(range: &str) -> GtidSet {
 /// Returns a case in which only db3 has received transactions 11 and 12.
 fn db3_ahead() -> Case {
     let mut case = Case::new();
-    case.state.feature_level = DESIRED_STATE_LEVEL;
     case.set_applied(3, 12);
     case
 }
@@ -120,7 +119,7 @@ fn errant_transactions_of_a_donor_are_not_copied() {
     for (executed, fetches) in [("0-1-12,0-3-5", true), ("0-1-12,7-3-1", false)] {
         let mut case =
             Case::mariadb([(2, "0-1-10", "0-1-10"), (3, executed, "0-1-12"), (4, "0-1-9", "0-1-9")]);
-        (case.state.feature_level, case.inputs.old_primary) = (DESIRED_STATE_LEVEL, Some(maria("0-1-10")));
+        case.inputs.old_primary = Some(maria("0-1-10"));
         case.set_rule(3, PromotionRule::MustNot);
         assert_eq!(case.decide().unwrap().catch_up().is_some(), fetches, "{executed}");
     }

@@ -8,7 +8,6 @@ use crate::{
         MoveRequest, ServerRequest,
         change_request::{self, ChangeRequest, ClusterReading},
     },
-    replicated::state::READINESS_LEVEL,
     samples::{self, id},
     structure::{Cluster, Suspension},
 };
@@ -25,7 +24,7 @@ fn plan_as_text(request: &ChangeRequest, change: fn(&mut State, &mut Facts)) -> 
     let mut facts: Facts = (1..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
     facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
     let mut reading = ClusterReading::begin(&cluster);
-    let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+    let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() };
     change(&mut state, &mut facts);
     reading.facts = facts;
     match change_request::start(&state, &reading, request) {
@@ -131,7 +130,7 @@ fn switched(request: &ChangeRequest, datacenters: [&str; 4], change: fn(&mut Clu
     let mut reading = ClusterReading::begin(&cluster);
     reading.facts = facts;
     let clusters = [(cluster.id.clone(), cluster)].into();
-    let state = State { clusters, feature_level: READINESS_LEVEL, ..State::default() };
+    let state = State { clusters, ..samples::state() };
     let (start, notes) = match change_request::start(&state, &reading, request) {
         Ok(planned) => planned,
         Err(refusal) => return refusal.to_string(),
