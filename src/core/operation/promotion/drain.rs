@@ -39,6 +39,8 @@ pub(super) struct DrainState {
     pub(super) retry_at_ms: Option<u64>,
     /// The last drain was refused, so the candidate is read before the next one.
     was_refused: bool,
+    /// The candidate may still receive from a candidate that was taken back, whose acker it was.
+    may_receive: bool,
     /// When to recheck the other replicas that were blocked by a lock.
     recheck_blocked_at_ms: u64,
     /// The last step result while waiting for the candidate, kept so that repeats are recorded only once.
@@ -58,8 +60,15 @@ impl PromotionMachine {
         }
         let decision = self.current_decision();
         let deadline = self.cap_to_write_pause(self.policy.drain_deadline_ms, context);
-        let action = Action::Drain { channel: decision.channel, until: self.drain_goal() };
-        self.run(StepPurpose::Drain, decision.candidate, action, deadline)
+        // The earlier candidate becomes an acker of this one, and the two must not form a loop.
+        let stop = Action::StopReceiver { channel: decision.channel.clone() };
+        let stop = self.drain.may_receive.then_some((stop, SHORT_TIMEOUT_MS));
+        let drain = Action::Drain { channel: decision.channel, until: self.drain_goal() };
+        self.run_in_order(
+            StepPurpose::Drain,
+            decision.candidate,
+            stop.into_iter().chain([(drain, deadline)]).collect(),
+        )
     }
 
     /// Returns the transactions that the candidate must apply from its own relay log.
@@ -78,6 +87,7 @@ impl PromotionMachine {
         let candidate = self.current_decision().candidate;
         let blocked_by = self.inputs.held_off.get(&candidate.server).cloned();
         if end.is_done() {
+            self.drain.may_receive = false;
             // An earlier leader may have finished the catch-up.
             let holds_all = || {
                 end.facts().is_some_and(|facts| facts.executed.contains(&self.current_decision().must_hold))
@@ -224,6 +234,9 @@ impl PromotionMachine {
         if !next.abandons_catch_up_of(&before) {
             self.recovery.passed_over.push(PassedOver { server: before.candidate.server, why });
         }
+        self.drain.may_receive = self.recovery.semi_sync.is_some()
+            && !self.commit.taken_back.is_empty()
+            && !self.is_fed_by_intermediate_source(&next.candidate.server, context);
         (self.decision, self.drain.catch_up) = (Some(next), Progress::NotStarted);
         vec![self.drain_step(context)]
     }

@@ -18,13 +18,6 @@ fn leave_only_db2(world: &mut World) {
     }
 }
 
-/// Returns a world whose feature level allows `TakeBack`.
-fn upgraded(kind: RecoveryKind, semi_sync: Option<(u32, Vec<ServerId>)>) -> World {
-    let mut world = World::new(kind, semi_sync);
-    world.state.feature_level = 2;
-    world
-}
-
 /// Starts the recovery and runs it for `ms` milliseconds.
 fn begin(world: &mut World, ms: u64) {
     let effects = world.feed(Event::Begin { resumed: false });
@@ -75,7 +68,7 @@ fn first_replica_to_be_unblocked_is_promoted() {
 #[test]
 fn candidate_that_rejects_writes_is_made_read_only_and_replaced() {
     for (action, why) in [("make_writable", "the account may not"), ("verify_write", "the disk is full")] {
-        let mut world = upgraded(RecoveryKind::Failover, None);
+        let mut world = World::new(RecoveryKind::Failover, None);
         world.ends.insert((action, id(2)), refused(why));
         assert!(world.run(false));
         let recovery = world.recovery();
@@ -92,8 +85,22 @@ fn candidate_that_rejects_writes_is_made_read_only_and_replaced() {
 /// Clients committed on the candidate before it became read-only again, so replacing it would lose their
 /// writes.
 #[test]
+fn an_acker_stops_receiving_from_the_candidate_that_it_replaces() {
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+    world.ends.insert(("verify_write", id(2)), refused("disk full"));
+    assert!(world.run(false));
+    assert_eq!(promoted(&world), Some(id(3)), "{:?}", world.trace);
+    let stopped = world.last("stop_receiver db3");
+    assert!(
+        world.position("take_back") < stopped && stopped < world.position("point db2"),
+        "{:?}",
+        world.trace
+    );
+}
+
+#[test]
 fn a_candidate_that_clients_wrote_to_is_not_taken_back() {
-    let mut world = upgraded(RecoveryKind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.ends.insert(("verify_write", id(2)), refused("the verification table is locked"));
     let written = format!("{OLD}:1-10,{}:1-3", id(2).0);
     let report = StepReport { facts: Some(Box::new(facts(2, &written, ""))), ..StepReport::default() };
@@ -111,7 +118,7 @@ fn a_candidate_that_clients_wrote_to_is_not_taken_back() {
 #[test]
 fn sole_candidate_is_retried_until_it_succeeds_or_the_old_primary_returns() {
     for is_back in [false, true] {
-        let mut world = upgraded(RecoveryKind::Failover, None);
+        let mut world = World::new(RecoveryKind::Failover, None);
         leave_only_db2(&mut world);
         world.ends.insert(("verify_write", id(2)), refused("the disk is full"));
         begin(&mut world, 60_000);
@@ -139,7 +146,7 @@ fn sole_candidate_is_retried_until_it_succeeds_or_the_old_primary_returns() {
 /// Otherwise both servers would stay read-only.
 #[test]
 fn switchover_is_rolled_back_if_the_candidate_rejects_writes() {
-    let mut world = upgraded(RecoveryKind::Switchover, None);
+    let mut world = World::new(RecoveryKind::Switchover, None);
     world.ends.insert(("verify_write", id(2)), refused("the disk is full"));
     assert!(world.run(false));
     let recovery = world.recovery();
@@ -154,7 +161,7 @@ fn switchover_is_rolled_back_if_the_candidate_rejects_writes() {
 /// all healthy.
 #[test]
 fn one_failed_attempt_after_the_write_pause_does_not_fail_the_switchover() {
-    for level in [1, 2] {
+    for level in [samples::older_level(TAKE_BACK_LEVEL - 1), FEATURE_LEVEL] {
         let mut world = World::new(RecoveryKind::Switchover, None);
         world.state.feature_level = level;
         world.ends.insert(("stop_receiver", id(2)), refused("not begun in time"));
@@ -242,7 +249,7 @@ fn channel_that_cannot_be_removed_yet_does_not_delay_the_promotion() {
 #[test]
 fn fence_is_repeated_until_it_succeeds_while_the_promotion_hangs() {
     for hangs in ["detach", "make_writable", "verify_write"] {
-        let mut world = upgraded(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
+        let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
         world.dies_before = Some(hangs);
         assert!(!world.run(false));
         let mut fenced = Vec::new();
@@ -261,7 +268,7 @@ fn fence_is_repeated_until_it_succeeds_while_the_promotion_hangs() {
 
 #[test]
 fn ackers_are_pointed_again_if_the_test_write_hangs() {
-    let mut world = upgraded(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     world.ends.insert(("verify_write", id(2)), StepEnd::Unknown { why: "no answer in time".into() });
     begin(&mut world, 50);
     assert!(world.last("point db3") > world.position("verify_write db2"), "{:?}", world.trace);
