@@ -126,10 +126,12 @@ pub fn agree(question: &VoteContext<'_>, dated_verdicts: &[DatedVerdict]) -> Res
             }
         }
     }
+    invariant!(counted.keys().all(|node| question.voters.contains_key(node)), "a non-voter is counted (P2)");
     let need = match is_injected(Mutant::QuorumCountsReporters) {
         true => majority(dated_verdicts.len()),
         false => majority(question.voters.len()),
     };
+    invariant!(2 * need > question.voters.len(), "two disjoint sets of {need} voters could agree (P2)");
     let stalled: BTreeSet<u64> = counted
         .iter()
         .filter(|(_, vote)| vote.code == Code::PrimaryCannotCommit)

@@ -72,12 +72,25 @@ fn run_rules(
         let resume =
             |subject: &str, response| rule.resume.and_then(|resume| resume(&context, subject, response));
         let tasks = attempts.due(&rule.pacing, findings, resume, view.now_ms);
+        check_level(state, rule.pacing.name, &tasks);
         intents.extend(tasks.into_iter().map(|(subject, task)| Intent {
             key: Key { cluster: Some(view.cluster.id.clone()), rule: rule.pacing.name, subject },
             task,
         }));
     }
     intents
+}
+
+/// Checks that a rule proposes only changes that the group's feature level allows. Any other would be refused, and
+/// retried for as long as an upgrade is held.
+fn check_level(state: &State, rule: &str, tasks: &[(String, Task)]) {
+    for (_, task) in tasks {
+        invariant!(
+            !matches!(task, Task::Propose(change) if change.level() > state.feature_level),
+            "the rule `{rule}` wants {task:?} at feature level {}",
+            state.feature_level
+        );
+    }
 }
 
 /// Returns what should be done now about the group as a whole.
@@ -89,6 +102,7 @@ pub fn reconcile_group(state: &State, view: &GroupView<'_>, memory: &mut Memory)
         let resume =
             |subject: &str, response| rule.resume.and_then(|resume| resume(&context, subject, response));
         let tasks = attempts.due(&rule.pacing, (rule.find)(&context), resume, view.now_ms);
+        check_level(state, rule.pacing.name, &tasks);
         intents.extend(tasks.into_iter().map(|(subject, task)| Intent {
             key: Key { cluster: None, rule: rule.pacing.name, subject },
             task,

@@ -41,6 +41,7 @@ mod fence_check;
 mod fence_wait;
 mod fences;
 mod incomplete;
+mod invariants;
 mod make_writable;
 mod repeat;
 mod repoint;

@@ -179,7 +179,20 @@ impl ReseedMachine {
             ReseedStage::Checking => self.check_copy(&turn),
             ReseedStage::CatchingUp => self.catch_up(&turn),
         };
-        self.unless_timed_out(&turn, decision.unwrap_or_else(|action| action))
+        let action = self.unless_timed_out(&turn, decision.unwrap_or_else(|action| action));
+        if let NextAction::Copy { start, .. } = &action {
+            invariant!(
+                reseed.stage == ReseedStage::Copying || state.has_saved_errant(reseed),
+                "a copy erases {} before its errant transactions are saved (P13)",
+                member.address
+            );
+            invariant!(
+                start.donor.server != reseed.server && reseed.current_attempt().is_none(),
+                "{} is copied from itself, or twice at once",
+                member.address
+            );
+        }
+        action
     }
 
     /// Notes the result of the last action, other than a wait.

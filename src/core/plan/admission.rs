@@ -67,6 +67,7 @@ impl Admission {
         };
         self.ranks.insert(cluster.clone(), rank);
         self.queue.insert((rank, cluster.clone()));
+        self.check_queue();
     }
 
     /// Takes a cluster out of the queue, if it waits for this reason.
@@ -76,6 +77,14 @@ impl Admission {
             self.queue.remove(&(rank, cluster.clone()));
             self.unreported.remove(&(rank.since_ms, cluster.clone()));
         }
+        self.check_queue();
+    }
+
+    fn check_queue(&self) {
+        invariant!(
+            self.queue.len() == self.ranks.len() && self.unreported.len() <= self.ranks.len(),
+            "a cluster is queued twice, or was not removed completely (P18)"
+        );
     }
 
     pub fn is_waiting(&self, cluster: &ClusterId) -> bool {

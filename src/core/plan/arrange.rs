@@ -107,7 +107,22 @@ pub fn plan(topology: &ClusterTopology<'_>, requested: &Edges) -> Result<Plan, R
     if !refusals.is_empty() {
         return Err(Refusal::CannotFollow { each: refusals });
     }
+    invariant!(plan.stages.iter().all(|jobs| !jobs.is_empty()), "a plan has an empty stage: {plan:?}");
+    invariant!(!creates_loop(topology, &plan), "a stage ends with a replication loop: {plan:?}");
     Ok(plan)
+}
+
+/// Returns whether a moved server is in a replication loop at the end of its stage.
+fn creates_loop(topology: &ClusterTopology<'_>, plan: &Plan) -> bool {
+    let mut moved = BTreeMap::new();
+    plan.stages.iter().any(|jobs| {
+        moved.extend(jobs.iter().filter_map(|job| Some((&job.server, job.source()?))));
+        let source_of = |server: &ServerId| moved.get(server).copied().or_else(|| topology.source_of(server));
+        jobs.iter().any(|job| {
+            let upstream = std::iter::successors(source_of(&job.server), |source| source_of(source));
+            upstream.take(topology.len()).any(|source| *source == job.server)
+        })
+    })
 }
 
 fn move_job(topology: &ClusterTopology<'_>, server: &ServerId, to: &ServerId) -> Result<Job, Refusal> {

@@ -22,6 +22,7 @@ mod followers;
 mod last_resort;
 mod left_alone;
 mod loss;
+mod postconditions;
 pub mod second_tier;
 #[cfg(test)]
 mod tests;
@@ -295,6 +296,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
         Some(positions) => positions.complete(best, &mut decision)?,
         None => ackers::assign(state, cluster, recovery, inputs, (best, &others), &mut decision)?,
     }
+    postconditions::check(state, cluster, recovery, inputs, best, &decision);
     Ok(decision)
 }
 

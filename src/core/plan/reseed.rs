@@ -112,6 +112,11 @@ pub fn plan(
     let wanted = DonorRequest { recipient: &member, only: request.donor.as_ref(), failed: Vec::new() };
     let DonorChoice { donor, considered } =
         donor::choose(state, cluster, &wanted, readings).map_err(Refusal::Invalid)?;
+    invariant!(
+        donor.server != member.server && primary.server != member.server,
+        "the reseed of {} would erase its donor or the primary (P13)",
+        member.address
+    );
     let earlier = state.reseeds.values().rev().find(|earlier| earlier.server == member.server);
     // After an unfinished reseed the server has no channel, or that of its donor.
     let earlier = earlier

@@ -31,6 +31,7 @@ mod scope;
 mod sites;
 mod start_checks;
 mod tags;
+mod transition;
 
 use super::{
     audit::{AuditEntry, EventKind, EventSubject},
@@ -73,7 +74,8 @@ impl State {
         }
         let mut context = Context { index, command, part: 0 };
         self.expire(&mut context);
-        self.touch_subject(&command.change);
+        let subject = self.touch_subject(&command.change);
+        let before = self.cluster_before(subject, &command.change);
         let outcome = match self.apply_change(&mut context) {
             Ok(done) => Outcome::Done { id: done.id.unwrap_or(index), acknowledged: done.acknowledged },
             Err(refusal) => Outcome::Refused(refusal),
@@ -81,6 +83,9 @@ impl State {
         self.remember_request(command, &outcome);
         self.assert_invariants(&context, log_time_before);
         self.refresh_indexes();
+        if let Some(before) = before {
+            self.check_transition(&before, &command.change, &outcome);
+        }
         if self.trim() {
             self.refresh_indexes();
         }

@@ -51,7 +51,20 @@ impl MySqlGtids {
             let left = subtract(mine, other.intervals_of(source));
             (!left.is_empty()).then(|| (source.clone(), left))
         });
-        Self { sources: rest.collect() }
+        let rest = Self { sources: rest.collect() };
+        debug_assert!(rest.is_normalized() && self.contains(&rest), "{self} without {other} is not {rest:?}");
+        rest
+    }
+
+    /// Returns whether the set has the only form that its transactions may have. Equality depends on that.
+    fn is_normalized(&self) -> bool {
+        let is_normalized = |intervals: &[(u64, u64)]| {
+            !intervals.is_empty()
+                && intervals.iter().all(|(a, b)| (1..=*b).contains(a))
+                && intervals.is_sorted_by(|(_, b), (c, _)| b.saturating_add(1) < *c)
+        };
+        self.sources.is_sorted_by(|(one, _), (next, _)| one < next)
+            && self.sources.iter().all(|(_, intervals)| is_normalized(intervals))
     }
 
     /// Adds every transaction of `other`.
@@ -66,6 +79,7 @@ impl MySqlGtids {
         if self.sources.len() > known {
             self.sources.sort_by(|(one, _), (other, _)| one.cmp(other));
         }
+        debug_assert!(self.is_normalized() && self.contains(other), "merging {other} gave {self:?}");
     }
 
     /// Returns the number of transactions.
@@ -224,7 +238,9 @@ impl FromStr for MySqlGtids {
             is_repeated
         });
         sources.iter_mut().for_each(|(_, intervals)| normalise(intervals));
-        Ok(Self { sources })
+        let set = Self { sources };
+        debug_assert!(set.is_normalized(), "parsing gave {set:?}");
+        Ok(set)
     }
 }
 

@@ -123,8 +123,7 @@ impl PromotionMachine {
         if self.stage != Stage::Ackers {
             return Vec::new();
         }
-        let needed = self.current_decision().semi_sync_acks.unwrap_or(0);
-        if self.ackers.source_enabled && self.ackers.connected >= needed {
+        if self.has_enough_ackers() {
             return self.maybe_finish_ackers(context);
         }
         let waiting = self.is_running(StepPurpose::Acker) || self.is_running(StepPurpose::SemiSyncSource);
@@ -138,6 +137,12 @@ impl PromotionMachine {
                 self.start_undo(why, context)
             }
         }
+    }
+
+    /// Returns whether the candidate is enabled as a semi-sync source, and enough ackers are connected to it.
+    pub(super) fn has_enough_ackers(&self) -> bool {
+        let needed = self.current_decision().semi_sync_acks.unwrap_or(0);
+        self.ackers.source_enabled && self.ackers.connected >= needed
     }
 
     pub(super) fn describe_missing_ackers(&self, candidate: &Address) -> String {
@@ -157,8 +162,7 @@ impl PromotionMachine {
     /// meanwhile. While the old primary is back, all their steps must end, because a restarted acker would be
     /// acknowledging its writes right now.
     pub(super) fn maybe_finish_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        let needed = self.current_decision().semi_sync_acks.unwrap_or(0);
-        let enough = self.ackers.source_enabled && self.ackers.connected >= needed;
+        let enough = self.has_enough_ackers();
         let is_slow =
             !self.is_switchover() && context.now_ms.saturating_sub(self.started_ms) >= SLOW_FAILOVER_MS;
         let in_time = context.now_ms.saturating_sub(self.stage_entered_ms) < REMAINING_ACKERS_WAIT_MS;

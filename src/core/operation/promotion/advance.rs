@@ -21,7 +21,7 @@ impl PromotionMachine {
         if self.stage == Stage::Over {
             return Vec::new();
         }
-        match event {
+        let effects = match event {
             Event::Begin { resumed } => self.begin(resumed, context),
             Event::StepEnded { id, end, began_ms } => self.on_step_ended(id, end, began_ms, context),
             Event::FenceEnded { node, end } => self.on_fence_ended(node, end, context),
@@ -29,7 +29,9 @@ impl PromotionMachine {
             Event::PrimaryAnswers { how } => self.on_old_primary_responds(how, context),
             Event::Cancel { why } => self.on_cancel(why, context),
             Event::Tick => self.on_tick(context),
-        }
+        };
+        self.check_effects(&effects, context);
+        effects
     }
 
     fn begin(&mut self, resumed: bool, context: &Context<'_>) -> Vec<Effect> {

@@ -48,7 +48,7 @@ pub(super) struct CommitState {
     pub(super) intent_committed: bool,
     pub(super) direct: DirectPromotion,
     /// The candidate is detached from the old primary.
-    detached: bool,
+    pub(super) detached: bool,
     /// Only the candidate's receiver is stopped, and `Verify` removes its channel.
     keeps_channel: bool,
     /// The number of failed attempts at the current step.
@@ -62,7 +62,7 @@ pub(super) struct CommitState {
     /// The candidate that is being taken back could not be read, so it is not tried again.
     candidate_is_silent: bool,
     /// Clients have committed on the candidate, so it can no longer be replaced.
-    clients_have_written: bool,
+    pub(super) clients_have_written: bool,
     /// Candidates whose promotion was taken back. They may be detached, so a rollback must point them back.
     pub(super) taken_back: BTreeSet<ServerId>,
     /// Set once the recovery is certain to fail.

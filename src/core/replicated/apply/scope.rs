@@ -2,10 +2,12 @@
 //! an event for each of them, or names them where it changes them.
 
 use crate::replicated::{Change, State};
+use quorate_model::server::ClusterId;
 
 impl State {
-    /// Marks what a change is about as changed, before the change is applied.
-    pub(super) fn touch_subject(&mut self, change: &Change) {
+    /// Marks what a change is about as changed, before the change is applied. Returns the cluster, if the
+    /// change is about exactly one.
+    pub(super) fn touch_subject(&mut self, change: &Change) -> Option<ClusterId> {
         let cluster = match change {
             Change::AdoptCluster { cluster, .. }
             | Change::UpdateMembers { cluster, .. }
@@ -65,7 +67,10 @@ impl State {
             | Change::SetPolicy { .. }
             | Change::RaiseFeatureLevel { .. }
             | Change::FinishUpgrade { .. }
-            | Change::RequireLevel { .. } => return self.indexes.touch_all(),
+            | Change::RequireLevel { .. } => {
+                self.indexes.touch_all();
+                None
+            }
             Change::Acknowledge { .. }
             | Change::EndObservation { .. }
             | Change::SetDowntime { .. }
@@ -82,8 +87,6 @@ impl State {
             | Change::UpdateReseed { .. }
             | Change::Tick => None,
         };
-        if let Some(cluster) = cluster.cloned() {
-            self.indexes.touch(&cluster);
-        }
+        cluster.cloned().inspect(|cluster| self.indexes.touch(cluster))
     }
 }
