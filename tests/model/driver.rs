@@ -14,7 +14,7 @@ use crate::{
     memo::{self, DriverEffect, Input, Interned},
     samples,
     servers::StepResult,
-    world::{Driver, InFlightStep, Origin, Pending, Progress, Proposer, QueuedInput, World},
+    world::{Driver, FenceCheck, InFlightStep, Origin, Pending, Progress, Proposer, QueuedInput, World},
 };
 
 impl World {
@@ -206,6 +206,10 @@ impl World {
         match flight.origin {
             Origin::Step(id) => {
                 self.note_stopped(flight, end);
+                // An old primary that cannot be read may have died, so its switchover continues.
+                if flight.step.action == Action::ReadFacts && flight.server == 0 && !end.is_done() {
+                    self.history.fence_check = FenceCheck::Over;
+                }
                 self.deliver(flight.node, Input::Step { id, end }, flight.action_hash);
             }
             Origin::Fence { asked_by } => {

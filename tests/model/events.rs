@@ -1,13 +1,19 @@
 //! The model's transitions: which events are enabled in a world, and what each does.
 
-use quorate::core::{replicated::RecoveryKind, structure::rejoin_tasks::RejoinTaskStage};
+use quorate::{
+    core::{
+        replicated::{Phase, RecoveryKind},
+        structure::rejoin_tasks::RejoinTaskStage,
+    },
+    model::server::Flavor,
+};
 
 use crate::{
     flights::StepOutcome,
     memo::Input,
     samples,
     servers::{self, ProcessState, SERVERS},
-    world::{Driver, NODES, Progress, World},
+    world::{Driver, FenceCheck, NODES, Progress, World},
 };
 
 /// One transition. The scenario limits how many faults may occur on a path.
@@ -52,6 +58,8 @@ pub enum Event {
     Freeze(usize),
     /// Fault: a client writes to a writable server.
     Write(usize),
+    /// Fault: an account with READ ONLY ADMIN writes to P, which a switchover has made read-only (MariaDB).
+    WriteBehindFence,
     /// Fault: the recovery is cancelled.
     Cancel,
     /// Fault: an operator acknowledges all recoveries.
@@ -72,6 +80,7 @@ impl Event {
             | Self::Die(_)
             | Self::Freeze(_)
             | Self::Write(_)
+            | Self::WriteBehindFence
             | Self::Cancel
             | Self::Acknowledge
             | Self::SwitchOff => true,
@@ -179,11 +188,17 @@ impl World {
             events.extend((server == primary).then_some(Event::Freeze(server)));
             events.extend(self.servers[server].writable().then_some(Event::Write(server)));
         }
+        // A write after P has become a replica is an errant transaction, which the reconciler handles.
+        let old = &self.servers[0];
+        let leaks = old.flavor == Flavor::MariaDb && old.up() && old.read_only && old.source.is_none();
+        let is_switching = self.summary().running.is_some_and(|r| r.kind == RecoveryKind::Switchover);
+        events.extend((leaks && is_switching).then_some(Event::WriteBehindFence));
     }
 
     /// Returns the world after `event`.
     pub fn after(&self, event: Event) -> World {
         let mut world = self.clone();
+        world.reached.clear();
         world.faults -= u32::from(event.is_fault());
         world.apply_event(event);
         servers::replicate(&mut world.servers);
@@ -230,6 +245,13 @@ impl World {
                 if servers::write(&mut self.servers, server) && semi_sync {
                     let own = &mut self.history.acknowledged.0[server];
                     *own = self.servers[server].executed.0[server];
+                }
+            }
+            Event::WriteBehindFence => {
+                servers::write(&mut self.servers, 0);
+                let is_decided = self.summary().running.is_some_and(|r| r.phase == Phase::Decided);
+                if is_decided && self.history.fence_check == FenceCheck::Pending {
+                    self.history.fence_check = FenceCheck::MustFail;
                 }
             }
             Event::Acknowledge => self.operator(false),

@@ -1,9 +1,12 @@
 //! Breadth-first search over all reachable worlds, so that the first path found to a violation is a shortest
 //! one.
 
-use std::{collections::HashMap, time::Instant};
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Instant,
+};
 
-use crate::{memo, scenario::Scenario, world::World};
+use crate::{memo, milestones::Milestone, scenario::Scenario, world::World};
 
 /// The result of exploring one scenario.
 pub struct Exploration {
@@ -17,6 +20,8 @@ pub struct Exploration {
     pub settled: usize,
     /// The number of worlds in which the cluster is also healthy.
     pub healthy: usize,
+    /// The number of transitions that reached each milestone.
+    pub reached: BTreeMap<Milestone, usize>,
     pub took_ms: u64,
     /// The first violation found, and the events that led to it.
     pub violation: Option<(String, Vec<String>)>,
@@ -35,6 +40,7 @@ struct Explorer {
     settled: Vec<bool>,
     healthy: Vec<bool>,
     transitions: usize,
+    reached: BTreeMap<Milestone, usize>,
 }
 
 /// Explores every path of at most `depth` events.
@@ -51,6 +57,7 @@ pub fn explore(scenario: &'static Scenario, faults: u32, depth: usize) -> Explor
         settled: vec![first.settled()],
         healthy: vec![false],
         transitions: 0,
+        reached: BTreeMap::new(),
     };
     let (mut layer, mut reached_depth) = (vec![(0, first)], 0);
     let mut wrong = None;
@@ -90,6 +97,7 @@ pub fn explore(scenario: &'static Scenario, faults: u32, depth: usize) -> Explor
         closed: open.is_empty(),
         settled: explorer.settled.iter().filter(|is| **is).count(),
         healthy: explorer.healthy.iter().filter(|is| **is).count(),
+        reached: explorer.reached,
         took_ms: began.elapsed().as_millis() as u64,
         violation: wrong,
     }
@@ -105,6 +113,7 @@ impl Explorer {
         for (nth, event) in world.events().into_iter().enumerate() {
             let after = world.after(event);
             self.transitions += 1;
+            after.reached.iter().for_each(|milestone| *self.reached.entry(*milestone).or_default() += 1);
             if let Some(message) = &after.violation {
                 let mut path = self.path(from);
                 path.push(world.describe(event));

@@ -5,26 +5,22 @@
 
 use std::{
     fmt::{self, Debug, Write as _},
-    hash::{DefaultHasher, Hasher as _},
+    hash::Hasher as _,
 };
 
 use quorate::core::replicated::State;
 
-use crate::world::BASE_MS;
+use crate::{hasher::QuickHasher, world::BASE_MS};
 
-/// Fields whose text is for people: nothing is decided by it.
-const SENTENCES: [&str; 5] = ["why", "said", "last_result", "cancel_pending", "text"];
-/// Counts that only ever make names.
-const COUNTERS: [&str; 1] = ["next_id"];
 /// An instant that far ahead is never reached.
 const NEVER_MS: u64 = 100_000_000;
 
 /// Takes a value in.
-pub fn print(hasher: &mut DefaultHasher, now_ms: u64, value: &impl Debug) {
-    take_in(hasher, &mut DefaultHasher::new(), now_ms, value);
+pub fn print(hasher: &mut QuickHasher, now_ms: u64, value: &impl Debug) {
+    take_in(hasher, &mut QuickHasher::new(), now_ms, value);
 }
 
-fn take_in(hasher: &mut DefaultHasher, names: &mut DefaultHasher, now_ms: u64, value: &impl Debug) {
+fn take_in(hasher: &mut QuickHasher, names: &mut QuickHasher, now_ms: u64, value: &impl Debug) {
     let mut text = Alike { hasher, names, now_ms, held: None, skip: Skip::Nothing, steps: None };
     write!(text, "{value:?}").expect("a hasher takes everything");
     text.flush(false);
@@ -37,14 +33,14 @@ pub fn of(now_ms: u64, value: &impl Debug) -> u64 {
 
 /// And beside it one of the names that were left out.
 pub fn with_names(now_ms: u64, value: &impl Debug) -> (u64, u64) {
-    let (mut hasher, mut names) = (DefaultHasher::new(), DefaultHasher::new());
+    let (mut hasher, mut names) = (QuickHasher::new(), QuickHasher::new());
     take_in(&mut hasher, &mut names, now_ms, value);
     (hasher.finish(), names.finish())
 }
 
 /// Of a state only what its future depends on: no audit, no verdicts, of an ended recovery only how it ended.
 pub fn of_state(now_ms: u64, state: &State) -> u64 {
-    let mut hasher = DefaultHasher::new();
+    let mut hasher = QuickHasher::new();
     let h = &mut hasher;
     print(h, now_ms, &state.clusters);
     print(h, now_ms, &(&state.orders, &state.blocks, state.recoveries_switch.enabled));
@@ -88,9 +84,9 @@ enum Skip {
 }
 
 struct Alike<'a> {
-    hasher: &'a mut DefaultHasher,
+    hasher: &'a mut QuickHasher,
     /// Takes the names of steps in.
-    names: &'a mut DefaultHasher,
+    names: &'a mut QuickHasher,
     now_ms: u64,
     /// A number whose meaning depends on what follows it.
     held: Option<u64>,
@@ -125,11 +121,14 @@ impl Alike<'_> {
     }
 
     fn field(&mut self, name: &str) {
-        match name {
-            "running" => self.steps = Some(0),
-            "inputs" => self.steps = None,
-            _ if SENTENCES.contains(&name) => self.skip = Skip::Sentence,
-            _ if COUNTERS.contains(&name) => self.skip = Skip::Number,
+        // Unoptimized, a match on bytes is much faster than a comparison of strings.
+        match name.as_bytes() {
+            b"running" => self.steps = Some(0),
+            b"inputs" => self.steps = None,
+            // No decision reads these sentences.
+            b"why" | b"said" | b"last_result" | b"cancel_pending" | b"text" => self.skip = Skip::Sentence,
+            // This counter only names steps.
+            b"next_id" => self.skip = Skip::Number,
             _ => {}
         }
     }
@@ -137,16 +136,21 @@ impl Alike<'_> {
 
 impl fmt::Write for Alike<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        if self.skip == Skip::Within {
+        if matches!(self.skip, Skip::Within) {
             return Ok(());
         }
-        if !text.is_empty() && text.len() < 20 && text.bytes().all(|b| b.is_ascii_digit()) {
+        if matches!(text.as_bytes(), [b'0'..=b'9', ..])
+            && text.len() < 20
+            && text.bytes().all(|b| b.is_ascii_digit())
+        {
             self.flush(false);
             self.held = text.parse().ok();
             return Ok(());
         }
-        self.flush(text.starts_with(": "));
-        if self.skip == Skip::Sentence && (text.starts_with(", ") || text.contains("None")) {
+        if self.held.is_some() {
+            self.flush(text.starts_with(": "));
+        }
+        if matches!(self.skip, Skip::Sentence) && (text.starts_with(", ") || text.contains("None")) {
             self.skip = Skip::Nothing;
         }
         self.field(text);

@@ -162,7 +162,7 @@ impl World {
             }
             _ => {}
         }
-        let end = servers::carry_out(&mut self.servers, flight.server, &flight.step.action);
+        let end = servers::carry_out(&mut self.servers, flight.server, &flight.step);
         self.check_servers();
         end
     }

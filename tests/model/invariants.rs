@@ -14,7 +14,7 @@ use quorate::core::{
 use crate::{
     samples,
     servers::{self, ProcessState, SERVERS, Server},
-    world::{InFlightStep, Origin, Progress, World},
+    world::{FenceCheck, InFlightStep, Origin, Progress, World},
 };
 
 impl World {
@@ -46,6 +46,12 @@ impl World {
         match change {
             Change::StartRecovery(_) => self.history.died = false,
             Change::DecidePromotion { recovery, .. } => self.check_decided(state, *recovery),
+            Change::RecordIntent { .. } if self.history.fence_check == FenceCheck::MustFail => {
+                self.violate(
+                    "P5: a switchover goes on although its old primary took a write behind the fence",
+                );
+            }
+            Change::TakeBack { recovery, .. } => self.check_taken_back(&state.recoveries[recovery]),
             Change::Publish { .. } => self.check_published(state),
             Change::FinishRecovery { recovery, ending, reason, .. } => {
                 self.check_finished(state, *recovery, *ending, reason);
@@ -54,17 +60,50 @@ impl World {
         }
     }
 
-    /// Checks that the failover tried to stop every replica's IO thread before it chose a candidate (P5).
+    /// Checks that the failover tried to stop every replica's IO thread before it chose a candidate (P5). A
+    /// replica that an operator has stopped is exempt, unless it is an acker (P17).
     fn check_decided(&mut self, state: &State, id: u64) {
         let Some(recovery) = state.recoveries.get(&id).filter(|r| r.kind != RecoveryKind::Switchover) else {
             return;
         };
         let tried = |server: usize| self.history.stop_tried.0 == id && self.history.stop_tried.1[server];
+        let is_exempt =
+            |server: usize| self.scenario.stopped_on(server).is_some() && recovery.semi_sync.is_none();
         let mut revoked = recovery.revoked.iter().map(|r| samples::number(&r.target.server));
-        if let Some(server) = revoked.find(|server| !tried(*server)) {
+        if let Some(server) = revoked.find(|server| !tried(*server) && !is_exempt(*server)) {
             self.violate(format!(
                 "P5: recovery {id} chose a candidate without trying to stop the IO thread of {}",
                 samples::letter(server)
+            ));
+        }
+    }
+
+    /// Checks that a candidate whose promotion is taken back is read-only and has taken no write (P6).
+    fn check_taken_back(&mut self, recovery: &Recovery) {
+        let decision = recovery.decision.as_ref().expect("a promotion has a decision");
+        let at = samples::number(&decision.candidate.server);
+        let (server, name) = (self.servers[at], samples::letter(at));
+        if !server.read_only {
+            self.violate(format!("P5: the promotion of {name} is taken back, but {name} is not read-only"));
+        }
+        if server.executed.0[at] > 0 {
+            self.violate(format!("P6: the promotion of {name} is taken back, but {name} has taken writes"));
+        }
+    }
+
+    /// Checks that a switchover names every write that the new primary will never get, or else leaves the old
+    /// primary behind for a rejoin task (P15).
+    fn check_late_writes(&mut self, recovery: &Recovery) {
+        let decision = recovery.decision.as_ref().expect("a promotion has a decision");
+        let (old, new) = (&recovery.old_primary.server, samples::number(&decision.candidate.server));
+        let (written, new) = (self.servers[samples::number(old)].executed, self.servers[new]);
+        let mut accounted = samples::gtid_set(new.flavor, new.executed.merge(new.received));
+        accounted.merge(&decision.lost);
+        let is_left_behind = recovery.left_behind.iter().any(|(server, _)| server == old);
+        if !accounted.contains(&samples::gtid_set(new.flavor, written)) && !is_left_behind {
+            self.violate(format!(
+                "P15: switchover {} succeeded, and does not name a lost write",
+                recovery.id
             ));
         }
     }
@@ -84,6 +123,9 @@ impl World {
     fn check_finished(&mut self, state: &State, id: u64, ending: Ending, reason: &str) {
         let recovery = &state.recoveries[&id];
         match ending {
+            Ending::Succeeded if recovery.kind == RecoveryKind::Switchover => {
+                self.check_late_writes(recovery)
+            }
             Ending::Succeeded => {}
             Ending::Failed => {
                 let candidate = recovery.decision.as_ref().map(|d| samples::number(&d.candidate.server));
@@ -125,7 +167,9 @@ impl World {
         for revoked in &recovery.revoked {
             let at = samples::number(&revoked.target.server);
             let named = reason.contains(&revoked.target.address.to_string());
-            let restored = self.servers[at].receives && self.servers[at].source == Some(old);
+            let stays_stopped = self.scenario.stopped_on(at).is_some_and(|threads| threads.receiver);
+            let restored =
+                (self.servers[at].receives || stays_stopped) && self.servers[at].source == Some(old);
             if self.servers[at].up() && !restored && !named {
                 let name = samples::letter(at);
                 self.violate(format!(
@@ -152,6 +196,10 @@ impl World {
             return;
         }
         let Some(recovery) = self.recovery(flight.permitted_by).cloned() else { return };
+        let reads_old_primary = flight.step.action == Action::ReadFacts && flight.server == 0;
+        if reads_old_primary && self.history.fence_check == FenceCheck::Pending {
+            self.history.fence_check = FenceCheck::Over;
+        }
         if recovery.ending == Some(Ending::Cancelled) {
             self.check_after_cancel(flight, &recovery);
         }
@@ -246,6 +294,8 @@ impl World {
     /// due to be fenced by a rejoin task.
     pub fn check_servers(&mut self) {
         let (brief, servers) = (self.summary(), self.servers);
+        self.check_stopped_replica();
+        self.check_no_loop();
         for server in (0..SERVERS).filter(|server| servers[*server].writable() && *server != brief.primary) {
             let ordered = brief.orders.iter().any(|(_, of)| *of == server);
             if !ordered && !self.is_candidate(server) {
@@ -255,6 +305,30 @@ impl World {
                     samples::letter(server)
                 ));
             }
+        }
+    }
+
+    /// Checks that a replica which an operator has stopped keeps its source and its stopped threads (P17).
+    fn check_stopped_replica(&mut self) {
+        for at in 0..SERVERS {
+            let (Some(stopped), server) = (self.scenario.stopped_on(at), self.servers[at]) else { continue };
+            if stopped.receiver && server.receives
+                || stopped.applier && server.applies
+                || server.source != Some(0)
+            {
+                self.violate(format!(
+                    "P17: {} was stopped by an operator, and is now {server:?}",
+                    samples::letter(at)
+                ));
+            }
+        }
+    }
+
+    /// Checks that the replicas never receive from each other, as a candidate and its donor or its acker might.
+    fn check_no_loop(&mut self) {
+        let receives_from = |at: usize| self.servers[at].source.filter(|_| self.servers[at].receives);
+        if receives_from(1) == Some(2) && receives_from(2) == Some(1) {
+            self.violate("P5: A and B replicate from each other");
         }
     }
 

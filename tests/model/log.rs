@@ -75,6 +75,9 @@ impl World {
             self.violate(broken.clone());
         }
         self.check_applied(&applied.state.value, &change.value, &applied.outcome);
+        if matches!(applied.outcome, Outcome::Done { .. }) {
+            self.note_milestones(&applied.state.value, &change.value);
+        }
         self.state = applied.state.clone();
         for node in self.nodes.iter_mut().filter(|node| !node.cut_off) {
             node.applied = self.state.clone();

@@ -5,7 +5,7 @@
 //! part of the state, so a step can take effect twice, late, after its permit has expired, or never.
 //!
 //! Each path has a limited number of faults: the leader crashes or is partitioned; a server dies, freezes or
-//! resumes; a client writes; an operator cancels, acknowledges or disables recoveries.
+//! resumes; a client writes, on MariaDB also behind the fence; an operator cancels, acknowledges or disables recoveries.
 //!
 //! Worlds with the same possible futures are merged: `fingerprint` compares times as ages, and step ids by
 //! their order. The module `driver` reimplements the real driver's rules; the daemon's unit tests check the
@@ -17,9 +17,11 @@ mod events;
 mod explore;
 mod fingerprint;
 mod flights;
+mod hasher;
 mod invariants;
 mod log;
 mod memo;
+mod milestones;
 mod rejoin_tasks;
 mod samples;
 mod scenario;
@@ -53,11 +55,18 @@ fn run(options: &Options) -> ExitCode {
         .filter(|s| options.only.as_ref().is_none_or(|only| s.name.contains(only.as_str())));
     for scenario in chosen {
         let faults = options.faults.unwrap_or(scenario.faults);
-        let explored = explore(scenario, faults, options.depth.unwrap_or(scenario.depth));
+        let depth = options.depth.unwrap_or(scenario.depth);
+        let explored = explore(scenario, faults, depth);
         print_result(scenario, faults, &explored);
         states += explored.states;
         transitions += explored.transitions;
-        violations += usize::from(explored.violation.is_some());
+        let missed: Vec<_> = scenario.reaches.iter().filter(|m| !explored.reached.contains_key(m)).collect();
+        // Lower limits than the scenario's own may end before a milestone.
+        let is_vacuous = !missed.is_empty() && faults >= scenario.faults && depth >= scenario.depth;
+        if is_vacuous && explored.violation.is_none() {
+            println!("  never reached: {missed:?}");
+        }
+        violations += usize::from(explored.violation.is_some() || is_vacuous);
     }
     println!("model: {states} states, {transitions} transitions, {violations} broken");
     ExitCode::from(u8::from(violations > 0 || states == 0))
@@ -72,6 +81,7 @@ fn print_result(scenario: &Scenario, faults: u32, explored: &Exploration) {
     );
     let (machines, replicated, moves) = memo::sizes();
     println!("  {machines} machines, {replicated} replicated states, {moves} moves");
+    println!("  reached: {:?}", explored.reached);
     if let Some((message, path)) = &explored.violation {
         println!("  {message}, after {} events:", path.len());
         path.iter().enumerate().for_each(|(at, event)| println!("  {:>3}. {event}", at + 1));

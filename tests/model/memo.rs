@@ -196,9 +196,10 @@ pub fn advance(
     let key = (machine.number, state.number, input, known, node, now_ms);
     let found = MEMO.with_borrow(|memo| memo.moves.get(&key).cloned());
     found.unwrap_or_else(|| {
+        let flavor = samples::cluster(&state.value).flavor;
         let known = DecisionInputs {
-            old_primary: Some(samples::gtid_set(known)),
-            marks: samples::caught_up(),
+            old_primary: Some(samples::gtid_set(flavor, known)),
+            marks: samples::caught_up(flavor),
             ..DecisionInputs::default()
         };
         let fencers: BTreeSet<u64> = (0..fencers).map(World::node_id).collect();

@@ -8,6 +8,7 @@ use quorate::{
         analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
         plan::watermarks::{Watermark, Watermarks},
         replicated::State,
+        samples,
         structure::{Cluster, Durability, Member, MemberState},
     },
     model::{
@@ -57,21 +58,28 @@ pub fn server_at(at: &Address) -> usize {
     (0..SERVERS).find(|server| &address(*server) == at).expect("the address is one of the model's")
 }
 
-fn identity(server: usize) -> Identity {
+fn identity(flavor: Flavor, server: usize) -> Identity {
     Identity {
-        flavor: Flavor::MySql,
-        server_uuid: Some(id(server).0),
+        flavor,
+        server_uuid: (flavor == Flavor::MySql).then(|| id(server).0),
         server_id: server as u32 + 1,
         server_uid: None,
     }
 }
 
-fn member(server: usize) -> Member {
+fn version(flavor: Flavor) -> &'static str {
+    match flavor {
+        Flavor::MySql => "9.7.4",
+        Flavor::MariaDb => "10.11.19-MariaDB",
+    }
+}
+
+fn member(flavor: Flavor, server: usize) -> Member {
     Member {
         server: id(server),
-        identity: identity(server),
+        identity: identity(flavor, server),
         address: address(server),
-        version: "9.7.4".into(),
+        version: version(flavor).into(),
         source: (server > 0).then(|| id(0)),
         channel: String::new(),
         channels: u32::from(server > 0),
@@ -80,40 +88,44 @@ fn member(server: usize) -> Member {
     }
 }
 
-/// Converts transaction counts to a GTID set.
-pub fn gtid_set(held: GtidCounts) -> GtidSet {
+/// Converts transaction counts to a GTID set. Each MariaDB server writes in a domain of its own.
+pub fn gtid_set(flavor: Flavor, held: GtidCounts) -> GtidSet {
     let parts: Vec<String> = (0..SERVERS)
         .filter(|server| held.0[*server] > 0)
-        .map(|server| format!("{}:1-{}", id(server), held.0[server]))
+        .map(|server| match flavor {
+            Flavor::MySql => format!("{}:1-{}", id(server), held.0[server]),
+            Flavor::MariaDb => format!("{server}-{}-{}", server + 1, held.0[server]),
+        })
         .collect();
-    GtidSet::parse(Flavor::MySql, &parts.join(",")).expect("a set")
+    GtidSet::parse(flavor, &parts.join(",")).expect("a set")
 }
 
 /// Returns whether `held` includes every transaction of `goal`.
 pub fn holds(held: GtidCounts, goal: &GtidSet) -> bool {
-    gtid_set(held).contains(goal)
+    gtid_set(goal.flavor(), held).contains(goal)
 }
 
 /// Returns the nodes' GTID watermarks, which say that no server has restarted since it was last seen caught
 /// up.
-pub fn caught_up() -> Watermarks {
-    let mark = Watermark { held: GtidSet::empty(Flavor::MySql), caught_up: BTreeSet::from([1]) };
+pub fn caught_up(flavor: Flavor) -> Watermarks {
+    let mark = Watermark { held: GtidSet::empty(flavor), caught_up: BTreeSet::from([1]) };
     (0..SERVERS).map(|server| (id(server), mark.clone())).collect()
 }
 
 pub fn facts(server: usize, now: &Server) -> ServerFacts {
-    let replica = now.source.is_some();
+    let (flavor, replica) = (now.flavor, now.source.is_some());
+    let of_mysql = |value: bool| (flavor == Flavor::MySql).then_some(value);
     ServerFacts {
-        identity: identity(server),
-        version: "9.7.4".parse::<Version>().expect("a version"),
+        identity: identity(flavor, server),
+        version: version(flavor).parse::<Version>().expect("a version"),
         started_at_s: Some(1),
         uptime_s: Some(86_400),
         reports_as: None,
         read_only: now.read_only,
-        super_read_only: Some(now.read_only),
-        offline_mode: Some(false),
+        super_read_only: of_mysql(now.read_only),
+        offline_mode: of_mysql(false),
         gtid_on: true,
-        executed: gtid_set(now.executed),
+        executed: gtid_set(flavor, now.executed),
         purged: None,
         log_bin: true,
         log_replica_updates: true,
@@ -136,13 +148,13 @@ fn channel(now: &Server) -> Channel {
     Channel {
         name: String::new(),
         source: address(source),
-        source_uuid: identity(source).server_uuid,
+        source_uuid: identity(now.flavor, source).server_uuid,
         source_server_id: Some(source as u32 + 1),
         receiver: if now.receives { Receiver::Running } else { Receiver::Stopped },
         receiver_error: None,
-        applier_running: true,
+        applier_running: now.applies,
         applier_error: None,
-        received: gtid_set(now.received),
+        received: gtid_set(now.flavor, now.received),
         by_gtid: true,
         read_position: (String::new(), 0),
         executed_position: (String::new(), 0),
@@ -183,19 +195,19 @@ pub fn dead_primary_verdict(node: u64, epoch: u64, primary: usize) -> DatedVerdi
     }
 }
 
-/// Returns the replicated state of a healthy cluster whose primary is P.
-pub fn state(policy: Policy, durability: Durability) -> State {
+/// Returns the replicated state of a healthy cluster whose primary is P, at the feature level that ships.
+pub fn state(flavor: Flavor, policy: Policy, durability: Durability) -> State {
     let cluster = Cluster {
         primary: Some(id(0)),
-        members: (0..SERVERS).map(|server| (id(server), member(server))).collect(),
+        members: (0..SERVERS).map(|server| (id(server), member(flavor, server))).collect(),
         durability,
-        ..Cluster::new(cluster_id(), Flavor::MySql)
+        ..Cluster::new(cluster_id(), flavor)
     };
     State {
         voters: (1..=VOTERS).map(|node| (node, format!("i{node}"))).collect(),
         clusters: [(cluster_id(), cluster)].into(),
         policy,
-        ..State::default()
+        ..samples::state()
     }
 }
 

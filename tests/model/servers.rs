@@ -1,7 +1,10 @@
 //! A minimal model of three servers: their transactions, their replication sources, and whether they are
 //! writable.
 
-use quorate::core::step::{Action, StepEnd, StepReport};
+use quorate::{
+    core::step::{Action, Step, StepEnd, StepReport},
+    model::server::Flavor,
+};
 
 use crate::samples;
 
@@ -60,12 +63,15 @@ impl StepResult {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Server {
+    pub flavor: Flavor,
     pub life: ProcessState,
     pub read_only: bool,
     /// The server that this one replicates from.
     pub source: Option<usize>,
     /// Whether the IO thread is running.
     pub receives: bool,
+    /// Whether the SQL thread is running.
+    pub applies: bool,
     pub executed: GtidCounts,
     /// The transactions received from a source, whether or not they have been applied.
     pub received: GtidCounts,
@@ -93,7 +99,7 @@ impl Server {
 }
 
 /// Lets every running IO thread fetch its source's transactions. A replica that had applied everything
-/// applies them too.
+/// applies them too, unless its SQL thread is stopped.
 pub fn replicate(servers: &mut Servers) {
     for _ in 0..SERVERS {
         for server in 0..SERVERS {
@@ -105,7 +111,7 @@ pub fn replicate(servers: &mut Servers) {
             if to.up() && to.receives && !to.received.contains(from) {
                 let caught_up = to.applied();
                 to.received = to.received.merge(from);
-                if caught_up {
+                if caught_up && to.applies {
                     to.executed = to.executed.merge(to.received);
                 }
             }
@@ -126,14 +132,26 @@ pub fn write(servers: &mut Servers, server: usize) -> bool {
     acknowledged
 }
 
-/// Executes an action on a server, mirroring the idempotent steps in `src/executor/actions`.
-pub fn carry_out(servers: &mut Servers, server: usize, action: &Action) -> StepResult {
-    let end = match change(servers, server, action) {
+/// Executes a step on a server, mirroring the idempotent steps in `src/executor/actions`.
+pub fn carry_out(servers: &mut Servers, server: usize, step: &Step) -> StepResult {
+    servers[server].applies |= starts_applier(&servers[server], step);
+    let end = match change(servers, server, &step.action) {
         Ok(()) => StepResult::Done(server, servers[server]),
         Err(end) => end,
     };
     replicate(servers);
     end
+}
+
+fn starts_applier(server: &Server, step: &Step) -> bool {
+    match step.action {
+        Action::Drain { .. } | Action::ApplyRelayLog { .. } | Action::Point { .. } => true,
+        // MariaDB would delete the relay log of a replica whose threads are both stopped.
+        Action::StopReceiver { .. } => {
+            server.flavor == Flavor::MariaDb && !server.applied() && !step.keeps_manual_state
+        }
+        _ => false,
+    }
 }
 
 fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), StepResult> {

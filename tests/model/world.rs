@@ -1,7 +1,7 @@
 //! The model's state: the log, two nodes that can lead, three servers, and the steps in flight between them.
 
 use std::{
-    hash::{DefaultHasher, Hash as _, Hasher as _},
+    hash::{Hash as _, Hasher as _},
     rc::Rc,
     sync::OnceLock,
     time::Duration,
@@ -19,7 +19,9 @@ use tokio::time::Instant;
 
 use crate::{
     fingerprint,
+    hasher::QuickHasher,
     memo::{self, Input, Interned, Summary},
+    milestones::Milestone,
     scenario::Scenario,
     servers::{GtidCounts, SERVERS, Servers, StepResult},
 };
@@ -155,6 +157,18 @@ impl InFlightStep {
     }
 }
 
+/// What a switchover can know about writes behind its fence, before its point of no return.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub enum FenceCheck {
+    /// The old primary has not been read since its fence, and has taken no such write.
+    #[default]
+    Pending,
+    /// The old primary has taken a write that the reading will show, or has shown.
+    MustFail,
+    /// The reading came before any such write, or failed.
+    Over,
+}
+
 /// History that only the invariant checks need.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct History {
@@ -168,6 +182,7 @@ pub struct History {
     pub stopped: (u64, u64, [bool; SERVERS]),
     /// Whether a server has died since the latest recovery started.
     pub died: bool,
+    pub fence_check: FenceCheck,
 }
 
 #[derive(Clone)]
@@ -192,6 +207,8 @@ pub struct World {
     pub history: History,
     /// The first invariant violation.
     pub violation: Option<String>,
+    /// The milestones that the event which led to this world has reached.
+    pub reached: Vec<Milestone>,
 }
 
 impl World {
@@ -216,7 +233,7 @@ impl World {
 
     /// Returns a hash that is equal for worlds with the same possible futures.
     pub fn fingerprint(&self) -> u64 {
-        let mut hasher = DefaultHasher::new();
+        let mut hasher = QuickHasher::new();
         let h = &mut hasher;
         let state = |state: &Interned<State>| {
             state.fingerprint(self.now_ms, |state| fingerprint::of_state(self.now_ms, state))
@@ -240,7 +257,7 @@ impl World {
         hasher.finish()
     }
 
-    fn hash_driver(&self, driver: &Driver, h: &mut DefaultHasher) {
+    fn hash_driver(&self, driver: &Driver, h: &mut QuickHasher) {
         let machine =
             driver.machine.fingerprint(self.now_ms, |machine| fingerprint::of(self.now_ms, machine));
         (driver.recovery, driver.term, driver.uncommitted, driver.known, machine).hash(h);
@@ -254,7 +271,7 @@ impl World {
     }
 
     fn hash_flight(&self, flight: &InFlightStep) -> u64 {
-        let mut hasher = DefaultHasher::new();
+        let mut hasher = QuickHasher::new();
         let h = &mut hasher;
         let origin = match flight.origin {
             Origin::Step(_) => Origin::Step(0),
