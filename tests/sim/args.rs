@@ -4,11 +4,11 @@ use std::{ops::Range, thread::available_parallelism, time::Duration};
 
 use super::{
     real::Tier,
-    scenario::{Kind, ScenarioOptions},
+    scenario::{HELD, Kind, ScenarioOptions},
 };
 
-pub const USAGE: &str = "usage: sim [--tier a|b] [--kind storm|observers|flap|fleet] --seeds A..B [--jobs N] | --seed S [--verbose]\n\
-or: sim --hunt [--tier a|b] [--kind storm|observers|flap|fleet] --seeds A..B [--all] [--jobs N] | --mistakes\n\
+pub const USAGE: &str = "usage: sim [--tier a|b] [--kind storm|observers|flap|fleet|held] --seeds A..B [--jobs N] | --seed S [--verbose]\n\
+or: sim --hunt [--tier a|b] [--kind storm|observers|flap|fleet|held] --seeds A..B [--all] [--jobs N] | --mistakes\n\
 without arguments: a batch of each tier, about 40 s in total";
 /// The batches that `cargo test` runs: tier (A uses a model of Raft, B the real one), first seed and time
 /// limit. Tier B starts with a seed that is run twice to check determinism.
@@ -74,7 +74,7 @@ pub struct Batch {
 pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
     let (mut tier, mut kind, mut seeds, mut jobs, mut seed) = (None, None, None, None, None);
     let (mut verbose, mut is_child, mut hunt, mut all) = (false, false, false, false);
-    let mut args = args;
+    let (mut args, mut holds_upgrade) = (args, false);
     while let Some(arg) = args.next() {
         let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
         match arg.as_str() {
@@ -83,10 +83,10 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
                 "b" => tier = Some(Tier::B),
                 other => return Err(format!("unknown tier {other}")),
             },
-            "--kind" => {
-                let name = value()?;
-                kind = Some(Kind::named(&name).ok_or_else(|| format!("unknown kind {name}"))?);
-            }
+            "--kind" => match value()?.as_str() {
+                HELD => holds_upgrade = true,
+                name => kind = Some(Kind::named(name).ok_or_else(|| format!("unknown kind {name}"))?),
+            },
             "--seeds" => seeds = Some(range(&value()?)?),
             "--jobs" => jobs = Some(value()?.parse().map_err(|_| "--jobs needs a number".to_owned())?),
             "--seed" => seed = Some(value()?.parse().map_err(|_| "--seed needs a number".to_owned())?),
@@ -102,7 +102,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
             other => return Err(format!("unknown argument {other}")),
         }
     }
-    let options = ScenarioOptions { tier: tier.unwrap_or_default(), kind };
+    let options = ScenarioOptions { tier: tier.unwrap_or_default(), kind, holds_upgrade };
     if hunt {
         let seeds = seeds.ok_or("--hunt needs --seeds")?;
         return Ok(Mode::Hunt(Hunt { options, seeds, all, jobs: jobs.unwrap_or(1) }));
@@ -120,7 +120,12 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
             let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, usize::from).min(JOBS_MAX));
             let batch = |(tier, from, time_limit)| {
                 let seeds = from..from + DEFAULT_BATCH_SEEDS;
-                Batch { options: ScenarioOptions { tier, kind }, seeds, jobs, time_limit: Some(time_limit) }
+                Batch {
+                    options: ScenarioOptions { tier, ..options },
+                    seeds,
+                    jobs,
+                    time_limit: Some(time_limit),
+                }
             };
             Mode::Batches(wanted.map(batch).collect())
         }

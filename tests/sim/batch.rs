@@ -16,10 +16,10 @@ use std::{
 use super::{
     args::Batch,
     check::Violation,
-    count::{Counts, MODEL_STATES, RAFT_STATES, STATES},
+    count::{Counts, HELD_PROMOTION, MODEL_STATES, RAFT_STATES, STATES},
     generate,
     real::Tier,
-    regressions::regression_seeds,
+    regressions::{held_seeds, regression_seeds},
     run::{self, Report},
     scenario::{Scenario, ScenarioOptions},
     subprocess,
@@ -91,14 +91,22 @@ fn run(batch: Batch) -> bool {
     let Batch { options, seeds, jobs, time_limit } = batch;
     let began = Instant::now();
     // Regression seeds run first.
-    let regressions = if options.kind.is_none() { regression_seeds(options.tier) } else { Vec::new() };
+    let mut regressions = Vec::new();
+    if options.kind.is_none() {
+        let held = ScenarioOptions { holds_upgrade: true, ..options };
+        regressions.extend(held_seeds(options.tier).iter().map(|seed| (held, *seed)));
+        let current = regression_seeds(options.tier).into_iter().filter(|_| !options.holds_upgrade);
+        regressions.extend(current.map(|seed| (options, seed)));
+    }
     let (next_regression, next) = (AtomicUsize::new(0), AtomicU64::new(seeds.start));
     let totals = Mutex::new(Totals::default());
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
-                while let Some((seed, description)) = regressions.get(next_regression.fetch_add(1, Relaxed)) {
-                    let report = run_seed(options, *seed, false);
+                while let Some(&(options, (seed, description))) =
+                    regressions.get(next_regression.fetch_add(1, Relaxed))
+                {
+                    let report = run_seed(options, seed, false);
                     if !report.violations.is_empty() {
                         println!("regression: {description}");
                     }
@@ -245,9 +253,10 @@ fn summary(options: ScenarioOptions, totals: &Totals, took: Duration, jobs: usiz
         totals.polls / (minutes as u64).max(1),
         totals.broken.len()
     );
-    // A single kind of scenario does not reach every state.
-    let missed =
-        options.kind.is_none() && totals.seeds >= seeds_for_full_coverage(options.tier) && !never.is_empty();
+    // A single kind of scenario does not reach every state. The shortest batch has held groups among its first seeds.
+    let is_mixed = options.kind.is_none() && !options.holds_upgrade;
+    let missed = is_mixed && totals.seeds >= seeds_for_full_coverage(options.tier) && !never.is_empty()
+        || options.kind.is_none() && never.contains(&HELD_PROMOTION);
     totals.broken.is_empty() && totals.nondeterministic.is_empty() && !missed
 }
 

@@ -6,12 +6,13 @@
 //! identify a checker in file names and reports.
 //!
 //! A checker of invariants or liveness is named after its label; the others are `converges`, `desired_state`,
-//! `false_failover` and `one_leader`. `account` holds shared helpers.
+//! `false_failover`, `held_level` and `one_leader`. `account` holds shared helpers.
 
 pub mod account;
 pub mod converges;
 pub mod desired_state;
 mod false_failover;
+mod held_level;
 mod i10_same_state;
 mod i11_one_writable;
 mod i14_candidate;
@@ -94,6 +95,7 @@ pub fn all(kind: Kind) -> Vec<Box<dyn Check>> {
         Box::<p13_only_copy::OnlyCopy>::default(),
         Box::<p19_automatic_reseed::AutomaticReseed>::default(),
         Box::<p14_refused::Refused>::default(),
+        Box::new(held_level::HeldLevel),
     ];
     let of_one_cluster: Vec<Box<dyn Check>> = vec![
         Box::<p11_identity::IdentityNotAddress>::default(),

@@ -18,10 +18,14 @@ use serde::{Deserialize, Serialize};
 use super::{
     check::account::{applied_change, applied_command},
     fault::Point,
+    held_upgrade::PREVIOUS_LEVEL,
     raft::EntryPayload,
     trace::Event,
     world::World,
 };
+
+/// The state that shows that a batch has tested the previous feature level.
+pub const HELD_PROMOTION: &str = "promotion at the previous feature level";
 
 /// Every counted state, in the order they are shown.
 pub const STATES: &[&str] = &[
@@ -60,6 +64,7 @@ pub const STATES: &[&str] = &[
     "recovery while a node had no probe results",
     "old primary lost its own transactions",
     "stopped acker retired",
+    HELD_PROMOTION,
 ];
 
 /// States that only tier A reaches. Only there is a recovery start delayed on its way to Raft (as in the
@@ -79,6 +84,7 @@ pub const MODEL_STATES: &[&str] = &[
     "stalled primary replaced",
     "rewind recorded",
     "datacenter exempt",
+    "upgrade finished mid-recovery",
 ];
 
 /// States that only tier B reaches, or that mean something else in tier A.
@@ -230,6 +236,7 @@ impl World {
             {
                 "stalled primary replaced"
             }
+            Change::RequireLevel { .. } if self.is_recovery_running() => "upgrade finished mid-recovery",
             Change::RecordRewind { .. } => "rewind recorded",
             Change::RecordOutage { .. } => "datacenter exempt",
             _ => return None,
@@ -298,6 +305,9 @@ impl World {
                 reached
             }
             Change::NextCandidate { .. } => vec!["next candidate"],
+            Change::Publish { .. } if self.group.state.feature_level == PREVIOUS_LEVEL => {
+                vec![HELD_PROMOTION]
+            }
             Change::FinishRecovery { recovery: id, ending, .. } => {
                 match (recovery(id).map(|r| r.kind), ending) {
                     (Some(RecoveryKind::Failover), Ending::Succeeded) => vec!["failover succeeded"],

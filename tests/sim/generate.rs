@@ -12,7 +12,7 @@ use super::{
     config_files::{self, SemiSyncLines},
     fault::{Fault, NodeSelector, PlannedFault, Point, ServerSelector, When},
     fleet::Kill,
-    fleets,
+    fleets, held_upgrade,
     operator::Operation,
     procedures,
     raft::Timing,
@@ -32,6 +32,12 @@ const HEALED_MS: u64 = 45_000;
 /// Returns the scenario of a seed. Tier B uses the same base scenario, with added Raft faults and more
 /// frequent snapshots.
 pub fn scenario(options: ScenarioOptions, seed: u64) -> Scenario {
+    let mut scenario = at_current_level(options, seed);
+    held_upgrade::vary(options, seed, &mut scenario);
+    scenario
+}
+
+fn at_current_level(options: ScenarioOptions, seed: u64) -> Scenario {
     let is_fleet =
         options.kind.map_or(seed % 16 == 10 && !regressions::is_known(seed), |kind| kind == Kind::Fleet);
     if is_fleet {
@@ -172,6 +178,7 @@ fn base_scenario(seed: u64, kind: Option<Kind>) -> Scenario {
         large_transaction_ms: 0,
         persists: false,
         rewords: false,
+        holds_upgrade: false,
         timing,
         latencies_ms: (*rng.pick(&[0, 1]), far, *rng.pick(&[0, 0, 1, 10])),
         snapshot_every: *rng.pick(&[(20, 5), (50, 10), (400, 50), (5_000, 2_000)]),

@@ -204,6 +204,7 @@ pub struct SimHost {
     pub clocks: Arc<Clocks>,
     /// Total stall time that the process has detected, in milliseconds.
     pub pauses: Arc<Watched<u64>>,
+    holds_upgrade: bool,
     id_parts: (u64, u64, u64),
     id_count: AtomicU64,
 }
@@ -215,8 +216,9 @@ impl SimHost {
         clocks: Arc<Clocks>,
         pauses: Arc<Watched<u64>>,
         id_parts: (u64, u64, u64),
+        holds_upgrade: bool,
     ) -> Self {
-        Self { tasks, clocks, pauses, id_parts, id_count: AtomicU64::new(0) }
+        Self { tasks, clocks, pauses, holds_upgrade, id_parts, id_count: AtomicU64::new(0) }
     }
 }
 
@@ -247,6 +249,10 @@ impl Host for SimHost {
     fn clock_id(&self) -> Option<u64> {
         let (_, node, boot) = self.id_parts;
         Some(FIRST_CLOCK_ID | node << 32 | boot)
+    }
+
+    fn holds_upgrade(&self) -> bool {
+        self.holds_upgrade
     }
 
     fn pauses(&self) -> watch::Receiver<u64> {

@@ -18,6 +18,7 @@ mod executor;
 mod fault;
 mod fleets;
 mod generate;
+mod held_upgrade;
 mod host;
 mod hunt;
 mod impostor;

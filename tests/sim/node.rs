@@ -308,7 +308,7 @@ impl World {
         let pauses = Arc::new(Watched::new(0));
         let raft = VolatileState::restore(&entry.disk, now);
         let names = (self.seed, node, boot);
-        let host = SimHost::new(tasks.clone(), clocks.clone(), pauses.clone(), names);
+        let host = SimHost::new(tasks.clone(), clocks.clone(), pauses.clone(), names, self.holds_upgrade);
         let (held, member, actors) = (None, None, None);
         entry.process = Some(Process {
             boot,

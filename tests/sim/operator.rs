@@ -10,6 +10,7 @@ use quorate::{
             Change, Outcome, RecoveryKind,
             command::{AckScope, StartRecovery},
             recovery::Waiver,
+            state::FEATURE_LEVEL,
         },
     },
     daemon::{
@@ -48,6 +49,8 @@ pub enum Operation {
     /// Replicas are moved.
     Arrange(TopologyChange),
     Procedure(Procedure),
+    /// `quorate nodes finish-upgrade`.
+    FinishUpgrade,
 }
 
 impl World {
@@ -199,6 +202,7 @@ impl World {
                 for_ms: Some(for_ms).filter(|ms| *ms > 0),
                 why,
             },
+            Operation::FinishUpgrade => Change::raise_level_to(FEATURE_LEVEL),
             Operation::Switchover | Operation::Force | Operation::Arrange(_) | Operation::Procedure(_) => {
                 return None;
             }

@@ -17,12 +17,32 @@ pub fn is_known(seed: u64) -> bool {
     [BARE, FULL, RAFT].concat().iter().any(|(known, _)| *known == seed)
 }
 
+/// Returns whether the seed found its bug in a group at the current feature level.
+pub fn needs_current_level(seed: u64) -> bool {
+    is_known(seed) || COMPLETE.iter().any(|(known, _)| *known == seed)
+}
+
+/// Returns the seeds that every batch of a tier runs in a group that holds the previous feature level.
+pub fn held_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
+    match tier {
+        Tier::A => HELD,
+        Tier::B => &[(1, "a held group on the real Raft")],
+    }
+}
+
 /// Returns whether this regression seed runs without added backups, topology changes and fault combinations.
 pub fn is_bare(seed: u64) -> bool {
     BARE.iter().any(|(known, _)| *known == seed)
 }
 
-/// Tier A seeds that run like any other seed. New regression seeds belong here.
+/// Tier A seeds that run with `--kind held`.
+const HELD: &[(u64, &str)] = &[
+    (5, "a held group replaces its primary twice"),
+    (6, "a held group fails over with semi-sync"),
+    (7, "a held group has no record of an operator's stop"),
+];
+
+/// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
     (702171, "a hung write that should release commits does not keep the leader from unfencing"),
     (703474, "a replica below a quarantined server is reported"),

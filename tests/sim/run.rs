@@ -24,6 +24,7 @@ use super::{
     config_files::SemiSyncLines,
     count::Counts,
     fleet::{Config, Fleet, ServerNo, ServerSpec},
+    held_upgrade::PREVIOUS_LEVEL,
     net::Endpoint,
     node::Node,
     real::Tier,
@@ -128,7 +129,7 @@ fn build(world: &mut World, scenario: &Scenario) {
     world.group.timing = scenario.timing;
     (world.kind, world.inspects) = (scenario.kind, scenario.persists);
     (world.rewords, world.checks) = (scenario.rewords, check::all(scenario.kind));
-    world.semi_sync_acks = scenario.semi_sync;
+    (world.semi_sync_acks, world.holds_upgrade) = (scenario.semi_sync, scenario.holds_upgrade);
     build_servers(world, scenario);
     for (at, plan) in scenario.nodes.iter().enumerate() {
         let id = at as u64 + 1;
@@ -263,7 +264,13 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
         Change::RecordPrimaryRun { cluster: cluster.clone(), run }
     });
     let changes = [policy, adopt].into_iter().chain(semi_sync_on).chain(run);
-    for (number, change) in changes.enumerate() {
+    // All clusters set the same policy, which takes effect once.
+    let request =
+        |number| if number == 0 { "policy".to_owned() } else { format!("setup-{cluster}-{number}") };
+    let changes = changes.enumerate().map(|(number, change)| (request(number), change));
+    // The previous release would have raised the level so far.
+    let level = scenario.holds_upgrade.then(|| ("level".to_owned(), Change::raise_level_to(PREVIOUS_LEVEL)));
+    for (request, change) in level.into_iter().chain(changes) {
         loop {
             sim.clock().sleep(Duration::from_millis(200)).await;
             let leader = sim.try_with(|world| {
@@ -273,10 +280,8 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
             });
             let Some(leader) = leader else { return };
             let Some((tasks, actors)) = leader else { continue };
-            // All clusters set the same policy, which takes effect once.
-            let request =
-                Some(if number == 0 { "policy".to_owned() } else { format!("setup-{cluster}-{number}") });
-            match tasks.serve(actors.tools.group.submit(change.clone(), "setup", request)).await {
+            match tasks.serve(actors.tools.group.submit(change.clone(), "setup", Some(request.clone()))).await
+            {
                 // The leader raises the feature level within moments.
                 Some(Ok((_, Outcome::Refused(Refusal::FeatureLevel { .. })))) => {}
                 // The reconciler has adopted a setting first, so this run keeps the default choice of ackers.
@@ -306,7 +311,11 @@ fn semi_sync_on(
     let (cluster, now) = (cluster.clone(), world.now);
     let mut starts = BTreeMap::new();
     for (at, plan) in scenario.servers.iter().enumerate() {
-        if scenario.semi_sync.is_some() && plan.semi_sync_lines == SemiSyncLines::Absent {
+        // The previous level does not record the replica side.
+        if scenario.semi_sync.is_some()
+            && plan.semi_sync_lines == SemiSyncLines::Absent
+            && !scenario.holds_upgrade
+        {
             let started_at_s = world.fleet.read(ServerNo(at), now).started_at_s.unwrap_or(0);
             let start = ServerStart { started_at_s, replica_side: Some(false), ..ServerStart::default() };
             starts.insert(server_id(&world.fleet.server(ServerNo(at)).spec), start);

@@ -39,19 +39,25 @@ impl Kind {
     }
 }
 
+/// The value of `--kind` that makes every group hold the previous feature level. It can be given beside another.
+pub const HELD: &str = "held";
+
 /// The options that, together with a seed, determine a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScenarioOptions {
     pub tier: Tier,
     /// A fixed kind, or `None` to let `generate` choose.
     pub kind: Option<Kind>,
+    /// Whether the group holds the previous feature level. Otherwise the seed decides.
+    pub holds_upgrade: bool,
 }
 
 impl ScenarioOptions {
     /// Returns the command-line arguments that select these options.
     pub fn args(self) -> Vec<&'static str> {
         let kind = self.kind.into_iter().flat_map(|kind| ["--kind", kind.name()]);
-        ["--tier", self.tier.name()].into_iter().chain(kind).collect()
+        let held = self.holds_upgrade.then_some(["--kind", HELD]).into_iter().flatten();
+        ["--tier", self.tier.name()].into_iter().chain(kind).chain(held).collect()
     }
 }
 
@@ -120,6 +126,8 @@ pub struct Scenario {
     pub clients: Vec<u64>,
     /// Whether the sentences in the results of steps are replaced by others.
     pub rewords: bool,
+    /// Whether the group begins at the previous feature level, and its nodes have `hold_upgrade`.
+    pub holds_upgrade: bool,
 }
 
 impl Scenario {

@@ -111,6 +111,8 @@ pub struct World {
     pub inspects: bool,
     /// Whether the sentences in the results of steps are replaced by others.
     pub rewords: bool,
+    /// Whether the group began at the previous feature level, and its nodes have `hold_upgrade`.
+    pub holds_upgrade: bool,
     /// The transactions that reseeds have saved to files.
     pub saved: BTreeSet<TxnId>,
     /// Coverage counters.
@@ -343,6 +345,7 @@ impl Sim {
             operations: 0,
             inspects: false,
             rewords: false,
+            holds_upgrade: false,
             saved: BTreeSet::new(),
             errant: BTreeMap::new(),
             chained: BTreeSet::new(),

@@ -3,12 +3,14 @@
 
 use quorate::core::{
     analysis::{Code, Severity},
+    replicated::state::READINESS_LEVEL,
     structure::MemberState,
 };
 
 use super::Check;
 use crate::{
     fleet::{ServerNo, log::Payload},
+    held_upgrade::PREVIOUS_LEVEL,
     trace::Event,
     world::World,
 };
@@ -42,7 +44,8 @@ impl Check for Diverged {
                 problem.subject == member.server
                     || problem.code == Code::ReplicaLostItsOwn && problem.text.contains(&address)
             }) || cluster.unresolved_rewind().is_some()
-                || world.group.state.downtimes.contains_key(&member.server);
+                || world.group.state.downtimes.contains_key(&member.server)
+                || is_hidden_by_held_upgrade(world, no, primary);
             if !is_shown {
                 return Err(format!(
                     "server {} has rows that the primary lacks, and no problem is shown for it",
@@ -52,6 +55,16 @@ impl Check for Diverged {
         }
         Ok(())
     }
+}
+
+/// Returns whether only reused GTIDs distinguish a server from the primary, in a group that began without a record
+/// of rewinds.
+fn is_hidden_by_held_upgrade(world: &World, no: ServerNo, primary: ServerNo) -> bool {
+    let (own, of_primary) = (&world.fleet.server(no).log, &world.fleet.server(primary).log);
+    world.holds_upgrade
+        && PREVIOUS_LEVEL < READINESS_LEVEL
+        && world.fleet.servers().iter().any(|server| server.power_failed_ms.is_some())
+        && own.entries().iter().all(|entry| of_primary.executed_as_read().contains(&entry.txn.gtid))
 }
 
 /// Returns whether a server has applied rows that the primary lacks.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate::{
     core::{
-        replicated::{Change, JobKind, OperationStatus},
+        replicated::{Change, JobKind, OperationStatus, state::READINESS_LEVEL},
         step::ServerCommand,
     },
     model::server::ServerId,
@@ -32,7 +32,10 @@ impl Check for Deliberate {
     fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         self.stopped.retain(|server, since_ms| !was_started_by_restart(world, server, *since_ms));
         match applied_change(event).map(|(change, _)| change) {
-            Some(Change::FinishOperation { operation, .. }) => {
+            // A lower level has no record of stopped replicas.
+            Some(Change::FinishOperation { operation, .. })
+                if world.group.state.feature_level >= READINESS_LEVEL =>
+            {
                 let operation = world.group.state.operations.get(operation);
                 let requested = operation
                     .filter(|operation| !operation.each && operation.course == OperationStatus::Done);
