@@ -85,7 +85,7 @@ impl FakePorts {
     /// Creates ports in which node 1 is the leader in term 1, with one healthy cluster of four servers.
     pub fn new() -> Arc<Self> {
         let voters = (1..=3).map(|n| (n, format!("i{n}"))).collect();
-        let mut state = State { voters, ..samples::state() };
+        let mut state = State { voters, ..State::default() };
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
         let fakes = Self {

@@ -5,7 +5,7 @@ use tokio::time::{Duration, sleep};
 use super::test_leader::TestLeader;
 use crate::core::{
     analysis::{Finding, PrimaryEvidence, Verdict},
-    replicated::Change,
+    replicated::{Change, state::FEATURE_LEVEL},
     samples,
 };
 use crate::model::policy::Policy;
@@ -81,6 +81,7 @@ async fn a_voter_without_a_verdict_gets_one_round_to_contradict_soft_evidence() 
 #[tokio::test(start_paused = true)]
 async fn an_isolated_node_gets_the_time_to_fence_the_primary() {
     let leader = TestLeader::new();
+    leader.fakes.commit(Change::raise_level_to(FEATURE_LEVEL));
     let policy = Box::new(Policy { demote_isolated_ms: 1_000, silence_ms: 1_600, ..Policy::default() });
     leader.fakes.commit(Change::SetPolicy { version: 1, policy });
     for (sequence, for_ms) in (1..).zip([1_600, 2_000, 2_400, 2_800, 3_200]) {

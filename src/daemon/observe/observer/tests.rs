@@ -64,7 +64,7 @@ impl Fixture {
     /// Starts an observer that has reported the cluster as healthy. Its channel has room for one event.
     async fn healthy() -> Self {
         let cluster = samples::cluster(Flavor::MySql, 3);
-        let mut state = samples::state();
+        let mut state = State::default();
         state.clusters.insert(cluster.id.clone(), cluster.clone());
         let fakes = Arc::new(Fakes {
             state,
