@@ -1,4 +1,4 @@
-//! Draws a shop from a seed. Each part of a step is drawn by itself, so no story is written for a known fault.
+//! Draws a shop from a seed. Each part of a step is drawn separately, so no story is written for a known fault.
 
 use super::{
     blueprint::Blueprint,

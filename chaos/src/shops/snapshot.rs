@@ -47,7 +47,7 @@ pub struct Facts {
     pub acks_needed: usize,
     /// Its executed GTIDs; `None` if they are off.
     pub gtids: Option<String>,
-    /// Whether it has GTIDs that the primary lacks; `None` if that cannot be told.
+    /// Whether it has GTIDs that the primary lacks; `None` if that is unknown.
     pub has_errant_gtids: Option<bool>,
     pub channels: Vec<Channel>,
     /// The number of scheduled events that are enabled, if the scheduler runs.

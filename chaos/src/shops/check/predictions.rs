@@ -15,7 +15,7 @@ pub fn readiness(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let Some(Prediction { primary, readiness }) = &ledger.prediction else { return violations };
     let primary = now.server(*primary);
     let is_replaced = now.primary().is_some_and(|it| it.number != primary.number);
-    // An obstacle that is only information may end by itself.
+    // An obstacle that is only information may be temporary.
     let fault = readiness.obstacles.iter().find(|obstacle| obstacle.severity.as_deref() == Some("warning"));
     if readiness.ready && !is_replaced {
         let text = "was not replaced, although the cluster was ready just before it failed";
