@@ -10,6 +10,20 @@ on_both! {
     a_writable_replica_with_half_a_non_transactional_statement_is_repointed,
 }
 
+/// More than heartbeats amount to, and less than a socket's buffer holds.
+const PART_BYTES: usize = 16_000;
+
+/// Returns the most bytes that a local socket has received from `port`, and that its process has not read.
+fn unread_bytes_from(port: u16) -> usize {
+    let (sockets, peer) = (std::fs::read_to_string("/proc/net/tcp").unwrap(), format!(":{port:04X}"));
+    let unread = |line: &str| {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let (_, received) = columns[4].split_once(':').filter(|_| columns[2].ends_with(&peer))?;
+        usize::from_str_radix(received, 16).ok()
+    };
+    sockets.lines().filter_map(unread).max().unwrap_or(0)
+}
+
 /// Returns a killed primary, a replica with part of a 20 MB insert into a table of the given engine, and a
 /// replica that has only the empty table. The first replica's receiver is stopped.
 async fn with_incomplete(install: &Install, executor: &Executor, engine: &str) -> (Server, Server, Server) {
@@ -29,6 +43,12 @@ async fn with_incomplete(install: &Install, executor: &Executor, engine: &str) -
     primary
         .sql(&format!("SET SESSION binlog_format=ROW; INSERT INTO app.large VALUES {}", rows.join(",")))
         .await;
+    // The commit returns before the dump thread has sent anything.
+    let began = Instant::now();
+    while unread_bytes_from(primary.port) < PART_BYTES {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the primary sends nothing to the frozen replica");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
     primary.kill();
     replica.thaw();
     let began = Instant::now();
