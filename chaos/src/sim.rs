@@ -12,8 +12,8 @@ pub struct SimArgs {
     /// Tier: `a` uses a model of the Raft log, `b` uses Quorate's real Raft
     #[arg(long, default_value = "a")]
     tier: String,
-    /// Only this kind of run: `storm`, `observers` (faults affect only the nodes' view of the servers) or
-    /// `flap`
+    /// Only this kind of run: `storm`, `observers` (faults affect only the nodes' view of the servers),
+    /// `flap`, or `held` (the group holds the previous feature level)
     #[arg(long)]
     kind: Option<String>,
     /// Range of seeds, as A..B (B excluded)

@@ -63,7 +63,7 @@ pub struct ServerFacts {
     pub replicas: Option<Vec<ListedReplica>>,
     /// Dump threads in the process list; inventory only.
     pub dump_clients: Option<Vec<DumpClient>>,
-    /// `(sync_binlog, innodb_flush_log_at_trx_commit)`; inventory only.
+    /// `(sync_binlog, innodb_flush_log_at_trx_commit)`, if they were read.
     pub durability: Option<(u32, u32)>,
     /// The ownership markers in the server's schema `quorate`. On MySQL, inventory only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -84,6 +84,12 @@ impl ServerFacts {
     /// `offline_mode`.
     pub fn writable(&self) -> bool {
         !self.read_only && self.super_read_only != Some(true) && self.offline_mode != Some(true)
+    }
+
+    /// Returns whether the server is known to lose no commit in a power failure.
+    #[doc(hidden)]
+    pub fn syncs_every_commit(&self) -> bool {
+        self.durability == Some((1, 1))
     }
 
     /// Returns all transactions that the server has executed or received into its relay logs.

@@ -40,6 +40,7 @@ const HELD: &[(u64, &str)] = &[
     (5, "a held group replaces its primary twice"),
     (6, "a held group fails over with semi-sync"),
     (7, "a held group has no record of an operator's stop"),
+    (102868, "a held group does not reseed a primary that has reused GTIDs after a power failure"),
 ];
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.

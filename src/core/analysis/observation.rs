@@ -204,7 +204,7 @@ impl Observation {
                 has_restarted,
                 noticed_ms: self.answered_ms,
                 received: BTreeMap::new(),
-                was_durable: before.durability == Some((1, 1)) || self.pending_commits.stall().is_some(),
+                was_durable: before.syncs_every_commit() || self.pending_commits.stall().is_some(),
             }));
         }
     }

@@ -16,7 +16,7 @@ use crate::{
     replicated::{
         State,
         reseed::{ReseedEnding, ReseedOptions, ReseedStage, StartReseed},
-        state::RESEED_LEVEL,
+        state::{READINESS_LEVEL, RESEED_LEVEL},
     },
     structure::{Cluster, Member, MemberState, listing::member_of, recognise},
 };
@@ -108,6 +108,10 @@ pub fn plan(
     let errant = selection.map_or(empty, |selection| selection.wanted);
     if !unsaved.is_empty() && !request.discard_unsaved {
         return Err(Refusal::PossibleDataLoss { why: unsaved_text(&member.address, &unsaved) });
+    }
+    let doubt = facts.and_then(|facts| unrecorded_rewind(state, cluster, &member, facts, readings));
+    if let Some(why) = doubt.filter(|_| !request.discard_unsaved) {
+        return Err(Refusal::PossibleDataLoss { why });
     }
     let wanted = DonorRequest { recipient: &member, only: request.donor.as_ref(), failed: Vec::new() };
     let DonorChoice { donor, considered } =
@@ -374,6 +378,34 @@ pub(crate) fn holds_only_copy(
         format!(
             "{} has {lost}, which the primary has lost. Promote it, or accept the loss with `quorate confirm {}`",
             member.address, primary_member.address
+        )
+    })
+}
+
+/// Returns why the recipient's GTIDs may stand for other transactions on the primary. A group below
+/// [`READINESS_LEVEL`] records no rewind, so only the writers' settings can rule that out.
+fn unrecorded_rewind(
+    state: &State,
+    cluster: &Cluster,
+    member: &Member,
+    facts: &ServerFacts,
+    readings: &Readings,
+) -> Option<String> {
+    if state.feature_level >= READINESS_LEVEL {
+        return None;
+    }
+    let may_have_rewound = |writer: &&Member| {
+        let read =
+            if writer.server == member.server { Some(facts) } else { readings.members.get(&writer.server) };
+        !facts.executed.written_by(&writer.identity).is_empty()
+            && !read.is_some_and(ServerFacts::syncs_every_commit)
+    };
+    cluster.members.values().find(may_have_rewound).map(|writer| {
+        format!(
+            "{} has transactions from {}, which is not known to sync every commit and may have reused their GTIDs \
+             after a power failure. This group notices that only once its upgrade is finished. Compare the rows with \
+             the primary's, then pass --discard-unsaved",
+            member.address, writer.address
         )
     })
 }

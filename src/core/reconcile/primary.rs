@@ -250,7 +250,7 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
         ));
     }
     // Without durable commits, the primary may have lost a write that now exists only on a replica which went
-    // down with it. `durability` is `(sync_binlog, innodb_flush_log_at_trx_commit)`.
+    // down with it.
     let wrote_unsynced =
         cx.cluster.starts.servers.get(&primary.server).is_some_and(|start| start.wrote_unsynced);
     // Durable settings say nothing about a restore from a backup. That takes a reading from before the restart.
@@ -258,7 +258,7 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
         .observation(&primary.server)
         .and_then(|seen| seen.discontinuity.as_ref())
         .is_some_and(|seen| seen.was_read_before);
-    if facts.durability == Some((1, 1)) && !wrote_unsynced && is_compared {
+    if facts.syncs_every_commit() && !wrote_unsynced && is_compared {
         return None;
     }
     let in_service = cx.cluster.members.values().filter(|member| member.state == MemberState::Normal);

@@ -320,3 +320,20 @@ fn the_plan_keeps_the_delay_and_semi_sync_and_names_what_is_lost() {
         (written(Flavor::MySql, 4, 12), written(Flavor::MySql, 4, 11))
     );
 }
+
+#[test]
+fn a_group_that_records_no_rewinds_trusts_only_the_gtids_of_a_server_that_syncs() {
+    for flavor in [Flavor::MySql, Flavor::MariaDb] {
+        let mut fixture = Fixture::new(flavor);
+        fixture.facts(1).durability = Some((0, 1));
+        assert!(fixture.plan().is_ok());
+        fixture.state.feature_level = samples::older_level(READINESS_LEVEL - 1);
+        assert!(matches!(fixture.plan(), Err(Refusal::PossibleDataLoss { .. })));
+        fixture.facts(1).durability = Some((1, 1));
+        assert!(fixture.plan().is_ok());
+        fixture.diverge(4);
+        assert!(matches!(fixture.plan(), Err(Refusal::PossibleDataLoss { .. })));
+        fixture.request.discard_unsaved = true;
+        assert!(fixture.plan().is_ok());
+    }
+}
