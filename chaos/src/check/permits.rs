@@ -179,6 +179,18 @@ mod tests {
         assert_eq!(violation_count(&sent(vec![statement(3, 3, 1300.0, fence)])), 1);
     }
 
+    #[test]
+    fn set_primary_authorizes_the_fence_of_the_old_primary_only() {
+        let text = format!("{C} is the primary, as an operator has declared; {B} will be fenced");
+        let fence = |server, at| {
+            let mut evidence = sent(vec![statement(server, 3, at, "SET GLOBAL super_read_only=ON")]);
+            let declared = Event { text: text.clone(), ..event(20, 5000.0, "alert", Some(C), None) };
+            evidence.events.as_mut().unwrap().push(declared);
+            violation_count(&evidence)
+        };
+        assert_eq!((fence(2, 5010.0), fence(2, 4990.0), fence(3, 5010.0)), (0, 1, 1));
+    }
+
     /// Returns the sample failover, taken over by node 2 at 1080 ms.
     fn taken_over(statements: Vec<Statement>) -> Evidence {
         let mut evidence = sent(statements);

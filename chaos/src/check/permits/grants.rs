@@ -285,9 +285,14 @@ fn first_statement_times(successor: u64, at_ms: f64, statements: &[Statement]) -
     cleared
 }
 
-/// Returns grants for rejoin tasks. Such a task is created for the old primary when a failover is published,
-/// for a candidate that a failed recovery may have made writable, and for a server that is writable alongside
-/// the primary or was left behind.
+/// Returns the old primary's address, if the event records a `set-primary`.
+fn replaced_by_operator(event: &Event) -> Option<&str> {
+    event.text.split_once(" is the primary, as an operator has declared; ")?.1.split(' ').next()
+}
+
+/// Returns grants for rejoin tasks. Such a task is created for the old primary by a failover's publication and by
+/// `set-primary`, for a candidate that a failed recovery may have made writable, and for a server that is writable
+/// alongside the primary or was left behind.
 fn rejoin_grants(evidence: &Evidence, recoveries: &[Value], events: &[Event]) -> Vec<Grant> {
     let mut grants = Vec::new();
     for (at, event) in events.iter().enumerate() {
@@ -295,6 +300,7 @@ fn rejoin_grants(evidence: &Evidence, recoveries: &[Value], events: &[Event]) ->
         let record = record.filter(|r| r["kind"] != "switchover");
         let target = match event.kind.as_str() {
             "ordered" => event.server.as_deref(),
+            "alert" => replaced_by_operator(event),
             "published" => record.and_then(|r| r["old_primary"].as_str()),
             "recovery_ended" => {
                 record.filter(|r| r["state"] == "failed").and_then(|r| r["new_primary"].as_str())

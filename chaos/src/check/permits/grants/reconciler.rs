@@ -1,7 +1,7 @@
 //! What the reconciler may send without an operation: a few known statements, each only to a server in the
 //! right role.
 
-use super::{Event, Evidence, Grant};
+use super::{Event, Evidence, Grant, replaced_by_operator};
 use crate::gather::general_log::is_changing;
 
 /// A statement that was sent just before a change of primary may be logged just after it.
@@ -16,7 +16,9 @@ pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
         if evidence.has_earlier_release { is_persisting } else { is_persisting_sides_off };
     let mut grants = vec![Grant { only: Some(persisting), ..persist }];
     let names_primary = |event: &&Event| {
-        event.kind == "published" || (event.kind == "discovered" && event.text.contains(" is the primary"))
+        event.kind == "published"
+            || (event.kind == "discovered" && event.text.contains(" is the primary"))
+            || replaced_by_operator(event).is_some()
     };
     let changes = events.iter().filter(names_primary);
     let changes =
