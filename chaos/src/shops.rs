@@ -188,9 +188,9 @@ fn vocabulary() -> String {
             text += &format!("  {:<23} {}{only}\n", format!("{}{suffix}", row.name), row.about);
         }
     }
-    text + "\nA step is `ACTION; ACTION; at MOMENT: FAULT`. An action is `FAULT TARGET+TARGET`,\n\
-            `quorate ARGUMENTS`, `revive` (start what is down) or `release` (end downtimes\n\
-            and other holds). The cluster's name is `shop`.\n"
+    text + "\nA step is `ACTION; ACTION; at MOMENT: FAULT`. An action is\n\
+            `FAULT TARGET+TARGET`, `quorate ARGUMENTS`, `revive` (start what is down) or\n\
+            `release` (end downtimes and other holds). The cluster's name is `shop`.\n"
         + &words::<Fault>("Faults")
         + &words::<Target>("Targets")
         + &words::<Moment>("Moments of a recovery")

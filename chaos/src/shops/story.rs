@@ -44,9 +44,9 @@ pub enum Fault {
     Pause,
     /// All packets are dropped during the step
     Isolate,
-    /// Packets to servers and nodes are dropped during the step; clients stay connected
+    /// Only clients can reach the server during the step
     Partition,
-    /// Packets between a replica and its source are dropped during the step
+    /// A replica is cut off from its source during the step
     Lag,
     /// Packets between a node and the servers are dropped during the step
     Blind,
@@ -56,11 +56,11 @@ pub enum Fault {
     Write,
     /// An administrator deletes a row from a replica without logging it
     Drift,
-    /// A report holds a table during the step, while the primary alters that table
+    /// A report holds a table during the step, and the primary alters it
     Report,
     /// A backup holds the global read lock during the step
     Backup,
-    /// An administrator promotes the replica by hand, and runs `set-primary`
+    /// The replica is promoted by hand, and `set-primary` records that
     Promote,
 }
 
@@ -68,7 +68,7 @@ pub enum Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Target {
     Primary,
-    /// The server that the running recovery has chosen, or that `plan` would choose
+    /// The choice of the running recovery, or else that of `plan`
     Candidate,
     /// The previous primary
     Former,

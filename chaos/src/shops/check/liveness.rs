@@ -106,6 +106,7 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             is_broken || now.is_in_downtime(source)
         });
         let is_excused = may_be_ahead
+            || has_crashed_without_gtids(replica, ledger)
             || waits_for_source
             || now.is_in_downtime(replica)
             || [&ledger.stopped, &ledger.lagging, &ledger.unmatchable].iter().any(|it| it.contains(&number))
@@ -127,4 +128,13 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         Violation::of(replica, format!("liveness/replica-{kind}"), text)
     };
     now.replicas().filter(is_stranded).map(violation).collect()
+}
+
+/// Returns whether a MariaDB replica's applier has failed after a crash, which can cost it its position.
+fn has_crashed_without_gtids(replica: &ServerState, ledger: &Ledger) -> bool {
+    let has_crashed = ledger.outages.iter().any(|it| it.server == replica.number && !it.is_pause);
+    has_crashed
+        && replica.channel().is_some_and(|channel| {
+            channel.applier_failed && channel.options.get("Using_Gtid").is_some_and(|mode| mode == "No")
+        })
 }

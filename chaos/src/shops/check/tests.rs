@@ -186,6 +186,21 @@ fn a_replica_must_replicate_unless_there_is_a_reason() {
 }
 
 #[test]
+fn a_crash_excuses_a_failed_applier_only_without_gtids() {
+    let crashed = |using_gtid: &'static str| {
+        move |now: &mut Snapshot, ledger: &mut Ledger| {
+            stop(now, 2);
+            let channel = &mut facts(now, 2).channels[0];
+            channel.applier_failed = true;
+            channel.options.insert("Using_Gtid".into(), using_gtid.into());
+            ledger.outages.push(Outage { server: 2, from_ms: 0.0, to_ms: 1.0, is_pause: false });
+        }
+    };
+    finds(&[], crashed("No"));
+    finds(&["liveness/replica-applier-failed"], crashed("Slave_Pos"));
+}
+
+#[test]
 fn readiness_must_agree_with_the_outcome() {
     let ready = Readiness { ready: true, ..Readiness::default() };
     finds(&["predictions/ready-but-not-replaced"], |_, ledger| {

@@ -157,7 +157,10 @@ impl Reader<'_> {
                 None => false,
             },
             checksums: if self.depth == Depth::AtRest { checksums(db).await? } else { BTreeMap::new() },
-            variables: if self.depth == Depth::AtRest { variables } else { Options::new() },
+            variables: match self.depth {
+                Depth::AtRest => with_next_start(flavor, variables, db).await,
+                Depth::UnderLoad => Options::new(),
+            },
         })
     }
 
@@ -198,6 +201,20 @@ impl Reader<'_> {
 
 fn cell(row: &NamedRow, name: &str) -> String {
     row.get(name).cloned().flatten().unwrap_or_default()
+}
+
+/// Replaces `skip_replica_start`, which says how the server was started, with what is persisted for its next start.
+async fn with_next_start(flavor: Flavor, mut variables: Options, db: &mut Db) -> Options {
+    const PERSISTED: &str = "SELECT VARIABLE_VALUE FROM performance_schema.persisted_variables \
+        WHERE VARIABLE_NAME='skip_replica_start'";
+    // MySQL 5.7 persists nothing.
+    if flavor == Flavor::Mysql
+        && let Ok(persisted) = db.value(PERSISTED).await
+    {
+        variables.remove("skip_slave_start");
+        variables.insert("skip_replica_start".into(), persisted.unwrap_or_else(|| "not persisted".into()));
+    }
+    variables
 }
 
 async fn checksums(db: &mut Db) -> Result<BTreeMap<String, String>> {
