@@ -4,6 +4,7 @@
 //!
 //! The seed is fixed. `PROPTEST_RNG_SEED` and `PROPTEST_CASES` override the seed and the number of cases.
 
+mod fixture_levels;
 mod invariants;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use quorate::{
         analysis::Class,
         plan::outage::reported_lost,
         replicated::{Change, Changed, Outcome, State, state::FEATURE_LEVEL},
+        samples,
     },
     model::server::ClusterId,
     raft::SnapshotImage,
@@ -93,8 +95,8 @@ proptest! {
     }
 
     #[test]
-    fn indexes_change_no_result_and_the_feed_names_every_changed_cluster(draws in draws(100), is_upgraded: bool) {
-        let mut plain = State { feature_level: if is_upgraded { FEATURE_LEVEL } else { 1 }, ..State::default() };
+    fn indexes_change_no_result_and_the_feed_names_every_changed_cluster(draws in draws(100)) {
+        let mut plain = State::default();
         let mut indexed = plain.clone();
         indexed.enable_indexes(0);
         for (index, draw) in (1..).zip(&draws) {
@@ -140,7 +142,7 @@ proptest! {
 
     #[test]
     fn rewording_every_message_changes_no_outcome(draws in draws(100)) {
-        let start = State { feature_level: FEATURE_LEVEL, ..State::default() };
+        let start = samples::state();
         let (mut state, mut reworded) = (start.clone(), start);
         for (index, draw) in (1..).zip(&draws) {
             let entry = draw.entry(&state, index);
@@ -260,12 +262,15 @@ fn the_logs_reach_every_phase_and_most_refusals() {
 
     let mut runner = TestRunner::new(fixed_seed_config(1));
     let mut seen: BTreeSet<String> = BTreeSet::new();
+    let (mut entries, mut at_current_level) = (0, 0);
     for _ in 0..300 {
         let draws = draws(150).new_tree(&mut runner).expect("a value").current();
         let mut state = State::default();
         for (at, draw) in draws.iter().enumerate() {
             let entry = draw.entry(&state, at as u64 + 1);
             let outcome = entry.apply(&mut state, at as u64 + 1);
+            entries += 1;
+            at_current_level += usize::from(state.feature_level == FEATURE_LEVEL);
             if state.recoveries.values().any(|r| r.supersedes.is_some()) {
                 seen.insert("superseded".into());
             }
@@ -327,4 +332,8 @@ fn the_logs_reach_every_phase_and_most_refusals() {
     let missing: Vec<&str> =
         wanted.iter().chain(VARIANTS).copied().filter(|name| !seen.contains(*name)).collect();
     assert!(missing.is_empty(), "the logs never reach {missing:?}");
+    assert!(
+        (70..90).contains(&(100 * at_current_level / entries)),
+        "{at_current_level} of {entries} entries are applied at the current feature level"
+    );
 }

@@ -15,6 +15,7 @@ use quorate::{
             Change, Command, Decision, Ending, EventKind, Outcome, Phase, Recovery, RecoveryKind, State,
             command::{AckScope, StartCanaryCheck, StartRecovery},
             recovery::{Revoked, Waiver},
+            state::FEATURE_LEVEL,
         },
         structure::{Cluster, Durability, Member, MemberState, rejoin_tasks::RejoinTaskStage},
     },
@@ -108,7 +109,11 @@ impl Draw {
             let nodes = 3 + 2 * u64::from(self.sort.is_multiple_of(8));
             return Entry::Voters((1..=nodes).map(|n| (n, incarnation(n, self.extra == 7))).collect());
         }
-        let change = self.change(state);
+        // Three logs in four begin as a new group's does. The others are upgraded later, or never.
+        let change = match index == 2 && !self.extra.is_multiple_of(4) {
+            true => Change::raise_level_to(FEATURE_LEVEL),
+            false => self.change(state),
+        };
         let (node, term) = self.proposer(state, &change);
         // Sometimes the proposer's clock is behind, and sometimes a whole day has passed.
         let at_ms = match self.step_ms % 20 {

@@ -151,7 +151,7 @@ mod tests {
         let clusters = ["mine", "other"].map(|id| {
             (ClusterId(id.into()), Cluster { id: ClusterId(id.into()), ..samples::cluster(Flavor::MySql, 0) })
         });
-        let state = State { clusters: clusters.into(), ..State::default() };
+        let state = State { clusters: clusters.into(), ..samples::state() };
         let authorize = |granted: &str, allowed_clusters: Vec<String>| {
             let grant = Grant { name: None, role: Some(Role::Viewer), clusters: vec![granted.into()] };
             let mut request = proto::v1::DrainServersRequest {
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn only_an_admin_can_reseed_a_server_that_is_not_a_member() {
         let cluster = samples::cluster(Flavor::MySql, 2);
-        let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+        let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() };
         for (role, granted, server, is_allowed) in [
             (Role::Admin, None, "db9:3306", true),
             (Role::Operator, None, "db2:3306", true),

@@ -481,14 +481,14 @@ mod tests {
             let primary = read(samples::facts(Flavor::MySql, 1), 100);
             let live =
                 BTreeMap::from([(samples::id(1), primary), (samples::id(2), read(replica.clone(), age_ms))]);
-            let shown = cluster_details(&State::default(), &samples::cluster(Flavor::MySql, 2), &live, 1, 0);
+            let shown = cluster_details(&samples::state(), &samples::cluster(Flavor::MySql, 2), &live, 1, 0);
             assert_eq!(shown.members[1].live.as_ref().unwrap().gtid_ahead, own.to_string(), "{age_ms}");
         }
     }
 
     #[test]
     fn a_downtime_counts_down_between_log_entries() {
-        let mut state = State { log_time_ms: 10_000, ..State::default() };
+        let mut state = State { log_time_ms: 10_000, ..samples::state() };
         state
             .downtimes
             .insert(samples::id(1), Suspension { by: "anna".into(), why: "disk".into(), until_ms: 70_000 });
@@ -506,7 +506,7 @@ mod tests {
                 samples::id(1),
                 LiveServer { facts, last_attempt: Some((end, 20)) }.into(),
             )]);
-            let shown = cluster_details(&State::default(), &cluster, &live, 1, 0);
+            let shown = cluster_details(&samples::state(), &cluster, &live, 1, 0);
             shown.members[0].status.clone()
         };
         assert_eq!(status(ProbeResult::Answered), "ok");

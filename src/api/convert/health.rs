@@ -107,11 +107,11 @@ mod tests {
             member.datacenter = Some(name.into());
         }
         let live = [replica(2, 0, 3, 0), replica(3, 0, 3_601, 3_600), replica(4, 60_000, 90, 0)].into();
-        let found = cluster_figures(&State::default(), &cluster, &live, |_| false);
+        let found = cluster_figures(&samples::state(), &cluster, &live, |_| false);
         assert_eq!(found.worst_lag_s, Some(3));
         assert_eq!(found.datacenters, ["east", "west"]);
         assert_eq!(found.unhealthy_members, 3, "one was never probed, one lags, and one is out of date");
-        let stalled = cluster_figures(&State::default(), &cluster, &live, |_| true);
+        let stalled = cluster_figures(&samples::state(), &cluster, &live, |_| true);
         assert_eq!((stalled.worst_lag_s, stalled.unhealthy_members), (None, 4));
     }
 

@@ -208,7 +208,7 @@ mod tests {
         };
         let evidence = vec![verdict_of(1), verdict_of(2), verdict_of(4)];
         let recovery = Recovery { voters: vec![1, 2, 3], evidence, ..recovery.clone() };
-        let mut state = State::default();
+        let mut state = samples::state();
         // Node 2 has since been removed, and node 4, then a learner, has become a voter.
         state.set_voters(BTreeMap::from([1, 3, 4].map(|node| (node, "i".into()))));
         let was_voter: Vec<bool> =

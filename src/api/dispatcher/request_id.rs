@@ -56,7 +56,7 @@ mod tests {
     use crate::core::refusal::Refusal;
 
     fn state(level: u32, known: &[(&str, Outcome)]) -> State {
-        let mut state = State { feature_level: level, ..State::default() };
+        let mut state = State { feature_level: level, ..crate::core::samples::state() };
         state.requests.extend(known.iter().map(|(key, outcome)| ((*key).to_owned(), outcome.clone())));
         state
     }

@@ -6,7 +6,7 @@ use super::test_leader::TestLeader;
 use crate::{
     core::{
         analysis::Verdict,
-        replicated::{Change, EventKind, Outcome, RecoveryKind, State, state::FEATURE_LEVEL},
+        replicated::{Change, EventKind, Outcome, RecoveryKind, State},
         samples,
         structure::Durability,
     },
@@ -27,7 +27,6 @@ fn cluster_id(n: u32) -> ClusterId {
 fn leader_of_three(breaker_recoveries: u32) -> TestLeader {
     let leader = TestLeader::new();
     let commit = |change| assert!(matches!(leader.fakes.commit(change), Outcome::Done { .. }));
-    commit(Change::raise_level_to(FEATURE_LEVEL));
     let policy = Box::new(Policy { recoveries_at_once: 1, breaker_recoveries, ..Policy::default() });
     commit(Change::SetPolicy { version: 1, policy });
     for (version, (n, priority)) in (2..).zip(CLUSTERS) {

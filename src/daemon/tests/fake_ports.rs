@@ -85,7 +85,7 @@ impl FakePorts {
     /// Creates ports in which node 1 is the leader in term 1, with one healthy cluster of four servers.
     pub fn new() -> Arc<Self> {
         let voters = (1..=3).map(|n| (n, format!("i{n}"))).collect();
-        let mut state = State { voters, ..State::default() };
+        let mut state = State { voters, ..samples::state() };
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
         let fakes = Self {
@@ -452,10 +452,11 @@ impl Servers for FakePorts {
             *lock(&self.stall_ended_at) = Some(Instant::now() + Duration::from_millis(1));
             return future::ready(StepEnd::Refused { why: "this node paused".into() }).boxed();
         }
-        if permit.recovery.starts_with("operation") {
+        // The steps of operations and of the reconciler have no recovery.
+        let Ok(recovery) = permit.recovery.parse() else {
             return future::ready(StepEnd::Done(StepReport::default())).boxed();
-        }
-        self.record_started(name, permit.recovery.parse().expect("a recovery's permit"), permit.term);
+        };
+        self.record_started(name, recovery, permit.term);
         match name {
             "stop_receiver" => future::ready(revoked(&step)).boxed(),
             "fence" => future::ready(StepEnd::Refused { why: "nothing listens there".into() }).boxed(),

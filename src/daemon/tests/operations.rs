@@ -3,9 +3,7 @@
 use super::fake_ports::FakePorts;
 use crate::{
     core::{
-        replicated::{
-            Change, Job, JobKind, OperationStatus, Outcome, command::StartOperation, state::FEATURE_LEVEL,
-        },
+        replicated::{Change, Job, JobKind, OperationStatus, Outcome, command::StartOperation},
         samples,
         step::ServerCommand,
     },
@@ -18,7 +16,6 @@ use crate::{
 async fn a_pause_of_this_node_takes_nothing_back() {
     let fakes = FakePorts::new();
     let _actors = actors::start(fakes.ports());
-    fakes.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
     fakes.stall();
     let wait_for_acks = |acks| ServerCommand::WaitForAcks { acks };
     let kind = JobKind::Tend { chore: wait_for_acks(0), back: Some(wait_for_acks(1)) };

@@ -12,7 +12,7 @@ use super::fake_ports::{FakePorts, ME};
 use crate::{
     core::{
         publish::Notification,
-        replicated::{Change, EventKind, state::FEATURE_LEVEL},
+        replicated::{Change, EventKind},
     },
     daemon::{
         act::publisher::{SinkTransport, publish},
@@ -87,7 +87,6 @@ fn publish_event(fakes: &FakePorts) -> u64 {
 
 fn start_with_commands(names: &[&str]) -> (Arc<FakePorts>, Arc<RecordingTransport>) {
     let fakes = FakePorts::new();
-    fakes.commit(Change::RaiseFeatureLevel { level: 3 });
     fakes.commit(Change::SetPolicy { version: 1, policy: Box::new(policy(names)) });
     let transport = Arc::new(RecordingTransport::default());
     publish(NodeContext::new(fakes.ports()), transport.clone());
@@ -148,7 +147,6 @@ async fn the_next_leader_delivers_events_whose_delivery_was_not_committed() {
 
 fn start_with_sink(sink: serde_json::Value) -> (Arc<FakePorts>, Arc<RecordingTransport>) {
     let fakes = FakePorts::new();
-    fakes.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
     let sinks = [("sink".to_owned(), serde_json::from_value(sink).unwrap())].into();
     fakes.commit(Change::SetPolicy { version: 1, policy: Box::new(Policy { sinks, ..Policy::default() }) });
     let transport = Arc::new(RecordingTransport::default());

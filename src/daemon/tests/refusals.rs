@@ -57,7 +57,7 @@ impl Fixture {
 async fn a_lost_refusal_event_is_retried_until_it_is_committed_once() {
     let mut fixture = Fixture::new();
     fixture.set_recoveries(false);
-    fixture.leader.fakes.lose("note");
+    fixture.leader.fakes.lose("note_about");
     fixture.report_dead_repeatedly().await;
     assert_eq!(fixture.leader.fakes.refusals(), Vec::<String>::new());
     fixture.leader.fakes.release();

@@ -5,7 +5,7 @@ use tokio::time::{Duration, sleep};
 use super::test_leader::TestLeader;
 use crate::core::{
     analysis::{Finding, PrimaryEvidence, Verdict},
-    replicated::{Change, state::FEATURE_LEVEL},
+    replicated::Change,
     samples,
 };
 use crate::model::policy::Policy;
@@ -51,6 +51,8 @@ async fn a_failure_that_is_retracted_during_the_commit_of_a_start_does_not_stay_
     let leader = TestLeader::new();
     let healthy = |sequence| Verdict { sequence, finding: Finding::Healthy, ..samples::dead(2).verdict };
     leader.fakes.commit(Change::ReportVerdict { verdict: healthy(1) });
+    // The reconciler first gives the group an id, which would outdate a start that is being committed.
+    sleep(Duration::from_millis(1)).await;
     leader.fakes.hold("start_recovery");
     leader.report_dead(2, 2).await;
     report_and_wait(&leader, 3, 2).await;
@@ -81,7 +83,6 @@ async fn a_voter_without_a_verdict_gets_one_round_to_contradict_soft_evidence() 
 #[tokio::test(start_paused = true)]
 async fn an_isolated_node_gets_the_time_to_fence_the_primary() {
     let leader = TestLeader::new();
-    leader.fakes.commit(Change::raise_level_to(FEATURE_LEVEL));
     let policy = Box::new(Policy { demote_isolated_ms: 1_000, silence_ms: 1_600, ..Policy::default() });
     leader.fakes.commit(Change::SetPolicy { version: 1, policy });
     for (sequence, for_ms) in (1..).zip([1_600, 2_000, 2_400, 2_800, 3_200]) {

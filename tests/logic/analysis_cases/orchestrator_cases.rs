@@ -212,7 +212,7 @@ fn replacement(case: &Value) -> Option<String> {
 /// Converts a case to a fixture and the matching replicated state.
 fn state(case: &Value) -> (Fixture, State) {
     let fleet = fleet(case);
-    let mut state = State::default();
+    let mut state = quorate::core::samples::state();
     state.clusters.insert(fleet.cluster.id.clone(), fleet.cluster.clone());
     for server in case["servers"].as_array().into_iter().flatten() {
         let name = name(server);

@@ -410,7 +410,7 @@ mod tests {
             names.replace(names.get() + 1).to_string()
         })
         .unwrap();
-        let new = found.members_missing_from(&State::default(), &samples::cluster(Flavor::MariaDb, 2));
+        let new = found.members_missing_from(&samples::state(), &samples::cluster(Flavor::MariaDb, 2));
         let edges: Vec<_> =
             new.iter().map(|member| (member.identity.server_id, member.source.clone())).collect();
         assert_eq!(edges, [(3, Some(samples::id(1))), (4, Some(new[0].server.clone()))]);

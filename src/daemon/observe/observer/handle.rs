@@ -353,7 +353,7 @@ mod tests {
     fn a_view_is_behind_until_the_observer_has_noticed_the_end_of_a_change() {
         let cluster = samples::cluster(Flavor::MySql, 2);
         let current = ProbeSnapshot { epoch: cluster.epoch, ..ProbeSnapshot::default() };
-        let is_behind = |snapshot: ProbeSnapshot| snapshot.is_behind(&State::default(), &cluster);
+        let is_behind = |snapshot: ProbeSnapshot| snapshot.is_behind(&samples::state(), &cluster);
         assert!(is_behind(ProbeSnapshot { epoch: cluster.epoch - 1, ..current.clone() }));
         assert!(is_behind(ProbeSnapshot { is_recovering: true, ..current.clone() }));
         assert!(is_behind(ProbeSnapshot { moving: [samples::id(2)].into(), ..current.clone() }));

@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn a_server_that_was_fenced_is_looked_at_anew() {
         let mut member = samples::member(Flavor::MySql, 1);
-        let mut state = State::default();
+        let mut state = samples::state();
         let mut statuses = vec![MemberStatus::of(&member, &state)];
         let task = RejoinTask {
             id: 7,

@@ -16,7 +16,6 @@ use super::{ObserverEvent, ObserverHandle, observe};
 use crate::{
     core::{
         analysis::{Code, Finding},
-        replicated::State,
         samples::{self, id},
     },
     daemon::base::{
@@ -64,7 +63,7 @@ impl Fixture {
     /// Starts an observer that has reported the cluster as healthy. Its channel has room for one event.
     async fn healthy() -> Self {
         let cluster = samples::cluster(Flavor::MySql, 3);
-        let mut state = State::default();
+        let mut state = samples::state();
         state.clusters.insert(cluster.id.clone(), cluster.clone());
         let fakes = Arc::new(Fakes {
             state,
