@@ -296,7 +296,7 @@ pub enum ReplicaAction {
     Restart,
     /// Skip the transaction that failed; the replica will lack its changes.
     Skip,
-    /// Discard the unapplied relay log and fetch it again.
+    /// Discard the unapplied relay log and fetch it again. Needs GTIDs.
     Reset,
     /// Switch to the replication account in the nodes' configuration, if the source accepts it.
     RenewAccount,

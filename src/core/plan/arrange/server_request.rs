@@ -240,6 +240,12 @@ fn check_applier_failed(entry: &TopologyEntry<'_>) -> Result<(), Refusal> {
 /// Checks that the source can resend the relay log that is about to be discarded.
 fn check_source_can_resend(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> Result<(), Refusal> {
     let address = &entry.member.address;
+    if entry.cluster_channel().is_some_and(|channel| !channel.by_gtid) {
+        return Err(Refusal::Invalid(format!(
+            "{address} replicates by file and position, which a reset would erase, so it would apply old \
+             transactions again; switch it to GTID first"
+        )));
+    }
     let source = entry.source.and_then(|source| topology.entry(source).ok());
     let Some((source, source_facts)) = source.and_then(|source| Some((source, source.facts?))) else {
         return Err(Refusal::Invalid(format!(

@@ -263,6 +263,17 @@ fn errant_gtids_are_not_removed_from_a_source_or_if_they_would_be_resent() {
     assert_eq!(rebuilt(4).unwrap().0.stages.len(), 1);
 }
 
+#[test]
+fn only_a_replica_with_gtids_fetches_its_relay_log_again() {
+    let (cluster, mut facts) = random_topology(&mut 1, 2);
+    for by_gtid in [true, false] {
+        facts.get_mut(&samples::id(2)).unwrap().channels[0].by_gtid = by_gtid;
+        let (topology, reset) = (ClusterTopology::new(&cluster, &facts), ServerRequest::ReceiveAnew);
+        let plan = server_request::plan(&samples::state(), &topology, &samples::id(2), &reset);
+        assert_eq!(plan.is_ok(), by_gtid);
+    }
+}
+
 /// A single `FLUSH` on a source must not tie its replicas to it, especially when that source is dead.
 #[test]
 fn writes_of_an_intermediate_source_do_not_prevent_a_move() {
