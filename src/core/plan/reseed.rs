@@ -109,8 +109,16 @@ pub fn plan(
     if !unsaved.is_empty() && !request.discard_unsaved {
         return Err(Refusal::PossibleDataLoss { why: unsaved_text(&member.address, &unsaved) });
     }
-    let doubt = facts.and_then(|facts| unrecorded_rewind(state, cluster, &member, facts, readings));
-    if let Some(why) = doubt.filter(|_| !request.discard_unsaved) {
+    let may_hide_errant =
+        facts.filter(|facts| state.feature_level < READINESS_LEVEL && !facts.executed.is_empty());
+    if let Some(writer) = may_hide_errant.and_then(|facts| unsynced_writer(cluster, &member, facts, readings))
+        && !request.discard_unsaved
+    {
+        let why = format!(
+            "{} is not known to sync every commit, and {}, then pass --discard-unsaved",
+            writer.address,
+            reused_gtids_text(&member.address)
+        );
         return Err(Refusal::PossibleDataLoss { why });
     }
     let wanted = DonorRequest { recipient: &member, only: request.donor.as_ref(), failed: Vec::new() };
@@ -141,8 +149,9 @@ pub fn plan(
         options,
         errant,
     };
-    let (steps, warnings) =
+    let (steps, mut warnings) =
         (steps(cluster, &start, donor, primary), warnings(&start, donor, primary, facts, &unsaved));
+    warnings.extend(may_hide_errant.map(|_| reused_gtids_text(&start.member.address)));
     Ok(ReseedPlan { start, is_new_server: known.is_none(), unsaved, donors: considered, steps, warnings })
 }
 
@@ -382,32 +391,27 @@ pub(crate) fn holds_only_copy(
     })
 }
 
-/// Returns why the recipient's GTIDs may stand for other transactions on the primary. A group below
-/// [`READINESS_LEVEL`] records no rewind, so only the writers' settings can rule that out.
-fn unrecorded_rewind(
-    state: &State,
-    cluster: &Cluster,
+/// Returns a member that wrote some of the recipient's transactions, and may reuse their GTIDs after a power failure.
+fn unsynced_writer<'a>(
+    cluster: &'a Cluster,
     member: &Member,
     facts: &ServerFacts,
     readings: &Readings,
-) -> Option<String> {
-    if state.feature_level >= READINESS_LEVEL {
-        return None;
-    }
-    let may_have_rewound = |writer: &&Member| {
+) -> Option<&'a Member> {
+    cluster.members.values().find(|writer| {
         let read =
             if writer.server == member.server { Some(facts) } else { readings.members.get(&writer.server) };
         !facts.executed.written_by(&writer.identity).is_empty()
             && !read.is_some_and(ServerFacts::syncs_every_commit)
-    };
-    cluster.members.values().find(may_have_rewound).map(|writer| {
-        format!(
-            "{} has transactions from {}, which is not known to sync every commit and may have reused their GTIDs \
-             after a power failure. This group notices that only once its upgrade is finished. Compare the rows with \
-             the primary's, then pass --discard-unsaved",
-            member.address, writer.address
-        )
     })
+}
+
+/// Returns what a group below [`READINESS_LEVEL`], which records no rewind, cannot know about the recipient.
+fn reused_gtids_text(address: &Address) -> String {
+    format!(
+        "this group does not notice GTIDs that were reused after a power failure or a restore. If there was one, \
+         {address} may have rows that would not be saved. Compare its rows with the primary's"
+    )
 }
 
 /// Returns the reason why a reseed must not destroy the errant transactions `unsaved`.

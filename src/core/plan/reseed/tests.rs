@@ -323,17 +323,18 @@ fn the_plan_keeps_the_delay_and_semi_sync_and_names_what_is_lost() {
 
 #[test]
 fn a_group_that_records_no_rewinds_trusts_only_the_gtids_of_a_server_that_syncs() {
+    let is_warned = |it: &Fixture| it.plan().unwrap().warnings.iter().any(|text| text.contains("reused"));
     for flavor in [Flavor::MySql, Flavor::MariaDb] {
         let mut fixture = Fixture::new(flavor);
         fixture.facts(1).durability = Some((0, 1));
-        assert!(fixture.plan().is_ok());
+        assert!(!is_warned(&fixture));
         fixture.state.feature_level = samples::older_level(READINESS_LEVEL - 1);
         assert!(matches!(fixture.plan(), Err(Refusal::PossibleDataLoss { .. })));
         fixture.facts(1).durability = Some((1, 1));
-        assert!(fixture.plan().is_ok());
+        assert!(is_warned(&fixture));
         fixture.diverge(4);
         assert!(matches!(fixture.plan(), Err(Refusal::PossibleDataLoss { .. })));
         fixture.request.discard_unsaved = true;
-        assert!(fixture.plan().is_ok());
+        assert!(is_warned(&fixture));
     }
 }

@@ -82,8 +82,6 @@ fn candidate_that_rejects_writes_is_made_read_only_and_replaced() {
     }
 }
 
-/// Clients committed on the candidate before it became read-only again, so replacing it would lose their
-/// writes.
 #[test]
 fn an_acker_stops_receiving_from_the_candidate_that_it_replaces() {
     let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
@@ -98,6 +96,8 @@ fn an_acker_stops_receiving_from_the_candidate_that_it_replaces() {
     );
 }
 
+/// Clients committed on the candidate before it became read-only again, so replacing it would lose their
+/// writes.
 #[test]
 fn a_candidate_that_clients_wrote_to_is_not_taken_back() {
     let mut world = World::new(RecoveryKind::Failover, None);
