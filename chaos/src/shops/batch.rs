@@ -92,12 +92,13 @@ impl<'a> Batch<'a> {
         Ok(done.into_iter().map(|(_, ran)| ran).collect())
     }
 
-    /// Returns the result that `dir` holds, and runs the shop first if there is none.
+    /// Returns the result that `dir` holds. Runs the shop first if there is none, or if it could not be checked.
     fn run_one(&self, shop: &Shop, until: Option<&str>, dir: &Path) -> Result<ShopResult> {
         let read = || serde_json::from_slice::<ShopResult>(&std::fs::read(dir.join(RESULT_FILE)).ok()?).ok();
-        if let Some(saved) = read() {
+        if let Some(saved) = read().filter(|saved| saved.exit_code() != 2) {
             return Ok(saved);
         }
+        let _ = std::fs::remove_file(dir.join(RESULT_FILE));
         std::fs::create_dir_all(dir)?;
         std::fs::write(dir.join(SHOP_FILE), shop.to_string())?;
         let mut args = vec![

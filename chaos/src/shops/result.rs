@@ -10,6 +10,9 @@ pub struct ShopResult {
     pub unchecked: Vec<String>,
     /// Whether Quorate refused the cluster, or did not replace a failed primary in the story's last step.
     pub ended_in_refusal: bool,
+    /// Whether Quorate refused the cluster or one of its settings, so that the shop did not run as drawn.
+    #[serde(default)]
+    pub is_setup_refused: bool,
     /// The number of steps after which a failed primary had not been replaced.
     pub refused_failovers: usize,
     pub commands: usize,

@@ -60,6 +60,7 @@ pub async fn run(
         let mut run =
             Run::new(setup::start(run_dir, &net, &install, product, shop, &blueprint).await?, until);
         let ended = tokio::time::timeout(RUN_WITHIN, run.execute(shop, &blueprint)).await;
+        run.report_panics();
         result = std::mem::take(&mut run.result);
         run.save_journal(logs).await?;
         ended.unwrap_or_else(|_| Err(anyhow::anyhow!("the shop did not finish within {RUN_WITHIN:?}")))
@@ -117,7 +118,7 @@ impl<'a> Run<'a> {
 
     async fn execute(&mut self, shop: &Shop, blueprint: &Blueprint) -> Result<()> {
         if !self.adopt(blueprint).await? {
-            self.result.ended_in_refusal = true;
+            (self.result.ended_in_refusal, self.result.is_setup_refused) = (true, true);
             return Ok(());
         }
         self.settle(AFTER_EACH_STEP, Depth::UnderLoad).await;
@@ -264,6 +265,19 @@ impl<'a> Run<'a> {
             ledger.drifted_tables = injected.drifted.iter().map(|_| DRIFT_TABLE.to_owned()).collect();
         }
         self.count_losses().await;
+        if let Some(violation) = self.unprompted_exit().filter(|it| !self.result.has(it)) {
+            self.report(violation);
+        }
+    }
+
+    /// Reports the first panic in each node's log. A panic may end only one of the node's tasks.
+    fn report_panics(&mut self) {
+        for node in self.env.group.nodes.clone() {
+            let log = std::fs::read(node.log()).unwrap_or_default();
+            if let Some(line) = String::from_utf8_lossy(&log).lines().find(|line| line.contains("panicked")) {
+                self.report(Violation::new("nodes/panic", format!("node {}: {line}", node.id)));
+            }
+        }
     }
 
     /// Watches the cluster until no check fails, and reports what still fails when the time is up. A violation that

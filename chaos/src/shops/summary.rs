@@ -46,7 +46,8 @@ pub fn pairs(ran: &[Ran]) -> String {
 
 fn covered(ran: &[Ran]) -> BTreeMap<Pair, usize> {
     let mut covered = BTreeMap::new();
-    for shop in ran.iter().filter(|it| it.result.unchecked.is_empty()).map(|it| &it.shop) {
+    let ran_as_drawn = |it: &&Ran| it.result.unchecked.is_empty() && !it.result.is_setup_refused;
+    for shop in ran.iter().filter(ran_as_drawn).map(|it| &it.shop) {
         let names = || shop.settings.iter().map(|setting| setting.row.name);
         for pair in names().flat_map(|a| names().filter(move |b| a < *b).map(move |b| (a, b))) {
             *covered.entry(pair).or_default() += 1;

@@ -9,6 +9,7 @@ use crate::{
     server::Server,
     shops::{
         applications::{self, BACKUP, DRIFT_TABLE, LOCAL_WRITES_TABLE, REPORT},
+        check::Violation,
         snapshot::Outage,
         story::{CLUSTER, Fault, Moment, Target, name},
     },
@@ -131,7 +132,10 @@ impl Run<'_> {
 
     async fn hurt_node(&self, fault: Fault, node: &Arc<Node>) -> Result<()> {
         match fault {
-            Fault::Kill => node.kill().await,
+            Fault::Kill => {
+                self.injected.borrow_mut().killed_nodes.insert(node.id);
+                node.kill().await
+            }
             Fault::Restart => node.kill().await.and_then(|()| node.launch(self.env.run_dir)),
             Fault::Isolate => {
                 node.leave();
@@ -316,6 +320,7 @@ impl Run<'_> {
     pub(super) async fn revive(&self) -> Result<bool> {
         let nodes: Vec<_> = self.env.group.nodes.iter().filter(|node| !node.is_running()).collect();
         nodes.iter().try_for_each(|node| node.launch(self.env.run_dir))?;
+        self.injected.borrow_mut().killed_nodes.clear();
         let servers: Vec<_> =
             self.env.topology.servers.iter().filter(|server| !server.is_running()).collect();
         try_join_all(servers.iter().map(|server| self.revive_server(server))).await?;
@@ -342,6 +347,14 @@ impl Run<'_> {
         Ok(true)
     }
 
+    /// Returns a violation if a node has exited although the story has not killed it.
+    pub(super) fn unprompted_exit(&self) -> Option<Violation> {
+        let killed = &self.injected.borrow().killed_nodes;
+        let node =
+            self.env.group.nodes.iter().find(|node| !node.is_running() && !killed.contains(&node.id))?;
+        Some(Violation::new("nodes/exit", format!("node {} has exited by itself", node.id)))
+    }
+
     pub(super) fn is_down(&self, server: &Server) -> bool {
         !server.is_running() || self.injected.borrow().cut_off.contains(&server.number)
     }
@@ -361,6 +374,7 @@ pub struct Injected {
     locks: Vec<Db>,
     cut_off: BTreeSet<usize>,
     blind_nodes: BTreeSet<u64>,
+    killed_nodes: BTreeSet<u64>,
     pub lagging: BTreeSet<usize>,
     pub outages: Vec<Outage>,
     /// Each server whose clock has stepped back, and when.

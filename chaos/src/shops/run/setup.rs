@@ -184,7 +184,8 @@ impl Run<'_> {
                     None => word.to_owned(),
                 };
             let words: Vec<String> = command.split(' ').map(resolve).collect();
-            self.quorate(&words.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+            let answer = self.quorate(&words.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+            self.result.is_setup_refused |= answer.refusal.is_some();
         }
         for plan in &blueprint.servers {
             if plan.has_second_source {
