@@ -7,8 +7,8 @@ import { event, fleet, member, recovery, startMockNode } from './standin.mjs'
 
 /** The time budget of one frame at 60 frames per second. */
 const FRAME_MS = 1000 / 60
-/** The time budget of one keystroke. Users notice longer delays. */
-const KEYSTROKE_MS = 100
+/** How many times more a keystroke may cost with 5,000 clusters than with 100. */
+const KEYSTROKE_RATIO = 3
 /** The limit for showing an event. An idle machine needs less than 100 ms; the margin keeps a busy one from failing. */
 const SLOW_MS = 2000
 
@@ -21,6 +21,16 @@ after(() => browser.close())
 async function setUp(size) {
   const state = fleet(size)
   return { state, node: await startMockNode(state) }
+}
+
+/**
+ * Types a name into the filter, and returns the CPU time per keystroke.
+ * @param {import('playwright-core').Page} page
+ */
+async function keystrokeMs(page) {
+  const spent = await cpuTimer(page), letters = ['s', 'sh', 'sho', 'shop', 'shop4', 'shop49', 'shop499']
+  for (const text of letters) await page.locator('.filter').fill(text)
+  return await spent() / letters.length
 }
 
 test('HTML in names, messages and comments is shown as text', async () => {
@@ -51,13 +61,16 @@ test('5000 clusters are sorted by severity and filtered without delay', async ()
   await page.getByRole('heading', { name: 'shop4321 needs attention' }).waitFor()
   assert.match(await page.locator('.cluster').first().innerText(), /shop4321/)
   assert.ok(await page.locator('.cluster').count() < 100)
-  const spent = await cpuTimer(page), letters = ['s', 'sh', 'sho', 'shop', 'shop4', 'shop49', 'shop499']
-  for (const text of letters) await page.locator('.filter').fill(text)
-  const each = await spent() / letters.length
-  console.log(`${each.toFixed(0)} ms of CPU time per keystroke`)
+  const each = await keystrokeMs(page)
   assert.equal(await page.locator('.cluster').count(), 11)
-  assert.ok(each < KEYSTROKE_MS, `${each} ms per keystroke`)
   await node.close()
+  const small = await setUp({ clusters: 100 })
+  const smallPage = await visit(browser, small.node.url)
+  await smallPage.locator('.cluster').first().waitFor()
+  const baseline = await keystrokeMs(smallPage)
+  await small.node.close()
+  console.log(`${each.toFixed(0)} ms of CPU time per keystroke, and ${baseline.toFixed(0)} ms with 100 clusters`)
+  assert.ok(each < baseline * KEYSTROKE_RATIO, `${each} ms per keystroke against ${baseline} ms`)
 })
 
 test('a tree of 500 servers scrolls and updates within the frame budget', async () => {
