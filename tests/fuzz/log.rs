@@ -58,6 +58,16 @@ fn exercise_queries(state: &State) {
     assert_eq!(decoded.hash(), state.hash());
 }
 
+/// Returns whether each cluster's primary and recovery lock exist. `apply` stops the node on purpose otherwise.
+fn has_valid_references(state: &State) -> bool {
+    state.clusters.iter().all(|(id, cluster)| {
+        let is_running =
+            |lock| state.recoveries.get(&lock).is_some_and(|it| it.running() && it.cluster == *id);
+        cluster.primary.iter().all(|primary| cluster.members.contains_key(primary))
+            && cluster.slot.is_none_or(is_running)
+    })
+}
+
 fn apply_remaining(mut state: State, index: u64, later: &[Entry]) {
     for (at, entry) in later.iter().enumerate() {
         entry.apply(&mut state, index + at as u64);
@@ -96,7 +106,7 @@ proptest! {
         let (state, index, _, later) = split_at_command(&log, which);
         let mut bytes = rmp_serde::to_vec_named(&state).unwrap();
         corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
-        if let Ok(state) = rmp_serde::from_slice::<State>(&bytes) {
+        if let Some(state) = rmp_serde::from_slice(&bytes).ok().filter(has_valid_references) {
             apply_remaining(state, index, later);
         }
     }
@@ -105,7 +115,7 @@ proptest! {
     fn extreme_values_in_a_state_cause_no_panic(draws in draws(), which in any::<usize>(), mutations in leaf_mutations()) {
         let log = log(&draws);
         let (state, index, _, later) = split_at_command(&log, which);
-        if let Some(state) = mutated(&state, &mutations) {
+        if let Some(state) = mutated(&state, &mutations).filter(has_valid_references) {
             apply_remaining(state, index, later);
         }
     }
