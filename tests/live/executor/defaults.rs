@@ -46,9 +46,10 @@ async fn a_promotion_does_not_depend_on_the_defaults_of_sessions(install: Instal
     for epoch in [2, 3] {
         let written = run(&executor, &target, Action::VerifyWrite { recovery: "r1".into(), epoch }).await;
         done(written);
-        let committed =
-            replica.value("SELECT primary_epoch FROM quorate.verified_write WHERE recovery='r1'").await;
-        assert_eq!(committed, Some(epoch.to_string()), "the test write was not committed");
+        // The time limit of 1 ms can end this query too, so it is repeated.
+        let (query, epoch) =
+            ("SELECT primary_epoch FROM quorate.verified_write WHERE recovery='r1'", epoch.to_string());
+        replica.until("the committed test write", query, |found| found == Some(&epoch)).await;
     }
     // This would fail with error 1192 if the executor's session had left a transaction open.
     done(run(&executor, &target, Action::MakeReadOnly { lock_wait_s: 1 }).await);
