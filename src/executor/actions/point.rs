@@ -15,7 +15,7 @@ use crate::{
         plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
         step::{SourceOptions, StepEnd},
     },
-    executor::batch::{StepRun, done},
+    executor::batch::{BatchError, StepRun, done},
     model::{
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
@@ -32,6 +32,9 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BINLOG_START: u64 = 4;
 /// The source cannot send binlog events from the requested position.
 const POSITION_NOT_IN_BINLOG: u32 = 1236;
+/// MariaDB's and MySQL's errors for a channel that cannot be opened. A crash just after a promotion can bring the removed
+/// channel back without its relay log.
+const CHANNEL_FILES_MISSING: [u16; 2] = [1201, 1872];
 
 /// Points the channel `name` at `options.source` by GTID and starts both threads.
 pub(super) async fn point(
@@ -125,7 +128,18 @@ pub(super) async fn point(
     statements.extend(transactions_writable(run));
     statements.push(syntax.control("START", "", name));
     if wait {
-        facts = run.change_all(&statements).await?;
+        facts = match run.change(&statements).await {
+            // The change deletes the relay log of a stopped channel anyway.
+            Err(BatchError::Statement(_, error))
+                if !keep_applier
+                    && error.code().is_some_and(|code| CHANNEL_FILES_MISSING.contains(&code)) =>
+            {
+                run.note("the server could not open the channel's relay log, so the channel was reset");
+                statements.insert(0, syntax.reset(name));
+                run.change_all(&statements).await?
+            }
+            result => result.map_err(|failure| run.fail(failure))?,
+        };
         facts = wait_connected(run, name, facts, &mut settings).await?;
     } else {
         facts = silent_source::start(run, statements).await?;

@@ -19,6 +19,7 @@ on_both! {
     a_start_keeps_relay_log_whose_gtids_the_source_has_reused,
     pointing_keeps_the_receiver_running_if_the_applier_fails_again,
     pointing_with_an_outdated_position_fetches_nothing_twice,
+    a_channel_whose_relay_log_is_gone_after_a_crash_is_pointed,
 }
 
 /// Returns a killed primary, its replica with `rows` received but unapplied rows, and the primary's last
@@ -415,4 +416,30 @@ async fn pointing_with_an_outdated_position_fetches_nothing_twice(install: Insta
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(replica.value("SELECT COUNT(*) FROM app.t").await.as_deref(), Some("5"));
+}
+
+/// A crash just after `RESET REPLICA ALL` can bring the channel back without its files.
+async fn a_channel_whose_relay_log_is_gone_after_a_crash_is_pointed(install: Install) {
+    let (primary, mut replica) = pair(&install).await;
+    primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
+    replica.until("the first row", "SELECT COUNT(*) FROM app.t", |n| n == Some("1")).await;
+    replica.sql("FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS").await;
+    replica.kill();
+    let files = std::fs::read_dir(replica.data()).unwrap().map(|entry| entry.unwrap().path());
+    let is_relay_log = |name: &str| name.contains("relay") && !name.ends_with(".info");
+    let relay_logs: Vec<_> =
+        files.filter(|path| is_relay_log(path.file_name().unwrap().to_str().unwrap())).collect();
+    assert!(!relay_logs.is_empty());
+    relay_logs.iter().for_each(|path| std::fs::remove_file(path).unwrap());
+    replica.boot().await;
+    primary.sql("INSERT INTO app.t (v) VALUES (2)").await;
+
+    let point = Action::Point {
+        channel: channel(),
+        options: primary.as_source(),
+        semi_sync_replica: None,
+        wait: true,
+    };
+    done(run(&executor(1), &replica.target().await, point).await);
+    replica.until("the second row", "SELECT COUNT(*) FROM app.t", |n| n == Some("2")).await;
 }
