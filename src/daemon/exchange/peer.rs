@@ -169,15 +169,20 @@ fn check_delegation(state: &State, delegation: &Delegation) -> Result<(), String
     let Delegation { recovery: id, term, step, .. } = delegation;
     let recovery = state.recoveries.get(id).filter(|r| r.running());
     let recovery = recovery.ok_or_else(|| format!("recovery {id} is not running"))?;
-    if recovery.is_rolling_back() {
+    let lifts_fence = matches!(step.action, Action::KillPredecessors | Action::Unfence { .. });
+    if recovery.is_rolling_back() && !lifts_fence {
         return Err(format!("recovery {id} was aborted"));
     }
     if recovery.owner.1 != *term {
         return Err(format!("recovery {id} belongs to term {}", recovery.owner.1));
     }
-    match step.action == Action::Fence && step.target == recovery.old_primary {
+    match (step.action == Action::Fence || lifts_fence && recovery.is_rolling_back())
+        && step.target == recovery.old_primary
+    {
         true => Ok(()),
-        false => Err("only the fence of the old primary can be delegated".into()),
+        false => {
+            Err("only the fence of the old primary can be delegated, and its removal in a rollback".into())
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests of delegated steps. A node runs only the fence of a recovery that the requesting leader still owns.
+//! Tests of delegated steps. A node fences or unfences only for a recovery that the requesting leader still owns.
 
 use std::sync::Arc;
 
@@ -115,4 +115,15 @@ async fn a_fence_is_refused_until_the_recovery_is_applied_locally() {
     let (fakes, handler, id) = follower();
     let delegation = Delegation { recovery: id + 1, ..fence(&fakes, id, 2) };
     assert_refused(&fakes, &handler, delegation, "has not applied").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_fence_is_lifted_for_the_leader_only_in_a_rollback() {
+    let (fakes, handler, id) = follower();
+    let mut unfence = fence(&fakes, id, 2);
+    unfence.step.action = Action::Unfence { semi_sync_acks: None, must_hold: GtidSet::empty(Flavor::MySql) };
+    assert_refused(&fakes, &handler, unfence.clone(), "its removal in a rollback").await;
+    assert!(matches!(fakes.commit(abort(id)), Outcome::Done { .. }));
+    handler.delegate(unfence).await;
+    assert_eq!(fakes.started_work().0, [format!("unfence of {id} in term 2")]);
 }

@@ -16,6 +16,7 @@ use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use super::{priority::Priority, proxies};
 use crate::{
     core::{
+        analysis::Finding,
         operation::{
             failure_streaks::Activity,
             promotion::{Context, Effect, Event, Interrupted, PromotionMachine, Stage},
@@ -26,6 +27,7 @@ use crate::{
     },
     daemon::base::{context::NodeContext, group::SYSTEM_USER, pause_point, ports::Delegation, watermarks},
     executor::Permit,
+    model::server::{ClusterId, ServerId},
     mutant::{Mutant, is_injected},
 };
 
@@ -68,6 +70,8 @@ pub fn drive(
         fencers: membership.voters,
         priority: Priority::new(&context),
         attempts: BTreeMap::new(),
+        old_primary: recovery.old_primary.server.clone(),
+        unfencer: context.node_id(),
         stalled_ms: context.ports.host.stalled_ms(),
         context,
         term,
@@ -92,9 +96,12 @@ struct RecoveryDriver {
     inputs: DecisionInputs,
     /// The nodes that try to fence the old primary: all voters.
     fencers: BTreeSet<u64>,
+    old_primary: ServerId,
+    /// The node through which a rollback unfences the old primary.
+    unfencer: u64,
     /// The recovery's id.
     id: u64,
-    cluster: crate::model::server::ClusterId,
+    cluster: ClusterId,
     start_index: u64,
     /// When leadership of this term was last confirmed.
     confirmed: Instant,
@@ -210,6 +217,9 @@ impl RecoveryDriver {
         if work != Interrupted::Fence {
             self.record_attempt(machine.recovery(), &attempt, end);
         }
+        if self.unfences(&attempt) && attempt.step.action == Action::KillPredecessors && !end.is_done() {
+            self.choose_next_unfencer();
+        }
         if let (true, StepEnd::Refused { why }) = (attempt.may_have_run, &*end) {
             *end = StepEnd::Unknown {
                 why: format!("interrupted by a stall of this node, and then refused: {why}"),
@@ -223,6 +233,25 @@ impl RecoveryDriver {
             tracing::info!(cluster = %self.cluster, recovery = self.id, step = %attempt.step, %end, "repeating a recovery step after a stall of this node");
             (work, Attempt { may_have_run: matches!(end, StepEnd::Unknown { .. }), ..attempt })
         })
+    }
+
+    fn unfences(&self, attempt: &Attempt) -> bool {
+        attempt.stage == Stage::Undo && attempt.step.target.server == self.old_primary
+    }
+
+    /// Lets the nodes take turns at unfencing: this one, and those that last reported the old primary as healthy.
+    /// Another node's fence can have succeeded although this one cannot reach the server.
+    fn choose_next_unfencer(&mut self) {
+        let mut nodes: BTreeSet<u64> = self.context.read(|state| {
+            let verdicts = state.verdicts.get(&self.cluster).into_iter().flatten();
+            verdicts
+                .filter(|(_, verdict)| verdict.finding == Finding::Healthy)
+                .map(|(node, _)| *node)
+                .collect()
+        });
+        nodes.insert(self.context.node_id());
+        let next = nodes.iter().find(|node| **node > self.unfencer).or(nodes.first());
+        self.unfencer = next.copied().unwrap_or(self.unfencer);
     }
 
     /// Records a step's result, so that a step that keeps failing or waiting raises an alert.
@@ -321,13 +350,21 @@ impl RecoveryDriver {
         let deadline = attempt.until.saturating_duration_since(Instant::now());
         let (permit, step, began_ms) = (self.permit(deadline), attempt.step.clone(), attempt.began_ms);
         let points = step_pause_points(&step.action, attempt.stage);
+        let via =
+            Some(self.unfencer).filter(|node| *node != self.context.node_id() && self.unfences(&attempt));
         self.attempts.insert(work, Attempt { confirmed: self.confirmed, ..attempt });
         let (context, events) = (self.context.clone(), self.events.clone());
         let (cluster, recovery) = (self.cluster.clone(), self.id);
         self.work.spawn(self.context.task(async move {
             let node = context.node_id();
             hold_at(node, points, "before").await;
-            let end = run(&context, permit, step.clone(), deadline).await;
+            let end = match via {
+                None => run(&context, permit, step.clone(), deadline).await,
+                Some(other) => {
+                    let delegation = Delegation { recovery, term: permit.term, step: step.clone(), within: deadline };
+                    delegate(&context, other, delegation).await
+                }
+            };
             hold_at(node, points, "after").await;
             let event = match work {
                 Interrupted::Step(id) => {
