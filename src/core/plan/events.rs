@@ -90,7 +90,25 @@ pub fn to_move<'a>(
     let (old, new) =
         (observation_of(&last.old_primary.server), cluster.primary.as_ref().and_then(&observation_of));
     let inventory = old.and_then(|old| old.facts.as_ref()?.routine.as_ref());
-    let events = inventory.map(|inventory| before_fence(cluster.flavor, inventory)).unwrap_or_default();
+    let mut events = inventory.map(|inventory| before_fence(cluster.flavor, inventory)).unwrap_or_default();
+    // A primary that was replaced before its own events were enabled, as just after a drill, has not decided
+    // anything about them. Their status is still the one on its predecessor.
+    let earlier = state
+        .recoveries_of(&cluster.id)
+        .rev()
+        .filter(|r| r.ending == Some(Ending::Succeeded) && r.id < last.id);
+    for unmoved in earlier.take_while(|change| change.steps.iter().all(|step| step.step != STEP)) {
+        let before =
+            observation_of(&unmoved.old_primary.server).and_then(|old| old.facts.as_ref()?.routine.as_ref());
+        for event in before.map(|inventory| before_fence(cluster.flavor, inventory)).unwrap_or_default() {
+            let is_undecided = |known: &&mut ScheduledEvent| {
+                known.is_same(&event) && known.status == EventStatus::Replicated
+            };
+            if let Some(known) = events.iter_mut().find(is_undecided) {
+                *known = event;
+            }
+        }
+    }
     // An old primary that this node never saw is assumed to be configured like the new one.
     let scheduler = old.and_then(scheduler_runs).or_else(|| scheduler_runs(new?));
     // The first event may have been created, and the scheduler started, since the last inventory.
@@ -367,6 +385,19 @@ mod tests {
         };
         state.recoveries.get_mut(&5).expect("the recovery").steps.push(record);
         assert_eq!(planned_move(&state, &old), None, "the step is already recorded");
+    }
+
+    /// Server 3 was the primary before server 1, which was replaced before it had enabled the events.
+    #[test]
+    fn events_that_never_moved_keep_the_status_from_the_primary_before() {
+        let (mut state, first) = state_after_failover();
+        let old_primary = samples::member(Flavor::MySql, 3).target();
+        let drill = Recovery { id: 4, old_primary, ..state.recoveries[&5].clone() };
+        state.recoveries.insert(4, drill);
+        let second = observation(vec![event("nightly", EventStatus::Replicated)], "ON");
+        let cluster = state.clusters.values().next().expect("one");
+        let seen = |server: &_| Some(if *server == samples::id(3) { &first } else { &second });
+        assert_eq!(to_move(&state, cluster, seen).expect("a move").events[0].status, EventStatus::Running);
     }
 
     /// An inventory can be a minute old, and by the next one a fence has stopped the events.
