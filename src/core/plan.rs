@@ -8,6 +8,7 @@ pub mod applied;
 pub mod arrange;
 pub mod canary;
 pub mod choose;
+mod compatibility;
 #[doc(hidden)]
 pub mod declared_primary;
 #[doc(hidden)]
@@ -16,11 +17,13 @@ pub mod drill;
 pub mod durability;
 pub mod events;
 pub mod external_change;
+pub(crate) mod guard;
 #[doc(hidden)]
 pub mod live_primary;
 #[doc(hidden)]
 pub mod manual;
 pub mod next_candidate;
+pub(crate) mod opening;
 pub mod outage;
 pub mod placement;
 pub mod preview;
@@ -34,7 +37,7 @@ pub mod revoked;
 pub mod second_step;
 pub mod starved;
 #[doc(hidden)]
-pub mod versions;
+pub mod switchover;
 pub mod watermarks;
 pub mod write_probe;
 

@@ -14,8 +14,12 @@ pub mod operation;
 pub mod query;
 pub mod recovery;
 pub mod reseed;
+mod restored;
 pub mod state;
+mod unfinished;
 
+#[doc(hidden)]
+pub use self::restored::SYSTEM_USER;
 pub use self::{
     audit::{AuditEntry, EventKind},
     command::{Change, Command, Outcome},

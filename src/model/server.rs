@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{address::Address, text::sanitize_text};
 
+/// The reason with which a node says that clients must not be sent to a cluster's recorded primary.
+#[doc(hidden)]
+pub const PRIMARY_IN_DOUBT: &str = "PRIMARY_IN_DOUBT";
+
 /// The two kinds of server that Quorate supports. They share the client protocol, but their replication
 /// differs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

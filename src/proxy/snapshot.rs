@@ -1,16 +1,20 @@
 //! Converts a node's `Cluster` response into the snapshot that routing is based on.
 
 use super::facts::{ClusterSnapshot, Replica};
-use crate::proto::v1 as pb;
+use crate::{model::server::PRIMARY_IN_DOUBT, proto::v1 as pb};
+
+/// The epoch of a record that is in doubt. It differs from every real one, so the last known primary is dropped.
+const NO_EPOCH: u64 = 0;
 
 pub fn from_cluster(cluster: &pb::Cluster) -> ClusterSnapshot {
     let (primary, others): (Vec<_>, Vec<_>) =
         cluster.members.iter().partition(|member| member.address == cluster.primary);
+    let is_in_doubt = cluster.paused.iter().any(|refusal| refusal.reason == PRIMARY_IN_DOUBT);
     ClusterSnapshot {
         index: cluster.log_index,
         cluster: cluster.cluster.clone(),
-        epoch: cluster.primary_epoch,
-        primary: cluster.primary.parse().ok(),
+        epoch: if is_in_doubt { NO_EPOCH } else { cluster.primary_epoch },
+        primary: cluster.primary.parse().ok().filter(|_| !is_in_doubt),
         idle: cluster.recovery.is_none(),
         reaches_primary: primary.into_iter().any(answers),
         replicas: others.iter().filter_map(|member| replica(member, &others)).collect(),

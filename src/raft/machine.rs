@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn earlier_releases_can_read_a_snapshot_only_below_level_8() {
-        for (feature_level, format) in [(1, 1), (7, 1), (8, 2), (10, 2), (11, 3)] {
+        for (feature_level, format) in [(1, 1), (7, 1), (8, 2), (10, 2), (11, 3), (12, 3)] {
             let image =
                 SnapshotImage::from_state(State { feature_level, ..State::default() }, BTreeMap::new());
             assert_eq!(SnapshotImage::decode(&image.encode().unwrap()).unwrap().format, format);

@@ -52,7 +52,9 @@ pub async fn primary(
     if let Some(refused) = http.without_leader() {
         return refused.into_response();
     }
-    read_state(http.node.as_ref(), |state| check(state, &cluster, &server, is_primary))
+    read_state(http.node.as_ref(), |state| {
+        check(state, &cluster, &server, |cluster, member| is_primary(state, cluster, member))
+    })
 }
 
 /// Handles `/replica/CLUSTER/HOST:PORT?max_lag=5s`.
@@ -122,7 +124,10 @@ fn check(
     (AppendHeaders([(EPOCH_HEADER, cluster.epoch)]), answer).into_response()
 }
 
-fn is_primary(cluster: &Cluster, member: &Member) -> CheckResponse {
+fn is_primary(state: &State, cluster: &Cluster, member: &Member) -> CheckResponse {
+    if let Some(why) = state.primary_in_doubt(cluster) {
+        return fail(why);
+    }
     let epoch = cluster.epoch;
     match cluster.primary_member() {
         Some(primary) if primary.server == member.server => pass(format!("the primary, epoch {epoch}")),

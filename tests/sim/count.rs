@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     check::account::{applied_change, applied_command},
     fault::Point,
-    held_upgrade::PREVIOUS_LEVEL,
+    held_upgrade::held_level,
     raft::EntryPayload,
     trace::Event,
     world::World,
@@ -305,7 +305,7 @@ impl World {
                 reached
             }
             Change::NextCandidate { .. } => vec!["next candidate"],
-            Change::Publish { .. } if self.group.state.feature_level == PREVIOUS_LEVEL => {
+            Change::Publish { .. } if self.group.state.feature_level == held_level(self.seed) => {
                 vec![HELD_PROMOTION]
             }
             Change::FinishRecovery { recovery: id, ending, .. } => {

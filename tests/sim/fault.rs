@@ -27,6 +27,10 @@ pub enum ServerSelector {
     Other(usize),
     /// The n-th of all servers.
     Server(usize),
+    /// The candidate of the latest recovery.
+    Candidate,
+    /// The first acker that the latest recovery has chosen.
+    Acker,
 }
 
 /// Selects a node by its current role.
@@ -243,6 +247,7 @@ impl World {
     pub fn select_server(&self, selector: ServerSelector) -> Option<ServerNo> {
         let count = self.fleet.servers().len();
         let primary = self.primary();
+        let decision = || self.group.state.recoveries.values().next_back()?.decision.as_ref();
         match selector {
             ServerSelector::Primary => primary,
             ServerSelector::Server(at) => Some(ServerNo(at % count)),
@@ -250,6 +255,8 @@ impl World {
                 let others: Vec<usize> = (0..count).filter(|no| Some(ServerNo(*no)) != primary).collect();
                 others.get(at % others.len().max(1)).copied().map(ServerNo)
             }
+            ServerSelector::Candidate => self.server_at(&decision()?.candidate.address),
+            ServerSelector::Acker => self.server_at(&decision()?.ackers.first()?.target.address),
         }
     }
 

@@ -19,7 +19,7 @@ use super::{
     real::{Tier, fault::RaftFault},
     rng::Rng,
     scenario::{Kind, NodePlan, Scenario, ScenarioOptions, ServerPlan},
-    topology_changes,
+    second_faults, topology_changes,
 };
 
 /// Fault-free period at the start, in which the cluster is adopted and probed.
@@ -45,6 +45,12 @@ fn at_current_level(options: ScenarioOptions, seed: u64) -> Scenario {
             tier: options.tier,
             ..fleets::scenario(seed, base_scenario(seed, Some(Kind::Flap)))
         };
+    }
+    let is_drawn = seed % 16 == 7 && !regressions::needs_current_level(seed) && !options.holds_upgrade;
+    if options.kind.map_or(is_drawn, |kind| kind == Kind::SecondFault) {
+        let mut scenario = Scenario { tier: options.tier, ..base_scenario(seed, Some(Kind::Storm)) };
+        config_files::vary(seed, &mut scenario);
+        return second_faults::scenario(seed, scenario);
     }
     let mut scenario = base_scenario(seed, options.kind);
     config_files::vary(seed, &mut scenario);
@@ -262,7 +268,7 @@ fn faults(kind: Kind, semi_sync: bool, servers: usize, datacenters: u8, rng: &mu
             let count = rng.range(3, 7);
             (0..count).map(|_| observer_fault(rng)).collect()
         }
-        Kind::Flap | Kind::Fleet => {
+        Kind::Flap | Kind::Fleet | Kind::SecondFault => {
             let period = *rng.pick(&[300, 1_000, 3_000]);
             let flap = Fault::FlapServer(ServerSelector::Server(0), period);
             let whole = PlannedFault { when: When::At(WARM_UP_MS), for_ms: FAULTY_MS, fault: flap };

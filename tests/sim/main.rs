@@ -39,6 +39,7 @@ mod repairs;
 mod rng;
 mod run;
 mod scenario;
+mod second_faults;
 mod session;
 mod subprocess;
 mod topology_changes;

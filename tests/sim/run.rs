@@ -24,7 +24,7 @@ use super::{
     config_files::SemiSyncLines,
     count::Counts,
     fleet::{Config, Fleet, ServerNo, ServerSpec},
-    held_upgrade::PREVIOUS_LEVEL,
+    held_upgrade::held_level,
     net::Endpoint,
     node::Node,
     real::Tier,
@@ -269,7 +269,9 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
         |number| if number == 0 { "policy".to_owned() } else { format!("setup-{cluster}-{number}") };
     let changes = changes.enumerate().map(|(number, change)| (request(number), change));
     // The previous release would have raised the level so far.
-    let level = scenario.holds_upgrade.then(|| ("level".to_owned(), Change::raise_level_to(PREVIOUS_LEVEL)));
+    let level = scenario
+        .holds_upgrade
+        .then(|| ("level".to_owned(), Change::raise_level_to(held_level(sim.with(|world| world.seed)))));
     for (request, change) in level.into_iter().chain(changes) {
         loop {
             sim.clock().sleep(Duration::from_millis(200)).await;

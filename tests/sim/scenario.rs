@@ -20,12 +20,16 @@ pub enum Kind {
     Flap,
     /// Several clusters fail at once, against the queue and the circuit breaker.
     Fleet,
+    /// The primary is changed, and the candidate or an acker fails during that recovery.
+    SecondFault,
 }
 
 impl Kind {
     /// Parses a name from the command line.
     pub fn named(name: &str) -> Option<Self> {
-        [Self::Storm, Self::Observers, Self::Flap, Self::Fleet].into_iter().find(|kind| kind.name() == name)
+        [Self::Storm, Self::Observers, Self::Flap, Self::Fleet, Self::SecondFault]
+            .into_iter()
+            .find(|kind| kind.name() == name)
     }
 
     /// Returns the name used on the command line.
@@ -35,6 +39,7 @@ impl Kind {
             Self::Observers => "observers",
             Self::Flap => "flap",
             Self::Fleet => "fleet",
+            Self::SecondFault => "second-fault",
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::{
     },
     model::{
         facts::{Channel, Receiver, ServerFacts},
-        server::ServerId,
+        server::{PRIMARY_IN_DOUBT, ServerId},
     },
     proto::v1 as pb,
 };
@@ -66,7 +66,13 @@ pub fn active_blocks(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::B
 pub fn failover_obstacles(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Refusal> {
     let paused = state.suspension_refusal(cluster);
     let rated = state.automatic_rate_refusal(cluster, Class::Primary);
-    paused.into_iter().chain(rated).map(|refusal| as_message(&counted_down(refusal, state, now_ms))).collect()
+    let doubt = state.primary_in_doubt(cluster).map(|text| pb::Refusal {
+        reason: PRIMARY_IN_DOUBT.into(),
+        text,
+        ..Default::default()
+    });
+    let refusals = paused.into_iter().chain(rated);
+    refusals.map(|refusal| as_message(&counted_down(refusal, state, now_ms))).chain(doubt).collect()
 }
 
 fn durability_mode(durability: &Durability) -> &'static str {

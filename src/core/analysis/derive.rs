@@ -11,7 +11,10 @@ use super::{
 };
 use crate::{
     mutant::{Mutant, is_injected},
-    structure::{Member, MemberState},
+    structure::{
+        Member, MemberState,
+        rejoin_tasks::{RejoinCause, RejoinTaskStage},
+    },
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::Policy, server::ServerId};
 
@@ -70,7 +73,7 @@ pub struct PrimaryView<'a> {
     ///
     /// Replicas in downtime are excluded too, unless the primary does not respond and no other replica has
     /// evidence; one of them is then promoted as a last resort. If no direct replica responds, the
-    /// second-tier replicas that have lost their source are added.
+    /// second-tier replicas that have lost their source are added. So is the candidate of a failed recovery.
     pub replicas: Vec<ReplicaView<'a>>,
     /// Whether any direct replica receives from the primary. Replicas that are out of service count too.
     pub heard_by_any: bool,
@@ -113,6 +116,11 @@ impl<'a> PrimaryView<'a> {
         if reach != Reachability::Answering && replicas.iter().all(|r| r.sign == ReplicaEvidence::Unreachable)
         {
             replicas.extend(second_tier(view, &reach, last_alive_ms, &replicas));
+        }
+        if reach != Reachability::Answering {
+            let evaluate = |member| replica_evidence::evaluate(view, primary, &reach, last_alive_ms, member);
+            replicas
+                .extend(failed_candidates(view).map(evaluate).filter(|candidate| candidate.facts.is_some()));
         }
         Some(Self {
             primary,
@@ -228,6 +236,16 @@ impl<'a> PrimaryView<'a> {
             text,
         }
     }
+}
+
+/// Returns the candidates of failed recoveries that are back and fenced. A failover can still promote them.
+fn failed_candidates<'a>(view: &View<'a>) -> impl Iterator<Item = &'a Member> + use<'a> {
+    let cluster = view.cluster;
+    let tasks = view.orders.values().filter(move |task| {
+        (&task.cluster, task.epoch) == (&cluster.id, cluster.epoch)
+            && (task.cause, &task.stage) == (RejoinCause::Replaced, &RejoinTaskStage::Fenced)
+    });
+    tasks.filter_map(|task| cluster.members.get(&task.target.server))
 }
 
 /// Returns the second-tier replicas that show that the unreachable direct replicas are really down: at least

@@ -11,6 +11,8 @@
 //!
 //! any stage before Commit ─► Undo ─► Finish (cancelled) ─► Over
 //!
+//! Ackers ─► Drain (a failover decides again, because an acker or the candidate has failed)
+//!
 //! Commit, Writable or Verify ─┬─► Drain (the candidate is not writable and received no writes)
 //!      when retries run out   ├─► Commit or Writable (clients have written to it, so it is retried)
 //!                             └─► Finish (failed) ─► Over    (see `abandon`)
@@ -19,7 +21,7 @@
 //! Stages in brackets are skipped when they do not apply. No stage starts before the previous one has ended
 //! (P5). In particular, the candidate is chosen from GTID sets that were read after the receivers stopped.
 //!
-//! - Within `Drain`, a candidate that is too slow or has lost its relay log may be replaced by a new
+//! - Within `Drain`, a candidate that is too slow, fails or has lost its relay log may be replaced by a new
 //!   decision, and a candidate that lacks transactions fetches them from another replica (`catch_up`). A MySQL
 //!   candidate is made to roll back a transaction that it received only in part (`incomplete`). Without
 //!   GTIDs, the stage first finds where the candidate's binlog continues the old primary's (`by_position`).
@@ -63,14 +65,14 @@ use crate::{
         stages::{ClearState, RepointState, RevokeState, SwitchoverState},
         undo::UndoState,
     },
-    plan::choose::DecisionInputs,
+    plan::choose::{DecisionInputs, Setbacks},
     replicated::{
         Change, Outcome,
         recovery::{Decision, Recovery, RecoveryKind, StepRecord},
-        state::State,
+        state::{READINESS_LEVEL, State},
     },
     step::{Action, Step, StepEnd},
-    structure::Target,
+    structure::{Cluster, Target},
 };
 use quorate_model::{policy::Policy, server::ServerId};
 
@@ -243,6 +245,7 @@ pub struct PromotionMachine {
     fence_results: BTreeMap<u64, StepEnd>,
     fences: FenceTracker,
     decision: Option<Decision>,
+    setbacks: Setbacks,
     /// When this machine chose the first candidate, or adopted an earlier leader's choice.
     decided_ms: u64,
     /// The replicas on which an operator may have stopped the applier or set `offline_mode`.
@@ -286,6 +289,7 @@ impl PromotionMachine {
             fence_results: BTreeMap::new(),
             fences: FenceTracker::default(),
             decision,
+            setbacks: Setbacks::default(),
             decided_ms: now_ms,
             keeps_manual_state: BTreeSet::new(),
             touched: BTreeSet::new(),
@@ -318,6 +322,16 @@ impl PromotionMachine {
 
     fn is_switchover(&self) -> bool {
         self.recovery.kind == RecoveryKind::Switchover
+    }
+
+    /// Returns whether the new primary stays read-only, because an operator has made the old one so.
+    fn stays_read_only(&self, context: &Context<'_>) -> bool {
+        context.state.feature_level >= READINESS_LEVEL
+            && context
+                .state
+                .clusters
+                .get(&self.recovery.cluster)
+                .is_some_and(Cluster::is_read_only_by_request)
     }
 
     fn run(&mut self, purpose: StepPurpose, target: Target, action: Action, deadline_ms: u64) -> Effect {
@@ -359,10 +373,10 @@ impl PromotionMachine {
         self.stage_entered_ms = now_ms;
     }
 
-    /// Returns to an earlier stage. Only allowed once the candidate is confirmed read-only again.
+    /// Returns to an earlier stage. Only allowed while the candidate is known to have taken no writes, or keeps its role.
     fn return_to_stage(&mut self, stage: Stage, now_ms: u64) {
         assert!(
-            (Stage::Commit..=Stage::Verify).contains(&self.stage),
+            (Stage::Ackers..=Stage::Verify).contains(&self.stage),
             "a recovery must not return from {:?} to {stage:?}",
             self.stage
         );

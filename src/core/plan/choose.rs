@@ -2,7 +2,7 @@
 //!
 //! Candidates are ranked first by how complete their received transactions are. A switchover waits for the
 //! candidate to catch up, so there only lag counts. Next come drawbacks (`last_resort`), whether the other
-//! replicas can replicate from the candidate (purged binlogs, version), the promotion rule, the datacenter,
+//! replicas can replicate from the candidate (purged binlogs, `compatibility`), the promotion rule, the datacenter,
 //! the relay log still to apply, and finally the address. Transactions that a candidate can fetch from
 //! another replica (`catch_up`) count as received.
 //!
@@ -23,6 +23,7 @@ mod last_resort;
 mod left_alone;
 mod loss;
 mod postconditions;
+mod resumed;
 pub mod second_tier;
 #[cfg(test)]
 mod tests;
@@ -35,7 +36,10 @@ use std::{
 use self::{
     ackers::is_acker, by_position::Positions, eligibility::eligible, explain::explain, last_resort::Drawbacks,
 };
-use super::watermarks::{self, Watermarks};
+use super::{
+    compatibility::Incompatibility,
+    watermarks::{self, Watermarks},
+};
 use crate::{
     mutant::{Mutant, is_injected},
     refusal::{Considered, Refusal},
@@ -95,6 +99,17 @@ impl DecisionInputs {
     }
 }
 
+/// What has gone wrong in a recovery so far. It changes the next decision.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Setbacks {
+    /// Earlier candidates that have stopped responding.
+    pub unresponsive: BTreeSet<ServerId>,
+    /// Earlier candidates that applied their relay log and rejected writes. They can still be donors.
+    pub drained: BTreeSet<ServerId>,
+    /// Replicas that could not be pointed at the present candidate as its ackers.
+    pub failed_ackers: BTreeSet<ServerId>,
+}
+
 /// The lag, in seconds, from which a replica is ranked after the others in a switchover.
 const SWITCHOVER_LAG_S: u64 = 2;
 
@@ -108,10 +123,8 @@ struct Candidate<'a> {
     /// The reported transactions, plus those that its GTID position implies (MariaDB).
     held: GtidSet,
     rule: PromotionRule,
-    /// The address and version of a future replica that runs an older major version. A server can replicate
-    /// only from the same or an older major version (MySQL 8.4 manual, 19.5.2; MariaDB's replication
-    /// compatibility table).
-    older_replica: Option<(String, String)>,
+    /// Future replicas whose version or settings keep them from replicating from the candidate.
+    incompatible: Vec<(&'a Member, Incompatibility)>,
     /// Future replicas that could not replicate from the candidate, because it has purged binlogs that they
     /// need.
     stranded: Vec<String>,
@@ -138,7 +151,7 @@ impl Candidate<'_> {
 
     /// Returns whether every other replica can replicate from the candidate.
     fn can_serve_all_replicas(&self) -> bool {
-        self.older_replica.is_none() && self.stranded.is_empty()
+        self.incompatible.is_empty() && self.stranded.is_empty()
     }
 
     fn unusable_donors_text(&self) -> String {
@@ -150,13 +163,24 @@ impl Candidate<'_> {
         self.lag_s.is_none_or(|lag| lag >= SWITCHOVER_LAG_S)
     }
 
-    fn version_warning(&self) -> Option<String> {
-        let (address, version) = self.older_replica.as_ref()?;
-        Some(format!(
-            "its version {} is newer than that of {address} ({version}), which may not be able to \
-             replicate from it",
-            self.facts.version.text
-        ))
+    /// Returns how many replicas would stop, and whether others might.
+    fn incompatibility(&self) -> (usize, bool) {
+        let certain = self.incompatible.iter().filter(|(_, why)| why.stops_replication()).count();
+        (certain, self.incompatible.len() > certain)
+    }
+
+    fn compatibility_warning(&self) -> Option<String> {
+        let worst = self
+            .incompatible
+            .iter()
+            .min_by_key(|(replica, why)| (!why.stops_replication(), &replica.address));
+        Some(match worst? {
+            (replica, Incompatibility::OlderVersion { replica: version, of_source }) => format!(
+                "its version {} is newer than that of {} ({}), which may not be able to replicate from it",
+                of_source.text, replica.address, version.text
+            ),
+            (replica, why) => format!("{} could not replicate from it ({why})", replica.address),
+        })
     }
 
     fn purge_warning(&self) -> Option<String> {
@@ -178,13 +202,23 @@ impl Candidate<'_> {
                  purged from its binlogs"
             )
         });
-        let all = [via_source, self.purge_warning(), self.version_warning(), skips, last_resort];
+        let all = [via_source, self.purge_warning(), self.compatibility_warning(), skips, last_resort];
         all.into_iter().flatten().map(|why| format!("; {why}")).collect()
     }
 }
 
 /// Chooses the candidate, or refuses the promotion. The same inputs always give the same decision.
 pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Result<Decision, Refusal> {
+    decide_after(state, recovery, inputs, &Setbacks::default())
+}
+
+/// Like [`decide`], for a recovery in which steps have failed.
+pub(crate) fn decide_after(
+    state: &State,
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+    setbacks: &Setbacks,
+) -> Result<Decision, Refusal> {
     let cluster = state.clusters.get(&recovery.cluster).ok_or_else(|| Refusal::Unknown {
         what: "cluster".into(),
         name: recovery.cluster.0.clone(),
@@ -193,6 +227,8 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
     if let Some(why) = cluster.rewind_warning().filter(|_| recovery.kind == RecoveryKind::Switchover) {
         return Err(Refusal::PossibleDataLoss { why });
     }
+    let resumed = resumed::as_replicas(state, cluster, recovery, inputs);
+    let (cluster, inputs) = (&*resumed.cluster, &*resumed.inputs);
     let inputs = &*second_tier::as_replicas(cluster, recovery, inputs);
     let positions =
         Some(Positions { state, cluster, recovery, inputs }).filter(|positions| positions.apply());
@@ -206,9 +242,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
             Err(why) => considered.push(not_chosen(member, why.to_string())),
         }
     }
-    // `held` is what the candidate should have: all transactions of the replicas that count.
-    // Transactions that only a binlog server or a second-tier replica has were never acknowledged. They are
-    // reported as lost, but do not prevent the promotion.
+    // `held` is what the candidate should have, if it can get it: all transactions of the replicas that count.
     let held = union(cluster, recovery, inputs, |member| {
         let is_first_tier =
             !member.is_binlog_server() && second_tier::source(cluster, recovery, member).is_none();
@@ -229,10 +263,14 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
     if !is_injected(Mutant::ErrantServerPromoted) {
         last_resort::assess(state, recovery, &mut candidates, inputs);
     }
-    catch_up::assign(state, cluster, recovery, inputs, &held, &mut candidates);
+    // Only what may have been acknowledged can forbid the promotion. The rest is reported as lost.
+    let required = union(cluster, recovery, inputs, |member| {
+        is_acker(recovery, inputs, member) || candidates.iter().any(|c| c.member.server == member.server)
+    });
+    catch_up::assign(state, cluster, recovery, (inputs, setbacks), &held, &mut candidates);
     last_resort::remove_unneeded(recovery, &mut candidates, &mut considered);
-    loss::check_semi_sync(cluster, recovery, inputs, &held)?;
-    let best = best(state, recovery, &mut candidates, &held, &mut considered)?;
+    loss::check_semi_sync(cluster, recovery, inputs, &required, &resumed.complete)?;
+    let best = best(state, recovery, &mut candidates, (&held, &required), &mut considered)?;
     let mut known = known_transactions(union(cluster, recovery, inputs, |_| true), inputs);
     let mut catch_ups = recovery.decision.as_ref().map(|d| d.special.catch_ups.clone()).unwrap_or_default();
     // A donor that has died since then is no longer among the inputs.
@@ -253,7 +291,9 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
     loss::check_lag(state, recovery, best)?;
     let (mut others, mut left_alone) = (Vec::new(), Vec::new());
     for member in cluster.members.values() {
-        if member.server != best.member.server && is_sibling(cluster, recovery, member) {
+        // A failed candidate that is not chosen again is left to its rejoin task.
+        let is_set_apart = member.server == best.member.server || resumed.candidates.contains(&member.server);
+        if !is_set_apart && is_sibling(cluster, recovery, member) {
             match left_alone::reason(state, cluster, recovery, inputs, (member, &best.member.server)) {
                 Some(why) => left_alone.push((member.server.clone(), why)),
                 None => others.push(member),
@@ -294,7 +334,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
     }
     match positions {
         Some(positions) => positions.complete(best, &mut decision)?,
-        None => ackers::assign(state, cluster, recovery, inputs, (best, &others), &mut decision)?,
+        None => ackers::assign(state, cluster, recovery, (inputs, setbacks), (best, &others), &mut decision)?,
     }
     postconditions::check(state, cluster, recovery, inputs, best, &decision);
     Ok(decision)
@@ -355,7 +395,7 @@ fn best<'a, 'b>(
     state: &State,
     recovery: &Recovery,
     candidates: &'b mut [Candidate<'a>],
-    held: &GtidSet,
+    (held, required): (&GtidSet, &GtidSet),
     considered: &mut Vec<Considered>,
 ) -> Result<&'b Candidate<'a>, Refusal> {
     let old_datacenter = state.datacenter_of(&recovery.old_primary.address);
@@ -369,8 +409,8 @@ fn best<'a, 'b>(
             if is_switchover { u64::from(c.lags()) } else { c.will_hold().count_missing(held) },
             recovery.to.as_ref() != Some(&c.member.server),
             c.drawbacks.weight(),
-            c.stranded.len(),
-            c.older_replica.is_some(),
+            c.stranded.len() + c.incompatibility().0,
+            c.incompatibility().1,
             // A catch-up prolongs the outage. A server that is merely preferred takes over in a second step.
             c.catch_up.is_some(),
             c.rule,
@@ -387,7 +427,7 @@ fn best<'a, 'b>(
     let Some(first) = candidates.first() else {
         return Err(Refusal::NoSafeCandidate { considered: std::mem::take(considered) });
     };
-    let missing = held.subtract(&first.will_hold());
+    let missing = required.subtract(&first.will_hold());
     let may_lack = is_switchover || recovery.waived.contains(&Waiver::Loss);
     if recovery.semi_sync.is_some() && !missing.is_empty() && !may_lack {
         return Err(Refusal::PossibleDataLoss {

@@ -4,21 +4,22 @@ use std::collections::BTreeMap;
 
 use crate::{
     refusal::Refusal,
-    replicated::Change,
+    replicated::{Change, Job, JobKind, command::StartOperation},
+    step::ServerCommand,
     structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinCause},
 };
 use quorate_model::{
-    facts::{Receiver, ServerFacts},
+    facts::{Channel, Receiver, ServerFacts},
     server::ServerId,
 };
 
-use super::manual;
+use super::{applied::is_applied, arrange::Plan, guard, manual};
 
 /// The changes of the record that an operator's declaration causes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Declaration {
     pub change: Change,
-    /// The rejoin tasks of the old primary's replicas, each with a description.
+    /// The changes of servers that follow, each with a description.
     pub repoints: Vec<(Change, String)>,
     pub warnings: Vec<String>,
 }
@@ -41,6 +42,9 @@ pub fn plan(
             "{name} is read-only or still replicates, so it is not a primary. To promote it, run `quorate \
              switchover` or `quorate failover` with `--to {name}`"
         ));
+    }
+    if let Err(hold) = guard::in_service(new) {
+        return refuse(format!("{name} is not in service: {hold}"));
     }
     if facts.get(&old.server).is_some_and(ServerFacts::writable) {
         let old = &old.address;
@@ -84,6 +88,8 @@ pub fn plan(
             && member.source.as_ref() == Some(&old.server)
             && member.channels <= 1
             && manual::recorded(cluster, &member.server).is_none()
+            // A rejoin task could only point a replica by GTID.
+            && facts.get(&member.server).is_some_and(|facts| facts.channels.iter().all(|channel| channel.by_gtid))
     };
     let repoint = |member: &Member| {
         let why = format!("{} will be compared with {name} and pointed at it", member.address);
@@ -108,7 +114,21 @@ pub fn plan(
             old.address
         ),
     };
-    Ok(Declaration { change, repoints: in_service().filter(stays_behind).map(repoint).collect(), warnings })
+    // The reconciler removes a leftover channel, but never with relay log that an operator has not given up.
+    let has_lost_relay_log = |channel: &&Channel| {
+        accepts_loss && cluster.source_of(channel).is_some() && !is_applied(new_facts, channel)
+    };
+    let remove = |channel: &Channel| {
+        let chore = ServerCommand::Unpair { channel: channel.name.clone() };
+        let job = Job { server: new.server.clone(), deed: JobKind::Tend { chore, back: None } };
+        let why =
+            format!("remove the channel of {name} from {}, with its unapplied relay log", channel.source);
+        let start = Plan { stages: vec![vec![job]], ..Plan::default() }.into_operation(cluster, why.clone());
+        (Change::StartOperation(Box::new(StartOperation { epoch: cluster.epoch + 1, ..start })), why)
+    };
+    let removals = new_facts.channels.iter().filter(has_lost_relay_log).map(remove);
+    let repoints = removals.chain(in_service().filter(stays_behind).map(repoint)).collect();
+    Ok(Declaration { change, repoints, warnings })
 }
 
 #[cfg(test)]

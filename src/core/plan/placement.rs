@@ -2,9 +2,10 @@
 //! and a replica that a change of the primary left behind. Each gets a rejoin task, which fences and repoints
 //! it. The log calls such a task an order (`Change::IssueOrder`).
 
+use super::guard;
 use crate::{
     replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State, state::READINESS_LEVEL},
-    structure::{Member, MemberState, Target, rejoin_tasks::RejoinCause},
+    structure::{Cluster, Member, MemberState, Target, rejoin_tasks::RejoinCause},
 };
 use quorate_model::{
     facts::{Receiver, ServerFacts},
@@ -156,36 +157,48 @@ pub fn left_behind_in(state: &State, cluster: &ClusterId) -> Vec<Change> {
     let Some(cluster) = state.clusters.get(cluster).filter(|cluster| cluster.slot.is_none()) else {
         return Vec::new();
     };
-    let mut changes = Vec::new();
-    for recovery in state.recoveries_of(&cluster.id) {
-        for (server, why) in &recovery.left_behind {
-            let Some(member) = cluster.members.get(server) else { continue };
-            let has_stayed = || {
-                member.source.as_ref().is_none_or(|source| *source == recovery.old_primary.server)
-                    || displaced(state, &cluster.id, recovery.epoch).contains(server)
-            };
-            if state.left_behind_by(&cluster.id, cluster.epoch, server) == Some(recovery.id)
-                && state.policy_of(&cluster.id).rejoin
-                && member.state == MemberState::Normal
-                && member.channels <= 1
-                && cluster.primary.as_ref() != Some(server)
-                && has_stayed()
-                && !was_moved(state, server, recovery.id)
-                && state.rejoin_task_of(server).is_none()
-            {
-                changes.push(Change::IssueOrder {
-                    cluster: cluster.id.clone(),
-                    epoch: cluster.epoch,
-                    server: server.clone(),
-                    cause: RejoinCause::LeftBehind,
-                    why: format!(
-                        "left behind ({why}); it will be repointed to the primary as soon as possible"
-                    ),
-                });
-            }
-        }
+    let order = |member: &Member| {
+        let why = why_left_behind(state, cluster, member)?;
+        state.rejoin_task_of(&member.server).is_none().then(|| Change::IssueOrder {
+            cluster: cluster.id.clone(),
+            epoch: cluster.epoch,
+            server: member.server.clone(),
+            cause: RejoinCause::LeftBehind,
+            why: format!("left behind ({why}); it will be repointed to the primary as soon as possible"),
+        })
+    };
+    cluster.members.values().filter_map(order).collect()
+}
+
+/// Returns why a replica should be pointed at the primary, if it should.
+pub(crate) fn why_left_behind(state: &State, cluster: &Cluster, member: &Member) -> Option<String> {
+    let server = &member.server;
+    if !state.policy_of(&cluster.id).rejoin
+        || guard::in_service(member).is_err()
+        || member.channels > 1
+        || cluster.primary.as_ref() == Some(server)
+    {
+        return None;
     }
-    changes
+    let by_last_recovery = || {
+        let recovery = state.recoveries.get(&state.left_behind_by(&cluster.id, cluster.epoch, server)?)?;
+        let has_stayed = member.source.as_ref().is_none_or(|source| *source == recovery.old_primary.server)
+            || displaced(state, &cluster.id, recovery.epoch).contains(server);
+        let (_, why) = recovery.left_behind.iter().find(|(listed, _)| listed == server)?;
+        (has_stayed && !was_moved(state, server, recovery.id)).then(|| why.clone())
+    };
+    by_last_recovery().or_else(|| {
+        let source = cluster.members.get(member.source.as_ref()?)?;
+        // However many changes of the primary ago that was, the source's rejoin task still shows it.
+        let was_replaced = state
+            .rejoin_task_of(&source.server)
+            .is_some_and(|task| task.cause == RejoinCause::Replaced && task.epoch < cluster.epoch);
+        let is_below_failed_candidate = guard::in_service(source).is_ok()
+            && state.was_acker_of_failed_promotion(cluster, member)
+            && state.failed_promotions(cluster).all(|(failed, _)| !was_moved(state, server, failed.id));
+        (was_replaced || is_below_failed_candidate)
+            .then(|| format!("its source {} is not the primary", source.address))
+    })
 }
 
 // Released names, kept for compatibility.

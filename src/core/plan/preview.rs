@@ -14,6 +14,7 @@ use crate::{
         Decision, Phase, Recovery, RecoveryKind, State,
         command::StartRecovery,
         recovery::{Revoked, Waiver},
+        state::READINESS_LEVEL,
     },
     step::{Action, ServerCommand, SourceOptions, Step},
     structure::{Cluster, Durability, Member, Target},
@@ -82,6 +83,8 @@ pub fn decide(
         name: cluster.name().into(),
         near: vec![],
     })?;
+    let mut revoked = request.revoked.clone();
+    state.add_unfinished(cluster, &mut revoked);
     let recovery = Recovery {
         id: 0,
         cluster: cluster.id.clone(),
@@ -95,7 +98,7 @@ pub fn decide(
         to: request.to.clone(),
         kill_writers: request.kill_writers,
         evidence: vec![],
-        revoked: request.revoked.clone(),
+        revoked,
         semi_sync: request.semi_sync.clone(),
         owner: (0, 0),
         side_effects: false,
@@ -219,16 +222,19 @@ pub fn stages(
         steps.extend(decision.ackers.iter().flat_map(|acker| follow(Some(true), acker)));
         stages.push(("ackers".into(), steps));
     }
+    let opens = !cluster.is_read_only_by_request() || state.feature_level < READINESS_LEVEL;
     let detach = Action::Detach { channel: channel.clone(), until };
-    let (before, after) = match removes_channel_late(request.kind, candidate) {
+    let (before, after) = match removes_channel_late(request.kind, candidate) && opens {
         true => (Action::StopReceiver { channel }, Some(detach)),
         false => (detach, None),
     };
     stages.push(("detach".into(), vec![step(candidate, before)]));
     let must_hold = decision.must_hold.clone();
-    stages.push(("writable".into(), vec![step(candidate, Action::MakeWritable { must_hold })]));
+    stages.extend(
+        opens.then(|| ("writable".into(), vec![step(candidate, Action::MakeWritable { must_hold })])),
+    );
     stages.extend(after.map(|detach| ("detach".into(), vec![step(candidate, detach)])));
-    if policy.verify_by_write {
+    if policy.verify_by_write && opens {
         let verify = Action::VerifyWrite { recovery: "new".into(), epoch: cluster.epoch + 1 };
         stages.push(("verify".into(), vec![step(candidate, verify)]));
     }

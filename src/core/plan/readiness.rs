@@ -241,7 +241,8 @@ fn decide(
     start: StartRecovery,
     aftermath: Aftermath<'_>,
 ) -> Result<Decision, Refusal> {
-    let StartRecovery { kind, to, waived, kill_writers, revoked, semi_sync, .. } = start;
+    let StartRecovery { kind, to, waived, kill_writers, mut revoked, semi_sync, .. } = start;
+    state.add_unfinished(cluster, &mut revoked);
     let inputs = aftermath.into_inputs(&revoked);
     preview::decide(
         state,

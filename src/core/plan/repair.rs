@@ -1,9 +1,13 @@
 //! Plans automatic repairs of a running primary: too few or too many ackers, or an unexpected `read_only`.
 //! Plans nothing if the decision is better left to an operator.
 
-use super::arrange::{
-    ClusterTopology,
-    acks::enough::{ConnectedReplicas, acknowledge, is_dependable},
+use super::{
+    arrange::{
+        ClusterTopology,
+        acks::enough::{ConnectedReplicas, acknowledge, is_dependable},
+    },
+    opening,
+    watermarks::Watermarks,
 };
 use crate::{
     analysis::{Code, repairable},
@@ -11,7 +15,7 @@ use crate::{
     step::ServerCommand,
     structure::Member,
 };
-use quorate_model::{facts::ServerFacts, policy::Ackers};
+use quorate_model::{facts::ServerFacts, policy::Ackers, server::ServerId};
 
 /// Returns the jobs that repair the problem, which run in parallel, and a description of the repair.
 pub fn plan(state: &State, topology: &ClusterTopology<'_>, code: Code) -> Option<(Vec<Job>, String)> {
@@ -67,8 +71,8 @@ fn fewer_ackers(state: &State, topology: &ClusterTopology<'_>, facts: &ServerFac
         .collect()
 }
 
-/// Returns the job that makes the primary writable. Returns none if an operator made it read-only, or if
-/// another member is unreachable, is writable, or has transactions that the primary wrote and then lost.
+/// Returns the job that makes the primary writable. Nothing shows why it is read-only, so every member must
+/// be read.
 fn make_writable(
     state: &State,
     topology: &ClusterTopology<'_>,
@@ -76,17 +80,12 @@ fn make_writable(
     facts: &ServerFacts,
 ) -> Vec<Job> {
     let others = || topology.cluster.members.keys().filter(|server| **server != primary.server);
-    let is_no_obstacle = |server| {
-        let other = topology.entry(server).ok().and_then(|replica| replica.facts);
-        other.is_some_and(|other| {
-            let of_primary = other.executed_or_received().written_by(&primary.identity);
-            !other.writable() && facts.executed.contains(&of_primary)
-        })
-    };
+    let read = |server: &ServerId| topology.entry(server).ok()?.facts;
     let is_allowed = repairable::makes_primary_writable(state.policy_of(&topology.cluster.id))
         && state.rejoin_task_of(&primary.server).is_none()
         && !was_made_read_only_by_operator(state, primary)
-        && others().all(is_no_obstacle);
+        && others().all(|server| read(server).is_some())
+        && opening::check(state, topology.cluster, (primary, facts), read, &Watermarks::new()).is_ok();
     let command = ServerCommand::ReadOnly { on: false };
     let job = Job { server: primary.server.clone(), deed: JobKind::Tend { chore: command, back: None } };
     if is_allowed { vec![job] } else { Vec::new() }

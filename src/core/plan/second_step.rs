@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::guard::{self, Chosen, Use};
 use crate::{
     replicated::{Ending, Recovery, RecoveryKind, State},
-    structure::{Cluster, Member, MemberState},
+    structure::{Cluster, Member},
 };
 use quorate_model::{
     address::Address,
@@ -52,10 +53,8 @@ pub fn preferred_replica<'a>(
     let primary = cluster.primary_member()?;
     let can_take_over = |member: &&Member| {
         let is_free = candidates.contains(&member.server)
-            && member.state == MemberState::Normal
-            && member.channels == 1
+            && guard::may(state, cluster, (member, None), Use::Promote, Chosen::Automatically).is_ok()
             && state.rejoin_task_of(&member.server).is_none()
-            && state.rule_of(&member.server) != PromotionRule::MustNot
             && !state.downtimes.contains_key(&member.server);
         is_free && facts.get(&member.server).is_some_and(|facts| is_ready(member, facts))
     };

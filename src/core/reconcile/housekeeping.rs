@@ -11,12 +11,13 @@ use crate::{
     replicated::{Change, Ending, state::DESIRED_STATE_LEVEL},
     step::{Action, ServerCommand, Step},
     structure::{
-        Member,
+        Member, MemberState,
         ownership::{self, Ownership},
     },
 };
 use quorate_model::{
-    facts::{Receiver, ServerFacts},
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
     ownership::OwnershipMarker,
 };
 
@@ -40,6 +41,10 @@ pub(super) fn stale_sessions(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds that the scheduled events have not followed the last change of the primary yet. The recovery's
 /// record gets the outcome.
 pub(super) fn events(cx: &Context<'_>) -> Vec<Finding> {
+    // The events would write.
+    if cx.cluster.is_read_only_by_request() {
+        return Vec::new();
+    }
     let finding =
         events::to_move(cx.state, cx.cluster, |server| cx.observation(server)).and_then(|planned| {
             let recovery = planned.recovery;
@@ -76,40 +81,56 @@ fn enable_events(
     })
 }
 
-/// Finds a primary that still has the channel from its predecessor, because a backup's lock or a missing
-/// grant kept its promotion from removing it. After a restart it would replicate from there again.
+/// Finds a primary that still has a channel from its time as a replica: it was promoted by hand, or a backup's lock
+/// or a missing grant kept its promotion from removing it. After a restart it would replicate from there again.
 pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
-    let found = cx.primary().filter(|(_, facts)| !facts.channels.is_empty()).and_then(|(primary, facts)| {
-        let promotion = cx.state.recoveries_of(&cx.cluster.id).rev().find(|recovery| {
-            recovery.ending == Some(Ending::Succeeded) && recovery.epoch + 1 == cx.cluster.epoch
-        })?;
-        let decision =
-            promotion.decision.as_ref().filter(|decision| decision.candidate.server == primary.server)?;
-        // The candidate may have replicated from another replica last. A co-primary's channel is no leftover.
-        let is_paired = cx.desired().is_some_and(|desired| desired.partner_of(&primary.server).is_some());
-        let siblings = decision.siblings.iter().map(|sibling| &sibling.target).filter(|_| !is_paired);
-        let sources: Vec<_> = siblings.chain([&promotion.old_primary]).collect();
-        let leftover = facts.channels.iter().find(|channel| {
+    let cluster = cx.cluster;
+    // A co-primary pair needs a channel on the primary, and an operation may be setting one up.
+    let is_promoted =
+        |(primary, _): &(&Member, _)| cluster.epoch > 1 && !cx.view.moving.contains(&primary.server);
+    let Some((primary, facts)) = cx.primary().filter(is_promoted) else { return Vec::new() };
+    if facts.channels.is_empty() {
+        return Vec::new();
+    }
+    let promotion =
+        cx.state.recoveries_of(&cluster.id).rev().find(|recovery| {
+            recovery.ending == Some(Ending::Succeeded) && recovery.epoch + 1 == cluster.epoch
+        });
+    let is_paired = cluster.desired.partner_of(&primary.server).is_some();
+    // The candidate may have replicated from another replica last. A co-primary's channel is no leftover.
+    let is_left_by_promotion = |channel: &Channel| {
+        promotion.and_then(|p| Some((&p.old_primary, p.decision.as_ref()?))).is_some_and(|(old, decision)| {
+            let siblings = decision.siblings.iter().map(|sibling| &sibling.target).filter(|_| !is_paired);
             channel.name.eq_ignore_ascii_case(&decision.channel)
                 && channel.receiver == Receiver::Stopped
-                && sources.iter().any(|source| channel.is_from(&source.identity, &source.address))
-        })?;
-        // A co-primary pair needs a channel on the primary, and an operation may be setting one up.
-        (!cx.view.moving.contains(&primary.server)).then_some(())?;
-        let step = Step::new(
-            primary.target(),
-            Action::Detach { channel: leftover.name.clone(), until: decision.must_hold.clone() },
-        );
+                && siblings.chain([old]).any(|source| channel.is_from(&source.identity, &source.address))
+        })
+    };
+    // A `server_id` alone proves nothing, because a source in another topology may have the same one.
+    let has_source_out_of_service = |channel: &Channel| {
+        cluster.source_of(channel).is_some_and(|source| {
+            (channel.source == source.address || channel.source_uuid.is_some())
+                && matches!(source.state, MemberState::Replaced | MemberState::Quarantined { .. })
+        })
+    };
+    let is_leftover =
+        |channel: &&Channel| is_left_by_promotion(channel) || has_source_out_of_service(channel);
+    let finding = |leftover: &Channel| {
+        // The step refuses to delete relay log that is not applied.
+        let detach = Action::Detach { channel: leftover.name.clone(), until: GtidSet::empty(cluster.flavor) };
         let task = Task::Run {
-            warrant: Authorization::Promoted(promotion.id),
-            step,
+            warrant: promotion.map_or_else(
+                || Authorization::Primary(cluster.id.clone(), primary.server.clone()),
+                |promotion| Authorization::Promoted(promotion.id),
+            ),
+            step: Step::new(primary.target(), detach),
             // Telling an applier to give up an incomplete transaction takes 4 s.
             timeout_ms: 4_600,
             then: AfterStep::Nothing,
         };
-        Some(Finding::new(task).version(promotion.id))
-    });
-    found.into_iter().collect()
+        Finding::new(task).version(cluster.epoch)
+    };
+    facts.channels.iter().find(is_leftover).map(finding).into_iter().collect()
 }
 
 /// Returns the primary, its facts, this group's ownership marker, and the owner according to the markers on

@@ -11,10 +11,10 @@ use crate::{
     plan::{
         durability,
         external_change::{self, ExternalChange},
-        repair,
+        opening, repair,
     },
     replicated::{
-        Change, Ending, EventKind,
+        Change, EventKind,
         command::REPAIR_LEVEL,
         state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
@@ -26,7 +26,6 @@ use crate::{
 };
 use quorate_model::{
     facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts, is_same_start},
-    gtid::GtidSet,
     server::ServerId,
 };
 
@@ -119,7 +118,7 @@ fn has_restarted(run: PrimaryRun, facts: &ServerFacts) -> bool {
 
 /// Returns whether the primary restarted writable although an operator had made it read-only through Quorate.
 fn lost_its_read_only(cx: &Context<'_>, facts: &ServerFacts) -> bool {
-    cx.cluster.desired.read_only_in_epoch == Some(cx.cluster.epoch)
+    cx.cluster.is_read_only_by_request()
         && facts.writable()
         && cx.cluster.primary_run().is_some_and(|run| has_restarted(run, facts))
 }
@@ -129,8 +128,7 @@ fn lost_its_read_only(cx: &Context<'_>, facts: &ServerFacts) -> bool {
 fn facts_of_unrecorded_run<'a>(cx: &Context<'a>) -> Option<&'a ServerFacts> {
     let cluster = cx.cluster;
     let facts = cx.observation(cluster.primary.as_ref()?)?.facts.as_deref()?;
-    let is_unrecorded =
-        cluster.primary_run().is_none() && cluster.desired.read_only_in_epoch != Some(cluster.epoch);
+    let is_unrecorded = cluster.primary_run().is_none() && !cluster.is_read_only_by_request();
     (is_unrecorded && facts.writable()).then_some(facts)
 }
 
@@ -206,10 +204,12 @@ pub(super) fn reopen(cx: &Context<'_>, _subject: &str, response: Response) -> Op
     let primary = cx.cluster.primary_member().filter(|_| !agreed.is_empty())?;
     let (jobs, description) =
         repair::plan(cx.state, &cx.topology(), Code::ReadOnlyPrimary).unwrap_or_else(|| {
-            let description = format!(
-                "{} restarted read-only and has lost nothing: make it writable again",
-                primary.address
-            );
+            let cause = match cx.state.failed_promotions(cx.cluster).next() {
+                Some(_) => "is read-only after a failed recovery",
+                None => "restarted read-only",
+            };
+            let description =
+                format!("{} {cause} and has lost nothing: make it writable again", primary.address);
             (vec![job(&primary.server, ServerCommand::ReadOnly { on: false })], description)
         });
     Some(cx.repair_with(jobs, description, agreed))
@@ -221,33 +221,12 @@ pub(super) fn restarted_read_only(cx: &Context<'_>) -> bool {
         && cx.cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
 }
 
-/// Returns why a primary that restarted read-only must stay so; `None` if it has lost nothing and no other
-/// server is writable.
+/// Returns why a primary that a restart or a failed recovery has left read-only must stay so.
 fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<String> {
     let name = &primary.address;
-    let mut recoveries = cx.state.recoveries_of(&cx.cluster.id).filter(|r| r.epoch == cx.cluster.epoch);
-    if let Some(failed) = recoveries.find(|recovery| recovery.ending == Some(Ending::Failed)) {
-        return Some(format!("recovery {} failed after it may have made another server writable", failed.id));
-    }
-    if let Some((other, _)) =
-        cx.members().find(|(member, other)| member.server != primary.server && other.writable())
-    {
-        return Some(format!("{} is writable", other.address));
-    }
-    let mut written = GtidSet::empty(cx.cluster.flavor);
-    // An operator has accepted the loss of what the holders of a rewind have.
-    let counts = |server: &ServerId| cx.cluster.rewinds_between(server, &primary.server).next().is_none();
-    for (_, watermark) in cx.view.watermarks.iter().filter(|(server, _)| counts(server)) {
-        written.merge(&watermark.held.written_by(&primary.identity));
-    }
-    for (_, other) in cx.members().filter(|(member, _)| counts(&member.server)) {
-        written.merge(&other.executed_or_received().written_by(&primary.identity));
-    }
-    if !facts.executed.contains(&written) {
-        let lost = written.subtract(&facts.executed);
-        return Some(format!(
-            "{name} lost transactions in its restart ({lost}). Promote a replica: quorate failover --waive verdict"
-        ));
+    let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
+    if let Err(obstacle) = opening::check(cx.state, cx.cluster, (primary, facts), read, cx.view.watermarks) {
+        return Some(format!("{name} stays read-only: {obstacle}"));
     }
     // Without durable commits, the primary may have lost a write that now exists only on a replica which went
     // down with it.

@@ -13,7 +13,7 @@ use crate::{
     plan::{
         applied::start_would_lose,
         arrange::{self, ServerRequest, orphans, pair, server_request},
-        manual, placement,
+        manual, opening, placement, preview,
         rejoin::permanent_refusal,
         repair, revoked, second_step,
     },
@@ -63,6 +63,11 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
         if is_direct && facts.is_none_or(|facts| has_failed_in_place(cx, facts)) {
             return None;
         }
+        // Without GTIDs, only the junction of the recovery that left a replica behind leads to the primary.
+        let has_junction = cx.state.left_behind_by(&cx.cluster.id, cx.cluster.epoch, server).is_some();
+        if !has_junction && facts.is_none_or(|facts| facts.channels.iter().any(|channel| !channel.by_gtid)) {
+            return None;
+        }
         let (applies, server) = (change.level() <= cx.state.feature_level && !is_manual, server.clone());
         applies.then(|| Finding::new(Task::Propose(change)).about(server).version(cx.cluster.epoch))
     };
@@ -77,8 +82,8 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Finds receivers that the last recovery stopped and that its rollback could not start. Each is started once.
 ///
-/// A start that would make MariaDB delete the relay log is only reported. Nothing proves that the replica can fetch
-/// the commits that it acknowledged again.
+/// After a failure of the applier, the start makes MariaDB delete the relay log. The executor first checks that the
+/// source's binlogs still reach to its end, which it can do only for a channel that uses GTIDs.
 pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
     let (state, cluster) = (cx.state, cx.cluster);
     let last = state.recoveries_of(&cluster.id).next_back().filter(|recovery| {
@@ -113,8 +118,10 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
             && was_not_started(member, facts)
     };
     let finding = |(member, facts): (&Member, &ServerFacts)| {
-        let would_lose =
-            facts.channels.iter().any(|channel| start_would_lose(cluster.flavor, facts, channel));
+        let would_lose = facts
+            .channels
+            .iter()
+            .any(|channel| start_would_lose(cluster.flavor, facts, channel) && !channel.by_gtid);
         let task = match server_request::plan(state, &cx.topology(), &member.server, &ServerRequest::Start) {
             Ok(_) if would_lose => Task::Fail(format!(
                 "its SQL thread has failed, and a start deletes its relay log. Copy the relay logs, then run \
@@ -270,14 +277,13 @@ pub(super) fn starved(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds that a failover promoted the most complete server, and that a preferred one has caught up since.
 pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
     let (state, cluster) = (cx.state, cx.cluster);
-    let is_free = !cx.view.is_settling
-        && state.suspension_refusal(cluster).is_none()
-        && state.active_operations(&cluster.id).next().is_none();
     let start = second_step::preceding_failover(state, cluster, cx.view.own_name)
-        .filter(|_| is_free)
+        .filter(|_| !cx.view.is_settling && may_switch_over(cx))
         .and_then(|failover| {
-            let candidates: BTreeSet<&ServerId> =
+            let mut candidates: BTreeSet<&ServerId> =
                 failover.revoked.iter().map(|revoked| &revoked.target.server).collect();
+            // A candidate that has just failed would only cost another write pause.
+            candidates.retain(|server| failover.passed_over.iter().all(|passed| passed.server != **server));
             let preferred = second_step::preferred_replica(
                 state,
                 cluster,
@@ -285,27 +291,50 @@ pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
                 &candidates,
                 cx.answering(),
             )?;
-            Some(StartRecovery {
-                kind: RecoveryKind::Switchover,
-                cluster: cluster.id.clone(),
-                class: Class::Primary,
-                code: None,
-                epoch: cluster.epoch,
-                generation: cluster.generation,
-                subject: cluster.primary.clone()?,
-                evidence: Vec::new(),
-                revoked: revoked::select(cluster, |_| false),
-                semi_sync: match &cluster.durability {
-                    Durability::SemiSync { acks, ackers } => Some((*acks, ackers.clone())),
-                    _ => None,
-                },
-                waived: Vec::new(),
-                to: Some(preferred.server.clone()),
-                kill_writers: false,
-            })
+            switchover_to(cx, preferred)
         });
-    start
-        .map(|start| Finding::new(Task::Switchover(Box::new(start))).version(cluster.epoch))
-        .into_iter()
-        .collect()
+    start.into_iter().collect()
+}
+
+/// Finds that the candidate of a failed recovery is back with writes, while the primary has stayed read-only.
+pub(super) fn resume_promotion(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((_, primary)) = cx.primary().filter(|_| cx.view.is_settled() && may_switch_over(cx)) else {
+        return Vec::new();
+    };
+    let successor = cx.members().find(|read| {
+        opening::is_successor(cx.state, cx.cluster, *read, primary) && cx.state.is_fence_settled(read.0)
+    });
+    let Some((member, facts)) = successor else { return Vec::new() };
+    let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
+    match opening::check_candidates_writes(cx.state, cx.cluster, (member, facts), read, cx.view.watermarks) {
+        Ok(()) => switchover_to(cx, member).into_iter().collect(),
+        Err(obstacle) => {
+            vec![Finding::new(Task::Fail(format!("{} stays read-only: {obstacle}", member.address)))]
+        }
+    }
+}
+
+fn may_switch_over(cx: &Context<'_>) -> bool {
+    cx.state.suspension_refusal(cx.cluster).is_none()
+        && cx.state.active_operations(&cx.cluster.id).next().is_none()
+}
+
+fn switchover_to(cx: &Context<'_>, candidate: &Member) -> Option<Finding> {
+    let cluster = cx.cluster;
+    let start = StartRecovery {
+        kind: RecoveryKind::Switchover,
+        cluster: cluster.id.clone(),
+        class: Class::Primary,
+        code: None,
+        epoch: cluster.epoch,
+        generation: cluster.generation,
+        subject: cluster.primary.clone()?,
+        evidence: Vec::new(),
+        revoked: revoked::select(cluster, |_| false),
+        semi_sync: preview::semi_sync(cluster),
+        waived: Vec::new(),
+        to: Some(candidate.server.clone()),
+        kill_writers: false,
+    };
+    Some(Finding::new(Task::Switchover(Box::new(start))).version(cluster.epoch))
 }

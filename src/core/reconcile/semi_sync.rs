@@ -163,6 +163,11 @@ pub(super) fn is_held_back(cx: &Context<'_>, server: &ServerId) -> bool {
     is_protected && !has_caught_up || acker_placement::is_drained(cx.state, cx.cluster, server)
 }
 
+/// Returns whether a replica should not acknowledge while others can, because no failover could use its copy.
+fn is_spared(cx: &Context<'_>, topology: &ClusterTopology<'_>, replica: &TopologyEntry<'_>) -> bool {
+    cx.policy.semi_sync_ackers != Ackers::AsTheyAre && topology.is_dead_end(replica)
+}
+
 type Replicas<'a, 'b> = Vec<&'b TopologyEntry<'a>>;
 
 /// Returns the connected replicas to switch on, so that `acks` of them acknowledge and the desired state holds.
@@ -204,8 +209,9 @@ fn replicas_to_enable<'a, 'b>(
             }
     };
     let (restored, spare): (Replicas<'_, '_>, Replicas<'_, '_>) = silent.into_iter().partition(is_restored);
-    let (mut reserve, mut to_enable): (Replicas<'_, '_>, Replicas<'_, '_>) =
-        restored.into_iter().partition(|replica| is_held_back(cx, &replica.member.server));
+    let (mut reserve, mut to_enable): (Replicas<'_, '_>, Replicas<'_, '_>) = restored
+        .into_iter()
+        .partition(|replica| is_held_back(cx, &replica.member.server) || is_spared(cx, topology, replica));
     let is_dependable = |replica: &&TopologyEntry<'_>| enough::is_dependable(cx.state, topology, replica);
     let has_downtime =
         acknowledging.iter().any(|replica| cx.state.downtimes.contains_key(&replica.member.server));
@@ -237,12 +243,19 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
     }
     let to_enable = replicas_to_enable(cx, &topology, (&acknowledging, silent), (acks, source));
     let (mut to_disable, kept): (Replicas<'_, '_>, Replicas<'_, '_>) =
-        acknowledging.iter().partition(|replica| desired.ackers.get(&replica.member.server) == Some(&false));
+        acknowledging.iter().partition(|replica| {
+            desired.ackers.get(&replica.member.server) == Some(&false) || is_spared(cx, &topology, replica)
+        });
     to_disable.extend(too_close);
     let dependable =
         kept.iter().filter(|replica| enough::is_dependable(cx.state, &topology, replica)).count();
-    let is_dispensable =
-        dependable >= acks || desired.across_datacenters && source.source_enabled != Some(true);
+    // Without a dependable acker, a spared one would be enabled again at once.
+    let is_dispensable = dependable >= acks
+        || desired.across_datacenters
+            && source.source_enabled != Some(true)
+            && !to_disable.iter().any(|replica| {
+                !topology.is_too_close(&replica.member.server) && is_spared(cx, &topology, replica)
+            });
     let (replicas, enable) = match to_enable.is_empty() {
         false => (to_enable, true),
         true if !to_disable.is_empty() && is_dispensable && cx.may_repair() => (to_disable, false),

@@ -32,6 +32,7 @@ mod sites;
 mod start_checks;
 mod tags;
 mod transition;
+mod unfinished;
 
 use super::{
     audit::{AuditEntry, EventKind, EventSubject},
@@ -138,6 +139,8 @@ impl State {
             Change::StartRecovery(start) => {
                 let done = self.start_recovery(context, start)?;
                 self.interrupt_operations(context, &start.cluster, context.index);
+                self.read_unfinished(context.index);
+                self.fence_unfinished_again(context, context.index);
                 Ok(done)
             }
             Change::CallWitness(start) => self.start_canary_check(context, start),
@@ -170,6 +173,7 @@ impl State {
                 if *candidate_open {
                     self.fence_candidate(context, *recovery);
                 }
+                self.fence_unfinished_again(context, *recovery);
                 Ok(done)
             }
             Change::StartOperation(start) => self.start_operation(context, start),

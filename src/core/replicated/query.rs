@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{
     operation::Operation,
     recovery::{Ending, Recovery, RecoveryKind, Waiver},
-    state::{READINESS_LEVEL, State},
+    state::{READINESS_LEVEL, RESUME_LEVEL, State},
 };
 use crate::{
     agreement::VoteContext,
@@ -88,7 +88,11 @@ impl State {
                 self.feature_level >= READINESS_LEVEL
                     && recovery.epoch == epoch
                     && (recovery.decision.as_ref().is_some_and(|decision| decision.moves_early(server))
-                        || recovery.passed_over.iter().any(|passed| passed.server == *server))
+                        || recovery.passed_over.iter().any(|passed| passed.server == *server)
+                        // An earlier decision may have had other ackers.
+                        || self.feature_level >= RESUME_LEVEL
+                            && recovery.decision.is_some()
+                            && recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| ackers.contains(server)))
             }
             Some(Ending::Failed) | None => false,
         };

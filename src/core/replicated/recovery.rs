@@ -9,8 +9,8 @@
 //! instead of promoting, and so that a new failover can supersede it. It ends when no fence of the old
 //! primary can take effect any more.
 //!
-//! `Decided` can be entered again: for the next candidate (`passed_over`), after a failed catch-up, and from
-//! `Intent` if the candidate could not be made writable and was confirmed read-only with no writes on it.
+//! `Decided` can be entered again: for the next candidate (`passed_over`), after a failed catch-up or acker,
+//! and from `Intent` if the candidate could not be made writable and was confirmed read-only with no writes on it.
 //!
 //! Only these phases are committed. A new leader that resumes a recovery reads the servers to find out how
 //! far it got within a phase. Step records are for operators and are never trusted on resumption.
@@ -293,6 +293,11 @@ impl Decision {
     /// one of its ackers.
     pub(crate) fn moves_early(&self, server: &ServerId) -> bool {
         self.candidate.server == *server || self.ackers.iter().any(|acker| acker.target.server == *server)
+    }
+
+    /// Returns whether this decision keeps the candidate of `before`, with other ackers or without semi-sync.
+    pub(crate) fn changes_ackers_of(&self, before: &Self) -> bool {
+        self.candidate == before.candidate && self.ackers != before.ackers
     }
 
     /// Checks that replacing the decision `before` with this one loses no data. With semi-sync, the new

@@ -31,7 +31,7 @@ use quorate_model::{
 
 /// The highest feature level that this build supports. A feature level is a version of the log's format: a
 /// command may be proposed only once every voter supports the level that introduced it.
-pub const FEATURE_LEVEL: u32 = 11;
+pub const FEATURE_LEVEL: u32 = 12;
 
 /// The initial level of every group. It must not depend on the build, because the same log must produce the
 /// same state on all nodes.
@@ -66,6 +66,10 @@ pub const RESEED_LEVEL: u32 = 10;
 /// From this level on the backoff of a refused failover ends with its cause, replicas that are out of service
 /// leave the record of ackers, and drains are recorded.
 pub const READINESS_LEVEL: u32 = 11;
+
+/// From this level on a failover can choose its ackers again, and a promotion that has failed can be resumed.
+#[doc(hidden)]
+pub const RESUME_LEVEL: u32 = 12;
 
 /// Tag names with their values. A tag without a value has an empty string.
 pub type Tags = BTreeMap<String, String>;

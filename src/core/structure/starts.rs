@@ -85,7 +85,7 @@ pub enum WriteMode {
     Writable,
     /// It became read-only while it ran, or it was never seen writable.
     SetReadOnly,
-    /// It was writable, restarted, and has been read-only since.
+    /// It was writable, and has been read-only since a restart or a failed recovery.
     RestartedReadOnly,
 }
 
@@ -100,6 +100,12 @@ impl Cluster {
     /// Returns the record of the primary's run, if it belongs to the current primary.
     pub fn primary_run(&self) -> Option<PrimaryRun> {
         self.starts.primary.filter(|run| run.epoch == self.epoch)
+    }
+
+    /// Returns whether an operator has run `quorate read-only on` for the primary. Its successors inherit that.
+    #[doc(hidden)]
+    pub fn is_read_only_by_request(&self) -> bool {
+        self.desired.read_only_in_epoch == Some(self.epoch)
     }
 
     /// Returns whether a member is known to acknowledge nothing after a start, until Quorate enables it.

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The user name recorded for changes that Quorate makes automatically.
-pub const SYSTEM_USER: &str = "quorate";
+pub const SYSTEM_USER: &str = crate::core::replicated::SYSTEM_USER;
 
 /// A leader's log time: the state's last time when the term began, plus its own CLOCK_BOOTTIME progress (P10).
 #[derive(Debug, Default)]

@@ -130,7 +130,7 @@ pub(super) async fn make_writable(run: &mut StepRun<'_>, must_hold: &GtidSet) ->
     }
     let statements = writable_statements(run.flavor());
     let after = enable_writes(run, &statements).await.map_err(|failure| run.fail(failure))?;
-    check_writable(run, after)
+    check_writable(run, after).await
 }
 
 /// Returns the statements that make a server writable.
@@ -145,7 +145,14 @@ pub(super) fn writable_statements(flavor: Flavor) -> Vec<String> {
 }
 
 /// Returns success if the facts read after [`writable_statements`] show that clients can write.
-pub(super) fn check_writable(run: &StepRun<'_>, after: ServerFacts) -> Result<StepEnd, StepEnd> {
+/// `offline_mode` is switched off first, because the fence of a failed candidate can have left it on.
+pub(super) async fn check_writable(
+    run: &mut StepRun<'_>,
+    mut after: ServerFacts,
+) -> Result<StepEnd, StepEnd> {
+    if after.offline_mode == Some(true) && !run.keeps_manual_state {
+        after = run.change_all(&["SET GLOBAL offline_mode=OFF".to_owned()]).await?;
+    }
     match after.writable() {
         true => Ok(done(after)),
         false => Err(run.unknown("read_only is off, but offline_mode still rejects clients".to_owned())),

@@ -24,7 +24,7 @@ pub(super) async fn promote(
         statements.extend(fence::writable_statements(run.flavor()));
         statements.extend(test_row.map(|(recovery, epoch)| verify::insert_statement(run, recovery, *epoch)));
         match fence::enable_writes(run, &statements).await {
-            Ok(after) => return fence::check_writable(run, after),
+            Ok(after) => return fence::check_writable(run, after).await,
             Err(BatchError::StepEnded(end)) => return Err(end),
             Err(BatchError::Statement(..)) => {}
         }

@@ -1,6 +1,6 @@
 //! Configures the source side of semi-sync.
 
-use super::sessions::KILL_POLL_INTERVAL;
+use super::{point::admit_readers, sessions::KILL_POLL_INTERVAL};
 use crate::{
     core::{step::StepEnd, structure::boot_settings::TIMEOUT_MAX_MS},
     executor::batch::{BatchError, GUARD_ERROR, StepRun, done},
@@ -66,6 +66,8 @@ pub(super) async fn enable(run: &mut StepRun<'_>, acks: u32) -> Result<StepEnd, 
     let profile = profile_with_source_plugin(run).await?;
     let names = source_names(run, &profile)?;
     let after = run.change_all(&enable_statements(&profile, names, acks)).await?;
+    // A candidate that was fenced after a failed promotion would turn its ackers away.
+    let after = admit_readers(run, after).await?;
     match after.semi_sync.source_status {
         Some(true) => Ok(done(after)),
         _ => {

@@ -10,7 +10,7 @@ use quorate::{
     model::server::ServerId,
 };
 
-use super::Check;
+use super::{Check, i16_relay_log::executed_or_received};
 use crate::{
     fleet::{
         ServerNo,
@@ -83,11 +83,22 @@ fn is_rollback_recent(world: &World, recovery: &Recovery) -> bool {
     recovery.undo.as_ref().is_some_and(|undo| now_ms < undo.since_ms + ROLLBACK_LIMIT_MS)
 }
 
-/// Returns whether a recovery failed after its point of no return. The old primary may then be fenced and the
-/// candidate read-only, which is not repaired automatically (docs/learn/limits.md).
+/// Returns whether a recovery failed after its point of no return, and no server can safely take over. Every server
+/// is reachable at the end of a run, so the histories must have diverged: the old primary lacks what the candidate
+/// wrote, and the candidate lacks something too. A held group cannot resume a promotion at all.
 fn needs_operator(world: &World) -> bool {
-    let ends = world.group.state.recoveries.values().rev().filter_map(|recovery| recovery.ending);
-    ends.take_while(|ending| *ending != Ending::Succeeded).any(|ending| ending == Ending::Failed)
+    let state = &world.group.state;
+    let recent = state.recoveries.values().rev().take_while(|r| r.ending != Some(Ending::Succeeded));
+    recent.filter(|recovery| recovery.ending == Some(Ending::Failed)).any(|failed| {
+        let candidate = failed.decision.as_ref().and_then(|d| world.server_at(&d.candidate.address));
+        let Some((candidate, primary)) = candidate.zip(world.primary()) else { return true };
+        let held = |no| executed_or_received(world, no);
+        let identity = world.fleet.server(candidate).spec.identity();
+        let servers = || (0..world.fleet.servers().len()).map(ServerNo);
+        let primary_lacks = servers().any(|no| !held(primary).contains(&held(no).written_by(&identity)));
+        let candidate_lacks = servers().any(|no| !held(candidate).contains(&held(no)));
+        world.holds_upgrade || primary_lacks && candidate_lacks
+    })
 }
 
 /// Returns whether Quorate reports that a primary has lost transactions, and a power failure has really caused that.

@@ -4,7 +4,7 @@
 use quorate::core::replicated::Change;
 
 use super::Check;
-use crate::{held_upgrade::PREVIOUS_LEVEL, raft::EntryPayload, trace::Event, world::World};
+use crate::{held_upgrade::held_level, raft::EntryPayload, trace::Event, world::World};
 
 pub struct HeldLevel;
 
@@ -23,7 +23,7 @@ impl Check for HeldLevel {
         let is_raised = matches!(
             change,
             Change::RaiseFeatureLevel { level } | Change::FinishUpgrade { level } | Change::RequireLevel { level }
-                if *level > PREVIOUS_LEVEL
+                if *level > held_level(world.seed)
         );
         match is_raised && world.holds_upgrade && command.by != "operator" {
             true => Err(format!("node {} has finished an upgrade that is held", command.node)),

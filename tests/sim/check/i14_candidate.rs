@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::{
     core::{
-        replicated::{Change, Recovery, RecoveryKind, recovery::Decision},
+        replicated::{Change, Ending, Recovery, RecoveryKind, recovery::Decision},
         step::{Action, StepEnd},
         structure::MemberState,
     },
@@ -72,7 +72,13 @@ impl Check for Candidate {
         let Some((_, member)) = state.find_server(&candidate.server.0).ok() else {
             return violation("which is not a member");
         };
-        if member.state != MemberState::Normal || member.channels > 1 {
+        // A promotion that has failed under the same primary may be resumed.
+        let is_resumed = member.state == MemberState::Replaced
+            && state.recoveries.values().any(|earlier| {
+                (earlier.epoch, earlier.ending) == (record.epoch, Some(Ending::Failed))
+                    && earlier.decision.as_ref().is_some_and(|failed| failed.candidate == *candidate)
+            });
+        if member.state != MemberState::Normal && !is_resumed || member.channels > 1 {
             return violation("which is not in service with one source");
         }
         if state.rule_of(&candidate.server) == PromotionRule::MustNot {

@@ -10,7 +10,7 @@ use quorate::core::{
 use super::Check;
 use crate::{
     fleet::{ServerNo, log::Payload},
-    held_upgrade::PREVIOUS_LEVEL,
+    held_upgrade::held_level,
     trace::Event,
     world::World,
 };
@@ -62,7 +62,7 @@ impl Check for Diverged {
 fn is_hidden_by_held_upgrade(world: &World, no: ServerNo, primary: ServerNo) -> bool {
     let (own, of_primary) = (&world.fleet.server(no).log, &world.fleet.server(primary).log);
     world.holds_upgrade
-        && PREVIOUS_LEVEL < READINESS_LEVEL
+        && held_level(world.seed) < READINESS_LEVEL
         && world.fleet.servers().iter().any(|server| server.power_failed_ms.is_some())
         && own.entries().iter().all(|entry| of_primary.executed_as_read().contains(&entry.txn.gtid))
 }

@@ -1,8 +1,13 @@
 //! The `Ackers` stage: enough semi-sync replicas (ackers) must replicate from the candidate before it becomes
 //! writable.
 //!
+//! If too few can be connected, a failover decides again: for other ackers, for a promotion without semi-sync as
+//! `on_too_few_ackers` allows, or for another candidate. A switchover is rolled back.
+//!
 //! If an acker has received transactions since its receiver was stopped, the failover is rolled back. The old
 //! primary is then running again and may have confirmed those commits to clients (P6).
+
+use std::collections::BTreeSet;
 
 use crate::{
     agreement::{self, DatedVerdict},
@@ -11,11 +16,12 @@ use crate::{
         Context, Effect, PromotionMachine, Stage, StepPurpose,
         stages::{POINT_TIMEOUT_MS, SHORT_TIMEOUT_MS},
     },
+    plan::next_candidate,
     replicated::recovery::{Decision, Recovery, Waiver},
     step::{Action, StepEnd},
     structure::{MemberState, Target},
 };
-use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet};
+use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
 
 /// A failover of this length gives a replica time to restart, which also restarts its receiver.
 const SLOW_FAILOVER_MS: u64 = 500;
@@ -31,6 +37,8 @@ pub(super) struct AckersState {
     source_enabled: bool,
     /// `EnableSemiSyncSource` was sent to a candidate, so a rollback must restore the settings.
     pub(super) source_enable_sent: bool,
+    /// The replicas that were pointed at any candidate, so that a rollback must point them back.
+    pub(super) moved: BTreeSet<ServerId>,
 }
 
 impl PromotionMachine {
@@ -87,6 +95,7 @@ impl PromotionMachine {
                 continue;
             }
             self.touched.insert(acker.target.server.clone());
+            self.ackers.moved.insert(acker.target.server.clone());
             let action = self.point_at(&decision.candidate, &acker.channel, Some(true), None);
             let actions =
                 decision.preparations(&acker.target.server, &acker.channel).into_iter().chain([action]);
@@ -123,6 +132,9 @@ impl PromotionMachine {
         if self.stage != Stage::Ackers {
             return Vec::new();
         }
+        if purpose == StepPurpose::Acker && !end.is_done() {
+            self.setbacks.failed_ackers.insert(acker.server.clone());
+        }
         if self.has_enough_ackers() {
             return self.maybe_finish_ackers(context);
         }
@@ -134,9 +146,32 @@ impl PromotionMachine {
                     "{} ({end})",
                     self.describe_missing_ackers(&self.current_decision().candidate.address)
                 );
-                self.start_undo(why, context)
+                match self.decide_again(&why, context) {
+                    Some(proposal) => {
+                        self.return_to_stage(Stage::Drain, context.now_ms);
+                        vec![proposal]
+                    }
+                    None => self.start_undo(why, context),
+                }
             }
         }
+    }
+
+    /// Proposes a decision without what has failed. If the old primary is back, an acker that could not be read may
+    /// be acknowledging its writes, so nothing is promoted (P6).
+    fn decide_again(&mut self, why: &str, context: &Context<'_>) -> Option<Effect> {
+        if self.is_switchover() || self.old_primary_is_back(context) {
+            return None;
+        }
+        if !self.ackers.source_enabled {
+            // Whatever kept the candidate from becoming a source would keep it from being an acker.
+            self.setbacks.unresponsive.insert(self.current_decision().candidate.server);
+            return self.propose_next_candidate(why.to_owned(), context);
+        }
+        self.recovery.decision = self.decision.clone();
+        let decision =
+            next_candidate::with_other_ackers(context.state, &self.recovery, &self.inputs, &self.setbacks)?;
+        Some(self.propose_decision(decision, why.to_owned()))
     }
 
     /// Returns whether the candidate is enabled as a semi-sync source, and enough ackers are connected to it.

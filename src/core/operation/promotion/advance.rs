@@ -9,10 +9,13 @@ use crate::{
     plan::manual,
     replicated::{
         Outcome,
-        recovery::{Phase, StepRecord},
+        recovery::{Phase, Revoked, StepRecord},
     },
     step::{Action, Step, StepEnd, StepReport},
-    structure::Target,
+    structure::{
+        Target,
+        rejoin_tasks::{RejoinCause, RejoinTaskStage},
+    },
 };
 
 impl PromotionMachine {
@@ -64,7 +67,14 @@ impl PromotionMachine {
     /// replica.
     fn replicas_used_by_other_nodes(&self, context: &Context<'_>) -> Vec<Target> {
         let superseding = self.recovery.supersedes.is_some();
-        let undone = self.recovery.revoked.iter().filter(|_| superseding).map(|r| r.target.clone());
+        // Any node may have been fencing the candidate of a failed recovery.
+        let is_used = |read: &&Revoked| {
+            superseding
+                || context.state.rejoin_task_of(&read.target.server).is_some_and(|task| {
+                    task.cause == RejoinCause::Replaced && task.stage == RejoinTaskStage::Fenced
+                })
+        };
+        let undone = self.recovery.revoked.iter().filter(is_used).map(|r| r.target.clone());
         undone.chain(self.other_leaders_canary(context)).collect()
     }
 

@@ -12,7 +12,7 @@
 use crate::{
     operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS},
     plan::{applied::has_lost_relay_log, choose},
-    replicated::{Change, recovery::CatchUp},
+    replicated::recovery::CatchUp,
     step::{Action, Coordinates, ServerCommand, Step, StepEnd},
     structure::Target,
 };
@@ -278,12 +278,8 @@ impl PromotionMachine {
         }
         self.recovery.decision = Some(before);
         let why = format!("the catch-up from {} failed ({why})", donor.address);
-        match choose::decide(context.state, &self.recovery, &self.inputs) {
-            Ok(decision) => {
-                self.drain.next_candidate = Some((decision.clone(), why.clone()));
-                let (recovery, decision) = (self.recovery.id, Box::new(decision));
-                vec![Effect::Propose(Change::NextCandidate { recovery, why, decision })]
-            }
+        match choose::decide_after(context.state, &self.recovery, &self.inputs, &self.setbacks) {
+            Ok(decision) => vec![self.propose_decision(decision, why)],
             Err(refusal) => self.start_undo(format!("{why}: {refusal}"), context),
         }
     }

@@ -46,6 +46,7 @@ impl PromotionMachine {
         self.stage == Stage::Revoke
             && (self.recovery.semi_sync.is_none() && decision.semi_sync_acks.is_none()
                 || is_injected(Mutant::DirectWithSemiSync))
+            && !self.stays_read_only(context)
             && decision.catch_up().is_none()
             && decision.special.by_position.is_none()
             && context.now_ms.saturating_sub(self.stage_entered_ms) <= DRAINED_READING_MS

@@ -5,17 +5,20 @@
 //! applied everything. An unblocked candidate replaces it at once. If there is none, it is polled until the
 //! lock is released.
 //!
-//! A restart can cost the candidate its relay log, and no wait brings that back. The candidate is therefore
-//! read before a failed drain is repeated.
+//! Waiting helps only a candidate that is still applying. The candidate is therefore read before a failed drain is
+//! repeated, and is replaced if it does not respond, its applier has failed, or a restart has cost it its relay log.
 
 use crate::{
     operation::promotion::{
         Context, Effect, PromotionMachine, Stage, StepPurpose, catch_up::Progress, stages::SHORT_TIMEOUT_MS,
     },
-    plan::{applied::has_lost_relay_log, next_candidate},
+    plan::{
+        applied::{applier_failure, has_lost_relay_log},
+        choose, next_candidate,
+    },
     replicated::{
         Change,
-        recovery::{Decision, PassedOver},
+        recovery::{Decision, PassedOver, Recovery},
     },
     step::{Action, StepEnd},
 };
@@ -27,6 +30,14 @@ const DRAIN_RETRY_MS: u64 = 1_000;
 const BLOCKED_CANDIDATE_POLL_MS: u64 = 50;
 /// Polling interval for the other replicas that are blocked by a lock.
 const BLOCKED_REPLICAS_POLL_MS: u64 = 1_000;
+
+/// A failure of the candidate while it applies its relay log.
+struct Failure {
+    /// What has happened, worded to follow the candidate's name.
+    how: String,
+    /// Whether the candidate cannot recover from it.
+    is_final: bool,
+}
 
 /// The state of the `Drain` stage.
 #[derive(Debug, Clone, Default)]
@@ -63,11 +74,18 @@ impl PromotionMachine {
         // The earlier candidate becomes an acker of this one, and the two must not form a loop.
         let stop = Action::StopReceiver { channel: decision.channel.clone() };
         let stop = self.drain.may_receive.then_some((stop, SHORT_TIMEOUT_MS));
+        // The source side may be on from an earlier decision or recovery, and commits would then wait forever.
+        let has_failed_before = context.state.clusters.get(&self.recovery.cluster).is_some_and(|cluster| {
+            context.state.failed_promotions(cluster).any(|(_, failed)| failed.candidate == decision.candidate)
+        });
+        let is_given_up = decision.unprotected.is_some()
+            && (self.ackers.source_enable_sent || self.resumed || has_failed_before);
+        let disable = is_given_up.then_some((Action::DisableSemiSyncSource, SHORT_TIMEOUT_MS));
         let drain = Action::Drain { channel: decision.channel, until: self.drain_goal() };
         self.run_in_order(
             StepPurpose::Drain,
             decision.candidate,
-            stop.into_iter().chain([(drain, deadline)]).collect(),
+            stop.into_iter().chain(disable).chain([(drain, deadline)]).collect(),
         )
     }
 
@@ -139,26 +157,64 @@ impl PromotionMachine {
         self.run(StepPurpose::RecheckCandidate, candidate, Action::ReadFacts, SHORT_TIMEOUT_MS)
     }
 
-    /// Repeats the drain, unless the candidate has lost its relay log. In that case a replica with the same
-    /// transactions replaces it, whatever `drain_policy` says. If there is none, the failover is rolled back, and
-    /// the next one decides from new readings whether the loss is acceptable (P6).
+    /// Repeats the drain, unless the candidate has failed. In that case a replica with the same transactions
+    /// replaces it, whatever `drain_policy` says. If there is none and waiting is of no use, the failover is rolled
+    /// back, and the next one decides from new readings whether the loss is acceptable (P6).
     pub(super) fn on_candidate_rechecked(&mut self, end: &StepEnd, context: &Context<'_>) -> Vec<Effect> {
         if self.stage != Stage::Drain {
             return Vec::new();
         }
-        let (candidate, goal) = (self.current_decision().candidate, self.drain_goal());
-        // A replica of a binlog server receives the transactions during its drain.
-        let was_received = !self.is_fed_by_intermediate_source(&candidate.server, context);
-        let Some(facts) = end.facts().filter(|facts| was_received && has_lost_relay_log(facts, &goal)) else {
+        let candidate = self.current_decision().candidate;
+        // A step that still points this server at an earlier candidate delays its readings.
+        match end.facts().is_none() && !self.is_running(StepPurpose::Acker) {
+            true => self.setbacks.unresponsive.insert(candidate.server.clone()),
+            false => self.setbacks.unresponsive.remove(&candidate.server),
+        };
+        let Some(Failure { how, is_final }) = self.candidate_failure(end, context) else {
             return vec![self.drain_step(context)];
         };
-        let lost = goal.subtract(&facts.executed_or_received());
-        let loss =
-            format!("has lost transactions that it had when it was chosen ({lost}), probably in a restart");
-        match self.propose_next_candidate(format!("it {loss}"), context) {
+        self.setbacks.drained.remove(&candidate.server);
+        match self.propose_next_candidate(format!("it {how}"), context) {
             Some(next) => vec![next],
-            None => self.start_undo(format!("{} {loss}", candidate.address), context),
+            None if is_final || self.may_give_up_candidate(context) => {
+                self.start_undo(format!("{} {how}", candidate.address), context)
+            }
+            None => vec![self.drain_step(context)],
         }
+    }
+
+    fn candidate_failure(&self, end: &StepEnd, context: &Context<'_>) -> Option<Failure> {
+        let (Decision { candidate, channel, .. }, goal) = (self.current_decision(), self.drain_goal());
+        let Some(facts) = end.facts() else {
+            let how = format!("has stopped responding ({end})");
+            return self
+                .setbacks
+                .unresponsive
+                .contains(&candidate.server)
+                .then_some(Failure { how, is_final: false });
+        };
+        // A replica of a binlog server receives the transactions during its drain.
+        if !self.is_fed_by_intermediate_source(&candidate.server, context) && has_lost_relay_log(facts, &goal)
+        {
+            let lost = goal.subtract(&facts.executed_or_received());
+            let how = format!(
+                "has lost transactions that it had when it was chosen ({lost}), probably in a restart"
+            );
+            return Some(Failure { how, is_final: true });
+        }
+        let stopped = facts.channel(&channel).filter(|channel| !channel.applier_running)?;
+        let (number, text) = applier_failure(facts, stopped)?;
+        Some(Failure { how: format!("cannot apply its relay log (error {number}, {text})"), is_final: false })
+    }
+
+    /// Returns whether a failed candidate has had `drain_deadline_ms` to come back, and a new failover would promote
+    /// another replica without it.
+    fn may_give_up_candidate(&self, context: &Context<'_>) -> bool {
+        let mut without = self.inputs.clone();
+        without.facts.remove(&self.current_decision().candidate.server);
+        let recovery = Recovery { decision: None, ..self.recovery.clone() };
+        context.now_ms.saturating_sub(self.stage_entered_ms) >= self.policy.drain_deadline_ms
+            && choose::decide(context.state, &recovery, &without).is_ok()
     }
 
     /// Handles a candidate that has all required transactions, but on which a lock would block writes.
@@ -218,24 +274,31 @@ impl PromotionMachine {
         }
         // Choose relative to this machine's current decision, which equals the committed one.
         self.recovery.decision = self.decision.clone();
-        let decision = next_candidate::choose(context.state, &self.recovery, &self.inputs, &why).ok()?;
+        self.setbacks.failed_ackers.clear();
+        let next =
+            next_candidate::choose_after(context.state, &self.recovery, &self.inputs, &self.setbacks, &why);
+        Some(self.propose_decision(next.ok()?, why))
+    }
+
+    /// Proposes to replace the current decision. Once that is committed, the stage `Drain` starts over.
+    pub(super) fn propose_decision(&mut self, decision: Decision, why: String) -> Effect {
         self.drain.next_candidate = Some((decision.clone(), why.clone()));
-        Some(Effect::Propose(Change::NextCandidate {
+        Effect::Propose(Change::NextCandidate {
             recovery: self.recovery.id,
             why,
             decision: Box::new(decision),
-        }))
+        })
     }
 
     /// Starts to drain the next candidate, now that its decision is committed.
     pub(super) fn on_next_candidate_committed(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let Some((next, why)) = self.drain.next_candidate.take() else { return Vec::new() };
         let before = self.current_decision();
-        if !next.abandons_catch_up_of(&before) {
+        if !next.abandons_catch_up_of(&before) && !next.changes_ackers_of(&before) {
             self.recovery.passed_over.push(PassedOver { server: before.candidate.server, why });
         }
         self.drain.may_receive = self.recovery.semi_sync.is_some()
-            && !self.commit.taken_back.is_empty()
+            && (!self.commit.taken_back.is_empty() || self.ackers.moved.contains(&next.candidate.server))
             && !self.is_fed_by_intermediate_source(&next.candidate.server, context);
         (self.decision, self.drain.catch_up) = (Some(next), Progress::NotStarted);
         vec![self.drain_step(context)]

@@ -89,7 +89,9 @@ impl PromotionMachine {
             effects.push(Effect::Propose(Change::RecordIntent { recovery: self.recovery.id }));
         }
         let Decision { candidate, channel, .. } = self.current_decision();
-        self.commit.keeps_channel = !self.resumed && removes_channel_late(self.recovery.kind, &candidate);
+        self.commit.keeps_channel = !self.resumed
+            && !self.stays_read_only(context)
+            && removes_channel_late(self.recovery.kind, &candidate);
         effects.push(match self.commit.keeps_channel {
             true => {
                 self.run(StepPurpose::Detach, candidate, Action::StopReceiver { channel }, SHORT_TIMEOUT_MS)
@@ -138,6 +140,9 @@ impl PromotionMachine {
     pub(super) fn maybe_promote(&mut self, context: &Context<'_>) -> Vec<Effect> {
         if self.stage != Stage::Commit || !self.commit.intent_committed || !self.commit.detached {
             return Vec::new();
+        }
+        if self.stays_read_only(context) {
+            return self.start_publish(context);
         }
         self.enter(Stage::Writable, context.now_ms);
         self.commit.failed_attempts = 0;
@@ -333,6 +338,10 @@ impl PromotionMachine {
         }
         let waited = context.now_ms.saturating_sub(self.decided_ms);
         let is_silent = std::mem::take(&mut self.commit.candidate_is_silent);
+        match is_silent {
+            true => self.setbacks.unresponsive.insert(candidate.server.clone()),
+            false => self.setbacks.drained.insert(candidate.server.clone()),
+        };
         match self.propose_next_candidate(why.clone(), context) {
             Some(next) => vec![next],
             None if is_silent || waited >= self.policy.drain_max_ms => self.start_undo(

@@ -13,6 +13,7 @@ mod leftovers;
 mod make_writable;
 mod readiness;
 mod repeat;
+mod setbacks;
 mod stalled;
 mod too_few_ackers;
 mod world;

@@ -10,13 +10,16 @@ use std::collections::BTreeMap;
 use crate::{
     mutant::{Mutant, is_injected},
     operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
-    plan::manual,
+    plan::{
+        guard::{self, Chosen, Hold, Use},
+        manual, opening,
+    },
     replicated::{
         Change, Recovery,
         recovery::{Ending, Revoked},
     },
     step::{Action, SourceOptions, Step, StepEnd},
-    structure::{MemberState, Target, starts::WriteMode},
+    structure::{MemberState, Target},
 };
 use quorate_model::{gtid::GtidSet, server::ServerId};
 
@@ -73,47 +76,51 @@ impl PromotionMachine {
             if self.touched.contains(&revoked.target.server) && !is_skipped {
                 let action = self.restore_semi_sync_action(&revoked.target.server);
                 let action = action.or_else(|| self.restore_delay_action(&revoked));
-                let action = action.unwrap_or_else(|| self.undo_action(&revoked, context));
-                // The candidate of a failed recovery may have no channel, and so no receiver to start.
-                let facts = self.inputs.facts.get(&revoked.target.server);
-                let is_detached = facts.is_some_and(|facts| facts.channels.is_empty());
-                let stays_stopped =
-                    is_detached || self.receiver_stays_stopped(&revoked.target.server, context);
-                if !(stays_stopped && matches!(action, Action::StartReceiver { .. })) {
-                    effects.push(self.run(StepPurpose::Undo, revoked.target, action, UNDO_STEP_MS));
-                }
+                let action = action.or_else(|| self.reattach_action(&revoked, context));
+                effects.extend(
+                    action.map(|action| self.run(StepPurpose::Undo, revoked.target, action, UNDO_STEP_MS)),
+                );
             }
         }
         effects.extend(self.start_unfence(context));
         effects
     }
 
-    /// Returns whether an operator had stopped a replica's receiver, or the replica may hold transactions that the
-    /// old primary has lost.
-    fn receiver_stays_stopped(&self, server: &ServerId, context: &Context<'_>) -> bool {
-        context.state.clusters.get(&self.recovery.cluster).is_some_and(|cluster| {
-            cluster.desired.stopped.get(server).is_some_and(|threads| threads.receiver)
-                || cluster.rewinds_between(server, &self.recovery.old_primary.server).next().is_some()
-        })
+    /// Returns the action that lets a replica receive from its original source again, unless it must not.
+    fn reattach_action(&mut self, revoked: &Revoked, context: &Context<'_>) -> Option<Action> {
+        let (server, action) = (&revoked.target.server, self.undo_action(revoked, context));
+        let cluster = context.state.clusters.get(&self.recovery.cluster)?;
+        let member = cluster.members.get(server)?;
+        // The readings may be older than what the replica has fetched since.
+        let attach = Use::Attach { source: &self.recovery.old_primary.server };
+        match guard::may(context.state, cluster, (member, None), attach, Chosen::ByOperator) {
+            // Its rejoin task compares it with the primary first.
+            Err(Hold::NotRejoined) => return None,
+            Err(hold @ Hold::Disputed(_)) => {
+                self.undo.not_undone.push(format!("{} stays stopped, because {hold}", member.address));
+                return None;
+            }
+            // A rollback only restores what the recovery found, whatever has become of the member since.
+            _ => {}
+        }
+        // A server that was found without a channel has no receiver to start.
+        let stays_stopped = self.inputs.facts.get(server).is_some_and(|facts| facts.channels.is_empty())
+            || cluster.desired.stopped.get(server).is_some_and(|threads| threads.receiver);
+        Some(action).filter(|action| !(stays_stopped && matches!(action, Action::StartReceiver { .. })))
     }
 
-    /// Returns whether the old primary must stay read-only: an operator had made it so, or it has lost transactions.
     fn old_primary_stays_read_only(&self, context: &Context<'_>) -> bool {
-        context.state.clusters.get(&self.recovery.cluster).is_some_and(|cluster| {
-            let mode = cluster.primary_run().map_or(WriteMode::Writable, |run| run.mode);
-            let is_in_downtime = context.state.downtimes.contains_key(&self.recovery.old_primary.server);
-            cluster.desired.read_only_in_epoch == Some(cluster.epoch)
-                || mode == WriteMode::SetReadOnly && is_in_downtime
-                || mode != WriteMode::Writable && cluster.unresolved_rewind().is_some()
-        })
+        let cluster = context.state.clusters.get(&self.recovery.cluster);
+        cluster.is_some_and(|cluster| !opening::may_unfence(context.state, cluster))
     }
 
     /// Returns the action that restores the candidate's semi-sync source settings, if they were changed. It
     /// must run first, or the applier would wait for acknowledgements that no replica sends. After a takeover
     /// the earlier settings are unknown, so the source side is switched off.
     fn restore_semi_sync_action(&self, server: &ServerId) -> Option<Action> {
-        let decision =
-            self.decision.as_ref().filter(|d| d.semi_sync_acks.is_some() && &d.candidate.server == server)?;
+        let decision = self.decision.as_ref().filter(|d| {
+            (d.semi_sync_acks.is_some() || self.ackers.source_enable_sent) && &d.candidate.server == server
+        })?;
         let facts = self.inputs.facts.get(&decision.candidate.server).filter(|_| !self.resumed);
         let before = facts.map(|facts| facts.semi_sync.clone()).unwrap_or_default();
         (self.ackers.source_enable_sent || self.resumed).then_some(Action::RestoreSemiSyncSource { before })
@@ -221,6 +228,7 @@ impl PromotionMachine {
         // recovery may have pointed any replica at its own candidate.
         let moved_earlier = self.commit.taken_back.contains(&revoked.target.server)
             || self.incomplete.redirected.contains(&revoked.target.server)
+            || self.ackers.moved.contains(&revoked.target.server)
             || (self.resumed && !self.recovery.passed_over.is_empty());
         // This recovery read the replica after killing the other nodes' sessions, and it still had its
         // original source.
@@ -228,8 +236,10 @@ impl PromotionMachine {
             let channel = facts.channels.iter().find(|channel| channel.name == revoked.channel);
             channel.is_some_and(|channel| channel.source == options.source)
         });
+        // An earlier leader may have given up semi-sync after it had pointed the ackers.
+        let gave_up_ackers = self.resumed && self.decision.as_ref().is_some_and(|d| d.unprotected.is_some());
         let moved = moved_earlier
-            || (self.recovery.supersedes.is_some() && !stayed)
+            || ((self.recovery.supersedes.is_some() || gave_up_ackers) && !stayed)
             || self.decision.as_ref().is_some_and(|d| {
                 let server = &revoked.target.server;
                 d.moves_early(server)
@@ -279,13 +289,20 @@ impl PromotionMachine {
             })
     }
 
-    /// Returns the options for a replica's original source: its recorded intermediate source, or else the old
-    /// primary.
+    /// Returns the options for a replica's original source: its recorded intermediate source or failed candidate, or
+    /// else the old primary.
     pub(super) fn original_source(&self, server: &ServerId, context: &Context<'_>) -> SourceOptions {
         let old = &self.recovery.old_primary;
         let cluster = context.state.clusters.get(&self.recovery.cluster);
-        let source = cluster
-            .and_then(|cluster| cluster.intermediate_source(&old.server, cluster.members.get(server)?));
+        let source = cluster.and_then(|cluster| {
+            let member = cluster.members.get(server)?;
+            // It may have acknowledged that candidate's writes, and must not acknowledge a second history.
+            let is_below_failed_candidate = context.state.was_acker_of_failed_promotion(cluster, member);
+            match member.source.as_ref().filter(|_| is_below_failed_candidate) {
+                Some(candidate) => cluster.members.get(candidate),
+                None => cluster.intermediate_source(&old.server, member),
+            }
+        });
         match source {
             Some(source) => SourceOptions::for_member(source, &self.policy),
             None => SourceOptions::for_address(&old.address, &self.policy),
@@ -315,8 +332,10 @@ impl PromotionMachine {
         let revoked = self.recovery.revoked.iter().find(|r| restored && &r.target.server == server).cloned();
         let mut effects = Vec::new();
         if let Some(revoked) = revoked {
-            let action = self.undo_action(&revoked, context);
-            effects.push(self.run(StepPurpose::Undo, revoked.target, action, UNDO_STEP_MS));
+            let action = self.reattach_action(&revoked, context);
+            effects.extend(
+                action.map(|action| self.run(StepPurpose::Undo, revoked.target, action, UNDO_STEP_MS)),
+            );
         }
         effects.extend(self.maybe_finish_undo(context));
         if is_new {
@@ -373,6 +392,7 @@ impl PromotionMachine {
             waiting.map(|running| &running.step.target.server).chain(self.undo.failed_steps.keys());
         let was_moved = |server: &&ServerId| {
             self.commit.taken_back.contains(*server)
+                || self.ackers.moved.contains(*server)
                 || self.decision.as_ref().is_some_and(|decision| decision.moves_early(server))
         };
         unrestored.filter(was_moved).cloned().collect()

@@ -7,7 +7,9 @@ use super::{ActionResult, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequenc
 use crate::{
     plan::{
         acker_placement,
+        guard::{self, Hold},
         manual::{self, ManualState},
+        opening,
         rejoin::{
             self, Comparison,
             origin::{self, Circumstances},
@@ -171,10 +173,17 @@ impl Rejoin {
 
     fn decide(&self, state: &State, returned: &ServerFacts, primary: &ServerFacts) -> (Phase, NextAction) {
         let (server, cluster) = (&self.order.target.server, state.clusters.get(&self.order.cluster));
-        let disputed = cluster.and_then(|cluster| cluster.disputed(server, returned, &self.primary.server));
-        if let Some(disputed) = disputed {
+        let history =
+            cluster.map(|c| guard::shares_history(c, (server, Some(returned)), &self.primary.server));
+        if let Some(Err(Hold::Disputed(Some(disputed)))) = history {
             let why = "a primary lost transactions, so these GTIDs may stand for others there".to_owned();
             return self.quarantine(disputed.to_string(), why);
+        }
+        let member = cluster.and_then(|cluster| Some((cluster, cluster.members.get(server)?)));
+        if member.is_some_and(|(cluster, member)| {
+            opening::is_successor(state, cluster, (member, returned), primary)
+        }) {
+            return (Phase::Recorded, NextAction::Done("its promotion will be resumed".into()));
         }
         let known = Circumstances::of(state, &self.order, returned, primary);
         let mut primary = primary.clone();

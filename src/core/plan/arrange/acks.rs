@@ -1,6 +1,6 @@
 //! Plans switching semi-sync on or off for a whole cluster. The replicas are switched on before the primary
-//! starts to wait for them; switching off uses the reverse order. Replicas that are too close to the primary are
-//! switched off last.
+//! starts to wait for them; switching off uses the reverse order. Replicas that are too close to the primary, or
+//! whose copy of a commit no failover could use, are switched off last.
 
 pub mod enough;
 
@@ -27,6 +27,12 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
         .replicas_of(&primary.server)
         .filter(|replica| may_acknowledge(replica))
         .partition(|replica| topology.is_too_close(&replica.member.server));
+    let (dead_ends, usable): (Vec<_>, Vec<_>) =
+        replicas.iter().partition(|replica| topology.is_dead_end(replica));
+    let (local, replicas) = match acks > 0 && usable.len() >= acks as usize {
+        true => ([local, dead_ends].concat(), usable),
+        false => (local, replicas),
+    };
     if replicas.len() < acks as usize {
         let available = replicas.len();
         let location = if topology.is_across_datacenters() { " outside its datacenter" } else { "" };

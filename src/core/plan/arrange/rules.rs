@@ -11,7 +11,11 @@ use super::{
 };
 use crate::mutant::{Mutant, is_injected};
 use crate::{
-    plan::applied::{has_delayed_relay_log, is_applied, stop_would_strand},
+    plan::{
+        applied::{has_delayed_relay_log, is_applied, stop_would_strand},
+        compatibility,
+        guard::{self, Hold},
+    },
     structure::{Cluster, MemberState},
 };
 use quorate_model::{
@@ -96,7 +100,8 @@ pub(super) fn rewind_obstacle(
     replica: &TopologyEntry<'_>,
     source: &ServerId,
 ) -> Option<String> {
-    let disputed = cluster.disputed(&replica.member.server, replica.facts?, source)?;
+    let held = guard::shares_history(cluster, (&replica.member.server, replica.facts), source);
+    let Err(Hold::Disputed(Some(disputed))) = held else { return None };
     Some(format!(
         "it has {disputed}, and these GTIDs may stand for other transactions on that source (see the problem \
          HistoryRewritten)"
@@ -131,7 +136,9 @@ pub(super) fn check_move_in_order<'a>(
         replica_obstacle(order, replica, source, replica_facts),
         source_obstacle(order, source, upstream),
         replica.cluster_channel().and_then(|channel| stop_would_strand(replica_facts, channel)),
-        incompatibility(replica_facts, binlog_author(topology, source).unwrap_or(upstream)),
+        compatibility::check(replica_facts, binlog_author(topology, source).unwrap_or(upstream))
+            .err()
+            .map(|why| why.to_string()),
         lag_obstacle(topology, replica, source, replica_facts, upstream),
         purge_obstacle(replica_facts, upstream),
         rewind_obstacle(topology.cluster, replica, &source.member.server),
@@ -148,16 +155,14 @@ pub(super) fn check_move_in_order<'a>(
 
 fn facts_if_in_service<'a>(entry: &TopologyEntry<'a>) -> Result<&'a ServerFacts, String> {
     let address = &entry.member.address;
-    match (&entry.member.state, entry.facts) {
-        (MemberState::Normal, Some(facts)) => Ok(facts),
-        (MemberState::Normal, None) => Err(format!("{address} is unreachable")),
-        (MemberState::Changed { what }, _) => Err(format!(
-            "a different server now runs at {address} ({what}); accept it with `quorate confirm \
-                 {address}`"
-        )),
-        (MemberState::Quarantined { .. }, _) => Err(format!("{address} is quarantined")),
-        (MemberState::Replaced, _) => Err(format!("{address} is a former primary that has not rejoined yet")),
-    }
+    guard::in_service(entry.member).map_err(|hold| match hold {
+        Hold::IdentityChanged(what) => {
+            format!("a different server now runs at {address} ({what}); accept it with `quorate confirm {address}`")
+        }
+        Hold::NotRejoined => format!("{address} is a former primary that has not rejoined yet"),
+        _ => format!("{address} is quarantined"),
+    })?;
+    entry.facts.ok_or_else(|| format!("{address} is unreachable"))
 }
 
 fn replica_obstacle<'a>(
@@ -267,45 +272,6 @@ fn source_obstacle(order: &MoveOrder<'_>, source: &TopologyEntry<'_>, facts: &Se
 fn binlog_author<'a>(topology: &ClusterTopology<'a>, source: &TopologyEntry<'a>) -> Option<&'a ServerFacts> {
     let upstream = iter::successors(Some(source), |entry| topology.entry(entry.source?).ok());
     upstream.take(topology.len()).find(|entry| !entry.member.is_binlog_server())?.facts
-}
-
-/// Returns why the two servers are incompatible in version, GTID mode, binlog format or replication filters.
-fn incompatibility(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option<String> {
-    let major_version = |facts: &ServerFacts| (facts.version.number.0, facts.version.number.1);
-    if major_version(replica_facts) < major_version(upstream) && !replica_facts.version.is_binlog_server() {
-        return Some(format!(
-            "it runs {}, an older major version than the new source's {}",
-            replica_facts.version, upstream.version
-        ));
-    }
-    let by_gtid = replica_facts.channels.iter().all(|channel| channel.by_gtid);
-    if replica_facts.gtid_on != upstream.gtid_on || by_gtid && !upstream.gtid_on {
-        return Some("GTID is off on one of the two servers (gtid_mode)".into());
-    }
-    // A server can log replicated events only if its format is at least as far right in this list as its
-    // source's.
-    let format_rank = |facts: &ServerFacts| {
-        let format = facts.binlog_format.as_deref()?;
-        ["STATEMENT", "MIXED", "ROW"].iter().position(|name| name.eq_ignore_ascii_case(format))
-    };
-    let logs_replicated = replica_facts.log_bin && replica_facts.log_replica_updates;
-    if let (true, Some(replica_rank), Some(source_rank)) =
-        (logs_replicated, format_rank(replica_facts), format_rank(upstream))
-        && replica_rank < source_rank
-    {
-        let format = |facts: &ServerFacts| facts.binlog_format.clone().unwrap_or_default();
-        return Some(format!(
-            "its binlog_format {} cannot log the new source's {} events",
-            format(replica_facts),
-            format(upstream)
-        ));
-    }
-    let filtered = |facts: &ServerFacts| facts.channels.iter().any(|channel| channel.filtered);
-    let lacks = filtered(upstream) && !filtered(replica_facts);
-    lacks.then(|| {
-        "the new source has replication filters and the replica has none, so it would miss transactions"
-            .into()
-    })
 }
 
 /// Returns why the move would stall the replica, which receives nothing until the new source has caught up

@@ -5,6 +5,7 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
+    plan::{applied::is_applied, placement},
     refusal::Refusal,
     replicated::{
         Job, JobKind, State,
@@ -182,8 +183,7 @@ fn awaits_new_source(state: &State, topology: &ClusterTopology<'_>, entry: &Topo
     state.feature_level >= READINESS_LEVEL
         && cluster.desired.stopped.contains_key(server)
         && entry.source != cluster.primary.as_ref()
-        && state.left_behind_by(&cluster.id, cluster.epoch, server).is_some()
-        && state.policy_of(&cluster.id).rejoin
+        && placement::why_left_behind(state, cluster, entry.member).is_some()
         && channel_and_primary.is_some_and(|(channel, primary)| primary.executed.contains(&channel.received))
 }
 
@@ -244,6 +244,17 @@ fn check_source_can_resend(topology: &ClusterTopology<'_>, entry: &TopologyEntry
         return Err(Refusal::Invalid(format!(
             "{address} replicates by file and position, which a reset would erase, so it would apply old \
              transactions again; switch it to GTID first"
+        )));
+    }
+    let keeps_acknowledged = entry.facts.zip(entry.cluster_channel()).is_some_and(|(facts, channel)| {
+        facts.semi_sync.replica_enabled == Some(true)
+            && !channel.applier_running
+            && !is_applied(facts, channel)
+    });
+    if keeps_acknowledged {
+        return Err(Refusal::Invalid(format!(
+            "the relay log of {address} contains unapplied commits that it acknowledged (semi-sync), and they may \
+             exist nowhere else"
         )));
     }
     let source = entry.source.and_then(|source| topology.entry(source).ok());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    plan::acker_placement,
+    plan::{acker_placement, guard},
     refusal::Refusal,
     replicated::{Operation, State},
     structure::{Cluster, Member},
@@ -113,6 +113,28 @@ impl<'a> ClusterTopology<'a> {
     /// Returns whether the server must not acknowledge, because it may be in the primary's datacenter.
     pub(crate) fn is_too_close(&self, server: &ServerId) -> bool {
         self.local.as_ref().is_some_and(|local| local.contains(server))
+    }
+
+    /// Returns whether no failover could use a replica's copy of a commit, although it could use that of another
+    /// direct replica. Such a replica acknowledges only as a last resort.
+    pub(crate) fn is_dead_end(&self, replica: &TopologyEntry<'_>) -> bool {
+        // A failover does not read a server with several sources.
+        let is_usable = |entry: &TopologyEntry<'_>| {
+            entry.member.channels <= 1 && entry.facts.is_none_or(guard::passes_everything_on)
+        };
+        let is_better = |other: &&TopologyEntry<'_>| {
+            guard::in_service(other.member).is_ok()
+                && !other.member.is_binlog_server()
+                && !self.is_too_close(&other.member.server)
+                && is_usable(other)
+        };
+        !is_usable(replica)
+            && self
+                .cluster
+                .primary
+                .iter()
+                .flat_map(|primary| self.replicas_of(primary))
+                .any(|other| is_better(&other))
     }
 
     pub fn len(&self) -> usize {

@@ -1,8 +1,13 @@
 //! Chooses the replicas that acknowledge the new primary's commits from its first write on.
 
-use super::{Candidate, DecisionInputs, eligibility::implied_by_position, revoked};
+use super::{Candidate, DecisionInputs, Setbacks, eligibility::implied_by_position, revoked};
 use crate::{
-    plan::{acker_placement, applied::stop_would_strand, watermarks},
+    plan::{
+        acker_placement,
+        applied::stop_would_strand,
+        guard::{self, Chosen, Use},
+        watermarks,
+    },
     refusal::Refusal,
     replicated::{
         recovery::{Decision, Recovery, RecoveryKind, Waiver},
@@ -26,7 +31,7 @@ pub(super) fn assign(
     state: &State,
     cluster: &Cluster,
     recovery: &Recovery,
-    inputs: &DecisionInputs,
+    (inputs, setbacks): (&DecisionInputs, &Setbacks),
     (candidate, siblings): (&Candidate<'_>, &[&Member]),
     decision: &mut Decision,
 ) -> Result<(), Refusal> {
@@ -55,9 +60,19 @@ pub(super) fn assign(
             facts.channels.iter().any(|channel| stop_would_strand(facts, channel).is_some())
         })
     };
-    let usable = siblings
-        .iter()
-        .filter(|m| is_placed(m) && !is_stranded(m) && !decision.special.ahead.contains(&m.server));
+    let is_usable = |member: &&&Member| {
+        let (server, facts) = (&member.server, inputs.facts.get(&member.server));
+        let stops =
+            candidate.incompatible.iter().any(|(m, why)| m.server == *server && why.stops_replication());
+        guard::may(state, cluster, (member, facts), Use::Acknowledge, Chosen::Automatically).is_ok()
+            && is_placed(member)
+            && !is_stranded(member)
+            && !stops
+            && !decision.special.ahead.contains(server)
+            && !setbacks.unresponsive.contains(server)
+            && !setbacks.failed_ackers.contains(server)
+    };
+    let usable = siblings.iter().filter(is_usable);
     let (mut ackers, mut others): (Vec<&Member>, Vec<&Member>) =
         usable.copied().partition(|member| is_acker(recovery, inputs, member));
     others.sort_by_key(|member| !cluster.desired.ackers.contains_key(&member.server));
@@ -89,7 +104,7 @@ pub(super) fn assign(
 /// Returns whether the promotion may enable semi-sync on a replica that did not acknowledge, because too few
 /// others remain.
 ///
-/// The promotion is rolled back if that replica fails to replicate. So a failover takes only a healthy one that
+/// The promotion waits for that replica to connect. So a failover takes only a healthy one that
 /// is meant to acknowledge, and did not because of its location or a recent restart. Across datacenters, one that was
 /// added beside the primary later is the last resort before a refusal.
 fn is_spare(
@@ -122,7 +137,7 @@ fn is_spare(
         && !state.downtimes.contains_key(server)
         && *server != recovery.old_primary.server
         && member.channels <= 1
-        && !member.is_binlog_server()
+        && guard::passes_everything_on(facts)
         && facts.semi_sync.replica_enabled.is_some()
 }
 

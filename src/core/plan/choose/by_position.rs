@@ -11,6 +11,7 @@ use super::{Candidate, DecisionInputs, is_acker, left_alone, not_chosen, revoked
 use crate::{
     analysis::checks::marker_obstacle,
     mutant::{Mutant, is_injected},
+    plan::{compatibility, guard::Use},
     refusal::{Considered, Refusal},
     replicated::{
         Decision, Recovery, RecoveryKind, State,
@@ -129,8 +130,10 @@ impl<'a> Positions<'a> {
         let beyond =
             |of: &'a Channel| self.replicas().filter(move |(_, other)| self.reach(other) > self.reach(of));
         let can_donate = |(member, channel): &(&Member, &Channel)| {
-            marker_obstacle(&self.inputs.facts[&member.server]).is_none()
-                && left_alone::manual_state(state, recovery, self.inputs, &member.server).is_none()
+            let facts = &self.inputs.facts[&member.server];
+            marker_obstacle(facts).is_none()
+                && left_alone::may(state, self.cluster, recovery, (member, Some(facts)), Use::Donate).is_ok()
+                && compatibility::certain_failure(chosen.facts, facts).is_none()
                 && channel.delay_s == 0
                 && channel.applier_error.is_none()
         };

@@ -3,15 +3,20 @@
 //! promoted just to save its transactions.
 
 use super::{
-    Candidate, DecisionInputs, eligibility::implied_by_position, errant, left_alone, second_tier, union,
+    Candidate, DecisionInputs, Setbacks, eligibility::implied_by_position, errant, left_alone, second_tier,
+    union,
 };
 use crate::{
-    plan::applied::start_would_lose,
+    plan::{
+        applied::start_would_lose,
+        compatibility::{self, Incompatibility},
+        guard::{self, Use},
+    },
     replicated::{
         recovery::{CatchUp, Recovery, RecoveryKind},
         state::{DESIRED_STATE_LEVEL, State},
     },
-    structure::{Cluster, Member, MemberState},
+    structure::{Cluster, Member},
 };
 use quorate_model::{
     facts::{Channel, ServerFacts},
@@ -36,7 +41,7 @@ pub(super) fn assign(
     state: &State,
     cluster: &Cluster,
     recovery: &Recovery,
-    inputs: &DecisionInputs,
+    (inputs, setbacks): (&DecisionInputs, &Setbacks),
     held: &GtidSet,
     candidates: &mut [Candidate<'_>],
 ) {
@@ -52,6 +57,10 @@ pub(super) fn assign(
     let donors: Vec<Donor<'_>> = cluster
         .members
         .values()
+        .filter(|member| {
+            setbacks.drained.contains(&member.server)
+                || recovery.passed_over.iter().all(|passed| passed.server != member.server)
+        })
         .filter_map(|member| donor(state, cluster, recovery, inputs, member))
         .collect();
     // A server whose only drawback is errant transactions is better promoted, which gives every replica the
@@ -71,7 +80,9 @@ pub(super) fn assign(
         let is_requested = recovery.to.as_ref() == Some(server);
         let mut offers = Vec::new();
         for donor in donors.iter().filter(|donor| donor.member.server != *server) {
-            let may_have_diverged = cluster.disputed(server, candidate.facts, &donor.member.server).is_some();
+            let may_have_diverged =
+                guard::shares_history(cluster, (server, Some(candidate.facts)), &donor.member.server)
+                    .is_err();
             if may_have_diverged || !is_requested && only_errant.contains(&donor.member.server) {
                 continue;
             }
@@ -133,11 +144,7 @@ fn donor<'a>(
     let [channel] = &facts.channels[..] else { return None };
     let is_stopped = member.source.as_ref() == Some(&recovery.old_primary.server)
         || second_tier::source(cluster, recovery, member).is_some_and(|source| !source.is_binlog_server());
-    let was_passed_over = recovery.passed_over.iter().any(|passed| passed.server == member.server);
-    if !is_stopped || was_passed_over || member.state != MemberState::Normal || member.is_binlog_server() {
-        return None;
-    }
-    if left_alone::manual_state(state, recovery, inputs, &member.server).is_some() {
+    if !is_stopped || left_alone::may(state, cluster, recovery, (member, Some(facts)), Use::Donate).is_err() {
         return None;
     }
     let errant = errant::written_locally(state, recovery, inputs, facts);
@@ -162,6 +169,8 @@ enum UnusableDonor {
     NotLogging,
     #[error("whose replication or binlog filters leave changes out")]
     Filtered,
+    #[error("because {0}")]
+    Incompatible(Incompatibility),
 }
 
 /// Returns what `candidate` can fetch from `donor`, or `None` if the donor holds nothing more.
@@ -185,6 +194,9 @@ fn offer(
         return Ok(None);
     }
     check_can_serve(recovery, inputs, donor)?;
+    if let Some(why) = compatibility::certain_failure(candidate.facts, facts) {
+        return Err(UnusableDonor::Incompatible(why));
+    }
     if let Some((number, _)) = channel.applier_error.as_ref().filter(|_| !channel.applier_running) {
         missing = missing.intersection(&facts.executed);
         if not_yet_sent(&missing).is_empty() {

@@ -2,44 +2,32 @@
 
 use super::{
     Candidate, DecisionInputs, Positions, errant,
-    followers::{older_follower, stranded},
+    followers::{incompatible, stranded},
     last_resort::{self, Drawbacks},
     left_alone, second_tier,
 };
 use crate::{
     mutant::{Mutant, is_injected},
-    plan::{applied, watermarks},
+    plan::{
+        applied,
+        guard::{Hold, Use},
+        watermarks,
+    },
     replicated::{
         recovery::{Recovery, RecoveryKind},
         state::{DESIRED_STATE_LEVEL, State},
     },
     structure::{Cluster, Member, MemberState, Target},
 };
-use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::PromotionRule};
+use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 
 /// Why a server cannot be promoted.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Ineligible {
-    #[error("its identity changed ({0}); confirm it first")]
-    IdentityChanged(String),
-    #[error("quarantined: {0}")]
-    Quarantined(String),
-    #[error("quarantined: has transactions that the primary lacks ({0})")]
-    Diverged(String),
-    #[error("it is a former primary that has not rejoined")]
-    NotRejoined,
+    #[error(transparent)]
+    Held(#[from] Hold),
     #[error("it was chosen earlier and then abandoned: {0}")]
     PassedOver(String),
-    #[error("it is a binlog server, and holds no data")]
-    BinlogServer,
-    #[error("policy `never_promote` lists it")]
-    NeverPromoted,
-    #[error("its promotion rule is must_not")]
-    MustNot,
-    #[error("it is left alone: {0}")]
-    LeftAlone(String),
-    #[error("it has {0} sources; multi-source servers are never promoted")]
-    MultiSource(usize),
     #[error("{0}")]
     NotDirect(String),
     #[error("it is unreachable")]
@@ -79,43 +67,14 @@ pub(super) fn eligible<'a>(
     member: &'a Member,
     inputs: &'a DecisionInputs,
 ) -> Result<Candidate<'a>, Ineligible> {
-    match &member.state {
-        MemberState::Normal => {}
-        _ if is_injected(Mutant::ChangedServerPromoted) => {}
-        MemberState::Changed { what } => {
-            return Err(Ineligible::IdentityChanged(what.clone()));
-        }
-        MemberState::Quarantined { errant, why } if errant.is_empty() => {
-            return Err(Ineligible::Quarantined(why.clone()));
-        }
-        MemberState::Quarantined { errant, .. } => {
-            return Err(Ineligible::Diverged(errant.clone()));
-        }
-        MemberState::Replaced => return Err(Ineligible::NotRejoined),
-    }
     if let Some(passed) = recovery.passed_over.iter().find(|p| p.server == member.server) {
         return Err(Ineligible::PassedOver(passed.why.clone()));
     }
-    if member.is_binlog_server() {
-        return Err(Ineligible::BinlogServer);
-    }
-    let rule = state.rule_of(&member.server);
-    if rule == PromotionRule::MustNot {
-        return Err(match state.is_never_promoted(&member.server) {
-            true => Ineligible::NeverPromoted,
-            false => Ineligible::MustNot,
-        });
-    }
-    if let Some(manual) = left_alone::manual_state(state, recovery, inputs, &member.server) {
-        return Err(Ineligible::LeftAlone(manual.to_string()));
-    }
-    // A recovery does not read multi-source servers or most indirect replicas, so for these, missing facts do
-    // not mean that they are down.
     let facts = inputs.facts.get(&member.server);
-    let sources = facts.map_or(0, |facts| facts.channels.len()).max(member.channels as usize);
-    if sources > 1 {
-        return Err(Ineligible::MultiSource(sources));
+    if member.state == MemberState::Normal || !is_injected(Mutant::ChangedServerPromoted) {
+        left_alone::may(state, cluster, recovery, (member, facts), Use::Promote)?;
     }
+    // A recovery does not read most indirect replicas, so for these, missing facts do not mean that they are down.
     let is_direct = member.source.as_ref() == Some(&recovery.old_primary.server);
     if facts.is_none() && !is_direct && second_tier::source(cluster, recovery, member).is_none() {
         return Err(Ineligible::NotDirect(second_tier::not_direct_text(cluster, member)));
@@ -181,7 +140,7 @@ pub(super) fn eligible<'a>(
     }
     let mut held = reported.clone();
     held.merge(&implied);
-    let older_replica = older_follower(cluster, recovery, member, facts, inputs);
+    let incompatible = incompatible(cluster, recovery, member, facts, inputs);
     let purged_errant = errant::purged(state, recovery, inputs, facts);
     let stranded = stranded(cluster, recovery, member, facts, purged_errant.as_ref(), inputs);
     let intermediate_source = second_tier::source(cluster, recovery, member);
@@ -194,8 +153,8 @@ pub(super) fn eligible<'a>(
         lag_s,
         reported,
         held,
-        rule,
-        older_replica,
+        rule: state.rule_of(&member.server),
+        incompatible,
         stranded,
         intermediate_source,
         drawbacks,

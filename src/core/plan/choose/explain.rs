@@ -69,7 +69,9 @@ fn why_ranked_lower(
     if let Some(warning) = other.purge_warning().filter(|_| other.stranded.len() > chosen.stranded.len()) {
         return warning;
     }
-    if let (None, Some(reason)) = (&chosen.older_replica, other.version_warning()) {
+    if let Some(reason) =
+        other.compatibility_warning().filter(|_| other.incompatibility() > chosen.incompatibility())
+    {
         return reason;
     }
     if let (None, Some(catch_up)) = (&chosen.catch_up, &other.catch_up) {

@@ -2,29 +2,25 @@
 
 use super::{DecisionInputs, is_sibling};
 use crate::{
+    plan::compatibility::{self, Incompatibility},
     replicated::recovery::Recovery,
     structure::{Cluster, Member},
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 
-/// Returns the address and version of the future replica of `member` that has the oldest major version, if
-/// that is older than the member's own.
-pub(super) fn older_follower(
-    cluster: &Cluster,
+/// Returns the future replicas of `member` whose version or settings keep them from replicating from it.
+pub(super) fn incompatible<'a>(
+    cluster: &'a Cluster,
     recovery: &Recovery,
     member: &Member,
     facts: &ServerFacts,
     inputs: &DecisionInputs,
-) -> Option<(String, String)> {
-    let major_version = |facts: &ServerFacts| (facts.version.number.0, facts.version.number.1);
+) -> Vec<(&'a Member, Incompatibility)> {
     let followers =
         cluster.members.values().filter(|m| m.server != member.server && is_sibling(cluster, recovery, m));
-    let versions =
-        followers.filter(|m| !m.is_binlog_server()).filter_map(|m| Some((m, inputs.facts.get(&m.server)?)));
-    let (oldest, oldest_facts) =
-        versions.min_by_key(|(m, facts)| (major_version(facts), m.address.clone()))?;
-    (major_version(oldest_facts) < major_version(facts))
-        .then(|| (oldest.address.to_string(), oldest_facts.version.text.clone()))
+    let obstacle =
+        |m: &'a Member| Some((m, compatibility::check(inputs.facts.get(&m.server)?, facts).err()?));
+    followers.filter(|m| !m.is_binlog_server()).filter_map(obstacle).collect()
 }
 
 /// Returns the future replicas of `member` that lack transactions which it has purged, and so cannot

@@ -1,6 +1,8 @@
 //! Refuses a failover that would or might lose data. An operator can override each refusal with the `loss`
 //! waiver.
 
+use std::collections::BTreeSet;
+
 use super::{Candidate, DecisionInputs, eligibility::implied_by_position};
 use crate::{
     mutant::{Mutant, is_injected},
@@ -16,12 +18,14 @@ use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::ServerId};
 
 /// Checks that no acknowledged write can be missing (promise P6). Each write was acknowledged by k semi-sync
 /// replicas (ackers). If k or more ackers are unreachable, may have lost transactions, or have transactions
-/// outside `held` (what the usable replicas have between them), a write may exist on those alone.
+/// outside `held` (what the usable replicas have between them), a write may exist on those alone. The ackers in
+/// `complete` are known to have lost nothing.
 pub(super) fn check_semi_sync(
     cluster: &Cluster,
     recovery: &Recovery,
     inputs: &DecisionInputs,
     held: &GtidSet,
+    complete: &BTreeSet<ServerId>,
 ) -> Result<(), Refusal> {
     let Some((acks, ackers)) = &recovery.semi_sync else { return Ok(()) };
     if recovery.kind == RecoveryKind::Switchover || recovery.waived.contains(&Waiver::Loss) {
@@ -38,6 +42,7 @@ pub(super) fn check_semi_sync(
     };
     let doubts: Vec<String> = ackers
         .iter()
+        .filter(|acker| !complete.contains(*acker))
         .filter_map(|acker| Some(format!("{}: {}", address(cluster, acker), doubt(acker)?)))
         .collect();
     let accepted = usize::from(is_injected(Mutant::OneAckerTooFewRevoked));

@@ -1,15 +1,22 @@
 //! The tables of the rules that repair the topology or do routine work on servers.
 
-use super::{NOTHING, Table, world::World};
+use super::{
+    NOTHING, Table,
+    world::{World, primary_gtids},
+};
 use crate::{
     analysis::Code,
     replicated::{
         Ending, StepRecord,
-        recovery::{Revoked, StepResult, Undo},
+        recovery::{PassedOver, Revoked, StepResult, Undo},
         state::Rule,
     },
     samples::{self, id},
-    structure::rejoin_tasks::RejoinTaskStage,
+    structure::{
+        MemberState,
+        rejoin_tasks::{RejoinTask, RejoinTaskStage},
+        starts::{PrimaryRun, WriteMode},
+    },
 };
 use quorate_model::{
     facts::Receiver,
@@ -54,6 +61,15 @@ fn receiver_stopped_after(w: &mut World, result: StepResult) {
     w.facts(2).channels[0].receiver = Receiver::Stopped;
 }
 
+/// Stops the applier of server 2 at a transaction that a start makes MariaDB fetch again.
+fn failed_applier_on_mariadb(w: &mut World) {
+    w.cluster().flavor = Flavor::MariaDb;
+    let channel = &mut w.facts(2).channels[0];
+    (channel.applier_running, channel.applier_error) = (false, Some((1062, "duplicate".into())));
+    channel.received = primary_gtids(11);
+    w.facts(1).executed = primary_gtids(11);
+}
+
 /// Records servers 1 and 2 as the desired co-primary pair.
 fn paired(w: &mut World) {
     w.cluster().desired.pair = Some([id(2), id(1)]);
@@ -81,16 +97,53 @@ fn old_channel(w: &mut World) {
     w.facts(1).channels = vec![samples::channel(Flavor::MySql, 3)];
 }
 
+/// Records a recovery that failed after it had chosen server 2, which is back and fenced. The primary is read-only.
+pub fn failed_promotion(w: &mut World) {
+    rolled_back(w);
+    let recovery = w.state.recoveries.get_mut(&5).unwrap();
+    (recovery.ending, recovery.left_behind) = (Some(Ending::Failed), Vec::new());
+    w.member(2).state = MemberState::Replaced;
+    w.state.orders.insert(7, RejoinTask { epoch: 2, ..samples::order(2) });
+    w.set_read_only(1, true);
+    w.cluster().starts.primary =
+        Some(PrimaryRun { epoch: 2, started_at_s: 1, mode: WriteMode::RestartedReadOnly });
+    w.peer_problems.insert((Code::ReadOnlyPrimary, id(1)));
+}
+
+/// Gives server `n` a write of the failed candidate.
+pub fn with_candidates_write(w: &mut World, n: u32) {
+    w.facts(n).executed.merge(&samples::set(&format!("{}:1", id(2))));
+}
+
+/// Kills server 3, which may have acknowledged the writes of the failed candidate.
+fn acker_of_failed_promotion_down(w: &mut World) {
+    failed_promotion(w);
+    with_candidates_write(w, 2);
+    let acker = Revoked { target: samples::member(Flavor::MySql, 3).target(), channel: String::new() };
+    w.state.recoveries.get_mut(&5).unwrap().decision.as_mut().unwrap().ackers = vec![acker];
+    w.kill(3);
+}
+
+/// Records two changes of the primary since server 2 replicated from server 3, which has not returned.
+fn below_earlier_primary(w: &mut World) {
+    w.cluster().epoch = 3;
+    w.member(3).state = MemberState::Replaced;
+    w.state.orders.insert(7, samples::order(3));
+    w.follow(2, 3);
+}
+
 #[rustfmt::skip]
 pub const TABLES: &[Table] = &[
     ("order a replica to follow the new primary", &[
         ("a failover left it behind", |w| { w.after_failover().left_behind = vec![(id(2), "down".into())]; w.follow(2, 3); }, "LeftBehind"),
         ("a rollback left it behind", rolled_back, "LeftBehind"),
+        ("its source was replaced two primaries ago", below_earlier_primary, "LeftBehind"),
         ("a rollback left it behind, and the primary is down", |w| { rolled_back(w); w.kill(1); }, NOTHING),
         ("it follows the new primary already", |w| w.after_failover().left_behind = vec![(id(2), "down".into())], NOTHING),
     ]),
     ("start a receiver that a recovery left stopped", &[
         ("the rollback could not reach it", |w| receiver_stopped_after(w, StepResult::Failed), "StartOperation"),
+        ("MariaDB's applier has failed", |w| { receiver_stopped_after(w, StepResult::Failed); failed_applier_on_mariadb(w) }, "StartOperation"),
         ("it was stopped after the rollback", |w| receiver_stopped_after(w, StepResult::Done), NOTHING),
         ("it is in downtime", |w| { receiver_stopped_after(w, StepResult::Failed); w.downtime(2) }, NOTHING),
         ("the primary is down", |w| { receiver_stopped_after(w, StepResult::Failed); w.kill(1) }, NOTHING),
@@ -99,6 +152,20 @@ pub const TABLES: &[Table] = &[
         ("it is fenced", |w| drop(w.state.orders.insert(7, samples::order(3))), "Rejoin"),
         ("it is not fenced yet", |w| w.state.orders.entry(7).or_insert(samples::order(3)).stage = RejoinTaskStage::Waiting, NOTHING),
         ("policy forbids it", |w| { w.state.orders.insert(7, samples::order(3)); w.state.policy.rejoin = false; }, NOTHING),
+    ]),
+    ("resume a promotion that has failed", &[
+        ("the candidate has written", |w| { failed_promotion(w); with_candidates_write(w, 2) }, "Switchover"),
+        ("it has lost a write that a replica has", |w| {
+            failed_promotion(w); with_candidates_write(w, 2);
+            w.facts(3).executed.merge(&samples::set(&format!("{}:1-2", id(2))));
+        }, "db3:3306 has"),
+        ("its acker is down, and it does not sync", |w| { acker_of_failed_promotion_down(w); w.facts(2).durability = Some((0, 2)) }, "db3:3306 is unreachable"),
+        ("its acker is down, and it syncs", |w| { acker_of_failed_promotion_down(w); w.facts(2).durability = Some((1, 1)) }, "Switchover"),
+        ("it has not, so it rejoins", failed_promotion, NOTHING),
+        ("it has not, and may not rejoin", |w| { failed_promotion(w); w.state.policy.rejoin = false }, "Switchover"),
+        ("both have written", |w| { failed_promotion(w); with_candidates_write(w, 2); w.facts(1).executed = primary_gtids(11) }, NOTHING),
+        ("the primary was opened by hand", |w| { failed_promotion(w); with_candidates_write(w, 2); w.set_read_only(1, false) }, NOTHING),
+        ("the upgrade is held", |w| { failed_promotion(w); with_candidates_write(w, 2); w.state.feature_level = samples::older_level(11) }, NOTHING),
     ]),
     ("move the replicas of a dead source", &[
         ("a majority sees it", dead_source, "db2:3306 is dead: give its replica another source"),
@@ -114,6 +181,7 @@ pub const TABLES: &[Table] = &[
     ("restart a replica of a binlog server", &[("it gets nothing", |w| w.history.starved.push((id(3), id(2))), "sends it nothing")]),
     ("switch over to the preferred server", &[
         ("it has caught up", preferred, "Switchover"),
+        ("the failover gave it up", |w| { preferred(w); w.after_failover().passed_over = vec![PassedOver { server: id(2), why: String::new() }] }, NOTHING),
         ("it lags", |w| { preferred(w); w.facts(2).channels[0].lag_s = Some(9); }, NOTHING),
     ]),
     ("kill the sessions of earlier leaders", &[("a term begins", |_| {}, "KillPredecessors")]),
@@ -124,6 +192,16 @@ pub const TABLES: &[Table] = &[
     ("remove the primary's leftover channel", &[
         ("it is stopped", |w| { old_channel(w); w.facts(1).channels[0].receiver = Receiver::Stopped; }, "Detach"),
         ("it runs", old_channel, NOTHING),
+        ("an operator is setting it up", |w| {
+            w.after_failover();
+            w.facts(1).channels = vec![samples::channel(Flavor::MySql, 2)];
+            w.facts(1).channels[0].receiver = Receiver::Stopped;
+        }, NOTHING),
+        ("it runs from a quarantined server, after `set-primary`", |w| {
+            w.cluster().epoch = 2;
+            w.facts(1).channels = vec![samples::channel(Flavor::MySql, 3)];
+            w.member(3).state = MemberState::Quarantined { errant: String::new(), why: String::new() };
+        }, "Detach"),
     ]),
     ("write the ownership marker", &[
         ("there is none", |w| w.facts(1).claims = Some(Vec::new()), "Mark { claim: Some"),

@@ -2,6 +2,7 @@
 
 use super::{
     NOTHING, Table,
+    repairs::{failed_promotion, with_candidates_write},
     world::{World, primary_gtids},
 };
 use crate::{
@@ -47,6 +48,13 @@ fn crashed(w: &mut World) {
     w.cluster().starts.primary =
         Some(PrimaryRun { epoch: 1, started_at_s: 500, mode: WriteMode::RestartedReadOnly });
     w.peer_problems.insert((Code::ReadOnlyPrimary, id(1)));
+}
+
+/// Records that the candidate of a failed recovery has rejoined.
+fn rejoined_candidate(w: &mut World) {
+    failed_promotion(w);
+    w.member(2).state = MemberState::Normal;
+    w.state.orders.clear();
 }
 
 /// Kills server 2, and restarts server 3 with the replica side off.
@@ -132,6 +140,9 @@ pub const TABLES: &[Table] = &[
         }, "timeout_ms: 500"),
     ]),
     ("restore semi-sync on replicas", &[
+        ("no failover could use its copy", |w| w.facts(3).channels[0].filtered = true, "disable the replica side of semi-sync on db3"),
+        ("it has two sources", |w| w.member(3).channels = 2, "disable the replica side of semi-sync on db3"),
+        ("but the other acker is down", |w| { w.facts(3).channels[0].filtered = true; w.kill(2) }, NOTHING),
         ("a restart switched it off", |w| w.disable_acks(3), "enable the replica side of semi-sync on db3"),
         ("it is enabled but not in effect", |w| w.semi_sync_of(3).replica_status = Some(false), "on db3"),
         ("policy chooses the ackers", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::Exact; }, NOTHING),
@@ -214,6 +225,9 @@ pub const TABLES: &[Table] = &[
             w.state.policy.on_read_only_primary = OnReadOnlyPrimary::Open;
         }, "ReadOnly { on: false }"),
         ("a replica holds more", |w| { crashed(w); w.facts(2).executed = primary_gtids(11); }, "lost transactions"),
+        ("a failed candidate has not been compared", failed_promotion, "may hold later writes"),
+        ("it has rejoined", rejoined_candidate, "ReadOnly { on: false }"),
+        ("a replica has one of its writes", |w| { rejoined_candidate(w); with_candidates_write(w, 3) }, "candidate of a failed recovery wrote"),
         ("another server is writable", |w| { crashed(w); w.set_read_only(2, false); }, "db2:3306 is writable"),
         ("an acker went down with a primary that does not sync", |w| { crashed(w); w.kill(3); w.facts(1).durability = Some((0, 2)); }, "may hold a write"),
         ("the acker was down before", |w| {

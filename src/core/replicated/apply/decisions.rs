@@ -33,9 +33,11 @@ impl State {
             return Err(Refusal::Invalid("the candidate is the old primary".into()));
         }
         // P11: a server whose identity changed is not a candidate until an operator confirms it. Nor is a
-        // quarantined or replaced one.
-        match cluster.members[&decision.candidate.server].state {
+        // quarantined or replaced one, unless its own promotion is resumed.
+        let candidate = &cluster.members[&decision.candidate.server];
+        match candidate.state {
             MemberState::Normal => Ok(()),
+            _ if self.unfinished_promotion(cluster, candidate).is_some() => Ok(()),
             _ if is_injected(Mutant::ChangedServerPromoted) => Ok(()),
             ref state => Err(Refusal::Invalid(format!("the candidate is not in service: {state:?}"))),
         }

@@ -14,10 +14,10 @@ use crate::{
         command::StartRecovery,
         index::RecordKind,
         recovery::{Decision, Ending, PassedOver, Phase, Recovery, RecoveryKind, StepRecord, Waiver},
-        state::{Cooldown, DESIRED_STATE_LEVEL, State},
+        state::{Cooldown, DESIRED_STATE_LEVEL, READINESS_LEVEL, RESUME_LEVEL, State},
     },
     structure::{
-        Durability, MemberState,
+        Cluster, Durability, MemberState,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
 };
@@ -202,8 +202,8 @@ impl State {
     }
 
     /// Replaces the decision before the point of no return, provided that this loses no further data. A
-    /// candidate that was passed over is never chosen again. After a failed catch-up no candidate is passed
-    /// over, so the same one may be chosen.
+    /// candidate that was passed over is never chosen again. The same one may stay if its catch-up has failed,
+    /// or if it gets other ackers.
     pub(super) fn next_candidate(
         &mut self,
         context: &mut Context<'_>,
@@ -211,6 +211,7 @@ impl State {
         why: &str,
         decision: &Decision,
     ) -> Result<Applied, Refusal> {
+        let may_change_ackers = self.feature_level >= RESUME_LEVEL;
         let recovery = self.owned_mut(context, id)?;
         if recovery.phase != Phase::Decided
             || recovery.undo.is_some()
@@ -222,7 +223,8 @@ impl State {
         let was_passed_over = |server: &ServerId| recovery.passed_over.iter().any(|p| &p.server == server);
         let chosen = &decision.candidate.server;
         let donor_failed = decision.abandons_catch_up_of(&before);
-        if chosen == &before.candidate.server && !donor_failed || was_passed_over(chosen) {
+        let ackers_failed = may_change_ackers && decision.changes_ackers_of(&before);
+        if chosen == &before.candidate.server && !donor_failed && !ackers_failed || was_passed_over(chosen) {
             return Err(Refusal::Invalid(format!(
                 "{} was already passed over as a candidate",
                 decision.candidate.address
@@ -244,6 +246,8 @@ impl State {
         let address = before.candidate.address.to_string();
         let text = if donor_failed {
             format!("choosing the candidate again: {why}")
+        } else if ackers_failed {
+            format!("choosing the semi-sync replicas again: {why}")
         } else {
             let passed = PassedOver { server: before.candidate.server.clone(), why: why.to_owned() };
             self.owned_mut(context, id)?.passed_over.push(passed);
@@ -251,6 +255,7 @@ impl State {
         };
         self.audit(context, EventKind::Decided, Some(&cluster), Some(address), Some(id), text);
         self.record_decision(context, id, decision)?;
+        self.fence_unfinished_again(context, id);
         Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
@@ -324,6 +329,8 @@ impl State {
         let loss = recovery.loss_summary().unwrap_or_default();
         let new = decision.candidate.clone();
         self.restart_rejoins(&cluster_id);
+        let stays_read_only = self.feature_level >= READINESS_LEVEL
+            && self.clusters.get(&cluster_id).is_some_and(Cluster::is_read_only_by_request);
         let cluster = self.cluster_mut(&cluster_id)?;
         cluster.primary = Some(new.server.clone());
         cluster.epoch += 1;
@@ -355,7 +362,9 @@ impl State {
             self.add_rejoin_task(task);
         }
         let address = new.address.to_string();
-        let text = format!("{address} is the primary and accepts writes; {loss}");
+        let mode =
+            if stays_read_only { "stays read-only, as an operator requested" } else { "accepts writes" };
+        let text = format!("{address} is the primary and {mode}; {loss}");
         self.audit(context, EventKind::Published, Some(&cluster_id), Some(address), Some(id), text);
         self.end_downtime(context, &cluster_id, &new);
         if let Some(durability) = durability {
@@ -414,38 +423,6 @@ impl State {
             self.start_cooldown(context, &ended);
         }
         Ok(Applied { id: Some(id), ..Applied::default() })
-    }
-
-    /// Creates a rejoin task for the candidate of a failed recovery that may have made it writable. The first
-    /// node that reaches the candidate fences it, because the next recovery may promote another server. The
-    /// recorded primary is still the old one.
-    pub(super) fn fence_candidate(&mut self, context: &Context<'_>, id: u64) {
-        let Some(ended) = self.recoveries.get(&id).filter(|r| r.ending == Some(Ending::Failed)) else {
-            return;
-        };
-        let Some(candidate) = ended.decision.as_ref().map(|decision| decision.candidate.clone()) else {
-            return;
-        };
-        let task = RejoinTask {
-            id: context.index,
-            cluster: ended.cluster.clone(),
-            target: candidate.clone(),
-            epoch: ended.epoch,
-            recovery: id,
-            semi_sync: ended.semi_sync.is_some(),
-            stage: RejoinTaskStage::Waiting,
-            since_ms: self.log_time_ms,
-            cause: RejoinCause::Replaced,
-        };
-        let Some(cluster) = self.clusters.get_mut(&ended.cluster) else { return };
-        if cluster.primary.as_ref() == Some(&candidate.server) {
-            return;
-        }
-        if let Some(member) = cluster.members.get_mut(&candidate.server) {
-            member.state = MemberState::Replaced;
-            cluster.generation += 1;
-            self.add_rejoin_task(task);
-        }
     }
 
     fn release_recovery_lock(&mut self, ended: &Recovery, repointed: &[ServerId]) {

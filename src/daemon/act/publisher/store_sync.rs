@@ -119,7 +119,8 @@ async fn check(sender: SinkSender, id: ClusterId, failed_before: bool) -> Option
 impl SinkSender {
     /// Returns the primary of a cluster, if this store holds that cluster.
     fn primary(&self, state: &State, id: &ClusterId) -> Option<Primary> {
-        publish::primary(state.clusters.get(id).filter(|_| state.sink_covers_cluster(&self.sink, Some(id)))?)
+        let cluster = state.clusters.get(id).filter(|_| state.sink_covers_cluster(&self.sink, Some(id)))?;
+        publish::primary(cluster).filter(|_| state.primary_in_doubt(cluster).is_none())
     }
 
     /// Makes one attempt to write the current primary of a cluster. A success clears the cluster's problem.

@@ -178,7 +178,7 @@ impl Worker {
         {
             return refusal.into();
         }
-        tracing::info!(cluster = %start.cluster, "switching over to the preferred server, which has caught up");
+        tracing::info!(cluster = %start.cluster, "starting an automatic switchover");
         (self.switch_over)(start).await
     }
 

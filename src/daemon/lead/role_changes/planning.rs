@@ -10,7 +10,7 @@ use crate::{
     api::backend::{Failure, PlanView, RoleChange},
     core::{
         analysis::checks,
-        plan::{choose::DecisionInputs, manual, preview, revoked, versions},
+        plan::{choose::DecisionInputs, manual, preview, revoked, switchover},
         refusal::Refusal,
         replicated::{Decision, RecoveryKind, State, recovery::Waiver},
         step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
@@ -61,10 +61,15 @@ impl RoleChanges {
         refused_by.extend(replication_group_refusal(&cluster, &snapshot.seen));
         if request.kind == RecoveryKind::Switchover {
             let primary = snapshot.seen.observations.get(&old_primary).and_then(|seen| seen.facts.as_ref());
-            if let (Ok(decision), Some(primary), false) =
-                (&decision, primary, request.waived.contains(&Waiver::OlderReplicas))
-            {
-                refused_by.extend(versions::refusal(decision, primary, &inputs.facts));
+            if let (Ok(decision), Some(primary)) = (&decision, primary) {
+                refused_by.extend(self.node.read(|state| {
+                    switchover::refusals(
+                        (decision, &request.waived),
+                        primary,
+                        &inputs,
+                        state.policy_of(&cluster.id),
+                    )
+                }));
             }
             let candidate = decision.as_ref().ok().map(|decision| &decision.candidate.server);
             for (server, becomes_primary) in [(Some(&old_primary), false), (candidate, true)] {
@@ -336,8 +341,9 @@ fn manual_state_warnings(cluster: &Cluster, decision: &Decision) -> Vec<String> 
             .special
             .candidate_in_downtime
             .then(|| format!("the promotion ends the downtime of {candidate}")),
-        (cluster.desired.read_only_in_epoch == Some(cluster.epoch))
-            .then(|| format!("an operator has made the primary read-only; {candidate} will accept writes for a moment, and is then made read-only too")),
+        cluster.is_read_only_by_request().then(|| {
+            format!("an operator has made the primary read-only, so {candidate} stays read-only too")
+        }),
     ];
     left_alone.chain(overridden.into_iter().flatten()).collect()
 }

@@ -141,7 +141,9 @@ fn fail_over_again(world: &mut World, server: &ServerId, source: Option<ServerId
     let Outcome::Done { id: next, .. } = outcome else { panic!("{outcome:?}") };
     world.machine =
         PromotionMachine::new(world.state.recoveries[&next].clone(), Policy::default(), world.now_ms);
-    world.facts.remove(server);
+    for action in ["stop_receiver", "point"] {
+        world.ends.insert((action, server.clone()), StepEnd::Refused { why: "it is down".into() });
+    }
     assert!(world.run(false));
 }
 
@@ -163,6 +165,7 @@ fn an_acker_that_stayed_with_a_failed_candidate_rejoins_after_the_next_recovery(
     }
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Failed));
+    world.ends.insert(("stop_receiver", id(2)), StepEnd::Refused { why: "it is down".into() });
     fail_over_again(&mut world, &id(4), Some(id(2)));
     assert_eq!(to_rejoin(&world), [id(4)]);
 }

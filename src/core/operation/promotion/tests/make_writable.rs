@@ -218,6 +218,9 @@ fn switchover_is_rolled_back_when_its_write_pause_expires() {
 fn rollback_restores_the_candidates_semi_sync_source_settings() {
     for kind in [RecoveryKind::Switchover, RecoveryKind::Failover] {
         let mut world = World::new(kind, Some((1, vec![id(2), id(3), id(4)])));
+        world.state.policy.on_too_few_ackers = quorate_model::policy::TooFewAckers::Refuse;
+        // No other candidate can take over.
+        world.facts.insert(id(2), facts(2, &format!("{OLD}:1-11"), &format!("{OLD}:1-11")));
         for n in [3, 4] {
             world.ends.insert(("point", id(n)), refused("it cannot connect"));
         }

@@ -7,7 +7,7 @@ use crate::{
     plan::{
         acker_placement,
         arrange::{ClusterTopology, Plan, TopologyEntry},
-        manual,
+        guard::{self, Chosen, Use},
     },
     refusal::Refusal,
     replicated::{Job, JobKind, State},
@@ -51,11 +51,14 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
     }
 
     fn select(state: &State, topology: &'b ClusterTopology<'a>, include: impl Fn(&ServerId) -> bool) -> Self {
+        let may_acknowledge = |replica: &TopologyEntry<'_>, chosen| {
+            guard::may(state, topology.cluster, (replica.member, replica.facts), Use::Acknowledge, chosen)
+                .is_ok()
+        };
         let is_connected = |replica: &&TopologyEntry<'_>| {
             let server = &replica.member.server;
             include(server)
-                && replica.member.state == MemberState::Normal
-                && !replica.member.is_binlog_server()
+                && may_acknowledge(replica, Chosen::ByOperator)
                 && !topology.in_work.contains(server)
                 && state.rejoin_task_of(server).is_none()
                 && replica.facts.is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
@@ -67,6 +70,7 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
             let server = &replica.member.server;
             let is_switched_off = topology.cluster.desired.ackers.get(server) == Some(&false);
             (
+                topology.is_dead_end(replica),
                 state.downtimes.contains_key(server),
                 is_switched_off,
                 state.rule_of(server),
@@ -76,9 +80,7 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
         let acknowledges =
             |replica: &&TopologyEntry<'_>| replica.facts.is_some_and(|facts| is_in_effect(&facts.semi_sync));
         let (acknowledging, mut silent): (Vec<_>, Vec<_>) = all.into_iter().partition(acknowledges);
-        silent.retain(|replica| {
-            manual::of(state, topology.cluster, &replica.member.server, replica.facts).is_none()
-        });
+        silent.retain(|replica| may_acknowledge(replica, Chosen::Automatically));
         Self { acknowledging, silent }
     }
 }

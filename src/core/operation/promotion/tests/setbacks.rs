@@ -1,0 +1,113 @@
+//! Tests of the rule that a step which has failed changes the next decision, and of the guard on each path.
+
+use super::*;
+use crate::structure::rewinds::Rewind;
+use quorate_model::policy::TooFewAckers;
+
+fn fail(world: &mut World, actions: &[&'static str], n: u32) {
+    for action in actions {
+        world.ends.insert((action, id(n)), StepEnd::Refused { why: "it does not respond".into() });
+    }
+}
+
+fn cluster(world: &mut World) -> &mut Cluster {
+    world.state.clusters.values_mut().next().unwrap()
+}
+
+fn primary(world: &World) -> Option<ServerId> {
+    world.state.clusters.values().next().unwrap().primary.clone()
+}
+
+fn up_to(n: u32, last: u32) -> ServerFacts {
+    facts(n, &format!("{OLD}:1-{last}"), &format!("{OLD}:1-{last}"))
+}
+
+#[test]
+fn too_few_ackers_applies_when_the_only_acker_cannot_be_connected() {
+    for (policy, level, is_promoted) in [
+        (TooFewAckers::PromoteUnprotected, FEATURE_LEVEL, true),
+        (TooFewAckers::Refuse, FEATURE_LEVEL, false),
+        (TooFewAckers::PromoteUnprotected, FEATURE_LEVEL - 1, false),
+    ] {
+        let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
+        (world.state.policy.on_too_few_ackers, world.state.feature_level) = (policy, level);
+        world.facts.insert(id(2), up_to(2, 11));
+        fail(&mut world, &["point"], 3);
+        assert!(world.run(false));
+        assert_eq!(primary(&world) == Some(id(2)), is_promoted, "{policy:?}: {:?}", world.trace);
+        if is_promoted {
+            assert!(world.position("disable_semi_sync_source db2") < world.position("make_writable db2"));
+            assert!(matches!(cluster(&mut world).durability, Durability::Unprotected { .. }));
+        }
+    }
+}
+
+#[test]
+fn a_candidate_that_dies_while_it_applies_is_replaced_at_once() {
+    for semi_sync in [None, Some((1, vec![id(2), id(3), id(4)]))] {
+        let mut world = World::new(RecoveryKind::Failover, semi_sync);
+        fail(&mut world, &["drain", "read_facts", "point"], 2);
+        let effects = world.feed(Event::Begin { resumed: false });
+        world.settle(effects);
+        world.wait(1_000);
+        assert_eq!(primary(&world), Some(id(3)), "{:?}", world.trace);
+    }
+}
+
+#[test]
+fn only_what_an_acker_has_forbids_a_failover() {
+    for (ackers, ending) in [([2, 3], Ending::Succeeded), ([2, 4], Ending::Cancelled)] {
+        let mut world = World::new(RecoveryKind::Failover, Some((1, ackers.map(id).into())));
+        world.facts.insert(id(4), ServerFacts { log_replica_updates: false, ..up_to(4, 11) });
+        assert!(world.run(false));
+        assert_eq!(world.recovery().ending, Some(ending), "{}", world.recovery().reason);
+    }
+}
+
+#[test]
+fn a_candidate_whose_format_stops_the_other_replicas_comes_last() {
+    let mut world = World::new(RecoveryKind::Failover, None);
+    for (n, format) in [(2, "ROW"), (3, "STATEMENT"), (4, "STATEMENT")] {
+        world.facts.get_mut(&id(n)).unwrap().binlog_format = Some(format.into());
+    }
+    assert!(world.run(false));
+    assert_eq!(primary(&world), Some(id(3)));
+}
+
+#[test]
+fn the_successor_of_a_primary_that_is_read_only_by_request_never_opens() {
+    for kind in [RecoveryKind::Failover, RecoveryKind::Switchover] {
+        let mut world = World::new(kind, None);
+        world.applier_runs_at_stop = true;
+        cluster(&mut world).desired.read_only_in_epoch = Some(1);
+        assert!(world.run(false));
+        assert_eq!(primary(&world), Some(id(2)));
+        assert!(cluster(&mut world).is_read_only_by_request());
+        let opens = |step: &String| step.starts_with("make_writable") || step.starts_with("promote");
+        assert!(!world.trace.iter().any(opens), "{:?}", world.trace);
+    }
+}
+
+#[test]
+fn a_rollback_attaches_no_replica_across_a_rewind() {
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
+    world.state.policy.on_too_few_ackers = TooFewAckers::Refuse;
+    world.facts.insert(id(2), up_to(2, 11));
+    fail(&mut world, &["point"], 3);
+    world.dies_before = Some("begin_undo");
+    assert!(!world.run(false));
+
+    let (lost, kept) = (set(&format!("{OLD}:11")), set(&format!("{OLD}:1-10")));
+    let rewind = Rewind { lost, kept, holders: [id(2)].into(), is_accepted: false };
+    cluster(&mut world).rewinds.insert(id(1), rewind);
+    let recovery = world.recovery().id;
+    world.commit(Change::BeginUndo { recovery, why: "it is back".into(), fence_unknown: false });
+    world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
+    (world.dies_before, world.trace) = (None, Vec::new());
+    world.ends.clear();
+    assert!(world.run(true));
+    assert!(world.trace.contains(&"point db3".to_owned()), "{:?}", world.trace);
+    for step in ["point db2", "start_receiver db2"] {
+        assert!(!world.trace.contains(&step.to_owned()), "{:?}", world.trace);
+    }
+}

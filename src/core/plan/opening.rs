@@ -1,0 +1,161 @@
+//! Whether the recorded primary may become writable again: after a restart, a fence that is rolled back, or a
+//! recovery that has failed. It may if it holds every write that it or a failed candidate has taken, and no other
+//! server may take any.
+//!
+//! If the failed candidate holds more, and lacks nothing, its promotion is resumed instead ([`is_successor`]).
+
+use super::{guard, watermarks::Watermarks};
+use crate::{
+    replicated::{Decision, State},
+    structure::{Cluster, Member, MemberState, starts::WriteMode},
+};
+use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
+
+/// Why the primary must stay read-only.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("an operator has made it read-only")]
+    Requested,
+    #[error("it has lost transactions, and would reuse their GTIDs (see the problem HistoryRewritten)")]
+    Rewind,
+    #[error(
+        "recovery {recovery} failed after it may have made {candidate} writable, which may hold later writes"
+    )]
+    UnsettledCandidate { recovery: u64, candidate: Address },
+    #[error("{0} is unreachable, and may have acknowledged a write of a failed recovery's candidate")]
+    UnreadAcker(Address),
+    #[error("{0} is writable")]
+    OtherWriter(Address),
+    #[error("it lost transactions in its restart ({0}). Promote a replica: quorate failover --waive verdict")]
+    LostOwnWrites(GtidSet),
+    #[error("{holder} has {missing}, which the candidate of a failed recovery wrote")]
+    LacksCandidatesWrites { holder: Address, missing: GtidSet },
+}
+
+/// Checks what the log shows. `is_compared` says whether the caller compares a failed candidate with the primary.
+fn check_record(
+    state: &State,
+    cluster: &Cluster,
+    is_compared: impl Fn(&Member) -> bool,
+) -> Result<(), Obstacle> {
+    if cluster.is_read_only_by_request() {
+        return Err(Obstacle::Requested);
+    }
+    let rewind = cluster.primary.as_ref().and_then(|primary| cluster.rewinds.get(primary));
+    if rewind.is_some_and(|rewind| !rewind.is_accepted) {
+        return Err(Obstacle::Rewind);
+    }
+    // Only GTIDs can show that a candidate has nothing that the primary lacks. An operator can forget it instead.
+    let is_settled = |decision: &Decision| {
+        let member = cluster.members.get(&decision.candidate.server);
+        decision.special.by_position.is_none()
+            && member.is_none_or(|member| match &member.state {
+                MemberState::Normal => true,
+                MemberState::Quarantined { errant, .. } => errant.is_empty(),
+                MemberState::Replaced => is_compared(member),
+                MemberState::Changed { .. } => false,
+            })
+    };
+    match state.failed_promotions(cluster).find(|(_, decision)| !is_settled(decision)) {
+        Some((recovery, decision)) => Err(Obstacle::UnsettledCandidate {
+            recovery: recovery.id,
+            candidate: decision.candidate.address.clone(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Checks the log and the readings. `read` returns the fresh facts of a member.
+pub(crate) fn check<'a>(
+    state: &State,
+    cluster: &Cluster,
+    (primary, facts): (&Member, &ServerFacts),
+    read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
+    watermarks: &Watermarks,
+) -> Result<(), Obstacle> {
+    // Where servers rejoin, that comes first, because it also brings the ackers back.
+    check_record(state, cluster, |candidate| {
+        !state.policy_of(&cluster.id).rejoin
+            && state.is_fence_settled(candidate)
+            && read(&candidate.server).is_some()
+    })?;
+    let others = cluster.members.values().filter(|member| member.server != primary.server);
+    let others: Vec<_> = others.filter_map(|member| Some((member, read(&member.server)?))).collect();
+    if let Some((writer, _)) = others.iter().find(|(_, other)| other.writable()) {
+        return Err(Obstacle::OtherWriter(writer.address.clone()));
+    }
+    // An operator has accepted the loss of what the holders of a rewind have.
+    let counts = |server: &ServerId| guard::shares_history(cluster, (server, None), &primary.server).is_ok();
+    let mut written = GtidSet::empty(cluster.flavor);
+    for (_, watermark) in watermarks.iter().filter(|(server, _)| counts(server)) {
+        written.merge(&watermark.held.written_by(&primary.identity));
+    }
+    for (_, other) in others.iter().filter(|(member, _)| counts(&member.server)) {
+        written.merge(&other.executed_or_received().written_by(&primary.identity));
+    }
+    if !facts.executed.contains(&written) {
+        return Err(Obstacle::LostOwnWrites(written.subtract(&facts.executed)));
+    }
+    check_candidates_writes(state, cluster, (primary, facts), read, watermarks)
+}
+
+/// Checks that the server which is about to become writable has all that the candidates of failed recoveries wrote.
+pub(crate) fn check_candidates_writes<'a>(
+    state: &State,
+    cluster: &Cluster,
+    (member, facts): (&Member, &ServerFacts),
+    read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
+    watermarks: &Watermarks,
+) -> Result<(), Obstacle> {
+    for (_, Decision { candidate, ackers, .. }) in state.failed_promotions(cluster) {
+        let kept_its_own = candidate.server == member.server && facts.syncs_every_commit();
+        let is_unread = |server| cluster.members.contains_key(server) && read(server).is_none();
+        if let Some(acker) = ackers.iter().find(|acker| !kept_its_own && is_unread(&acker.target.server)) {
+            return Err(Obstacle::UnreadAcker(acker.target.address.clone()));
+        }
+        for holder in cluster.members.values() {
+            let seen = watermarks.get(&holder.server).map(|watermark| watermark.held.clone());
+            let Some(held) = read(&holder.server).map(ServerFacts::executed_or_received).or(seen) else {
+                continue;
+            };
+            let missing = held.written_by(&candidate.identity).subtract(&facts.executed);
+            if !missing.is_empty() {
+                return Err(Obstacle::LacksCandidatesWrites { holder: holder.address.clone(), missing });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a rollback may undo its fence of the old primary. A primary that was writable when the recovery
+/// began was so by an operator's decision, or by these rules, and gets that back.
+pub(crate) fn may_unfence(state: &State, cluster: &Cluster) -> bool {
+    let is_in_downtime =
+        cluster.primary.as_ref().is_some_and(|primary| state.downtimes.contains_key(primary));
+    match cluster.primary_run().map_or(WriteMode::Writable, |run| run.mode) {
+        WriteMode::Writable => !cluster.is_read_only_by_request(),
+        WriteMode::SetReadOnly if is_in_downtime => false,
+        WriteMode::SetReadOnly | WriteMode::RestartedReadOnly => {
+            cluster.unresolved_rewind().is_none() && check_record(state, cluster, |_| false).is_ok()
+        }
+    }
+}
+
+/// Returns whether the candidate of an unfinished promotion should replace the primary. It must have everything that
+/// the primary has, which has been read-only since. If it has taken no writes either, it rejoins instead, where policy
+/// allows that.
+pub(crate) fn is_successor(
+    state: &State,
+    cluster: &Cluster,
+    (member, facts): (&Member, &ServerFacts),
+    primary: &ServerFacts,
+) -> bool {
+    state.unfinished_promotion(cluster, member).is_some()
+        && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
+        && cluster.unresolved_rewind().is_none()
+        && primary.read_only
+        && facts.read_only
+        && facts.executed.contains(&primary.executed.written_by(&primary.identity))
+        && !(state.policy_of(&cluster.id).rejoin
+            && primary.executed.contains(&facts.executed.written_by(&facts.identity)))
+}

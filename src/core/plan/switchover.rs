@@ -1,0 +1,162 @@
+//! Refuses a switchover before it pauses writes, if the readings show that it would be rolled back or would leave
+//! replicas unable to replicate. A failover has no such choice.
+
+use super::{
+    applied::is_applied,
+    choose::DecisionInputs,
+    compatibility::{self, Incompatibility},
+};
+use crate::{
+    refusal::Refusal,
+    replicated::{Decision, recovery::Waiver},
+};
+use quorate_model::{facts::ServerFacts, policy::Policy};
+
+/// Returns the reasons not to start. `inputs` has the facts of the candidate and of its siblings.
+pub fn refusals(
+    (decision, waived): (&Decision, &[Waiver]),
+    primary: &ServerFacts,
+    inputs: &DecisionInputs,
+    policy: &Policy,
+) -> Vec<Refusal> {
+    let Some(candidate) = inputs.facts.get(&decision.candidate.server) else { return Vec::new() };
+    let older = older_replicas(decision, (primary, candidate), inputs);
+    let reasons = [
+        lag(decision, candidate, inputs, policy),
+        stopped_replicas(decision, (primary, candidate), inputs),
+        older.filter(|_| !waived.contains(&Waiver::OlderReplicas)),
+    ];
+    reasons.into_iter().flatten().map(Refusal::Invalid).collect()
+}
+
+/// A server also reports lag just after it has applied an old transaction, so it must have relay log left.
+fn lag(
+    decision: &Decision,
+    candidate: &ServerFacts,
+    inputs: &DecisionInputs,
+    policy: &Policy,
+) -> Option<String> {
+    let channel = candidate.channel(&decision.channel).filter(|channel| !is_applied(candidate, channel))?;
+    let lag_s = inputs.lags.get(&decision.candidate.server).copied().or(channel.lag_s)?;
+    (lag_s.saturating_mul(1_000) > policy.switchover_pause_ms).then(|| {
+        format!(
+            "{} lags by {lag_s} s, and writes may pause for only {} ms (switchover_pause_ms). Wait until it has \
+             caught up, or choose another replica",
+            decision.candidate.address, policy.switchover_pause_ms
+        )
+    })
+}
+
+/// A replica that cannot replicate from the present primary either does not count.
+fn stopped_replicas(
+    decision: &Decision,
+    (primary, candidate): (&ServerFacts, &ServerFacts),
+    inputs: &DecisionInputs,
+) -> Option<String> {
+    decision.siblings.iter().find_map(|sibling| {
+        let facts = inputs.facts.get(&sibling.target.server);
+        let working = facts.filter(|facts| compatibility::certain_failure(facts, primary).is_none())?;
+        let why = compatibility::certain_failure(working, candidate)?;
+        Some(format!(
+            "{} could not replicate from {}: {why}",
+            sibling.target.address, decision.candidate.address
+        ))
+    })
+}
+
+/// The old primary does not count, because a rolling upgrade always leaves it for last.
+fn older_replicas(
+    decision: &Decision,
+    (primary, candidate): (&ServerFacts, &ServerFacts),
+    inputs: &DecisionInputs,
+) -> Option<String> {
+    let is_older = |facts: &&ServerFacts| {
+        matches!(compatibility::check(facts, candidate), Err(Incompatibility::OlderVersion { .. }))
+    };
+    let older = decision.siblings.iter().filter_map(|sibling| {
+        let facts = inputs.facts.get(&sibling.target.server).filter(is_older)?;
+        Some(format!("{} ({})", sibling.target.address, facts.version.text))
+    });
+    let older = older.collect::<Vec<_>>().join(", ");
+    (is_older(&primary) && !older.is_empty()).then(|| {
+        format!(
+            "{} runs {}, and these replicas of an older major version may not be able to replicate from it: {older}. \
+             Upgrade them first, or pass --waive older-replicas",
+            decision.candidate.address, candidate.version.text
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        plan::readiness::{fixture::Fixture, predicted_decision},
+        samples,
+    };
+    use quorate_model::server::Flavor;
+
+    /// Returns the refusals after `change` has edited the primary, the candidate and its sibling.
+    fn refused(change: impl Fn([&mut ServerFacts; 3])) -> String {
+        let mut fixture = Fixture::new(Flavor::MySql, 3);
+        let decision =
+            predicted_decision(&fixture.state, fixture.cluster(), &fixture.probes).unwrap().unwrap();
+        let mut servers = [2; 3].map(|n| fixture.facts(n).clone());
+        change(servers.each_mut());
+        let [primary, candidate, sibling] = servers;
+        let facts = [
+            (decision.candidate.server.clone(), candidate),
+            (decision.siblings[0].target.server.clone(), sibling),
+        ];
+        let inputs = DecisionInputs { facts: facts.into(), ..DecisionInputs::default() };
+        refusals((&decision, &[]), &primary, &inputs, &Policy::default())
+            .iter()
+            .map(Refusal::to_string)
+            .collect()
+    }
+
+    #[test]
+    fn only_a_candidate_that_is_newer_than_the_primary_and_a_sibling_is_refused() {
+        for (minors, is_refused) in
+            [([0, 4, 0], true), ([0, 4, 4], false), ([4, 4, 0], false), ([0, 0, 4], false)]
+        {
+            let why = refused(|servers| {
+                servers
+                    .into_iter()
+                    .zip(minors)
+                    .for_each(|(facts, minor)| facts.version.number = (8, minor, 1));
+            });
+            assert_eq!(why.contains("older major version"), is_refused, "{minors:?}");
+        }
+    }
+
+    #[test]
+    fn a_candidate_that_cannot_catch_up_within_the_pause_is_refused() {
+        for (lag_s, has_relay_log, is_refused) in [(3, true, true), (2, true, false), (60, false, false)] {
+            let why = refused(|[_, candidate, _]| {
+                candidate.channels[0].lag_s = Some(lag_s);
+                if has_relay_log {
+                    candidate.channels[0].received = samples::set(&format!("{}:1-9000", samples::id(1)));
+                }
+            });
+            assert_eq!(why.contains("lags by"), is_refused, "{lag_s} s: {why}");
+        }
+    }
+
+    #[test]
+    fn a_candidate_whose_format_a_sibling_cannot_log_is_refused() {
+        for (formats, is_refused) in [
+            (["STATEMENT", "ROW", "STATEMENT"], true),
+            (["MIXED", "ROW", "MIXED"], false),
+            (["ROW", "ROW", "STATEMENT"], false),
+        ] {
+            let why = refused(|servers| {
+                servers
+                    .into_iter()
+                    .zip(formats)
+                    .for_each(|(facts, format)| facts.binlog_format = Some(format.into()));
+            });
+            assert_eq!(why.contains("binlog_format"), is_refused, "{formats:?}: {why}");
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Unfinished promotions. A recovery that fails past its point of no return leaves the old primary on record, and a
+//! candidate that may have taken writes. That candidate is out of service until it has been compared with the primary,
+//! or until another recovery promotes it after all.
+
+use super::{Decision, Ending, Recovery, State, recovery::Revoked, state::RESUME_LEVEL};
+use crate::structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinTaskStage};
+
+impl State {
+    /// Returns the recoveries that have failed under the current primary, each with its decision, oldest first.
+    pub(crate) fn failed_promotions<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+    ) -> impl DoubleEndedIterator<Item = (&'a Recovery, &'a Decision)> {
+        self.recoveries_of(&cluster.id)
+            .filter(|recovery| recovery.epoch == cluster.epoch && recovery.ending == Some(Ending::Failed))
+            .filter_map(|recovery| Some((recovery, recovery.decision.as_ref()?)))
+    }
+
+    /// Returns the decision that chose `member`, if that promotion can still be resumed. One by binlog position
+    /// cannot, because only GTIDs show what the member has written.
+    pub(crate) fn unfinished_promotion<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        member: &Member,
+    ) -> Option<&'a Decision> {
+        if self.feature_level < RESUME_LEVEL || member.state != MemberState::Replaced {
+            return None;
+        }
+        let mut decisions = self.failed_promotions(cluster).map(|(_, decision)| decision);
+        let decision = decisions.rfind(|decision| decision.candidate.server == member.server)?;
+        decision.special.by_position.is_none().then_some(decision)
+    }
+
+    /// Returns whether no fence of `member` is due. A recovery that chooses the member removes its rejoin task.
+    pub(crate) fn is_fence_settled(&self, member: &Member) -> bool {
+        self.rejoin_task_of(&member.server).is_none_or(|task| task.stage == RejoinTaskStage::Fenced)
+    }
+
+    /// Adds to the replicas that a recovery reads the candidates of unfinished promotions, and the ackers that
+    /// still replicate from them.
+    pub(crate) fn add_unfinished(&self, cluster: &Cluster, revoked: &mut Vec<Revoked>) {
+        let is_unfinished = |member: &&Member| self.unfinished_promotion(cluster, member).is_some();
+        for candidate in cluster.members.values().filter(is_unfinished) {
+            let ackers = cluster
+                .replicas_of(&candidate.server)
+                .filter(|replica| self.was_acker_of_failed_promotion(cluster, replica));
+            for member in ackers.chain([candidate]) {
+                if revoked.iter().all(|listed| listed.target.server != member.server) {
+                    revoked.push(Revoked { target: member.target(), channel: member.channel.clone() });
+                }
+            }
+        }
+    }
+
+    /// Returns whether a failed recovery has put a replica in service below its present source.
+    pub(crate) fn was_acker_of_failed_promotion(&self, cluster: &Cluster, replica: &Member) -> bool {
+        replica.state == MemberState::Normal
+            && replica.channels == 1
+            && self.failed_promotions(cluster).any(|(_, decision)| {
+                replica.source.as_ref() == Some(&decision.candidate.server)
+                    && decision.moves_early(&replica.server)
+            })
+    }
+}
