@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::{
         plan::arrange::{Edges, MoveRequest, move_request, orphans, plan},
-        replicated::State,
+        replicated::{Ending, Recovery, State},
         samples::{self, id},
         structure::Suspension,
     };
@@ -116,6 +116,28 @@ mod tests {
         assert_eq!(relocated(&[1, 2, 3, 2], &[2]), [1], "neither the server above nor its other replica");
         // No eligible server is outside downtime, so one in downtime is used.
         assert_eq!(relocated(&[1, 1, 3], &[1, 2, 3]), [2], "no other server will do");
+    }
+
+    #[test]
+    fn a_drain_passes_over_a_dead_replica_only_if_it_will_be_repointed_on_its_return() {
+        for was_left_behind in [false, true] {
+            let mut cluster = samples::cluster(Flavor::MySql, 3);
+            cluster.epoch = 2;
+            cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
+            let facts = (1..=2).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
+            let switchover = Recovery {
+                id: 5,
+                old_primary: samples::member(Flavor::MySql, 2).target(),
+                ending: Some(Ending::Succeeded),
+                left_behind: was_left_behind.then(|| (id(3), "down".to_owned())).into_iter().collect(),
+                ..samples::recovery(Flavor::MySql)
+            };
+            let clusters = [(cluster.id.clone(), cluster.clone())].into();
+            let state = State { clusters, recoveries: [(5, switchover)].into(), ..samples::state() };
+            let topology = ClusterTopology::new(&cluster, &facts).with_state(&state);
+            let drain = MoveRequest::Drain { servers: vec![id(2)] };
+            assert_eq!(move_request::edges(&state, &topology, &drain).unwrap().0.is_empty(), was_left_behind);
+        }
     }
 
     #[test]

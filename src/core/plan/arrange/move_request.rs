@@ -5,6 +5,7 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
+    plan::placement,
     refusal::Refusal,
     replicated::{Job, JobKind, OperationStatus, State},
 };
@@ -138,9 +139,15 @@ pub fn edges(
             Ok((Edges::from([(server.clone(), above), (source, server.clone())]), description))
         }
         MoveRequest::Drain { servers } => {
+            // A replica that the switchover could not reach is pointed at the new primary when it returns.
+            let follows_later = |entry: &TopologyEntry<'_>| {
+                entry.facts.is_none()
+                    && placement::why_left_behind(state, topology.cluster, entry.member).is_some()
+            };
             let all = servers
                 .iter()
                 .flat_map(|server| topology.replicas_of(server))
+                .filter(|entry| !follows_later(entry))
                 .map(|entry| &entry.member.server);
             let moved = all.filter(|replica| !servers.contains(replica));
             let edge = |replica: &ServerId| {
