@@ -140,6 +140,7 @@ pub const TABLES: &[Table] = &[
         }, "timeout_ms: 500"),
     ]),
     ("restore semi-sync on replicas", &[
+        ("it has another source than the record says", |w| { w.disable_acks(3); w.follow(3, 2); w.member(3).source = Some(id(1)) }, NOTHING),
         ("no failover could use its copy", |w| w.facts(3).channels[0].filtered = true, "disable the replica side of semi-sync on db3"),
         ("it has two sources", |w| w.member(3).channels = 2, "disable the replica side of semi-sync on db3"),
         ("but the other acker is down", |w| { w.facts(3).channels[0].filtered = true; w.kill(2) }, NOTHING),

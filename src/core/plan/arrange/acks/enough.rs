@@ -62,7 +62,13 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
                 && !topology.in_work.contains(server)
                 && state.rejoin_task_of(server).is_none()
                 && replica.facts.is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
-                && replica.cluster_channel().is_some_and(|channel| channel.receiver == Receiver::Running)
+                && replica.cluster_channel().is_some_and(|channel| {
+                    // Just after a failed recovery, the record does not show yet that its ackers have moved.
+                    let source = topology.cluster.source_of(channel);
+                    channel.receiver == Receiver::Running
+                        && source
+                            .is_none_or(|source| topology.cluster.primary.as_ref() == Some(&source.server))
+                })
         };
         let direct = topology.cluster.primary.iter().flat_map(|primary| topology.replicas_of(primary));
         let mut all: Vec<&TopologyEntry<'_>> = direct.filter(is_connected).collect();
