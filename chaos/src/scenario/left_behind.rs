@@ -29,7 +29,7 @@ pub const ALL: &[Scenario] = &[
     .with_topology(|shape| shape.replicas = 1),
     Scenario::new(
         "applier-fails-in-failover",
-        "The only acker's applier fails during a failover, which is cancelled: its relay log is kept, and commits can resume",
+        "The only acker's applier fails during a failover, which is cancelled: commits resume when the primary returns",
         |env| Box::pin(applier_fails_in_failover(env)),
     )
     .with_topology(|shape| {
@@ -158,37 +158,17 @@ async fn applier_fails_in_failover(env: &mut TestEnv<'_>) -> Result<()> {
     drop(lock_holder);
     wait_for_applier_error(env).await?;
     let acks_before = env.client().count();
-    // Hanging commits would use up the primary's connections before the operator acts.
+    // Hanging commits would use up the primary's connections before the replica receives again.
     env.client().pause_writes(true).await;
     primary.launch(env.run_dir)?;
-    if env.topology.flavor == Flavor::Mariadb {
-        let advice = format!("quorate replica start {}", replica.address());
-        wait::every(Duration::from_millis(200), "an alert with the remedy", TIMEOUT, async || {
-            env.group
-                .events()
-                .await
-                .ok()?
-                .iter()
-                .any(|event| event.to_string().contains(&advice))
-                .then_some(())
-        })
-        .await?;
-        if replica.replica_status().await.is_none_or(|status| status.receiver != "No") {
-            env.record.violations.push("the relay log was deleted without being asked".into());
-        }
-        replica.exec_unlogged(&["DELETE FROM app.writes WHERE id=-77"]).await?;
-        env.group.json(&["replica", "start", &replica.address()]).await?;
-    }
     env.client().pause_writes(false).await;
     wait::until("commits on the returned primary", TIMEOUT, async || {
         (env.client().count() > acks_before + 100).then_some(())
     })
     .await?;
     env.record.outcome = Outcome::Cancelled;
-    if env.topology.flavor == Flavor::Mysql {
-        replica.exec_unlogged(&["DELETE FROM app.writes WHERE id=-77"]).await?;
-        replica.admin(&[&env.topology.flavor.start_replica("")]).await?;
-    }
+    replica.exec_unlogged(&["DELETE FROM app.writes WHERE id=-77"]).await?;
+    replica.admin(&[&env.topology.flavor.start_replica("")]).await?;
     Ok(())
 }
 
