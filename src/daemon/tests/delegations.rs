@@ -124,6 +124,7 @@ async fn the_fence_is_lifted_for_the_leader_only_in_a_rollback() {
     unfence.step.action = Action::Unfence { semi_sync_acks: None, must_hold: GtidSet::empty(Flavor::MySql) };
     assert_refused(&fakes, &handler, unfence.clone(), "its removal in a rollback").await;
     assert!(matches!(fakes.commit(abort(id)), Outcome::Done { .. }));
-    handler.delegate(unfence).await;
+    // The fake server never ends this step.
+    drop(tokio::time::timeout(Duration::from_secs(1), handler.delegate(unfence)).await);
     assert_eq!(fakes.started_work().0, [format!("unfence of {id} in term 2")]);
 }

@@ -231,3 +231,18 @@ fn a_switchover_compares_a_reading_only_with_an_earlier_watermark() {
         assert_eq!(world.recovery().decision.as_ref().unwrap().candidate.server, id(promoted));
     }
 }
+
+/// Below the old primary it would acknowledge a second history.
+#[test]
+fn a_rollback_leaves_the_acker_of_a_failed_candidate_with_that_candidate() {
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+    for action in ["verify_write", "make_read_only"] {
+        world.ends.insert((action, id(2)), StepEnd::Unknown { why: "no response".into() });
+    }
+    assert!(world.run(false));
+    world.state.clusters.values_mut().for_each(|c| c.members.get_mut(&id(4)).unwrap().source = Some(id(2)));
+    let World { state, known, fencers, machine, .. } = &world;
+    let context = Context { state, known, fencers, node: 1, now_ms: world.now_ms };
+    let sources = [3, 4].map(|n| machine.original_source(&id(n), &context).source);
+    assert_eq!(sources, [1, 2].map(samples::address));
+}
