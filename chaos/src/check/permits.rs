@@ -180,15 +180,18 @@ mod tests {
     }
 
     #[test]
-    fn set_primary_authorizes_the_fence_of_the_old_primary_only() {
+    fn set_primary_authorizes_the_fence_of_the_old_primary_and_the_removal_of_the_new_ones_channel() {
         let text = format!("{C} is the primary, as an operator has declared; {B} will be fenced");
-        let fence = |server, at| {
-            let mut evidence = sent(vec![statement(server, 3, at, "SET GLOBAL super_read_only=ON")]);
+        let violations = |server, at, sql| {
+            let mut evidence = sent(vec![statement(server, 3, at, sql)]);
             let declared = Event { text: text.clone(), ..event(20, 5000.0, "alert", Some(C), None) };
             evidence.events.as_mut().unwrap().push(declared);
             violation_count(&evidence)
         };
+        let fence = |server, at| violations(server, at, "SET GLOBAL super_read_only=ON");
         assert_eq!((fence(2, 5010.0), fence(2, 4990.0), fence(3, 5010.0)), (0, 1, 1));
+        let remove = |at| violations(3, at, "STOP REPLICA; RESET REPLICA ALL");
+        assert_eq!((remove(5010.0), remove(4990.0)), (0, 1));
     }
 
     /// Returns the sample failover, taken over by node 2 at 1080 ms.

@@ -95,7 +95,18 @@ pub fn grants(
     grants.extend(reconciler::grants(evidence, events));
     grants.extend(self_demotion_grant(events));
     grants.extend(recoveries.iter().filter_map(|recovery| follow_up_grant(evidence, recovery, events)));
+    grants.extend(events.iter().filter_map(|event| declared_primary_grant(evidence, event)));
     grants
+}
+
+/// Returns the grant for removing the old channel of a primary that was named with `set-primary`.
+fn declared_primary_grant(evidence: &Evidence, event: &Event) -> Option<Grant> {
+    replaced_by_operator(event)?;
+    Some(Grant {
+        server: Some(evidence.number(event.server.as_deref()?)?),
+        only: Some(is_channel_removal),
+        ..Grant::any("the follow-up of set-primary".into(), event.time_ms, f64::INFINITY)
+    })
 }
 
 /// Returns the grant for the leader's follow-up work on a new primary: enabling scheduled events, and
