@@ -7,6 +7,7 @@ use crate::{
     net::Net,
     run_dir::RunDir,
     sql::Db,
+    sql::dialect::Positioning,
     template, wait,
 };
 use anyhow::{Context, Result};
@@ -106,9 +107,13 @@ impl Server {
 
     /// Makes this server replicate from `source` on the named channel. Other channels are left unchanged.
     pub async fn follow(&self, source: &Server, channel: &str) -> Result<()> {
-        let heartbeat = Duration::from_millis(500);
-        let change =
-            self.flavor().change_source(&source.host.ip.to_string(), source.port, heartbeat, channel);
+        self.follow_by(Positioning::Gtid, source, channel).await
+    }
+
+    /// Like [`Self::follow`], with or without GTIDs.
+    pub async fn follow_by(&self, positioning: Positioning, source: &Server, channel: &str) -> Result<()> {
+        let (host, heartbeat) = (source.host.ip.to_string(), Duration::from_millis(500));
+        let change = self.flavor().change_source_by(positioning, &host, source.port, heartbeat, channel);
         self.admin(&[&change, &self.flavor().start_replica(channel), self.flavor().set_read_only()]).await?;
         let address = source.address();
         wait::every(

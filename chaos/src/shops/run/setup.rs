@@ -39,6 +39,7 @@ const REPLICATE_WITHIN: Duration = Duration::from_secs(30);
 /// The datacenter of server 1, 2 and so on.
 const DATACENTERS: [&str; 6] = ["dc1", "dc1", "dc2", "dc3", "dc2", "dc3"];
 const SECOND_SOURCE: usize = 9;
+const NO_GTIDS: &str = "--gtid-mode=OFF";
 
 /// Starts the servers with their replication, and the nodes.
 pub async fn start<'a>(
@@ -189,7 +190,8 @@ impl Run<'_> {
         }
         for plan in &blueprint.servers {
             if plan.has_second_source {
-                self.add_second_source(&servers[plan.number - 1]).await?;
+                let has_gtids = plan.options.iter().all(|option| option != NO_GTIDS);
+                self.add_second_source(&servers[plan.number - 1], has_gtids).await?;
             }
             if plan.has_local_write {
                 self.write_locally(plan.number, true).await?;
@@ -198,13 +200,15 @@ impl Run<'_> {
         Ok(true)
     }
 
-    async fn add_second_source(&mut self, replica: &Server) -> Result<()> {
+    async fn add_second_source(&mut self, replica: &Server, has_gtids: bool) -> Result<()> {
         let domain = (replica.flavor() == Flavor::Mariadb).then_some("--gtid-domain-id=77");
-        let options = because("each source needs its own GTID domain", domain);
+        let mut options = because("each source needs its own GTID domain", domain);
+        options.extend(because("its replica has no GTIDs", (!has_gtids).then_some(NO_GTIDS)));
         let source = replica.start_standalone(self.env.run_dir, self.env.net, SECOND_SOURCE, options).await?;
         source.make_writable().await?;
         source.admin(&["CREATE DATABASE west"]).await?;
-        replica.follow(&source, "west").await?;
+        let positioning = if has_gtids { Positioning::Gtid } else { Positioning::FileAndPosition };
+        replica.follow_by(positioning, &source, "west").await?;
         self.second_source = Some(source);
         Ok(())
     }
