@@ -9,7 +9,7 @@ use crate::{
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::PromotionRule, server::ServerId};
 
-/// What a server is wanted for.
+/// The role that a caller intends to give a server.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Use<'a> {
     Promote,

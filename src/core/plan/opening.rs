@@ -11,7 +11,7 @@ use crate::{
 };
 use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
 
-/// Why the primary must stay read-only.
+/// A reason for which a server must not be made writable.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub(crate) enum Obstacle {
     #[error("an operator has made it read-only")]

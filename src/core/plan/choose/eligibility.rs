@@ -10,14 +10,14 @@ use crate::{
     mutant::{Mutant, is_injected},
     plan::{
         applied,
-        guard::{Hold, Use},
+        guard::{self, Hold, Use},
         watermarks,
     },
     replicated::{
         recovery::{Recovery, RecoveryKind},
         state::{DESIRED_STATE_LEVEL, State},
     },
-    structure::{Cluster, Member, MemberState, Target},
+    structure::{Cluster, Member, Target},
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 
@@ -71,7 +71,7 @@ pub(super) fn eligible<'a>(
         return Err(Ineligible::PassedOver(passed.why.clone()));
     }
     let facts = inputs.facts.get(&member.server);
-    if member.state == MemberState::Normal || !is_injected(Mutant::ChangedServerPromoted) {
+    if guard::in_service(member).is_ok() || !is_injected(Mutant::ChangedServerPromoted) {
         left_alone::may(state, cluster, recovery, (member, facts), Use::Promote)?;
     }
     // A recovery does not read most indirect replicas, so for these, missing facts do not mean that they are down.
