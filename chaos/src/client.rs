@@ -76,6 +76,8 @@ struct Shared {
     /// Number of the server that the main client also keeps writing to; 0 for none.
     pinned: AtomicUsize,
     paused: AtomicBool,
+    /// Whether the writers wait for a replica that lags.
+    throttled: AtomicBool,
     stop: AtomicBool,
     /// Whether the clients slow down on an overloaded machine. Timing runs keep their pace.
     has_backpressure: bool,
@@ -208,8 +210,12 @@ impl Shared {
         }
     }
 
+    fn is_paused(&self) -> bool {
+        self.is_set(&self.paused) || self.is_set(&self.throttled)
+    }
+
     fn is_suspended(&self) -> bool {
-        self.is_set(&self.paused) || self.is_set(&self.stop)
+        self.is_paused() || self.is_set(&self.stop)
     }
 
     /// Inserts one row and returns whether it was acknowledged.
@@ -245,7 +251,7 @@ async fn run_main_client(shared: Arc<Shared>, server: Arc<Server>, every: Durati
         ticks.tick().await;
         let current = shared.current.load(Ordering::Relaxed);
         let elsewhere = current != me && current != 0 && shared.pinned.load(Ordering::Relaxed) != me;
-        if elsewhere || shared.is_set(&shared.paused) {
+        if elsewhere || shared.is_paused() {
             continue;
         }
         let (from, to) = if shared.write(me, &mut db, &mut backpressure).await { (0, me) } else { (me, 0) };
@@ -259,7 +265,7 @@ async fn run_roaming_client(shared: Arc<Shared>, servers: Vec<Arc<Server>>, star
     let (mut ticks, mut backpressure) = (ticks(every), Backpressure::default());
     while !shared.is_set(&shared.stop) {
         ticks.tick().await;
-        if !shared.is_set(&shared.paused)
+        if !shared.is_paused()
             && !shared.write(servers[current].number, &mut sessions[current], &mut backpressure).await
         {
             current = (current + 1) % servers.len();
@@ -272,7 +278,7 @@ async fn run_fixed_client(shared: Arc<Shared>, server: Arc<Server>, every: Durat
     let (mut ticks, mut backpressure) = (ticks(every), Backpressure::default());
     while !shared.is_set(&shared.stop) {
         ticks.tick().await;
-        if !shared.is_set(&shared.paused) {
+        if !shared.is_paused() {
             shared.write(server.number, &mut db, &mut backpressure).await;
         }
     }

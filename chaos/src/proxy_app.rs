@@ -2,7 +2,7 @@
 
 use crate::{
     certificates::{self, CertFiles},
-    client::backpressure::Backpressure,
+    client::{backpressure::Backpressure, handle::ClientHandle},
     flavor::Flavor,
     net::Net,
     process::{Proc, ProcessSpec},
@@ -218,7 +218,7 @@ impl App {
         let shared = Arc::new(Shared::default());
         let mut tasks = JoinSet::new();
         for _ in 0..SESSIONS {
-            tasks.spawn(write(shared.clone(), connections()));
+            tasks.spawn(write(shared.clone(), env.client().handle(), connections()));
         }
         let app = App { shared, _tasks: tasks };
         app.wait_writes(env.primary().server_id(), Instant::now())
@@ -265,12 +265,15 @@ impl Drop for App {
     }
 }
 
-async fn write(shared: Arc<Shared>, mut connections: Vec<Db>) {
+async fn write(shared: Arc<Shared>, clients: ClientHandle, mut connections: Vec<Db>) {
     let mut ticks = tokio::time::interval(WRITE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut backpressure = Backpressure::default();
     while !shared.stop.load(Ordering::Relaxed) {
         ticks.tick().await;
+        if clients.is_throttled() {
+            continue;
+        }
         let began = Instant::now();
         match write_row(&shared, &mut connections[0]).await {
             Ok(server_id) => {

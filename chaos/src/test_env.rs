@@ -302,6 +302,13 @@ impl<'a> TestEnv<'a> {
         self.client.as_ref().expect("the clients run from setup until the run is judged")
     }
 
+    /// Throttles the clients until a replica has caught up with the primary, or for `within`.
+    pub async fn let_catch_up(&self, number: usize, within: Duration) {
+        let Some(client) = self.client.as_ref().map(Client::handle) else { return };
+        let (primary, replica) = (self.primary(), [self.topology.server(number)]);
+        drop(client.throttle_during(self.topology.wait_equal(&primary, &replica, within)).await);
+    }
+
     /// Returns the poller of the servers.
     pub fn watch(&self) -> &Watch {
         self.watch.as_ref().expect("the poller is started during setup")

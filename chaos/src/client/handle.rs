@@ -14,6 +14,18 @@ impl ClientHandle {
         self.0.current_server().await
     }
 
+    /// Holds the writers back until `work` has ended, as a shop's throttler does while a replica lags.
+    pub async fn throttle_during<T>(&self, work: impl Future<Output = T>) -> T {
+        self.0.throttled.store(true, Ordering::Relaxed);
+        let output = work.await;
+        self.0.throttled.store(false, Ordering::Relaxed);
+        output
+    }
+
+    pub fn is_throttled(&self) -> bool {
+        self.0.is_set(&self.0.throttled)
+    }
+
     /// Inserts one row, and returns whether it was acknowledged. The write is recorded with those of the mixed
     /// workload, because it may wait as long as they do.
     pub async fn write(&self, server: usize, db: &mut Db) -> bool {

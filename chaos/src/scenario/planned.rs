@@ -9,8 +9,8 @@ use anyhow::Result;
 use std::time::{Duration, Instant};
 
 /// Switches over to a server and waits until all others replicate from it. The command is retried, because it
-/// can be refused or rolled back for a transient reason, such as a slow statement on a busy machine or a
-/// slightly lagging replica.
+/// can be refused or rolled back for a transient reason, such as a slow statement on a busy machine. A replica that
+/// is refused for its lag first gets time to catch up, which on saturated cores it never does under load.
 pub async fn switch_to(env: &mut TestEnv<'_>, number: usize) -> Result<()> {
     switch_with_flags(env, number, &[]).await
 }
@@ -29,6 +29,9 @@ pub async fn switch_with_flags(env: &mut TestEnv<'_>, number: usize, flags: &[&s
             since = Instant::now();
             let (code, output) = env.group.run_json(&args).await.ok()?;
             last = output;
+            if code != 0 && last.contains(" lags by ") {
+                env.let_catch_up(number, RECOVER_WITHIN / 3).await;
+            }
             (code == 0).then_some(())
         },
     )
