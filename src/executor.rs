@@ -32,7 +32,10 @@ use tokio::{runtime::Handle, time::Instant};
 
 #[doc(hidden)]
 pub use self::environment::Environment;
-pub(crate) use self::keepalive::Demand;
+pub(crate) use self::{
+    actions::applications::{may_log_temporary_tables, replicated_temporary_tables},
+    keepalive::Demand,
+};
 use self::{
     batch::StepRun,
     environment::{ExecutorContext, System},
@@ -43,7 +46,8 @@ use self::{
 pub use self::{copy::CloneSession, inspect::ChannelConfig, permit::Permit, stall_detector::StallDetector};
 use crate::{
     core::{
-        step::{Step, StepEnd},
+        plan::sessions::{Listing, Selection},
+        step::{Action, Step, StepEnd, StepReport},
         structure::Target,
     },
     model::{address::Address, server::ServerId},
@@ -205,6 +209,22 @@ impl Executor {
         let mut run = StepRun::new(session, options, permit, &self.stall_detector, step, until);
         let end = actions::run(&mut run, &step.action).await;
         run.finish(end)
+    }
+
+    /// Lists the sessions of applications on a former primary and ends the selected ones, under the rules of a step.
+    pub(crate) async fn end_sessions(
+        &self,
+        (permit, target): (&Permit, &Target),
+        (spared, selection): (&[String], &Selection),
+        deadline: Duration,
+    ) -> Result<Listing, StepEnd> {
+        let (until, options, cache) = (Instant::now() + deadline, self.options(), self.session_cache(target));
+        let session = cache.lend(&options, permit, &self.stall_detector, until).await?;
+        let step = Step::new(target.clone(), Action::KillWriters);
+        let mut run = StepRun::new(session, options, permit, &self.stall_detector, &step, until);
+        let listing = actions::applications::end(&mut run, spared, selection).await;
+        run.finish(listing.as_ref().err().cloned().unwrap_or_else(|| StepEnd::Done(StepReport::default())));
+        listing
     }
 
     fn options(&self) -> Arc<ExecutorContext> {

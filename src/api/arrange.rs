@@ -111,7 +111,10 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
 
 /// Reads the servers of a cluster. A running automatic repair is waited for briefly, so that it does not
 /// refuse the request.
-async fn read_servers(dispatcher: &Dispatcher, cluster: &ClusterId) -> Result<ClusterReading, Status> {
+pub(super) async fn read_servers(
+    dispatcher: &Dispatcher,
+    cluster: &ClusterId,
+) -> Result<ClusterReading, Status> {
     let no_repair = |state: &State| state.active_operations(cluster).all(|operation| !operation.each);
     let mut attempts = 0;
     loop {

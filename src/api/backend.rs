@@ -328,7 +328,6 @@ pub struct RequestState {
     /// Held from planning an operation until it is committed, so that the next plan takes it into account. Two
     /// plans that each leave enough semi-sync replicas could leave none when combined.
     pub(crate) planning: tokio::sync::Mutex<()>,
-    pub(super) drains: super::drain::Tasks,
 }
 
 /// The node's functions that the API uses. The implementation must put a timeout on every call.
@@ -509,6 +508,12 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Plans a change of primary. This may read servers, but changes nothing.
     async fn plan(&self, wish: &RoleChange) -> Result<PlanView, Failure>;
+
+    /// Plans a change of primary as if the replicated state were `state`.
+    #[doc(hidden)]
+    async fn plan_in(&self, _state: Arc<State>, wish: &RoleChange) -> Result<PlanView, Failure> {
+        self.plan(wish).await
+    }
 
     /// Starts a change of primary. Returns the id of the recovery record once the start is committed.
     async fn start(&self, wish: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure>;

@@ -3,29 +3,29 @@
 //! The request is committed as a record, which `daemon::procedure` carries out on whichever node is the leader. The
 //! client follows it by repeating its request ([`record`]).
 //!
-//! A dry run is a background task of this node ([`tasks`], [`steps`]). So is a drain in a group whose feature level
-//! has no such records. If the leader changes, its remaining steps wait until the request is sent again.
+//! A dry run commits nothing ([`dry_run`]).
 
+mod dry_run;
 mod record;
-mod steps;
-mod tasks;
 
 use std::collections::BTreeSet;
 
 use tonic::Status;
 
-use self::tasks::Progress;
-pub(super) use self::tasks::Tasks;
 use super::{
+    backend::Failure,
     call::authentication::denied,
     dispatcher::{Dispatcher, or_status},
     lists::LIST_MAX,
-    status::{bad_field, check_free_text, status_as_message},
+    status::{bad_field, check_free_text, refused, status_as_message},
 };
 use crate::{
     core::{
         plan::outage::datacenter_of,
-        replicated::{RecoveryKind, State},
+        replicated::{
+            RecoveryKind, State,
+            drain::{DrainFailure, DrainGoal},
+        },
         structure::{Cluster, Member},
     },
     model::server::{ClusterId, ServerId},
@@ -34,23 +34,11 @@ use crate::{
 
 /// A validated request to drain or return servers.
 struct Request {
-    action: Action,
+    goal: DrainGoal,
     /// The key under which the log stores the request id.
     key: String,
     dry_run: bool,
     by: String,
-}
-
-enum Action {
-    Drain(DrainOptions),
-    Return,
-}
-
-struct DrainOptions {
-    for_ms: u64,
-    why: String,
-    /// The waivers for the switchover.
-    waive: Vec<i32>,
 }
 
 /// The servers that a request names, either directly or by their datacenter.
@@ -83,15 +71,17 @@ pub async fn drain_servers(
         validate_only,
         by,
     } = input;
-    super::recovery::waivers(RecoveryKind::Switchover, &waive)?;
+    let waived = super::recovery::waivers(RecoveryKind::Switchover, &waive)?;
     if !validate_only {
         check_free_text("why", &why, "give a reason")?;
         if for_ms == 0 {
             return Err(bad_field("for_ms", "give the duration of the downtime"));
         }
     }
-    let action = Action::Drain(DrainOptions { for_ms, why, waive });
-    let request = Request { action, key: request_id, dry_run: validate_only, by };
+    // A dry run needs neither a duration nor a reason.
+    let why = if why.trim().is_empty() { "a dry run".to_owned() } else { why };
+    let goal = DrainGoal::Drain { for_ms: for_ms.max(1), why, waived };
+    let request = Request { goal, key: request_id, dry_run: validate_only, by };
     start_or_follow(dispatcher, request, &Selection { servers, datacenter, allowed_clusters }).await
 }
 
@@ -101,7 +91,7 @@ pub async fn return_servers(
 ) -> Result<pb::DrainStatus, Status> {
     let pb::ReturnServersRequest { servers, datacenter, allowed_clusters, request_id, validate_only, by } =
         input;
-    let request = Request { action: Action::Return, key: request_id, dry_run: validate_only, by };
+    let request = Request { goal: DrainGoal::Return, key: request_id, dry_run: validate_only, by };
     start_or_follow(dispatcher, request, &Selection { servers, datacenter, allowed_clusters }).await
 }
 
@@ -111,45 +101,22 @@ async fn start_or_follow(
     request: Request,
     selection: &Selection,
 ) -> Result<pb::DrainStatus, Status> {
-    if !request.dry_run && dispatcher.read_state(|state| record::is_recorded(state, &request.key)) {
+    if !request.dry_run {
         return record::start_or_follow(&dispatcher, &request, selection).await;
     }
-    let id = tasks::TaskId { key: request.key.clone(), dry_run: request.dry_run };
-    let start = || {
-        let targets = dispatcher.read_state(|state| selection.resolve(state))?;
-        let progress = Progress::new(targets.iter().map(|target| target.initial.clone()).collect());
-        Ok((progress.clone(), run(dispatcher.clone(), request, targets, progress)))
-    };
-    dispatcher.requests.drains.follow(id, start).await
+    let targets = dispatcher.read_state(|state| {
+        or_status(record::check_level(state))?;
+        selection.resolve(state)
+    })?;
+    Ok(dry_run::run(&dispatcher, &request, targets).await)
 }
 
-/// Handles the clusters one after the other. A cluster that fails does not stop the others. An error means
-/// that this node has lost its leadership or its quorum.
-async fn run(
-    dispatcher: Dispatcher,
-    request: Request,
-    targets: Vec<Target>,
-    progress: Progress,
-) -> Result<(), Status> {
-    for (index, target) in targets.iter().enumerate().filter(|(_, target)| target.initial.error.is_none()) {
-        let run = steps::ClusterRun {
-            dispatcher: &dispatcher,
-            request: &request,
-            target,
-            progress: &progress,
-            index,
-        };
-        progress.update(index, |cluster| cluster.state = "running".into());
-        match run.execute().await {
-            Ok(()) => {
-                let state = if request.dry_run { "planned" } else { "done" };
-                progress.update(index, |cluster| cluster.state = state.into());
-            }
-            Err(error) if steps::is_interruption(&error) => return Err(error),
-            Err(error) => progress.update(index, |cluster| fail(cluster, &error)),
-        }
+fn failure_status(failure: &DrainFailure, of: &pb::ClusterDrain) -> Status {
+    match failure {
+        DrainFailure::Denied => not_allowed(if of.alias.is_empty() { &of.cluster } else { &of.alias }),
+        DrainFailure::Refused(refusal) => refused(refusal),
+        DrainFailure::Incomplete(text) => Failure::Incomplete(text.clone()).into(),
     }
-    Ok(())
 }
 
 fn fail(cluster: &mut pb::ClusterDrain, error: &Status) {

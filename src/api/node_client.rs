@@ -258,6 +258,11 @@ impl Backend for NodeClient {
         self.run_on_node(|node| async move { node.plan(&request).await }).await
     }
 
+    async fn plan_in(&self, state: Arc<State>, request: &RoleChange) -> Result<PlanView, Failure> {
+        let request = request.clone();
+        self.run_on_node(|node| async move { node.plan_in(state, &request).await }).await
+    }
+
     async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
         let (request, by, id) = (request.clone(), by.to_owned(), request_id.map(str::to_owned));
         self.run_on_node(|node| async move { node.start(&request, &by, id.as_deref()).await }).await

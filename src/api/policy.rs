@@ -11,10 +11,11 @@ use super::{
 use crate::{
     core::{
         publish,
-        replicated::{Change, State},
+        refusal::Refusal,
+        replicated::{Change, State, extension::AddedChange},
         structure::Cluster,
     },
-    model::policy::{ClusterPolicy, Overrides, Policy as Settings},
+    model::policy::{AddedPolicy, Overrides, WholePolicy},
     proto::v1::{self as pb, policy_client::PolicyClient, policy_server},
 };
 
@@ -36,7 +37,7 @@ async fn get_policy(
     dispatcher: Dispatcher,
     _input: pb::GetPolicyRequest,
 ) -> Result<pb::PolicyDocument, Status> {
-    Ok(dispatcher.read_state(|state| document(state.policy_version, &state.policy, 0)))
+    Ok(dispatcher.read_state(|state| document(state, &state.whole_policy(), 0)))
 }
 
 async fn set_policy(
@@ -50,15 +51,20 @@ async fn set_policy(
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let mut wanted = None;
     let effect = dispatcher.mutate(mutation, |state| {
-        let policy = merged(&state.policy, &settings)?;
+        let policy = merged(&state.whole_policy(), &settings)?;
         wanted = Some(policy.clone());
         let version = if version == 0 { state.policy_version } else { version };
-        Ok(Change::SetPolicy { version, policy: Box::new(policy) })
+        let (needs, has) = (AddedPolicy::LEVEL, state.feature_level);
+        match settings.iter().any(|setting| AddedPolicy::has_key(&setting.key)) {
+            false => Ok(Change::SetPolicy { version, policy: Box::new(policy.released) }),
+            true if has < needs => or_status(Err(Refusal::FeatureLevel { needs, has })),
+            true => Ok(AddedChange::SetPolicy { version, policy: Box::new(policy) }.into()),
+        }
     });
     let effect = effect.await?;
     let document = match wanted.filter(|_| validate_only) {
-        Some(policy) => document(dispatcher.read_state(|state| state.policy_version), &policy, 0),
-        None => dispatcher.read_state(|state| document(state.policy_version, &state.policy, effect.index)),
+        Some(policy) => dispatcher.read_state(|state| document(state, &policy, 0)),
+        None => dispatcher.read_state(|state| document(state, &state.whole_policy(), effect.index)),
     };
     Ok(pb::PolicyDocument { warnings: effect.warnings, ..document })
 }
@@ -69,7 +75,7 @@ async fn get_cluster_policy(
 ) -> Result<pb::ClusterPolicyDocument, Status> {
     dispatcher.read_state(|state| {
         let cluster = or_status(state.find_cluster(&input.cluster))?;
-        Ok(cluster_document(state, cluster, state.cluster_policies.get(&cluster.id), 0))
+        cluster_document(state, cluster, &overrides_of(state, cluster), 0)
     })
 }
 
@@ -85,9 +91,8 @@ async fn set_cluster_policy(
     let mut wanted = None;
     let effect = dispatcher.mutate(mutation, |state| {
         let cluster = or_status(state.find_cluster(&input.cluster))?;
-        let own = with_changes(state, cluster, &input)?;
-        let (cluster, overrides) = (cluster.id.clone(), own.overrides.clone());
-        wanted = Some(own);
+        let (overrides, cluster) = (with_changes(state, cluster, &input)?, cluster.id.clone());
+        wanted = Some(overrides.clone());
         let version = if input.version == 0 { state.policy_version } else { input.version };
         Ok(Change::SetClusterPolicy { cluster, version, overrides })
     });
@@ -95,44 +100,50 @@ async fn set_cluster_policy(
     dispatcher.read_state(|state| {
         let cluster = or_status(state.find_cluster(&input.cluster))?;
         let mut document = match wanted.filter(|_| input.validate_only) {
-            Some(own) => cluster_document(state, cluster, Some(&own), 0),
-            None => cluster_document(state, cluster, state.cluster_policies.get(&cluster.id), effect.index),
+            Some(overrides) => cluster_document(state, cluster, &overrides, 0)?,
+            None => cluster_document(state, cluster, &overrides_of(state, cluster), effect.index)?,
         };
         document.policy.get_or_insert_default().warnings = effect.warnings;
         Ok(document)
     })
 }
 
-/// Returns the cluster's policy with the request's keys set and removed.
+fn overrides_of(state: &State, cluster: &Cluster) -> Overrides {
+    state.cluster_policies.get(&cluster.id).map(|own| own.overrides.clone()).unwrap_or_default()
+}
+
+/// Returns the cluster's overrides with the request's keys set and removed.
 fn with_changes(
     state: &State,
     cluster: &Cluster,
     input: &pb::SetClusterPolicyRequest,
-) -> Result<ClusterPolicy, Status> {
-    let known = state.policy.keys();
+) -> Result<Overrides, Status> {
+    let group = state.whole_policy();
+    let known = group.keys();
     if let Some(key) = input.unset.iter().find(|key| !known.contains_key(*key)) {
         return Err(unknown_key(key, known.keys()));
     }
-    let mut overrides: Overrides =
-        state.cluster_policies.get(&cluster.id).map(|own| own.overrides.clone()).unwrap_or_default();
+    let mut overrides = overrides_of(state, cluster);
     overrides.retain(|key, _| !input.unset.contains(key));
     for setting in &input.settings {
         overrides.insert(setting.key.clone(), checked_value(&known, setting)?.to_string());
     }
-    ClusterPolicy::new(&state.policy, overrides).map_err(invalid)
+    group.with_overrides(&overrides).map_err(invalid)?;
+    Ok(overrides)
 }
 
 fn cluster_document(
     state: &State,
     cluster: &Cluster,
-    own: Option<&ClusterPolicy>,
+    overrides: &Overrides,
     log_index: u64,
-) -> pb::ClusterPolicyDocument {
-    let effective = own.map_or(&state.policy, |own| &own.effective);
-    let mut group_values = document(0, &state.policy, 0).settings;
-    group_values.retain(|setting| own.is_some_and(|own| own.overrides.contains_key(&setting.key)));
-    let policy = Some(document(state.policy_version, effective, log_index));
-    pb::ClusterPolicyDocument { cluster: cluster.name().to_owned(), policy, group_values }
+) -> Result<pb::ClusterPolicyDocument, Status> {
+    let group = state.whole_policy();
+    let effective = group.with_overrides(overrides).map_err(invalid)?;
+    let mut group_values = document(state, &group, 0).settings;
+    group_values.retain(|setting| overrides.contains_key(&setting.key));
+    let policy = Some(document(state, &effective, log_index));
+    Ok(pb::ClusterPolicyDocument { cluster: cluster.name().to_owned(), policy, group_values })
 }
 
 /// Parses the value of one setting and checks its type. An error names the key.
@@ -144,7 +155,7 @@ fn checked_value(known: &Map<String, Value>, setting: &pb::Setting) -> Result<Va
     let value: Value = serde_json::from_str(&setting.value)
         .map_err(|error| bad_field(key, format!("`{}` is not valid JSON: {error}", setting.value)))?;
     // The key is parsed alone, on top of the defaults, so that a type error can only come from this key.
-    serde_json::from_value::<Settings>(Value::Object(Map::from_iter([(key.to_owned(), value.clone())])))
+    WholePolicy::from_keys(Map::from_iter([(key.to_owned(), value.clone())]))
         .map_err(|error| bad_field(key, format!("{error}{}", unit_of(key))))?;
     Ok(value)
 }
@@ -155,15 +166,14 @@ fn invalid(why: String) -> Status {
 }
 
 /// Returns the policy with the given keys replaced. An error names the key.
-fn merged(policy: &Settings, settings: &[pb::Setting]) -> Result<Settings, Status> {
+fn merged(policy: &WholePolicy, settings: &[pb::Setting]) -> Result<WholePolicy, Status> {
     let mut all = policy.keys();
     for setting in settings {
         let value = checked_value(&all, setting)?;
         all.insert(setting.key.clone(), value);
     }
-    let policy: Settings =
-        serde_json::from_value(Value::Object(all)).map_err(|error| bad_field("settings", error))?;
-    policy.check().and_then(|()| publish::check(&policy.sinks)).map_err(invalid)?;
+    let policy = WholePolicy::from_keys(all).map_err(|error| bad_field("settings", error))?;
+    policy.check().and_then(|()| publish::check(&policy.released.sinks)).map_err(invalid)?;
     Ok(policy)
 }
 
@@ -181,16 +191,19 @@ fn unknown_key<'a>(key: &str, keys: impl Iterator<Item = &'a String>) -> Status 
     bad_field(key, format!("unknown policy key{hint}"))
 }
 
-fn document(version: u64, policy: &Settings, log_index: u64) -> pb::PolicyDocument {
-    let defaults = Settings::default().keys();
+/// The added keys are listed only from their feature level on, so that the commands of the previous release keep working
+/// during an upgrade.
+fn document(state: &State, policy: &WholePolicy, log_index: u64) -> pb::PolicyDocument {
+    let defaults = WholePolicy::default().keys();
     let settings = policy
         .keys()
         .into_iter()
+        .filter(|(key, _)| state.feature_level >= AddedPolicy::LEVEL || !AddedPolicy::has_key(key))
         .map(|(key, value)| pb::Setting {
             default_value: defaults.get(&key).map(Value::to_string).unwrap_or_default(),
             value: value.to_string(),
             key,
         })
         .collect();
-    pb::PolicyDocument { version, settings, log_index, warnings: Vec::new() }
+    pb::PolicyDocument { version: state.policy_version, settings, log_index, warnings: Vec::new() }
 }

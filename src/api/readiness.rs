@@ -7,7 +7,7 @@ use super::{
 use crate::{
     core::{
         plan::readiness::{Answer, Cause, Obstacle, Readiness, outlook::Outlook},
-        replicated::{Change, State, command::StartOperation},
+        replicated::{Change, State, command::StartOperation, extension::AddedChange},
     },
     model::server::{ClusterId, ServerId},
     proto::v1 as pb,
@@ -55,7 +55,9 @@ pub fn warnings_for_change(dispatcher: &Dispatcher, change: &Change) -> Vec<Stri
             state.cluster_of(server).map(|cluster| cluster.id.clone()).into_iter().collect()
         }),
         Change::SetClusterPolicy { cluster, .. } => vec![cluster.clone()],
-        Change::SetPolicy { .. } => {
+        _ if matches!(change, Change::SetPolicy { .. })
+            || matches!(change.added(), Some(AddedChange::SetPolicy { .. })) =>
+        {
             dispatcher.read_state(|state| state.clusters.keys().take(POLICY_CLUSTERS_MAX).cloned().collect())
         }
         _ => Vec::new(),

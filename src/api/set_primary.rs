@@ -2,11 +2,20 @@
 
 use tonic::Status;
 
-use super::dispatcher::{Dispatcher, Mutation, or_status};
+use super::{
+    dispatcher::{Dispatcher, Mutation, or_status},
+    lists,
+};
 use crate::{
-    core::{plan::declared_primary, replicated::Change},
+    core::{
+        plan::declared_primary,
+        replicated::{Change, State},
+    },
     proto::v1 as pb,
 };
+
+/// How long a call waits for the replicas to be repointed.
+const REPOINT_WAIT_MS: u32 = 20_000;
 
 pub async fn set_primary(
     dispatcher: Dispatcher,
@@ -22,9 +31,19 @@ pub async fn set_primary(
         or_status(state.find_server(&server)).map(|(cluster, member)| (cluster.clone(), member.clone()))
     })?;
     let facts = dispatcher.backend.facts(&cluster.id).await;
-    let plan = or_status(declared_primary::plan(&cluster, &member, &facts, accept_loss))?;
+    let plan =
+        or_status(dispatcher.read_state(|state| {
+            declared_primary::plan_recovery(state, &cluster, &member, &facts, accept_loss)
+        }))?;
     let mut effect = dispatcher.mutate(mutation, |_| Ok(plan.change)).await?;
     effect.warnings.extend(plan.warnings);
+    let recovery = |state: &State| state.recoveries.get(&effect.index).cloned();
+    lists::wait(&dispatcher, REPOINT_WAIT_MS, |state| !recovery(state).is_some_and(|it| it.running()))
+        .await?;
+    if let Some(recovery) = dispatcher.read_state(recovery) {
+        let outcome = if recovery.running() { "is still repointing the replicas" } else { &recovery.reason };
+        effect.texts.push(format!("recovery {}: {outcome}", recovery.id));
+    }
     for (change, text) in plan.repoints {
         let is_ordered = validate_only
             || matches!(

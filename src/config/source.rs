@@ -18,7 +18,7 @@ use super::{
     layers::{self, Layer},
 };
 use crate::{
-    model::{policy::Policy, suggest::similar_names},
+    model::{policy::WholePolicy, suggest::similar_names},
     wire::pem,
 };
 
@@ -262,5 +262,5 @@ fn hint(section: &str, key: &str, expected: &[&str]) -> String {
 }
 
 fn is_policy(key: &str) -> bool {
-    Policy::default().keys().contains_key(key)
+    WholePolicy::default().keys().contains_key(key)
 }

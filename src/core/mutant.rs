@@ -5,8 +5,12 @@
 //! `QUORATE_MISTAKE` names. Without the feature, [`is_injected`] is the constant `false`. A release build with
 //! the feature does not compile.
 
+mod added;
+
 use std::fmt;
 
+#[doc(hidden)]
+pub use self::added::AddedMutant;
 use quorate_model::suggest::similar_names;
 
 #[cfg(all(feature = "planted-mistakes", not(debug_assertions)))]
@@ -41,7 +45,7 @@ pub const fn chosen() -> Result<Option<Mutant>, UnknownMutant> {
 /// Returns the mutant that the environment variable selects.
 #[cfg(feature = "planted-mistakes")]
 pub fn chosen() -> Result<Option<Mutant>, UnknownMutant> {
-    let name = std::env::var_os(VARIABLE);
+    let name = std::env::var_os(VARIABLE).filter(|_| AddedMutant::chosen().is_none());
     name.map(|name| Mutant::named(&name.to_string_lossy())).transpose()
 }
 
@@ -59,13 +63,36 @@ pub struct Row {
     pub wrong: &'static str,
 }
 
+/// What [`Row`] says about a released or an added mutant.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Description {
+    pub name: &'static str,
+    pub promise: &'static str,
+    pub places: &'static [&'static str],
+    pub wrong: &'static str,
+}
+
+/// Returns every mutant.
+#[doc(hidden)]
+pub fn all() -> impl Iterator<Item = Description> {
+    let released = TABLE.iter().map(|&Row { name, promise, places, wrong, .. }| Description {
+        name,
+        promise,
+        places,
+        wrong,
+    });
+    released.chain(added::TABLE.iter().map(|(_, description)| *description))
+}
+
 impl Mutant {
     /// Looks up a mutant by name.
     pub fn named(name: &str) -> Result<Self, UnknownMutant> {
         let found = TABLE.iter().find(|row| row.name == name);
         found.map(|row| row.mistake).ok_or_else(|| UnknownMutant {
             name: name.to_owned(),
-            near: similar_names(name, TABLE.iter().map(|row| row.name.to_owned())),
+            near: similar_names(name, all().map(|mutant| mutant.name.to_owned())),
         })
     }
 }
@@ -312,8 +339,9 @@ mod tests {
             })
             .collect();
         let detectors = read(&root().join("chaos/src/mutants/detectors.rs"));
-        for row in TABLE {
-            let is_injected = format!("is_injected(Mutant::{:?})", row.mistake);
+        let released = TABLE.iter().map(|row| format!("is_injected(Mutant::{:?})", row.mistake));
+        let added = added::TABLE.iter().map(|(mutant, _)| format!("AddedMutant::{mutant:?}.is_injected()"));
+        for (is_injected, row) in released.chain(added).zip(all()) {
             let found: Vec<&str> = files
                 .iter()
                 .flat_map(|(file, text)| text.matches(&is_injected).map(|_| file.as_str()))
@@ -329,7 +357,7 @@ mod tests {
             );
         }
         let named = detectors.matches("entry(").count() - 1;
-        assert_eq!(named, TABLE.len(), "the chaos harness lists mutants that do not exist");
+        assert_eq!(named, all().count(), "the chaos harness lists mutants that do not exist");
     }
 
     #[test]

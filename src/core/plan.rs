@@ -3,6 +3,7 @@
 
 #[doc(hidden)]
 pub mod acker_placement;
+pub(crate) mod ackers;
 pub mod admission;
 pub mod applied;
 pub mod arrange;
@@ -35,6 +36,8 @@ pub mod reseed;
 pub mod retirement;
 pub mod revoked;
 pub mod second_step;
+#[doc(hidden)]
+pub mod sessions;
 pub mod starved;
 #[doc(hidden)]
 pub mod switchover;

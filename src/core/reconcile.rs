@@ -25,6 +25,7 @@ pub mod rules;
 mod semi_sync;
 mod starts;
 mod stopped;
+mod stuck_appliers;
 #[cfg(test)]
 mod tests;
 

@@ -8,6 +8,8 @@ pub mod command;
 #[doc(hidden)]
 pub mod drain;
 pub mod drill;
+#[doc(hidden)]
+pub mod extension;
 pub mod index;
 pub mod observation;
 pub mod operation;

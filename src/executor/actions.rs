@@ -6,6 +6,7 @@
 //! overflow error if the condition is false, so that the rest of the batch does not run.
 
 mod acknowledge;
+pub(super) mod applications;
 pub(super) mod applier;
 mod apply;
 mod binlog_server;

@@ -1,5 +1,7 @@
-//! The policy: settings that are replicated to all nodes. The defaults are safe, and are defined only here.
+//! The policy: settings that are replicated to all nodes. The defaults are safe, and are defined only here and in
+//! the module `added`.
 
+mod added;
 mod choices;
 mod overrides;
 #[cfg(test)]
@@ -11,6 +13,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+#[doc(hidden)]
+pub use self::added::{AddedPolicy, WholePolicy};
 pub use self::choices::{
     Ackers, DrainPolicy, OnDeadSource, OnReadOnlyPrimary, OnWritableReplica, PromotionRule, ScheduledEvents,
     SecondStep, TooFewAckers,
@@ -464,7 +468,8 @@ impl Policy {
     /// Returns the feature level that introduced a key.
     #[doc(hidden)]
     pub fn level_of_key(key: &str) -> u32 {
-        ADDED_KEYS.iter().find(|(added, ..)| *added == key).map_or(1, |(.., level)| *level)
+        let otherwise = if AddedPolicy::has_key(key) { AddedPolicy::LEVEL } else { 1 };
+        ADDED_KEYS.iter().find(|(added, ..)| *added == key).map_or(otherwise, |(.., level)| *level)
     }
 
     /// Returns whether the policy assigns datacenters to servers.
@@ -474,13 +479,16 @@ impl Policy {
 
     /// Describes each key whose value differs in `to`, such as `lag_s 10 -> 30`.
     pub fn changes(&self, to: &Self) -> Vec<String> {
-        let (before, after) = (self.keys(), to.keys());
-        let changed = after.iter().filter(|(key, value)| before.get(*key) != Some(value));
-        changed
-            .map(|(key, value)| {
-                let was = before.get(key).cloned().unwrap_or_default();
-                format!("{key} {was} -> {value}")
-            })
-            .collect()
+        describe_changes(&self.keys(), &to.keys())
     }
+}
+
+fn describe_changes(before: &Map<String, Value>, after: &Map<String, Value>) -> Vec<String> {
+    let changed = after.iter().filter(|(key, value)| before.get(*key) != Some(value));
+    changed
+        .map(|(key, value)| {
+            let was = before.get(key).cloned().unwrap_or_default();
+            format!("{key} {was} -> {value}")
+        })
+        .collect()
 }

@@ -25,13 +25,13 @@ use super::store::Store;
 use super::types::{Entry, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, sanitize_version};
 use crate::core::replicated::{
     Command, Outcome, State,
-    state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
+    state::{DESIRED_STATE_LEVEL, READINESS_LEVEL, RESUME_LEVEL},
 };
 use crate::mutant::{Mutant, is_injected};
 
 /// Newest format of snapshots and backups. A newer format is rejected. When this number is raised, older formats
 /// must be converted on reading.
-pub const SNAPSHOT_FORMAT: u32 = 3;
+pub const SNAPSHOT_FORMAT: u32 = 4;
 
 /// The applied state, shared by the state machine and its readers.
 pub struct AppliedState {
@@ -215,7 +215,8 @@ fn with_injected_bugs(mut state: Cow<'_, State>) -> Cow<'_, State> {
 /// formats are encoded alike. The number makes a release refuse a state of which it would silently drop fields.
 fn format_of(state: &State) -> u32 {
     match state.feature_level {
-        READINESS_LEVEL.. => SNAPSHOT_FORMAT,
+        RESUME_LEVEL.. => SNAPSHOT_FORMAT,
+        READINESS_LEVEL.. => 3,
         DESIRED_STATE_LEVEL.. => 2,
         _ => 1,
     }
@@ -366,7 +367,7 @@ mod tests {
 
     #[test]
     fn earlier_releases_can_read_a_snapshot_only_below_level_8() {
-        for (feature_level, format) in [(1, 1), (7, 1), (8, 2), (10, 2), (11, 3), (12, 3)] {
+        for (feature_level, format) in [(1, 1), (7, 1), (8, 2), (10, 2), (11, 3), (12, 4)] {
             let image =
                 SnapshotImage::from_state(State { feature_level, ..State::default() }, BTreeMap::new());
             assert_eq!(SnapshotImage::decode(&image.encode().unwrap()).unwrap().format, format);

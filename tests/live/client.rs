@@ -5,6 +5,7 @@ mod copy_command;
 mod credentials;
 mod do_no_harm;
 mod examples;
+mod former_primary;
 mod take_over;
 
 use crate::servers as live;
@@ -200,6 +201,14 @@ mod mysql {
         super::do_no_harm::an_operator_declares_the_primary(super::Flavor::MySql).await;
     }
     #[tokio::test(flavor = "multi_thread")]
+    async fn only_the_applications_sessions_are_ended() {
+        super::former_primary::only_the_applications_sessions_are_ended(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_temporary_table_leaves_no_errant_transaction() {
+        super::former_primary::a_temporary_table_leaves_no_errant_transaction(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
     async fn the_command_line_steers_a_real_topology() {
         super::manage_topology_with_cli(super::Flavor::MySql).await;
     }
@@ -229,6 +238,18 @@ mod mariadb {
     #[tokio::test(flavor = "multi_thread")]
     async fn an_operator_declares_the_primary() {
         super::do_no_harm::an_operator_declares_the_primary(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_the_applications_sessions_are_ended() {
+        super::former_primary::only_the_applications_sessions_are_ended(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_temporary_table_leaves_no_errant_transaction() {
+        super::former_primary::a_temporary_table_leaves_no_errant_transaction(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_drains_dry_run_fails_if_its_switchover_would() {
+        super::former_primary::a_drains_dry_run_fails_if_its_switchover_would(super::Flavor::MariaDb).await;
     }
     #[tokio::test(flavor = "multi_thread")]
     async fn a_switchover_never_hides_writes_behind_the_fence() {

@@ -82,7 +82,7 @@ fn check_mutant() -> Result<(), String> {
     let requested = std::env::var_os(mutant::VARIABLE).is_some();
     match mutant::chosen() {
         Err(unknown) => Err(unknown.to_string()),
-        Ok(None) if requested => Err(format!(
+        Ok(None) if requested && !mutant::COMPILED_IN => Err(format!(
             "{} requests a mutant, but this build lacks the feature `planted-mistakes`",
             mutant::VARIABLE
         )),

@@ -6,14 +6,17 @@ use quorate::{
     core::{
         plan::durability,
         refusal::Refusal,
-        replicated::{Change, Outcome},
+        replicated::{Change, Outcome, extension::AddedChange},
         structure::{
             Durability, Member, MemberState,
             desired::Desired,
             starts::{PrimaryRun, ServerStart, WriteMode},
         },
     },
-    model::server::{ClusterId, Flavor, ServerId},
+    model::{
+        policy::{AddedPolicy, WholePolicy},
+        server::{ClusterId, Flavor, ServerId},
+    },
 };
 
 use serde::{Deserialize, Serialize};
@@ -253,7 +256,14 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
         members,
         durability,
     };
-    let policy = Change::SetPolicy { version: 1, policy: Box::new(scenario.policy.clone()) };
+    // One seed in four keeps the defaults of a new group. The others fail over as early as an upgraded group does.
+    let policy = match scenario.holds_upgrade || sim.with(|world| world.seed) % 4 == 2 {
+        true => Change::SetPolicy { version: 1, policy: Box::new(scenario.policy.clone()) },
+        false => {
+            let policy = Box::new(WholePolicy::new(scenario.policy.clone(), AddedPolicy::upgraded()));
+            AddedChange::SetPolicy { version: 1, policy }.into()
+        }
+    };
     // A discovery records the run of the primary that it has found writable.
     let primary = sim.with(|world| {
         let now = world.now;

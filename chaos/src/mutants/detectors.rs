@@ -269,4 +269,39 @@ pub const MUTANTS: &[MutantEntry] = &[
         )],
     ),
     entry("drain-abandoned", &[Detector::Sim]),
+    entry(
+        "failed-acker-retried",
+        &[core(
+            "operation::promotion::tests::setbacks::too_few_ackers_applies_when_the_only_acker_cannot_be_connected",
+        )],
+    ),
+    entry(
+        "dead-candidate-awaited",
+        &[core(
+            "operation::promotion::tests::setbacks::a_candidate_that_dies_while_it_applies_is_replaced_at_once",
+        )],
+    ),
+    entry(
+        "unacknowledged-commit-required",
+        &[core("operation::promotion::tests::setbacks::only_what_an_acker_has_forbids_a_failover")],
+    ),
+    entry("failed-promotion-not-resumed", &[core("reconcile::tests::each_rule_acts_as_its_table_says")]),
+    entry("only-leader-unfences", &[Detector::Sim]),
+    entry(
+        "rollback-crosses-rewind",
+        &[core("operation::promotion::tests::setbacks::a_rollback_attaches_no_replica_across_a_rewind")],
+    ),
+    entry(
+        "followers-not-checked",
+        &[core(
+            "operation::promotion::tests::setbacks::a_candidate_whose_format_stops_the_other_replicas_comes_last",
+        )],
+    ),
+    entry(
+        "read-only-request-ignored",
+        &[core(
+            "operation::promotion::tests::setbacks::the_successor_of_a_primary_that_is_read_only_by_request_never_opens",
+        )],
+    ),
+    entry("pause-taken-for-death", &[Detector::Sim]),
 ];

@@ -17,6 +17,16 @@ pub const ALL: &[Scenario] = &[
         Box::pin(freeze(env))
     })
     .with_two_writers(),
+    Scenario::new(
+        "semi-sync-freeze",
+        "Like `freeze-primary`, with semi-sync, which needs no more than `silence_ms`",
+        |env| Box::pin(freeze(env)),
+    )
+    .with_two_writers()
+    .with_topology(TopologySpec::enable_semi_sync),
+    Scenario::new("pause-primary", "An asynchronous primary pauses for 3 s, and is not replaced", |env| {
+        Box::pin(pause(env))
+    }),
     Scenario::new("shutdown-primary", "M2: SHUTDOWN of the primary", |env| Box::pin(shutdown(env))),
     Scenario::new(
         "partition-primary",
@@ -93,6 +103,17 @@ pub async fn freeze(env: &mut TestEnv<'_>) -> Result<()> {
         return primary.signal(Signal::CONT);
     }
     env.old_primary_returns(1, async |env| env.topology.server(1).signal(Signal::CONT).map(|()| None)).await
+}
+
+/// Pauses the primary as a snapshot of its virtual machine would.
+async fn pause(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
+    env.mark_fault();
+    primary.signal(Signal::STOP)?;
+    env.confirm_fault();
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    primary.signal(Signal::CONT)?;
+    env.assert_no_recovery_for(Duration::from_secs(3)).await
 }
 
 /// Stops the primary with `SHUTDOWN`, as an operator's mistake or a reboot would.

@@ -2,22 +2,20 @@
 
 use tonic::Status;
 
-use super::{Action, Request, Selection, fail, not_allowed};
+use super::{Request, Selection, fail, failure_status};
 use crate::{
     api::{
-        backend::Failure,
         convert::{alias_of, arrange::operation, recovery::record},
         dispatcher::{Dispatcher, Mutation, request_id::fingerprint},
         lists,
-        recovery::waivers,
         status::refused,
     },
     core::{
         plan::drain::DrainView,
         refusal::Refusal,
         replicated::{
-            Change, Outcome, RecoveryKind, State,
-            drain::{Drain, DrainFailure, DrainGoal, DrainStage, DrainUpdate, StartDrain},
+            Change, Outcome, State,
+            drain::{Drain, DrainStage, DrainUpdate, StartDrain},
             state::READINESS_LEVEL,
         },
     },
@@ -27,11 +25,10 @@ use crate::{
 /// How long a call waits for the drain to end before it returns the progress so far.
 const POLL_WAIT_MS: u32 = 200;
 
-/// Returns whether the request with this key has, or will get, a record. One that began below the feature level
-/// continues without.
-pub fn is_recorded(state: &State, key: &str) -> bool {
-    state.feature_level >= READINESS_LEVEL
-        && (state.requests.contains_key(&first_key(key)) || !state.requests.contains_key(key))
+/// Checks that the group can record a drain.
+pub fn check_level(state: &State) -> Result<(), Refusal> {
+    let (needs, has) = (READINESS_LEVEL, state.feature_level);
+    if has < needs { Err(Refusal::FeatureLevel { needs, has }) } else { Ok(()) }
 }
 
 fn first_key(key: &str) -> String {
@@ -90,14 +87,7 @@ pub async fn start_or_follow(
 }
 
 fn command(state: &State, request: &Request, selection: &Selection) -> Result<StartDrain, Status> {
-    let goal = match &request.action {
-        Action::Return => DrainGoal::Return,
-        Action::Drain(options) => DrainGoal::Drain {
-            for_ms: options.for_ms,
-            why: options.why.clone(),
-            waived: waivers(RecoveryKind::Switchover, &options.waive)?,
-        },
-    };
+    check_level(state).map_err(|refusal| refused(&refusal))?;
     let targets = selection.resolve(state)?;
     let denied = targets
         .iter()
@@ -105,7 +95,7 @@ fn command(state: &State, request: &Request, selection: &Selection) -> Result<St
         .map(|target| target.cluster.clone())
         .collect();
     Ok(StartDrain {
-        goal,
+        goal: request.goal.clone(),
         denied,
         targets: targets.into_iter().map(|target| (target.cluster, target.servers)).collect(),
     })
@@ -144,13 +134,7 @@ fn cluster_status(view: &DrainView<'_>, now_ms: u64) -> pb::ClusterDrain {
         DrainStage::Running { .. } => status.state = "running".into(),
         DrainStage::Done => status.state = "done".into(),
         DrainStage::Failed(failure) => {
-            let error = match failure {
-                DrainFailure::Denied => {
-                    not_allowed(if status.alias.is_empty() { &status.cluster } else { &status.alias })
-                }
-                DrainFailure::Refused(refusal) => refused(refusal),
-                DrainFailure::Incomplete(text) => Failure::Incomplete(text.clone()).into(),
-            };
+            let error = failure_status(failure, &status);
             // Without an operation, nothing else shows the notes.
             let notes = if status.operation.is_none() { &part.notes[..] } else { &[] };
             let text = [&[error.message().to_owned()], notes].concat().join("; ");

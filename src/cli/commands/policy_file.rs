@@ -24,7 +24,7 @@ use crate::{
         show, write_out,
     },
     model::{
-        policy::{GROUP_WIDE_KEYS, Policy},
+        policy::{GROUP_WIDE_KEYS, WholePolicy},
         suggest::similar_names,
     },
     proto::v1 as pb,
@@ -111,10 +111,10 @@ async fn read_current(session: &mut Session) -> Result<Current, CliError> {
     Ok(Current { policy, version: document.version, feature_level, clusters })
 }
 
-fn decode(document: &pb::PolicyDocument) -> Result<Policy, CliError> {
+fn decode(document: &pb::PolicyDocument) -> Result<WholePolicy, CliError> {
     let entry = |setting: &pb::Setting| Ok((setting.key.clone(), serde_json::from_str(&setting.value)?));
     let keys: Result<Keys, serde_json::Error> = document.settings.iter().map(entry).collect();
-    keys.and_then(|keys| serde_json::from_value(Value::Object(keys))).map_err(|_| {
+    keys.and_then(WholePolicy::from_keys).map_err(|_| {
         CliError::local("this program does not know all of the nodes' policy; use the nodes' release")
     })
 }

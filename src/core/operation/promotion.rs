@@ -56,6 +56,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::repeat::Interrupted;
 use crate::{
+    mutant::AddedMutant,
     operation::promotion::{
         ackers::AckersState,
         drain::DrainState,
@@ -332,6 +333,7 @@ impl PromotionMachine {
                 .clusters
                 .get(&self.recovery.cluster)
                 .is_some_and(Cluster::is_read_only_by_request)
+            && !AddedMutant::ReadOnlyRequestIgnored.is_injected()
     }
 
     fn run(&mut self, purpose: StepPurpose, target: Target, action: Action, deadline_ms: u64) -> Effect {

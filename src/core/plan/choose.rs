@@ -41,7 +41,7 @@ use super::{
     watermarks::{self, Watermarks},
 };
 use crate::{
-    mutant::{Mutant, is_injected},
+    mutant::{AddedMutant, Mutant, is_injected},
     refusal::{Considered, Refusal},
     replicated::{
         recovery::{CatchUp, Decision, Recovery, RecoveryKind, Revoked, SpecialCases, Waiver},
@@ -265,7 +265,9 @@ pub(crate) fn decide_after(
     }
     // Only what may have been acknowledged can forbid the promotion. The rest is reported as lost.
     let required = union(cluster, recovery, inputs, |member| {
-        is_acker(recovery, inputs, member) || candidates.iter().any(|c| c.member.server == member.server)
+        is_acker(recovery, inputs, member)
+            || candidates.iter().any(|c| c.member.server == member.server)
+            || AddedMutant::UnacknowledgedCommitRequired.is_injected()
     });
     catch_up::assign(state, cluster, recovery, (inputs, setbacks), &held, &mut candidates);
     last_resort::remove_unneeded(recovery, &mut candidates, &mut considered);

@@ -3,17 +3,30 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    refusal::Refusal,
-    replicated::{Change, Job, JobKind, command::StartOperation},
+    refusal::{Considered, Refusal},
+    replicated::{
+        Change, Decision, Job, JobKind, State,
+        command::StartOperation,
+        extension::AddedChange,
+        recovery::{Revoked, SpecialCases},
+        state::RESUME_LEVEL,
+    },
     step::ServerCommand,
     structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinCause},
 };
 use quorate_model::{
     facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
     server::ServerId,
 };
 
-use super::{applied::is_applied, arrange::Plan, guard, manual};
+use super::{
+    applied::is_applied,
+    arrange::Plan,
+    compatibility,
+    guard::{self, Chosen, Use},
+    manual,
+};
 
 /// The changes of the record that an operator's declaration causes.
 #[derive(Debug, Clone, PartialEq)]
@@ -31,6 +44,100 @@ pub fn plan(
     facts: &BTreeMap<ServerId, ServerFacts>,
     accepts_loss: bool,
 ) -> Result<Declaration, Refusal> {
+    plan_with_loss(cluster, new, facts, accepts_loss).map(|(declaration, _)| declaration)
+}
+
+/// Plans the declaration as a recovery, which repoints the replicas itself. A group whose upgrade is held gets the
+/// rejoin tasks of [`plan`] instead.
+pub fn plan_recovery(
+    state: &State,
+    cluster: &Cluster,
+    new: &Member,
+    facts: &BTreeMap<ServerId, ServerFacts>,
+    accepts_loss: bool,
+) -> Result<Declaration, Refusal> {
+    let (mut declaration, lost) = plan_with_loss(cluster, new, facts, accepts_loss)?;
+    let (Change::ReplacePrimary { why, .. }, true) =
+        (&declaration.change, state.feature_level >= RESUME_LEVEL)
+    else {
+        return Ok(declaration);
+    };
+    let (mut siblings, mut left_alone) = (Vec::new(), Vec::new());
+    let is_behind = |member: &&Member| {
+        let channels = facts.get(&member.server).into_iter().flat_map(|facts| &facts.channels);
+        let mut sources = channels.filter_map(|channel| cluster.source_of(channel));
+        let source = sources.next().map(|source| &source.server).or(member.source.as_ref());
+        member.server != new.server && guard::in_service(member).is_ok() && source == cluster.primary.as_ref()
+    };
+    for member in cluster.members.values().filter(is_behind) {
+        match attachment_obstacle(
+            state,
+            cluster,
+            (member, facts.get(&member.server)),
+            (new, &facts[&new.server]),
+        ) {
+            Some(why) => left_alone.push((member.server.clone(), why)),
+            None => siblings.push(Revoked { target: member.target(), channel: member.channel.clone() }),
+        }
+    }
+    let kept = |(server, why): &(ServerId, String)| {
+        format!("{} keeps its source: {why}", cluster.members[server].address)
+    };
+    declaration.warnings.extend(left_alone.iter().map(kept));
+    let decision = Decision {
+        candidate: new.target(),
+        channel: new.channel.clone(),
+        must_hold: facts[&new.server].executed.clone(),
+        lost,
+        semi_sync_acks: None,
+        unprotected: None,
+        ackers: Vec::new(),
+        siblings,
+        considered: vec![Considered {
+            server: new.server.clone(),
+            address: new.address.to_string(),
+            chosen: true,
+            why: "an operator has promoted it by hand".to_owned(),
+        }],
+        special: SpecialCases {
+            left_alone,
+            is_history_rewritten: cluster.unresolved_rewind().is_some(),
+            ..SpecialCases::default()
+        },
+    };
+    let (cluster, epoch, decision, why) =
+        (cluster.id.clone(), cluster.epoch, Box::new(decision), why.clone());
+    declaration.change = AddedChange::DeclarePrimary { cluster, epoch, decision, accepts_loss, why }.into();
+    declaration.repoints.retain(|(change, _)| !matches!(change, Change::IssueOrder { .. }));
+    Ok(declaration)
+}
+
+/// Returns why a replica of the old primary is not pointed at the new one.
+fn attachment_obstacle(
+    state: &State,
+    cluster: &Cluster,
+    (member, facts): (&Member, Option<&ServerFacts>),
+    (new, new_facts): (&Member, &ServerFacts),
+) -> Option<String> {
+    let attach = Use::Attach { source: &new.server };
+    if let Err(hold) = guard::may(state, cluster, (member, facts), attach, Chosen::Automatically) {
+        return Some(hold.to_string());
+    }
+    // The recovery tries a replica that was not read, and a rejoin task takes over if that fails.
+    let facts = facts?;
+    if facts.channels.iter().any(|channel| channel.name == member.channel && !channel.by_gtid) {
+        return Some("without GTIDs, nothing shows where it must continue".to_owned());
+    }
+    compatibility::certain_failure(facts, new_facts).map(|why| why.to_string())
+}
+
+/// Returns the declaration, and the transactions that the operator gives up.
+fn plan_with_loss(
+    cluster: &Cluster,
+    new: &Member,
+    facts: &BTreeMap<ServerId, ServerFacts>,
+    accepts_loss: bool,
+) -> Result<(Declaration, GtidSet), Refusal> {
     let (name, refuse) = (&new.address, |why: String| Err(Refusal::Invalid(why)));
     let Some(old) = cluster.primary_member().filter(|old| old.server != new.server) else {
         return refuse(format!("the cluster has no recorded primary, or {name} is already that primary"));
@@ -53,6 +160,7 @@ pub fn plan(
     let in_service = || cluster.members.values().filter(|member| member.state == MemberState::Normal);
     let mut warnings = Vec::new();
     let unapplied = new_facts.executed.lost_since(&new_facts.executed_or_received());
+    let mut lost = unapplied.clone();
     if !unapplied.is_empty() {
         let why = format!("{name} has received {unapplied}, but has not applied them");
         match accepts_loss {
@@ -74,6 +182,7 @@ pub fn plan(
         if member.server != old.server {
             only_there = only_there.subtract(&only_there.written_by(&member.identity));
         }
+        lost.merge(&only_there);
         if !only_there.is_empty() {
             let why = format!("{} has {only_there}, which {name} lacks", member.address);
             match accepts_loss {
@@ -128,13 +237,16 @@ pub fn plan(
     };
     let removals = new_facts.channels.iter().filter(has_lost_relay_log).map(remove);
     let repoints = removals.chain(in_service().filter(stays_behind).map(repoint)).collect();
-    Ok(Declaration { change, repoints, warnings })
+    Ok((Declaration { change, repoints, warnings }, lost))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::samples::{self, id};
+    use crate::{
+        replicated::{Command, Outcome, Phase},
+        samples::{self, id},
+    };
     use quorate_model::server::Flavor;
 
     #[test]
@@ -156,5 +268,33 @@ mod tests {
         };
         assert!(matches!(declare(ahead, false), Err(Refusal::PossibleDataLoss { .. })));
         assert!(declare(ahead, true).is_ok());
+    }
+
+    #[test]
+    fn a_declaration_is_a_published_recovery_that_repoints_what_the_guard_allows() {
+        let mut cluster = samples::cluster(Flavor::MySql, 4);
+        cluster.desired.stopped.insert(id(4), Default::default());
+        cluster.desired.read_only_in_epoch = Some(cluster.epoch);
+        let clusters = [(cluster.id.clone(), cluster.clone())].into();
+        let mut state = State { clusters, ..samples::state() };
+        let mut facts: BTreeMap<_, _> = [2, 3, 4].map(|n| (id(n), samples::facts(Flavor::MySql, n))).into();
+        let new = facts.get_mut(&id(2)).unwrap();
+        (new.read_only, new.super_read_only, new.channels) = (false, Some(false), Vec::new());
+        let planned = plan_recovery(&state, &cluster, &cluster.members[&id(2)], &facts, false).unwrap();
+        assert_eq!(planned.repoints, []);
+        let (by, change) = ("anna".to_owned(), planned.change);
+        let command = Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by, request_id: None, change };
+        assert!(matches!(state.apply(50, &command), Outcome::Done { id: 50, .. }));
+
+        let (recovery, after) = (&state.recoveries[&50], &state.clusters[&cluster.id]);
+        assert_eq!((recovery.phase, after.slot, &after.primary), (Phase::Published, Some(50), &Some(id(2))));
+        assert!(!recovery.has_had_owner() && !after.is_read_only_by_request());
+        assert!(state.rejoin_task_of(&id(1)).is_some());
+        let Decision { siblings, special, .. } = recovery.decision.as_ref().unwrap();
+        assert_eq!(
+            (siblings.len(), &siblings[0].target.server, &special.left_alone[0].0),
+            (1, &id(3), &id(4))
+        );
+        assert!(matches!(state.apply(51, &command), Outcome::Refused(Refusal::Outdated { .. })));
     }
 }

@@ -5,19 +5,24 @@ use std::collections::BTreeMap;
 
 use super::{
     acker_placement,
-    arrange::{MoveRequest, change_request::ChangeRequest},
+    arrange::{
+        MoveRequest,
+        change_request::{self, ChangeRequest, ClusterReading},
+    },
 };
 use crate::{
     refusal::{Refusal, format_seconds},
     replicated::{
-        Ending, EventKind, Operation, OperationStatus, Outcome, Recovery, State,
-        drain::{Drain, DrainFailure, DrainGoal, DrainPart, DrainStage, DrainUpdate, IDLE_LIMIT_MS},
+        Change, Command, Ending, EventKind, Operation, OperationStatus, Outcome, Recovery, State,
+        drain::{
+            Drain, DrainFailure, DrainGoal, DrainPart, DrainStage, DrainUpdate, IDLE_LIMIT_MS, StartDrain,
+        },
     },
     structure::Cluster,
 };
 use quorate_model::{
     facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts},
-    server::ServerId,
+    server::{ClusterId, ServerId},
 };
 
 /// How long a drain waits for its servers to leave the record of ackers.
@@ -211,6 +216,58 @@ impl<'a> DrainView<'a> {
     }
 }
 
+/// Performs the check of [`DrainAction::CheckAndBegin`].
+pub fn check_ackers(state: &State, reading: &ClusterReading, request: &ChangeRequest) -> Result<(), Refusal> {
+    match change_request::start(state, reading, request) {
+        Err(refusal @ (Refusal::TooFewAckers { .. } | Refusal::DrainLeavesTooFewAckers { .. })) => {
+            Err(refusal)
+        }
+        // The move itself is always refused, because the primary has not been switched over yet.
+        _ => Ok(()),
+    }
+}
+
+/// The first step of a drain that would change a server.
+#[derive(Debug)]
+pub struct Rehearsal {
+    /// Whether a switchover comes before the moves.
+    pub switches_over: bool,
+    pub moves: ChangeRequest,
+}
+
+/// Takes a drain up to its first change of a server, on `copy` of the state. The servers stay in downtime there.
+pub fn rehearse(
+    copy: &mut State,
+    goal: DrainGoal,
+    target: (ClusterId, Vec<ServerId>),
+) -> Result<Rehearsal, DrainFailure> {
+    const ID: u64 = u64::MAX;
+    let commit = |copy: &mut State, change| {
+        let (at_ms, by) = (copy.log_time_ms, "this request".to_owned());
+        match copy.apply(ID, &Command { at_ms, wall_ms: 0, node: 0, term: 0, by, request_id: None, change }) {
+            Outcome::Refused(refusal) => Err(DrainFailure::Refused(refusal)),
+            _ => Ok(()),
+        }
+    };
+    // This replaces the record of an earlier rehearsal.
+    let start = StartDrain { goal, targets: vec![target], denied: [].into() };
+    commit(copy, Change::StartDrain(Box::new(start)))?;
+    loop {
+        let view = DrainView::current(copy, ID).expect("a rehearsal is never ended");
+        let moves = view.move_request();
+        match view.next_action(copy.log_time_ms, 0) {
+            DrainAction::SwitchOver { .. } => return Ok(Rehearsal { switches_over: true, moves }),
+            DrainAction::Move { .. } => return Ok(Rehearsal { switches_over: false, moves }),
+            DrainAction::Commit(DrainUpdate::End { failure: Some(failure), .. }) => return Err(failure),
+            // What the drain would wait for refuses this.
+            _ => commit(
+                copy,
+                Change::UpdateDrain { drain: ID, update: Box::new(DrainUpdate::Begin { part: 0 }) },
+            )?,
+        }
+    }
+}
+
 /// Returns the warning about a drained server that has not left the record of ackers.
 pub fn still_an_acker(address: &impl std::fmt::Display) -> String {
     format!(
@@ -222,13 +279,7 @@ pub fn still_an_acker(address: &impl std::fmt::Display) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        plan::readiness::fixture::Fixture,
-        replicated::{
-            Change, Command,
-            drain::{MovePlan, StartDrain},
-        },
-    };
+    use crate::{plan::readiness::fixture::Fixture, replicated::drain::MovePlan};
     use quorate_model::server::Flavor;
 
     struct Log {
@@ -303,6 +354,22 @@ mod tests {
         assert!(matches!(log.next(id, 0), DrainAction::SwitchOver { .. }));
         log.update(id, failure());
         assert!(log.state.downtimes.is_empty() && log.state.rules.is_empty());
+    }
+
+    #[test]
+    fn a_rehearsal_ends_where_the_drain_would_first_change_a_server() {
+        let mut log = Log::new();
+        let (primary, replica) = (log.server(true), log.server(false));
+        let rehearsed = |state: &State, server: &ServerId| {
+            let (mut copy, cluster) = (state.clone(), state.cluster_of(server).unwrap().id.clone());
+            let rehearsal = rehearse(&mut copy, drain(), (cluster, vec![server.clone()]))?;
+            assert!(copy.downtimes.contains_key(server));
+            Ok(rehearsal.switches_over)
+        };
+        assert_eq!((rehearsed(&log.state, &primary), rehearsed(&log.state, &replica)), (Ok(true), Ok(false)));
+        let other = log.start(drain(), &replica);
+        log.update(other, DrainUpdate::Begin { part: 0 });
+        assert!(matches!(rehearsed(&log.state, &primary), Err(DrainFailure::Refused(Refusal::Held { .. }))));
     }
 
     #[test]

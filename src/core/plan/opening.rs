@@ -6,6 +6,7 @@
 
 use super::{guard, watermarks::Watermarks};
 use crate::{
+    mutant::AddedMutant,
     replicated::{Decision, State},
     structure::{Cluster, Member, MemberState, starts::WriteMode},
 };
@@ -151,6 +152,7 @@ pub(crate) fn is_successor(
     primary: &ServerFacts,
 ) -> bool {
     state.unfinished_promotion(cluster, member).is_some()
+        && !AddedMutant::FailedPromotionNotResumed.is_injected()
         && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
         && cluster.unresolved_rewind().is_none()
         && primary.read_only

@@ -2,10 +2,8 @@
 //! Plans nothing if the decision is better left to an operator.
 
 use super::{
-    arrange::{
-        ClusterTopology,
-        acks::enough::{ConnectedReplicas, acknowledge, is_dependable},
-    },
+    ackers::Occasion,
+    arrange::{ClusterTopology, acks::enough},
     opening,
     watermarks::Watermarks,
 };
@@ -15,7 +13,7 @@ use crate::{
     step::ServerCommand,
     structure::Member,
 };
-use quorate_model::{facts::ServerFacts, policy::Ackers, server::ServerId};
+use quorate_model::{facts::ServerFacts, server::ServerId};
 
 /// Returns the jobs that repair the problem, which run in parallel, and a description of the repair.
 pub fn plan(state: &State, topology: &ClusterTopology<'_>, code: Code) -> Option<(Vec<Job>, String)> {
@@ -49,26 +47,19 @@ pub fn plan(state: &State, topology: &ClusterTopology<'_>, code: Code) -> Option
 fn more_ackers(state: &State, topology: &ClusterTopology<'_>, facts: &ServerFacts) -> Vec<Job> {
     let semi = &facts.semi_sync;
     let (Some(acks), Some(clients)) = (semi.source_wait_for, semi.source_clients) else { return Vec::new() };
-    let ConnectedReplicas { acknowledging, silent } = ConnectedReplicas::collect(state, topology);
-    let missing = (acks as usize).saturating_sub(acknowledging.len().min(clients as usize));
-    let spare = silent.into_iter().filter(|replica| replica.member.channels <= 1);
-    spare.take(missing).map(|replica| acknowledge(replica, true)).collect()
+    let view = enough::view(state, topology);
+    let missing = (acks as usize).saturating_sub(view.ackers().count().min(clients as usize));
+    view.choose(Occasion::CommitsWait { missing }).enable.iter().map(|replica| replica.job(true)).collect()
 }
 
 /// Returns the jobs that switch the least preferred ackers off.
 fn fewer_ackers(state: &State, topology: &ClusterTopology<'_>, facts: &ServerFacts) -> Vec<Job> {
-    let policy = state.policy_of(&topology.cluster.id).semi_sync_ackers;
-    let (Some(acks), Ackers::Exact) = (facts.semi_sync.source_wait_for, policy) else { return Vec::new() };
-    let all = ConnectedReplicas::collect(state, topology).acknowledging;
-    let Some((kept, surplus)) = all.split_at_checked(acks as usize) else { return Vec::new() };
     // An operation that has just switched an acker on may be about to take another away.
-    let is_safe =
-        kept.iter().all(|replica| is_dependable(state, topology, replica)) && topology.in_work.is_empty();
-    surplus
-        .iter()
-        .filter(|replica| is_safe && replica.member.channels <= 1)
-        .map(|replica| acknowledge(replica, false))
-        .collect()
+    let Some(acks) = facts.semi_sync.source_wait_for.filter(|_| topology.in_work.is_empty()) else {
+        return Vec::new();
+    };
+    let choice = enough::view(state, topology).choose(Occasion::Surplus { acks: acks as usize });
+    choice.disable.iter().map(|replica| replica.job(false)).collect()
 }
 
 /// Returns the job that makes the primary writable. Nothing shows why it is read-only, so every member must

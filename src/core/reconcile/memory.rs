@@ -8,6 +8,7 @@ use super::{
     duplicates::Disconnects,
     intent::{Key, Outcome, Response, Task},
     rules::{Finding, Pacing, Report, WRITE_PROBE},
+    stuck_appliers::StuckAppliers,
 };
 use crate::{
     analysis::{observation::ProbeResult, repairable::is_unreachable},
@@ -236,6 +237,7 @@ pub(super) struct History {
     pub acknowledging_runs: BTreeMap<ServerId, u64>,
     /// The primary's position when semi-sync was first seen in effect, while the record does not say so yet.
     pub unprotected_writes: Option<GtidSet>,
+    pub stuck_appliers: StuckAppliers,
     starvation: StarvationTracker,
 }
 
@@ -267,6 +269,7 @@ impl History {
         self.seen_down.extend(unreachable.iter().cloned());
         self.unreachable = unreachable;
         self.disconnects.update(view);
+        self.stuck_appliers.update(view);
         self.acknowledging_runs.retain(|server, _| cluster.members.contains_key(server));
         self.acknowledging_runs.extend(cluster.members.keys().filter_map(|server| {
             let observation = view.observations.get(server)?;

@@ -9,10 +9,8 @@ use crate::mutant::{Mutant, is_injected};
 use crate::{
     plan::{
         acker_placement,
-        arrange::{
-            ClusterTopology, TopologyEntry,
-            acks::enough::{self, ConnectedReplicas},
-        },
+        ackers::{Choice, Occasion, Replica, View},
+        arrange::acks::enough::{self, ConnectedReplicas},
     },
     replicated::{Change, Job, state::DESIRED_STATE_LEVEL},
     step::{Action, ServerCommand},
@@ -163,71 +161,19 @@ pub(super) fn is_held_back(cx: &Context<'_>, server: &ServerId) -> bool {
     is_protected && !has_caught_up || acker_placement::is_drained(cx.state, cx.cluster, server)
 }
 
-/// Returns whether a replica should not acknowledge while others can, because no failover could use its copy.
-fn is_spared(cx: &Context<'_>, topology: &ClusterTopology<'_>, replica: &TopologyEntry<'_>) -> bool {
-    cx.policy.semi_sync_ackers != Ackers::AsTheyAre && topology.is_dead_end(replica)
-}
-
-type Replicas<'a, 'b> = Vec<&'b TopologyEntry<'a>>;
-
-/// Returns the connected replicas to switch on, so that `acks` of them acknowledge and the desired state holds.
-fn replicas_to_enable<'a, 'b>(
-    cx: &Context<'_>,
-    topology: &'b ClusterTopology<'a>,
-    (acknowledging, silent): (&[&'b TopologyEntry<'a>], Replicas<'a, 'b>),
-    (acks, source): (usize, &SemiSync),
-) -> Replicas<'a, 'b> {
-    let (desired, policy) = (&cx.cluster.desired, cx.policy.semi_sync_ackers);
-    let wanted = |replica: &TopologyEntry<'_>| desired.ackers.get(&replica.member.server).copied();
-    let started_off =
-        |replica: &TopologyEntry<'_>| has_had_replica_side(cx, &replica.member.server) == Some(false);
-    // The number of further ackers without which commits hang.
-    let lacking = |enabled: usize| match source.source_enabled {
-        Some(true) => acks.saturating_sub(acknowledging.len() + enabled),
-        _ => 0,
-    };
-    if !cx.may_repair() {
-        let was_not_switched_off_by_hand = |replica: &&TopologyEntry<'_>| {
-            wanted(replica) == Some(true)
-                && (started_off(replica)
-                    || acker_placement::is_drained(cx.state, cx.cluster, &replica.member.server))
-        };
-        return silent.into_iter().filter(was_not_switched_off_by_hand).take(lacking(0)).collect();
+/// Returns the connected replicas that have fresh facts, with what the leader remembers of them.
+fn view<'a>(cx: &'a Context<'_>) -> View<'a> {
+    let mut view = enough::view(cx.state, &cx.topology());
+    view.replicas.retain(|replica| cx.fresh.contains_key(replica.server()));
+    let is_stuck =
+        |replica: &Replica<'_>| cx.history.stuck_appliers.contains(replica.server(), cx.view.now_ms);
+    let has_better = view.replicas.iter().any(|it| !it.is_too_close && !it.is_dead_end && !is_stuck(it));
+    for replica in &mut view.replicas {
+        replica.is_dead_end |= has_better && is_stuck(replica);
+        replica.is_held_back = is_held_back(cx, replica.server());
+        replica.has_had_replica_side = has_had_replica_side(cx, replica.server());
     }
-    let is_off_by_hand = |server: &ServerId| {
-        cx.state.downtimes.contains_key(server)
-            && has_had_replica_side(cx, server) == Some(true)
-            && !is_held_back(cx, server)
-    };
-    let is_restored = |replica: &&TopologyEntry<'_>| {
-        wanted(replica) == Some(true)
-            && !is_off_by_hand(&replica.member.server)
-            && match policy {
-                Ackers::Enough => true,
-                Ackers::AsTheyAre => started_off(replica) || desired.across_datacenters,
-                Ackers::Exact => false,
-            }
-    };
-    let (restored, spare): (Replicas<'_, '_>, Replicas<'_, '_>) = silent.into_iter().partition(is_restored);
-    let (mut reserve, mut to_enable): (Replicas<'_, '_>, Replicas<'_, '_>) = restored
-        .into_iter()
-        .partition(|replica| is_held_back(cx, &replica.member.server) || is_spared(cx, topology, replica));
-    let is_dependable = |replica: &&TopologyEntry<'_>| enough::is_dependable(cx.state, topology, replica);
-    let has_downtime =
-        acknowledging.iter().any(|replica| cx.state.downtimes.contains_key(&replica.member.server));
-    if policy != Ackers::AsTheyAre && (has_downtime || !desired.semi_sync.is_met_by(source)) {
-        let is_usable = |replica: &&TopologyEntry<'_>| {
-            is_dependable(replica) && replica.member.channels <= 1 && wanted(replica) != Some(false)
-        };
-        reserve.extend(spare.into_iter().filter(is_usable));
-    }
-    let dependable = acknowledging.iter().chain(&to_enable).copied().filter(is_dependable).count();
-    let (ready, last_resort): (Replicas<'_, '_>, Replicas<'_, '_>) =
-        reserve.into_iter().partition(is_dependable);
-    to_enable.extend(ready.into_iter().take(acks.saturating_sub(dependable)));
-    let lacking = lacking(to_enable.len());
-    to_enable.extend(last_resort.into_iter().take(lacking));
-    to_enable
+    view
 }
 
 /// Finds replicas that should acknowledge and do not, or the reverse. The number of ackers that a primary
@@ -235,75 +181,42 @@ fn replicas_to_enable<'a, 'b>(
 pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
     let (Some(desired), Some((_, primary_facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
     let Some(acks) = desired.semi_sync.acks().map(|acks| acks as usize) else { return Vec::new() };
-    let (topology, source) = (cx.topology(), &primary_facts.semi_sync);
-    let ConnectedReplicas { mut acknowledging, mut silent } = ConnectedReplicas::collect(cx.state, &topology);
-    let mut too_close = ConnectedReplicas::too_close(cx.state, &topology).acknowledging;
-    for replicas in [&mut acknowledging, &mut silent, &mut too_close] {
-        replicas.retain(|replica| cx.fresh.contains_key(&replica.member.server));
-    }
-    let to_enable = replicas_to_enable(cx, &topology, (&acknowledging, silent), (acks, source));
-    let (mut to_disable, kept): (Replicas<'_, '_>, Replicas<'_, '_>) =
-        acknowledging.iter().partition(|replica| {
-            desired.ackers.get(&replica.member.server) == Some(&false) || is_spared(cx, &topology, replica)
-        });
-    to_disable.extend(too_close);
-    let dependable =
-        kept.iter().filter(|replica| enough::is_dependable(cx.state, &topology, replica)).count();
-    // Without a dependable acker, a spared one would be enabled again at once.
-    let is_dispensable = dependable >= acks
-        || desired.across_datacenters
-            && source.source_enabled != Some(true)
-            && !to_disable.iter().any(|replica| {
-                !topology.is_too_close(&replica.member.server) && is_spared(cx, &topology, replica)
-            });
-    let (replicas, enable) = match to_enable.is_empty() {
-        false => (to_enable, true),
-        true if !to_disable.is_empty() && is_dispensable && cx.may_repair() => (to_disable, false),
-        true => return Vec::new(),
-    };
-    vec![switch_replica_side(cx, replicas, enable, &kept)]
+    let (source, may_repair) = (&primary_facts.semi_sync, cx.may_repair());
+    let (is_waiting, is_goal_met) =
+        (source.source_enabled == Some(true), desired.semi_sync.is_met_by(source));
+    switch_replica_side(cx, &view(cx).choose(Occasion::Steady { acks, may_repair, is_waiting, is_goal_met }))
 }
 
 /// Finds drained replicas that acknowledge although the others suffice, as after commits have needed them for a
 /// while. They would block a failover once their hosts are switched off.
 pub(super) fn drained_ackers(cx: &Context<'_>) -> Vec<Finding> {
     let Some(acks) = cx.desired().and_then(|desired| desired.semi_sync.acks()) else { return Vec::new() };
-    let is_drained = |server: &ServerId| acker_placement::is_drained(cx.state, cx.cluster, server);
-    if cx.primary().is_none() || !cx.cluster.durability.ackers().iter().any(is_drained) {
+    let is_drained = |server: &&ServerId| acker_placement::is_drained(cx.state, cx.cluster, server);
+    if cx.primary().is_none() || !cx.cluster.durability.ackers().iter().any(|server| is_drained(&server)) {
         return Vec::new();
     }
-    let topology = cx.topology();
-    let (drained, mut kept): (Replicas<'_, '_>, Replicas<'_, '_>) =
-        ConnectedReplicas::collect(cx.state, &topology)
-            .acknowledging
-            .into_iter()
-            .filter(|replica| cx.fresh.contains_key(&replica.member.server))
-            .partition(|replica| is_drained(&replica.member.server) && replica.member.channels <= 1);
-    kept.retain(|replica| enough::is_dependable(cx.state, &topology, replica));
-    match drained.is_empty() || kept.len() < acks as usize {
-        true => Vec::new(),
-        false => vec![switch_replica_side(cx, drained, false, &kept)],
-    }
+    let servers: Vec<ServerId> = cx.cluster.members.keys().filter(is_drained).cloned().collect();
+    switch_replica_side(cx, &view(cx).choose(Occasion::Drained { servers: &servers, acks: acks as usize }))
 }
 
-/// Returns the finding that enables or disables the replica side. The `kept` replicas go on acknowledging.
-fn switch_replica_side(
-    cx: &Context<'_>,
-    replicas: Replicas<'_, '_>,
-    enable: bool,
-    kept: &[&TopologyEntry<'_>],
-) -> Finding {
+/// Returns the finding that carries out a choice of ackers, unless that changes nothing.
+fn switch_replica_side(cx: &Context<'_>, choice: &Choice<'_>) -> Vec<Finding> {
+    let (replicas, enable) = match (&choice.enable[..], &choice.disable[..]) {
+        ([], []) => return Vec::new(),
+        ([], disable) => (disable, false),
+        (enable, _) => (enable, true),
+    };
     let names: Vec<String> = replicas.iter().map(|replica| replica.member.address.to_string()).collect();
     let verb = if enable { "enable" } else { "disable" };
     let description =
         format!("{verb} the replica side of semi-sync on {} to match the desired state", names.join(", "));
-    let jobs: Vec<Job> = replicas.into_iter().map(|replica| enough::acknowledge(replica, enable)).collect();
+    let jobs: Vec<Job> = replicas.iter().map(|replica| replica.job(enable)).collect();
     let mut task = cx.repair_with(jobs, description, Vec::new());
     if let (false, Task::Propose(Change::StartOperation(start))) = (enable, &mut task) {
         // No other operation may take the remaining ackers away at the same time.
-        start.through = kept.iter().map(|replica| replica.member.server.clone()).collect();
+        start.through = choice.kept.iter().map(|replica| replica.server().clone()).collect();
     }
-    Finding::new(task).version((cx.reachability_version(), names))
+    vec![Finding::new(task).version((cx.reachability_version(), names))]
 }
 
 /// Finds read-only replicas whose own source side makes the applier wait for acknowledgements that no server

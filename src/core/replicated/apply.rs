@@ -6,6 +6,7 @@
 //! refer to them.
 
 mod ackers;
+mod added;
 mod automatic_reseeds;
 mod canary;
 mod cluster_policy;
@@ -95,6 +96,9 @@ impl State {
     }
 
     fn apply_change(&mut self, context: &mut Context<'_>) -> Result<Applied, Refusal> {
+        if let Some(added) = context.command.change.added() {
+            return self.apply_added(context, &added);
+        }
         match &context.command.change {
             Change::AdoptCluster { cluster, alias, flavor, primary, members, durability } => {
                 let adoption = Adoption { alias, flavor: *flavor, primary, members, durability };
@@ -212,12 +216,7 @@ impl State {
             Change::SetTag { servers, clusters, tag, value } => {
                 self.set_tag(context, servers, clusters, tag, value.as_deref())
             }
-            Change::SetPolicy { version, policy } => {
-                let sinks = self.policy.sinks.clone();
-                let done = self.set_policy(context, *version, policy)?;
-                self.update_cursors(context, &sinks);
-                Ok(done)
-            }
+            Change::SetPolicy { version, policy } => self.set_policy(context, *version, policy, None),
             Change::RecordTold { sink, event, cluster, told } => {
                 self.record_delivery_status(context, sink, *event, cluster.as_ref(), told)
             }

@@ -12,17 +12,21 @@ use std::{
     fmt, mem,
 };
 
+use serde::{Deserialize, Serialize};
+
 use self::changes::ChangeFeed;
 pub use self::changes::Changed;
-use super::State;
+use super::{State, extension::Extension};
 use quorate_model::{
     address::Address,
     server::{ClusterId, ServerId},
 };
 
-/// The indexes of a [`State`], if they are enabled.
-#[derive(Clone, Default)]
-pub struct Indexes(Option<Box<Enabled>>);
+/// The private part of a [`State`]: its indexes, if they are enabled, and its extension. Only the extension is
+/// serialized, hashed and compared.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Indexes(#[serde(skip)] Option<Box<Enabled>>, Extension);
 
 #[derive(Clone)]
 struct Enabled {
@@ -77,18 +81,30 @@ struct ClusterKeys {
 }
 
 impl PartialEq for Indexes {
-    fn eq(&self, _: &Self) -> bool {
-        true
+    fn eq(&self, other: &Self) -> bool {
+        self.1 == other.1
     }
 }
 
 impl fmt::Debug for Indexes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Indexes")
+        self.1.fmt(f)
     }
 }
 
 impl Indexes {
+    pub(super) fn extension(&self) -> &Extension {
+        &self.1
+    }
+
+    pub(super) fn extension_mut(&mut self) -> &mut Extension {
+        &mut self.1
+    }
+
+    pub(super) fn has_empty_extension(&self) -> bool {
+        self.1 == Extension::default()
+    }
+
     fn tables(&self) -> Option<&Tables> {
         self.0.as_ref().map(|enabled| &enabled.tables)
     }
@@ -278,7 +294,7 @@ impl State {
     /// membership entry.
     pub fn enable_indexes(&mut self, log_index: u64) {
         let (feed, touched) = (ChangeFeed::starting_at(log_index), Changed::default());
-        self.indexes = Indexes(Some(Enabled::new(self, feed, touched)));
+        self.indexes.0 = Some(Enabled::new(self, feed, touched));
     }
 
     /// Returns the clusters that the entries after `log_index` have changed.

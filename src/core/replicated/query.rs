@@ -123,7 +123,7 @@ impl State {
         let members = || self.clusters.get(id).into_iter().flat_map(|cluster| cluster.members.values());
         let servers = || members().map(|member| &member.server);
         let addresses: Vec<String> = members().map(|member| member.address.to_string()).collect();
-        Self {
+        let mut excerpt = Self {
             feature_level: self.feature_level,
             log_time_ms: self.log_time_ms,
             voters: self.voters.clone(),
@@ -139,7 +139,9 @@ impl State {
             sites: entries(&self.sites, &addresses),
             outages: self.outages.clone(),
             ..Self::default()
-        }
+        };
+        excerpt.indexes.extension_mut().policy.clone_from(&self.indexes.extension().policy);
+        excerpt
     }
 
     /// Finds a cluster by id, by alias, or by the address or host name of a member. The refusal suggests

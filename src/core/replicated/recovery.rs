@@ -328,6 +328,17 @@ impl Recovery {
         self.running() && self.owner == (node, term)
     }
 
+    /// Returns whether a leader has been in charge. The recovery of `set-primary` starts without one, in term 0.
+    #[doc(hidden)]
+    pub fn has_had_owner(&self) -> bool {
+        self.owner.1 > 0 || !self.is_declared()
+    }
+
+    /// Returns whether an operator had promoted the candidate by hand. Any other recovery reads its candidate first.
+    pub(crate) fn is_declared(&self) -> bool {
+        self.kind == RecoveryKind::Forced && self.phase >= Phase::Published && self.revoked.is_empty()
+    }
+
     /// Returns whether the recovery was aborted and its rollback has not finished.
     pub fn is_rolling_back(&self) -> bool {
         self.running() && self.undo.is_some()

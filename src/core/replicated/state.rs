@@ -67,7 +67,8 @@ pub const RESEED_LEVEL: u32 = 10;
 /// leave the record of ackers, and drains are recorded.
 pub const READINESS_LEVEL: u32 = 11;
 
-/// From this level on a failover can choose its ackers again, and a promotion that has failed can be resumed.
+/// From this level on a failover can choose its ackers again, a promotion that has failed can be resumed, and the
+/// commands and the state of [`super::extension`] exist.
 #[doc(hidden)]
 pub const RESUME_LEVEL: u32 = 12;
 
@@ -190,9 +191,9 @@ pub struct State {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drains: BTreeMap<u64, Drain>,
-    /// Derived data that speeds up lookups. It is no part of the replicated state.
+    /// Derived data that speeds up lookups, and the state that was added after this type was released.
     #[doc(hidden)]
-    #[serde(skip)]
+    #[serde(rename = "extension", default, skip_serializing_if = "Indexes::has_empty_extension")]
     pub indexes: Indexes,
 }
 

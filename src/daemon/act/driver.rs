@@ -5,6 +5,7 @@ mod priority;
 mod promotion;
 pub mod proxies;
 mod sequence;
+mod temporary_tables;
 
 pub use self::{
     isolated::demote,

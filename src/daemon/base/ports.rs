@@ -31,7 +31,10 @@ use crate::{
     config::Config,
     core::{
         analysis::{Verdict, repairable::RepairableProblems},
-        plan::watermarks::Watermarks,
+        plan::{
+            sessions::{Listing, Selection},
+            watermarks::Watermarks,
+        },
         publish::Notification,
         replicated::{Change, Command, Outcome, State},
         step::{Step, StepEnd},
@@ -355,6 +358,17 @@ pub trait Servers: Send + Sync + 'static {
     }
     /// Runs one step within `deadline`, over a session that `permit` covers.
     fn run(&self, permit: Permit, step: Step, deadline: Duration) -> BoxFuture<'static, StepEnd>;
+    /// Lists the sessions of applications on a former primary, and ends the selected ones. `spared` are patterns of
+    /// user names. Returns `None` if the implementation has no such sessions.
+    #[doc(hidden)]
+    fn end_sessions<'a>(
+        &'a self,
+        _on: (&'a Permit, &'a Target),
+        _which: (&'a [String], &'a Selection),
+        _deadline: Duration,
+    ) -> BoxFuture<'a, Result<Option<Listing>, StepEnd>> {
+        Box::pin(future::ready(Ok(None)))
+    }
 }
 
 /// The result of a hook that can veto a change.

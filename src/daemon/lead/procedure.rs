@@ -1,4 +1,4 @@
-//! Runs the procedures: drains, returns, drills and reseeds.
+//! Runs the procedures: drains, returns, drills, reseeds, and the end of the sessions on a former primary.
 //!
 //! A procedure is a record in the log, and a pure function in `core` that derives the next action from that record
 //! and from fresh readings. The leader runs one task for each, so the next leader continues where the last one
@@ -9,6 +9,7 @@ mod drain;
 mod drill;
 mod moves;
 pub mod reseed;
+mod sessions;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,8 +18,11 @@ use crate::daemon::base::context::{AbortOnDrop, NodeContext};
 use crate::mutant::{Mutant, is_injected};
 use crate::{
     api::backend::Failure,
-    core::replicated::{Change, Outcome, State},
-    model::server::ClusterId,
+    core::{
+        plan::sessions::{Duty, duty},
+        replicated::{Change, Outcome, State},
+    },
+    model::server::{ClusterId, ServerId},
 };
 
 /// The first interval between two turns that make no progress. It doubles up to [`Procedure::MAX_INTERVAL`].
@@ -55,6 +59,8 @@ enum Task {
     AnnounceReseed(u64),
     /// Every node saves the errant transactions of a reseed's recipient.
     SaveErrant(u64),
+    /// This server was demoted at this log time.
+    EndSessions(ServerId, u64),
 }
 
 /// The means of a procedure to change the cluster, as the leader of `term`.
@@ -116,7 +122,19 @@ fn due_tasks(state: &State, led_term: Option<u64>, only_observes: bool) -> Vec<(
         let quarantined =
             state.orders.values().filter(|task| !only_observes && state.check_automatic_start(task).is_ok());
         let announcements = quarantined.map(|task| Task::AnnounceReseed(task.id));
-        due.extend(drains.chain(drills).chain(reseeds).chain(announcements).map(|task| (task, led_term)));
+        let demoted = state
+            .demoted()
+            .iter()
+            .filter(|(server, at_ms)| !only_observes && duty(state, server, **at_ms) != Duty::Later);
+        let sessions = demoted.map(|(server, at_ms)| Task::EndSessions(server.clone(), *at_ms));
+        due.extend(
+            drains
+                .chain(drills)
+                .chain(reseeds)
+                .chain(announcements)
+                .chain(sessions)
+                .map(|task| (task, led_term)),
+        );
     }
     due
 }
@@ -133,6 +151,9 @@ fn spawn(leading: Leading, task: &Task) -> Option<AbortOnDrop> {
             node.start(run(node.clone(), worker))
         }
         Task::AnnounceReseed(id) => node.start(run(node.clone(), announcer::Announcer::new(leading, *id)?)),
+        Task::EndSessions(server, at_ms) => {
+            node.start(run(node.clone(), sessions::Runner::new(leading, server.clone(), *at_ms)))
+        }
         Task::SaveErrant(id) => node.start(reseed::save::run(reseed::ReseedContext::new(&node, *id)?)),
     };
     Some(AbortOnDrop(handle.abort_handle()))

@@ -426,6 +426,10 @@ impl Backend for NodeBackend {
         self.warnings(cluster, server).await
     }
 
+    async fn plan_in(&self, state: Arc<State>, request: &RoleChange) -> Result<PlanView, Failure> {
+        Ok(self.role_changes().plan_in(Some(&state), request).await?.0)
+    }
+
     async fn plan(&self, request: &RoleChange) -> Result<PlanView, Failure> {
         let (mut plan, decision) = self.role_changes().plan(request).await?;
         plan.warnings.extend(checking::recovery_obstacles(&self.local_problems(&request.cluster)));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Policy;
+use super::{AddedPolicy, Policy};
 
 /// Keys that describe the group of nodes or the whole fleet. A cluster cannot override them.
 pub const GROUP_WIDE_KEYS: &[&str] = &[
@@ -42,7 +42,7 @@ impl ClusterPolicy {
     /// Applies `overrides` to the group's policy and validates the result. An error names the key.
     pub fn new(group: &Policy, overrides: Overrides) -> Result<Self, String> {
         let mut keys = group.keys();
-        for (key, text) in &overrides {
+        for (key, text) in overrides.iter().filter(|(key, _)| !AddedPolicy::has_key(key)) {
             if GROUP_WIDE_KEYS.contains(&key.as_str()) {
                 return Err(format!(
                     "policy key `{key}` applies to the whole group and cannot be set for one cluster"

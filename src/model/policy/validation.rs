@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// The longest duration in a policy: 366 days.
-const TIME_MS_MAX: u64 = 366 * 86_400_000;
+pub(super) const TIME_MS_MAX: u64 = 366 * 86_400_000;
 /// The upper bound of the keys that count records, recoveries or moves.
 const COUNT_MAX: u64 = 100_000;
 /// The upper bound of `semi_sync_acks` (MySQL 8.4 manual, `rpl_semi_sync_source_wait_for_replica_count`).

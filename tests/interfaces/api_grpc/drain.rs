@@ -1,20 +1,16 @@
-//! Tests that the leader finishes or rolls back a drain without its client, and that a repeated request
-//! resumes it.
-
-use std::time::Duration;
+//! Tests the dry run of a drain, and the checks before a drain is recorded.
 
 use quorate::{
     api::backend::Failure,
-    core::replicated::{Change, Ending, State},
+    core::replicated::Change,
     proto::v1::{self as pb, arrange_client::ArrangeClient},
 };
-use tokio::time::timeout;
 use tonic::transport::Channel;
 
 use crate::api_grpc::{
     fake::{Fake, connect},
     metadata_value,
-    world::{Log, cluster_id, server},
+    world::Log,
 };
 
 fn request(server: &str) -> pb::DrainServersRequest {
@@ -27,10 +23,10 @@ fn request(server: &str) -> pb::DrainServersRequest {
     }
 }
 
-/// Returns a log at a feature level that has operations.
+/// Returns a log at a feature level that has drains.
 fn log() -> Log {
     let mut log = Log::with_orders();
-    log.apply(Change::RaiseFeatureLevel { level: 7 });
+    log.apply(Change::raise_level_to(11));
     log
 }
 
@@ -44,95 +40,29 @@ async fn follow(client: &mut ArrangeClient<Channel>, request: &pb::DrainServersR
     }
 }
 
-async fn wait_until(fake: &Fake, condition: impl Fn(&State) -> bool) {
-    let mut applied = fake.applied.subscribe();
-    let wait = async {
-        while !condition(&fake.log().state) {
-            applied.changed().await.unwrap();
-        }
-    };
-    timeout(Duration::from_secs(120), wait).await.expect("the condition holds in time");
-}
-
-/// Waits until a switchover is running, and cancels it.
-async fn cancel_switchover(fake: &Fake) {
-    wait_until(fake, |state| state.clusters[&cluster_id()].slot.is_some()).await;
-    let recovery = fake.log().state.clusters[&cluster_id()].slot.unwrap();
-    assert!(fake.log().state.downtimes.contains_key(&server(1)), "the downtime precedes the switchover");
-    fake.apply(Change::FinishRecovery {
-        recovery,
-        ending: Ending::Cancelled,
-        reason: "a statement ran for 9 s".into(),
-        left_behind: vec![],
-        repointed: vec![],
-        candidate_open: false,
-    });
-}
-
-fn is_rolled_back(state: &State) -> bool {
-    state.downtimes.is_empty() && state.rules.is_empty()
-}
-
 #[tokio::test]
-async fn a_failed_drain_is_rolled_back_after_its_client_has_gone() {
-    let fake = Fake::leading(log());
-    let mut client = ArrangeClient::new(connect(fake.serve().await).await);
-    assert!(client.drain_servers(request("db1:3306")).await.unwrap().into_inner().running);
-    drop(client);
-    cancel_switchover(&fake).await;
-    wait_until(&fake, is_rolled_back).await;
-}
-
-#[tokio::test]
-async fn a_repeated_request_resumes_on_the_next_leader() {
-    let old = Fake::leading(log());
-    let request = request("db1:3306");
-    let mut client = ArrangeClient::new(connect(old.serve().await).await);
-    client.drain_servers(request.clone()).await.unwrap();
-    wait_until(&old, |state| state.clusters[&cluster_id()].slot.is_some()).await;
-    old.leader.send_replace(Some(2));
-    let new = Fake::new(2, Some(2), old.log.clone());
-    let mut client = ArrangeClient::new(connect(new.serve().await).await);
-    while client.drain_servers(request.clone()).await.unwrap().into_inner().clusters[0].switchover.is_none() {
-    }
-    cancel_switchover(&new).await;
-    assert_eq!(follow(&mut client, &request).await.error.unwrap().reason, "NOT_SUCCEEDED");
-    let log = new.log();
-    assert!(is_rolled_back(&log.state));
-    assert_eq!(log.state.recoveries.len(), 1, "the switchover is not started twice");
-}
-
-#[tokio::test]
-async fn a_failed_request_starts_again_with_a_new_downtime() {
-    let fake = Fake::leading(log());
-    let mut client = ArrangeClient::new(connect(fake.serve().await).await);
-    let request = request("db1:3306");
-    for attempts in 1..=2 {
-        let (result, ()) = tokio::join!(follow(&mut client, &request), cancel_switchover(&fake));
-        assert_eq!(result.state, "failed");
-        assert!(is_rolled_back(&fake.log().state));
-        assert_eq!(fake.log().state.recoveries.len(), attempts);
-    }
-}
-
-#[tokio::test]
-async fn a_drain_survives_a_lost_quorum_and_takes_effect_once() {
+async fn a_repeated_request_starts_one_drain() {
     let fake = Fake::leading(log());
     let mut client = ArrangeClient::new(connect(fake.serve().await).await);
     let request = request("db4");
     fake.fail_next(Failure::NoQuorum);
-    let result = follow(&mut client, &request).await;
-    assert_eq!(
-        (result.state.as_str(), &result.servers[..]),
-        ("done", &["db4:3306".to_owned()][..]),
-        "{result:?}"
-    );
-    assert!(fake.log().state.downtimes.contains_key(&server(4)));
-    fake.apply(Change::SetDowntime { server: server(4), for_ms: None, why: String::new() });
-    assert_eq!(follow(&mut client, &request).await.state, "done");
-    assert!(fake.log().state.downtimes.is_empty(), "the repetition must not start another downtime");
+    client.drain_servers(request.clone()).await.unwrap_err();
+    for _ in 0..2 {
+        assert!(client.drain_servers(request.clone()).await.unwrap().into_inner().running);
+        assert_eq!(fake.log().state.drains.len(), 1);
+    }
     let reused = pb::DrainServersRequest { servers: vec!["db3:3306".into()], ..request };
     assert_eq!(metadata_value(&client.drain_servers(reused).await.unwrap_err(), "field"), "request_id");
+}
+
+#[tokio::test]
+async fn a_group_that_cannot_record_a_drain_refuses_it_and_its_dry_run() {
+    let fake = Fake::leading(Log::with_orders());
+    let mut client = ArrangeClient::new(connect(fake.serve().await).await);
+    for validate_only in [true, false] {
+        let refusal = client.drain_servers(pb::DrainServersRequest { validate_only, ..request("db4") }).await;
+        assert!(refusal.unwrap_err().message().contains("finish-upgrade"));
+    }
 }
 
 #[tokio::test]
@@ -159,5 +89,5 @@ async fn a_datacenter_is_drained_only_in_the_allowed_clusters() {
     let result = follow(&mut client, &request).await;
     assert_eq!(result.servers, ["db3:3306", "db4:3306"]);
     assert_eq!(result.error.unwrap().reason, "PERMISSION_DENIED");
-    assert!(fake.submitted.lock().unwrap().is_empty());
+    assert!(fake.log().state.downtimes.is_empty());
 }

@@ -12,36 +12,36 @@ use test_support::node::until;
 const ROWS: &str = "SELECT COUNT(*) FROM app.t";
 
 impl TestEnv {
-    fn discover(&self) {
+    pub(super) fn discover(&self) {
         self.group.json(1, &["discover", &self.address(1), "--alias", "orders"]);
     }
 
-    fn adopt(&self) {
+    pub(super) fn adopt(&self) {
         self.discover();
         until("all members are healthy", || self.is_healthy());
     }
 
-    fn succeeds(&self, arguments: &[&str]) -> String {
+    pub(super) fn succeeds(&self, arguments: &[&str]) -> String {
         let output = self.group.at(1, arguments);
         assert_eq!(output.code, 0, "{arguments:?}: {}{}", output.out, output.err);
         unwrapped(&format!("{}{}", output.out, output.err))
     }
 
-    fn is_refused(&self, arguments: &[&str], reason: &str) {
+    pub(super) fn is_refused(&self, arguments: &[&str], reason: &str) {
         let output = self.group.at(1, arguments);
         let text = unwrapped(&format!("{}{}", output.out, output.err));
         assert!(output.code != 0 && text.contains(reason), "{arguments:?}: {text}");
     }
 
-    fn has_problem(&self, code: &str) -> bool {
+    pub(super) fn has_problem(&self, code: &str) -> bool {
         self.group.at(1, &["problems", "--json"]).out.contains(code)
     }
 
-    fn has_primary(&self, n: usize) -> bool {
+    pub(super) fn has_primary(&self, n: usize) -> bool {
         self.group.json(1, &["clusters"])[0]["primary"] == self.address(n)
     }
 
-    async fn has_rows(&self, n: usize, rows: &str) {
+    pub(super) async fn has_rows(&self, n: usize, rows: &str) {
         self.servers[n - 1].until("the rows arrive", ROWS, |count| count == Some(rows)).await;
     }
 
@@ -155,7 +155,9 @@ pub async fn an_operator_declares_the_primary(flavor: Flavor) {
     env.servers[1].sql(&env.replica_statement("STOP REPLICA; RESET REPLICA ALL")).await;
     env.make_writable(2).await;
     env.succeeds(&declare);
-    until("the record follows", || env.has_primary(2));
+    assert!(env.has_primary(2));
+    let recovery = &env.group.json(1, &["recoveries"])[0];
+    assert_eq!((&recovery["state"], &recovery["new_primary"]), (&"succeeded".into(), &env.address(2).into()));
     env.succeeds(&["recoveries-enabled", "on"]);
     env.servers[1].sql("INSERT INTO app.t (v) VALUES (2)").await;
     env.has_rows(3, "2").await;

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use quorate::model::policy::{GROUP_WIDE_KEYS, Policy};
+use quorate::model::policy::{GROUP_WIDE_KEYS, WholePolicy};
 use regex::Regex;
 use serde_json::Value;
 
@@ -20,7 +20,7 @@ const TOPICS: &[(&str, &str)] = &[
     (
         "Failure detection",
         "primary_probe_interval_ms replica_probe_interval_ms inventory_interval_ms silence_ms urgent_round_ms \
-         hard_confirm_for_ms soft_confirm_for_ms verdict_fresh_for_ms witness_pause_ms member_lost_after_ms \
+         hard_confirm_for_ms soft_confirm_for_ms unprotected_silence_ms verdict_fresh_for_ms witness_pause_ms member_lost_after_ms \
          write_probe_interval_ms failover_stalled_commits_ms lag_s lag_by",
     ),
     (
@@ -37,7 +37,8 @@ const TOPICS: &[(&str, &str)] = &[
     (
         "Failover and switchover",
         "revoke_deadline_ms fence_deadline_ms drain_deadline_ms drain_policy drain_max_ms verify_by_write \
-         scheduled_events switchover_pause_ms switchover_long_statement_ms failover_by_position",
+         scheduled_events switchover_pause_ms switchover_long_statement_ms failover_by_position \
+         end_sessions_after_ms spared_accounts",
     ),
     ("Semi-sync", "semi_sync_acks semi_sync_ackers on_too_few_ackers retire_silent_ackers_ms"),
     (
@@ -106,8 +107,9 @@ fn the_configuration_keys_are_current() {
 #[test]
 fn the_policy_keys_are_current() {
     let source = read("src/model/policy.rs") + &read("src/model/policy/choices.rs");
-    let defaults = Policy::default().keys();
+    let defaults = WholePolicy::default().keys();
     let mut fields = items(&source, "Policy");
+    fields.extend(items(&read("src/model/policy/added.rs"), "AddedPolicy"));
     assert_eq!(fields.len(), defaults.len(), "each key is a field");
     let mut text = String::new();
     for (topic, names) in TOPICS {

@@ -13,6 +13,8 @@ const BEGIN_AT_FIRST_LEVEL: &[&str] = &[
     "src/core/samples.rs",
     // It tests the snapshot's format at each level.
     "src/raft/machine.rs",
+    // It tells new groups from upgraded ones.
+    "src/core/replicated/extension.rs",
     // These replay whole logs, which raise the level themselves.
     "tests/fuzz/log.rs",
     "tests/logic/state_properties.rs",

@@ -10,7 +10,7 @@ use quorate::{
     model::server::ServerId,
 };
 
-use super::{Check, i16_relay_log::executed_or_received};
+use super::Check;
 use crate::{
     fleet::{
         ServerNo,
@@ -83,22 +83,12 @@ fn is_rollback_recent(world: &World, recovery: &Recovery) -> bool {
     recovery.undo.as_ref().is_some_and(|undo| now_ms < undo.since_ms + ROLLBACK_LIMIT_MS)
 }
 
-/// Returns whether a recovery failed after its point of no return, and no server can safely take over. Every server
-/// is reachable at the end of a run, so the histories must have diverged: the old primary lacks what the candidate
-/// wrote, and the candidate lacks something too. A held group cannot resume a promotion at all.
+/// Returns whether a recovery failed after its point of no return in a group that cannot resume a promotion. In any
+/// other group writes must resume, because every server is reachable at the end of a run.
 fn needs_operator(world: &World) -> bool {
-    let state = &world.group.state;
-    let recent = state.recoveries.values().rev().take_while(|r| r.ending != Some(Ending::Succeeded));
-    recent.filter(|recovery| recovery.ending == Some(Ending::Failed)).any(|failed| {
-        let candidate = failed.decision.as_ref().and_then(|d| world.server_at(&d.candidate.address));
-        let Some((candidate, primary)) = candidate.zip(world.primary()) else { return true };
-        let held = |no| executed_or_received(world, no);
-        let identity = world.fleet.server(candidate).spec.identity();
-        let servers = || (0..world.fleet.servers().len()).map(ServerNo);
-        let primary_lacks = servers().any(|no| !held(primary).contains(&held(no).written_by(&identity)));
-        let candidate_lacks = servers().any(|no| !held(candidate).contains(&held(no)));
-        world.holds_upgrade || primary_lacks && candidate_lacks
-    })
+    let recoveries = world.group.state.recoveries.values().rev();
+    let mut recent = recoveries.take_while(|recovery| recovery.ending != Some(Ending::Succeeded));
+    world.holds_upgrade && recent.any(|recovery| recovery.ending == Some(Ending::Failed))
 }
 
 /// Returns whether Quorate reports that a primary has lost transactions, and a power failure has really caused that.

@@ -69,7 +69,10 @@ fn check_observed(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), St
     let hard = verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard);
     let since = at.saturating_sub(dated.age_ms + EVIDENCE_SLACK_MS);
     // Allow 10 % for the drift of the node's clock.
-    let silence = world.group.state.policy.silence_ms * 9 / 10;
+    let state = &world.group.state;
+    let is_unprotected = world.semi_sync_acks.is_none() && !hard;
+    let unprotected_ms = if is_unprotected { state.whole_policy().added.unprotected_silence_ms } else { 0 };
+    let silence = state.policy.silence_ms.max(unprotected_ms) * 9 / 10;
     // An impostor has been responding at the address, so the real primary has been gone for long enough.
     if world.impostors.since(ServerNo(server)).is_some_and(|since| at >= since + silence) {
         return Ok(());

@@ -95,8 +95,26 @@ pub fn grants(
     grants.extend(reconciler::grants(evidence, events));
     grants.extend(self_demotion_grant(events));
     grants.extend(recoveries.iter().filter_map(|recovery| follow_up_grant(evidence, recovery, events)));
+    grants.extend(recoveries.iter().filter_map(|recovery| demotion_grant(evidence, recovery, events)));
     grants.extend(events.iter().filter_map(|event| declared_primary_grant(evidence, event)));
     grants
+}
+
+/// Returns the grant for ending the sessions on a recovery's old primary, until that server is promoted again.
+fn demotion_grant(evidence: &Evidence, recovery: &Value, events: &[Event]) -> Option<Grant> {
+    let (id, old) = (recovery["id"].as_u64()?, recovery["old_primary"].as_str()?);
+    let mut published =
+        events.iter().filter(|e| e.kind == "published").skip_while(|e| e.recovery != Some(id));
+    let from_ms = published.next()?.time_ms;
+    let to_ms = published.find(|e| e.server.as_deref() == Some(old)).map_or(f64::INFINITY, |e| e.time_ms);
+    Some(Grant {
+        server: Some(evidence.number(old)?),
+        only: Some(|sql| {
+            let mut changes = sql.split(';').filter(|part| crate::gather::general_log::is_changing(part));
+            changes.all(|part| part.trim().starts_with("KILL CONNECTION "))
+        }),
+        ..Grant::any(format!("the demotion by recovery {id}"), from_ms, to_ms)
+    })
 }
 
 /// Returns the grant for removing the old channel of a primary that was named with `set-primary`.

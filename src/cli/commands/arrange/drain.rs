@@ -138,8 +138,7 @@ fn explain_old_version(status: Status) -> Status {
     }
 }
 
-/// Repeats the request until the leader has finished it. Below feature level 11, the repetition also makes
-/// a new leader resume it.
+/// Repeats the request until the leader has finished it.
 async fn follow(
     session: &mut Session,
     out: &Printer,

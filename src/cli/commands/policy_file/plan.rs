@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::format::Declared;
-use crate::model::policy::{ClusterPolicy, GROUP_WIDE_KEYS, Policy};
+use crate::model::policy::{AddedPolicy, GROUP_WIDE_KEYS, WholePolicy};
 
 /// The feature level that introduced per-cluster overrides.
 pub const OVERRIDES_LEVEL: u32 = 8;
-/// The key that an upgrade sets to 0, so that it adds no reason for failovers without the operator's consent.
-const STALLED_COMMITS_KEY: &str = "failover_stalled_commits_ms";
+/// The keys that an upgrade sets to 0, so that it changes no behaviour without the operator's consent.
+const OFF_AFTER_UPGRADE: [&str; 3] =
+    ["failover_stalled_commits_ms", "unprotected_silence_ms", "end_sessions_after_ms"];
 
 /// Policy keys with their values.
 pub type Keys = Map<String, Value>;
@@ -18,7 +19,7 @@ pub type Keys = Map<String, Value>;
 /// The group's policy together with all overrides.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub struct FullPolicy {
-    pub group: Policy,
+    pub group: WholePolicy,
     /// The overrides of each cluster that has any, by its name.
     pub clusters: BTreeMap<String, Keys>,
 }
@@ -55,17 +56,19 @@ impl Plan {
     /// Validates the whole file and plans its changes.
     pub fn new(current: &FullPolicy, mut declared: Declared) -> Result<Self, String> {
         let mut plan = Self::default();
-        if current.group.failover_stalled_commits_ms == 0 && !declared.group.contains_key(STALLED_COMMITS_KEY)
-        {
-            declared.group.insert(STALLED_COMMITS_KEY.to_owned(), 0.into());
-            plan.warnings.push(format!(
-                "`{STALLED_COMMITS_KEY}` stays 0 (off) until the file sets it; its default is {}",
-                Policy::default().failover_stalled_commits_ms
-            ));
+        let (old_keys, defaults) = (current.group.keys(), WholePolicy::default().keys());
+        for key in OFF_AFTER_UPGRADE {
+            if old_keys[key] == 0 && !declared.group.contains_key(key) {
+                declared.group.insert(key.to_owned(), 0.into());
+                plan.warnings.push(format!(
+                    "`{key}` stays 0 (off) until the file sets it; its default is {}",
+                    defaults[key]
+                ));
+            }
         }
         let group = to_policy(declared.group)?;
         group.check()?;
-        let (old_keys, new_keys) = (current.group.keys(), group.keys());
+        let new_keys = group.keys();
         plan.add_differences(None, &old_keys, &new_keys);
         let changed = changed_keys(&old_keys, &new_keys).into_iter();
         let group_changes: Keys = changed.map(|key| (key.to_owned(), new_keys[key].clone())).collect();
@@ -78,7 +81,7 @@ impl Plan {
             let target = cluster_values(&group, new).map_err(|why| format!("cluster {name}: {why}"))?;
             plan.add_differences(Some(name), old, new);
             let start = cluster_values(&current.group, old);
-            let is_old_or_new = |group: &Policy, overrides: &Keys| {
+            let is_old_or_new = |group: &WholePolicy, overrides: &Keys| {
                 cluster_values(group, overrides)
                     .is_ok_and(|values| values == target || start.as_ref() == Ok(&values))
             };
@@ -106,9 +109,10 @@ impl Plan {
     pub fn check_feature_level(&self, level: u32) -> Result<(), String> {
         for Difference { cluster, key, to, .. } in &self.differences {
             let (what, needed) = match (cluster, to) {
+                _ if AddedPolicy::has_key(key) => (format!("`{key}`"), AddedPolicy::LEVEL),
                 (None, Some(value)) => {
                     let alone = to_policy(Keys::from_iter([(key.clone(), value.clone())]))?;
-                    (format!("this value of `{key}`"), alone.level())
+                    (format!("this value of `{key}`"), alone.released.level())
                 }
                 _ => (format!("a cluster's override of `{key}`"), OVERRIDES_LEVEL),
             };
@@ -137,14 +141,14 @@ pub fn changed_keys<'a>(old: &'a Keys, new: &'a Keys) -> BTreeSet<&'a str> {
     old.keys().chain(new.keys()).map(String::as_str).filter(|key| old.get(*key) != new.get(*key)).collect()
 }
 
-fn to_policy(keys: Keys) -> Result<Policy, String> {
-    serde_json::from_value(Value::Object(keys)).map_err(|error| error.to_string())
+fn to_policy(keys: Keys) -> Result<WholePolicy, String> {
+    WholePolicy::from_keys(keys).map_err(|error| error.to_string())
 }
 
 /// Returns the values in force for a cluster, without the group-wide keys. Fails if they are invalid.
-pub fn cluster_values(group: &Policy, overrides: &Keys) -> Result<Keys, String> {
+pub fn cluster_values(group: &WholePolicy, overrides: &Keys) -> Result<Keys, String> {
     let overrides = overrides.iter().map(|(key, value)| (key.clone(), value.to_string())).collect();
-    Ok(overridable(ClusterPolicy::new(group, overrides)?.effective.keys()))
+    Ok(overridable(group.with_overrides(&overrides)?.keys()))
 }
 
 fn overridable(mut keys: Keys) -> Keys {

@@ -18,7 +18,7 @@ fn states(current: &FullPolicy, plan: &Plan) -> Vec<FullPolicy> {
         match step {
             Step::Group(changes) => {
                 let keys = next.group.keys().into_iter().chain(changes.clone()).collect();
-                next.group = serde_json::from_value(serde_json::Value::Object(keys)).unwrap();
+                next.group = crate::model::policy::WholePolicy::from_keys(keys).unwrap();
             }
             Step::Cluster { name, set, unset } => {
                 let overrides = next.clusters.entry(name.clone()).or_default();
@@ -46,6 +46,7 @@ const FULL_FILE: &str = r#"
 silence_ms = "2s"
 lag_s = "1m"
 block_for_ms = "0"
+end_sessions_after_ms = "40s"
 never_promote = ["^backup"]
 cluster_aliases = [["^db-orders", "orders"]]
 lag_by = { table = "percona.heartbeat" }
@@ -66,11 +67,14 @@ ask_first = { command = "approve" }
 
 [clusters.orders]
 allow_known_loss = false
+spared_accounts = ["ops%"]
 "#;
 
 #[test]
 fn durations_take_the_unit_of_their_key_and_false_means_null() {
     let FullPolicy { group, clusters } = policy_of(FULL_FILE);
+    assert_eq!(group.added.end_sessions_after_ms, 40_000);
+    let group = group.released;
     assert_eq!((group.silence_ms, group.lag_s, group.block_for_ms), (2_000, 60, 0));
     assert_eq!((group.pre_hooks[0].timeout_ms, group.sinks["chat"].give_up_after_ms), (3_000, 3_600_000));
     assert_eq!(group.datacenters["db_s"], "dc2");
@@ -124,6 +128,9 @@ fn failovers_for_stalled_commits_are_enabled_only_by_naming_the_key() {
     let upgraded = policy_of("failover_stalled_commits_ms = 0");
     let kept = plan(&upgraded, "# defaults").unwrap();
     assert_eq!((kept.steps.len(), kept.warnings.len()), (0, 1));
+    let added = policy_of("unprotected_silence_ms = 0\nend_sessions_after_ms = 0");
+    let kept = plan(&added, "# defaults").unwrap();
+    assert_eq!((kept.steps.len(), kept.warnings.len()), (0, 2));
     let named = plan(&upgraded, "failover_stalled_commits_ms = 15000").unwrap();
     assert_eq!(states(&upgraded, &named).pop(), Some(FullPolicy::default()));
     let tuned = policy_of("failover_stalled_commits_ms = 60000");

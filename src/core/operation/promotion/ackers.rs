@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     agreement::{self, DatedVerdict},
-    mutant::{Mutant, is_injected},
+    mutant::{AddedMutant, Mutant, is_injected},
     operation::promotion::{
         Context, Effect, PromotionMachine, Stage, StepPurpose,
         stages::{POINT_TIMEOUT_MS, SHORT_TIMEOUT_MS},
@@ -160,7 +160,10 @@ impl PromotionMachine {
     /// Proposes a decision without what has failed. If the old primary is back, an acker that could not be read may
     /// be acknowledging its writes, so nothing is promoted (P6).
     fn decide_again(&mut self, why: &str, context: &Context<'_>) -> Option<Effect> {
-        if self.is_switchover() || self.old_primary_is_back(context) {
+        if self.is_switchover()
+            || self.old_primary_is_back(context)
+            || AddedMutant::FailedAckerRetried.is_injected()
+        {
             return None;
         }
         if !self.ackers.source_enabled {

@@ -9,6 +9,7 @@
 //! repeated, and is replaced if it does not respond, its applier has failed, or a restart has cost it its relay log.
 
 use crate::{
+    mutant::AddedMutant,
     operation::promotion::{
         Context, Effect, PromotionMachine, Stage, StepPurpose, catch_up::Progress, stages::SHORT_TIMEOUT_MS,
     },
@@ -170,7 +171,9 @@ impl PromotionMachine {
             true => self.setbacks.unresponsive.insert(candidate.server.clone()),
             false => self.setbacks.unresponsive.remove(&candidate.server),
         };
-        let Some(Failure { how, is_final }) = self.candidate_failure(end, context) else {
+        let is_awaited = end.facts().is_none() && AddedMutant::DeadCandidateAwaited.is_injected();
+        let Some(Failure { how, is_final }) = self.candidate_failure(end, context).filter(|_| !is_awaited)
+        else {
             return vec![self.drain_step(context)];
         };
         self.setbacks.drained.remove(&candidate.server);

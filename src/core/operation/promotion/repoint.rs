@@ -27,6 +27,8 @@ impl PromotionMachine {
                 false => effects.extend(self.read_or_repoint(&decision, sibling, context)),
             }
         }
+        // Whether a channel that an operator has left behind may be removed is for the reconciler to check.
+        self.repoint.old_channel_removed |= self.recovery.is_declared();
         if !self.repoint.old_channel_removed {
             let action = self.detach_action();
             effects.push(self.run(

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    mutant::{Mutant, is_injected},
+    mutant::{AddedMutant, Mutant, is_injected},
     operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
     plan::{
         guard::{self, Chosen, Hold, Use},
@@ -96,7 +96,7 @@ impl PromotionMachine {
         match guard::may(context.state, cluster, (member, None), attach, Chosen::ByOperator) {
             // Its rejoin task compares it with the primary first.
             Err(Hold::NotRejoined) => return None,
-            Err(hold @ Hold::Disputed(_)) => {
+            Err(hold @ Hold::Disputed(_)) if !AddedMutant::RollbackCrossesRewind.is_injected() => {
                 self.undo.not_undone.push(format!("{} stays stopped, because {hold}", member.address));
                 return None;
             }

@@ -9,10 +9,14 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
+    plan::{
+        ackers::{self, Choice, Replica},
+        guard,
+    },
     refusal::Refusal,
     replicated::{Job, JobKind},
     step::ServerCommand,
-    structure::{MemberState, desired::SemiSyncGoal},
+    structure::desired::SemiSyncGoal,
 };
 use quorate_model::server::Flavor;
 
@@ -23,16 +27,11 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
     let Some((primary, facts)) = topology.cluster.primary_member().zip(topology.primary()) else {
         return invalid(format!("the primary of {name} is unknown or unreachable"));
     };
-    let (local, replicas): (Vec<&TopologyEntry<'_>>, Vec<&TopologyEntry<'_>>) = topology
-        .replicas_of(&primary.server)
-        .filter(|replica| may_acknowledge(replica))
-        .partition(|replica| topology.is_too_close(&replica.member.server));
-    let (dead_ends, usable): (Vec<_>, Vec<_>) =
-        replicas.iter().partition(|replica| topology.is_dead_end(replica));
-    let (local, replicas) = match acks > 0 && usable.len() >= acks as usize {
-        true => ([local, dead_ends].concat(), usable),
-        false => (local, replicas),
-    };
+    let direct = topology.replicas_of(&primary.server).filter(|replica| may_acknowledge(replica));
+    let replicas =
+        direct.map(|entry| enough::replica(topology, entry, topology.acknowledges(&entry.member.server)));
+    let Choice { enable: replicas, disable: local, .. } =
+        ackers::requested(replicas.collect(), acks as usize);
     if replicas.len() < acks as usize {
         let available = replicas.len();
         let location = if topology.is_across_datacenters() { " outside its datacenter" } else { "" };
@@ -46,15 +45,15 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
         return invalid(format!("MariaDB waits for one acknowledgement and cannot wait for {acks}"));
     }
     let on = acks > 0;
-    let switch = |replicas: Vec<&TopologyEntry<'_>>, on: bool| -> Vec<Job> {
-        let needs_change = |replica: &&TopologyEntry<'_>| {
+    let switch = |replicas: Vec<Replica<'_>>, on: bool| -> Vec<Job> {
+        let needs_change = |replica: &Replica<'_>| {
             let server = &replica.member.server;
             // A drained replica acknowledges again when it returns.
             let is_drained = topology.in_downtime.contains(server)
                 && topology.cluster.desired.ackers.get(server) == Some(&true);
-            topology.acknowledges(server) != on && !(on && is_drained)
+            replica.acknowledges != on && !(on && is_drained)
         };
-        let job = |replica: &TopologyEntry<'_>| {
+        let job = |replica: Replica<'_>| {
             let chore = |on| ServerCommand::Acknowledge { channel: replica.member.channel.clone(), on };
             Job {
                 server: replica.member.server.clone(),
@@ -82,7 +81,7 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
 }
 
 fn may_acknowledge(replica: &TopologyEntry<'_>) -> bool {
-    replica.member.state == MemberState::Normal
+    guard::in_service(replica.member).is_ok()
         && replica.cluster_channel().is_some()
         && !replica.member.is_binlog_server()
 }

@@ -4,6 +4,7 @@ use super::{Candidate, DecisionInputs, Setbacks, eligibility::implied_by_positio
 use crate::{
     plan::{
         acker_placement,
+        ackers::{Occasion, Replica, View},
         applied::stop_would_strand,
         guard::{self, Chosen, Use},
         watermarks,
@@ -11,14 +12,11 @@ use crate::{
     refusal::Refusal,
     replicated::{
         recovery::{Decision, Recovery, RecoveryKind, Waiver},
-        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL, State},
+        state::{READINESS_LEVEL, State},
     },
     structure::{Cluster, Member},
 };
-use quorate_model::{
-    facts::ServerFacts,
-    policy::{Ackers, TooFewAckers},
-};
+use quorate_model::policy::TooFewAckers;
 
 /// Returns whether the member is a recorded acker of the old primary, and was read.
 pub(super) fn is_acker(recovery: &Recovery, inputs: &DecisionInputs, member: &Member) -> bool {
@@ -76,12 +74,25 @@ pub(super) fn assign(
     let (mut ackers, mut others): (Vec<&Member>, Vec<&Member>) =
         usable.copied().partition(|member| is_acker(recovery, inputs, member));
     others.sort_by_key(|member| !cluster.desired.ackers.contains_key(&member.server));
-    let spare = others.into_iter().filter(|member| {
-        let facts = inputs.facts.get(&member.server);
-        facts.is_some_and(|facts| is_spare(state, cluster, recovery, candidate, (member, facts)))
-    });
-    let missing = (acks as usize).saturating_sub(ackers.len());
-    ackers.extend(spare.take(missing));
+    let spare = others.into_iter().filter(|member| member.server != recovery.old_primary.server).filter_map(
+        |member| {
+            let facts =
+                inputs.facts.get(&member.server).filter(|facts| facts.semi_sync.replica_enabled.is_some())?;
+            let connects_at_once =
+                facts.channels.first().is_some_and(|channel| channel.applier_running && channel.by_gtid)
+                    && !candidate.stranded.contains(&member.address.to_string());
+            let is_behind = recovery.kind != RecoveryKind::Switchover && !connects_at_once;
+            Some(Replica {
+                is_behind,
+                is_dead_end: !guard::passes_everything_on(facts),
+                ..Replica::new(member, false)
+            })
+        },
+    );
+    let replicas = ackers.iter().map(|member| Replica::new(member, true)).chain(spare).collect();
+    let choice = View { state, cluster, replicas }
+        .choose(Occasion::Promotion { acks: acks as usize, kind: recovery.kind });
+    ackers.extend(choice.enable.iter().map(|replica| replica.member));
     decision.unprotected = too_few_ackers(state, recovery, candidate.member, ackers.len())?;
     if decision.unprotected.is_some() {
         return Ok(());
@@ -99,46 +110,6 @@ pub(super) fn assign(
     decision.semi_sync_acks = Some(acks);
     decision.ackers = ackers.into_iter().map(|member| revoked(member, recovery)).collect();
     Ok(())
-}
-
-/// Returns whether the promotion may enable semi-sync on a replica that did not acknowledge, because too few
-/// others remain.
-///
-/// The promotion waits for that replica to connect. So a failover takes only a healthy one that
-/// is meant to acknowledge, and did not because of its location or a recent restart. Across datacenters, one that was
-/// added beside the primary later is the last resort before a refusal.
-fn is_spare(
-    state: &State,
-    cluster: &Cluster,
-    recovery: &Recovery,
-    candidate: &Candidate<'_>,
-    (member, facts): (&Member, &ServerFacts),
-) -> bool {
-    let (server, policy) = (&member.server, state.policy_of(&cluster.id).semi_sync_ackers);
-    let wanted = cluster.desired.ackers.get(server).copied();
-    let is_across = cluster.desired.across_datacenters;
-    let is_allowed = match recovery.kind {
-        RecoveryKind::Switchover => {
-            state.feature_level >= DESIRED_STATE_LEVEL
-                && (is_across || policy != Ackers::AsTheyAre)
-                && wanted != Some(false)
-        }
-        RecoveryKind::Failover | RecoveryKind::Forced => {
-            state.feature_level >= READINESS_LEVEL
-                && (is_across || policy == Ackers::Enough)
-                && wanted.unwrap_or(
-                    is_across && state.policy_of(&cluster.id).on_too_few_ackers == TooFewAckers::Refuse,
-                )
-                && facts.channels.first().is_some_and(|channel| channel.applier_running && channel.by_gtid)
-                && !candidate.stranded.contains(&member.address.to_string())
-        }
-    };
-    is_allowed
-        && !state.downtimes.contains_key(server)
-        && *server != recovery.old_primary.server
-        && member.channels <= 1
-        && guard::passes_everything_on(facts)
-        && facts.semi_sync.replica_enabled.is_some()
 }
 
 /// Returns a warning if the `left` remaining ackers are too few for semi-sync to stay on, or a refusal if

@@ -2,6 +2,7 @@
 
 use super::{DecisionInputs, is_sibling};
 use crate::{
+    mutant::AddedMutant,
     plan::compatibility::{self, Incompatibility},
     replicated::recovery::Recovery,
     structure::{Cluster, Member},
@@ -20,7 +21,10 @@ pub(super) fn incompatible<'a>(
         cluster.members.values().filter(|m| m.server != member.server && is_sibling(cluster, recovery, m));
     let obstacle =
         |m: &'a Member| Some((m, compatibility::check(inputs.facts.get(&m.server)?, facts).err()?));
-    followers.filter(|m| !m.is_binlog_server()).filter_map(obstacle).collect()
+    followers
+        .filter(|m| !m.is_binlog_server() && !AddedMutant::FollowersNotChecked.is_injected())
+        .filter_map(obstacle)
+        .collect()
 }
 
 /// Returns the future replicas of `member` that lack transactions which it has purged, and so cannot

@@ -140,6 +140,11 @@ pub const TABLES: &[Table] = &[
         }, "timeout_ms: 500"),
     ]),
     ("restore semi-sync on replicas", &[
+        ("an acker's applier is stuck", |w| w.block_applier(3, 0), "disable the replica side of semi-sync on db3"),
+        ("it has been for only a moment", |w| w.block_applier(3, 99_000), NOTHING),
+        ("it is delayed", |w| { w.facts(3).channels[0].delay_s = 60; w.block_applier(3, 0); }, NOTHING),
+        ("every applier is stuck", |w| { w.block_applier(2, 0); w.block_applier(3, 0); }, NOTHING),
+        ("a stuck replica stays off", |w| { w.block_applier(3, 0); w.disable_acks(3); }, NOTHING),
         ("it has another source than the record says", |w| { w.disable_acks(3); w.follow(3, 2); w.member(3).source = Some(id(1)) }, NOTHING),
         ("no failover could use its copy", |w| w.facts(3).channels[0].filtered = true, "disable the replica side of semi-sync on db3"),
         ("it has two sources", |w| w.member(3).channels = 2, "disable the replica side of semi-sync on db3"),

@@ -229,6 +229,14 @@ impl World {
         self.state.recoveries.entry(5).or_insert(recovery)
     }
 
+    /// Gives a replica relay log that it has not applied, and lets the leader see that from `since_ms` on.
+    pub fn block_applier(&mut self, n: u32, since_ms: u64) {
+        self.facts(n).channels[0].received = primary_gtids(9_000);
+        let mut history = std::mem::take(&mut self.history);
+        history.stuck_appliers.update(&self.view(since_ms));
+        self.history = history;
+    }
+
     pub fn view(&self, now_ms: u64) -> ClusterView<'_> {
         ClusterView {
             cluster: self.state.clusters.values().next().unwrap(),

@@ -8,7 +8,7 @@ use crate::{
     replicated::{EventKind, State},
 };
 use quorate_model::{
-    policy::{ClusterPolicy, Overrides, Policy},
+    policy::{ClusterPolicy, Overrides, Policy, WholePolicy},
     server::ClusterId,
 };
 
@@ -28,8 +28,10 @@ impl State {
                 now: self.policy_version,
             });
         }
-        let own = ClusterPolicy::new(&self.policy, overrides.clone()).map_err(Refusal::Invalid)?;
-        let changes = self.policy_of(id).changes(&own.effective).join(", ");
+        let after = self.whole_policy().with_overrides(overrides).map_err(Refusal::Invalid)?;
+        let changes =
+            WholePolicy::new(self.policy_of(id).clone(), self.added_policy_of(id)).changes(&after).join(", ");
+        let own = ClusterPolicy { overrides: overrides.clone(), effective: after.released };
         self.cluster_mut(id)?.generation += 1;
         match overrides.is_empty() {
             true => self.cluster_policies.remove(id),

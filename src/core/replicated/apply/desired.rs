@@ -16,7 +16,10 @@ use crate::{
         starts::{PrimaryRun, ServerStart, WriteMode},
     },
 };
-use quorate_model::server::{ClusterId, ServerId};
+use quorate_model::{
+    policy::AddedPolicy,
+    server::{ClusterId, ServerId},
+};
 
 /// A new group raises its feature level within moments. A group whose first event is older than this was
 /// created by an earlier release and has been upgraded.
@@ -28,6 +31,12 @@ impl State {
     pub(super) fn raise_feature_level(&mut self, context: &mut Context<'_>, level: u32) {
         let before = self.feature_level;
         self.feature_level = before.max(level);
+        let age_ms =
+            self.audit.front().map_or(0, |first| context.command.wall_ms.saturating_sub(first.wall_ms));
+        let is_new = before == FIRST_FEATURE_LEVEL && age_ms <= NEW_GROUP_FOR_MS;
+        if is_new && level >= AddedPolicy::LEVEL {
+            self.indexes.extension_mut().policy = Some(AddedPolicy::default());
+        }
         if before >= DESIRED_STATE_LEVEL || level < DESIRED_STATE_LEVEL {
             return;
         }
@@ -41,9 +50,7 @@ impl State {
             let desired = self.desired_from_records(&self.clusters[&id]);
             self.clusters.entry(id).and_modify(|cluster| cluster.desired = desired);
         }
-        let age_ms =
-            self.audit.front().map_or(0, |first| context.command.wall_ms.saturating_sub(first.wall_ms));
-        if before > FIRST_FEATURE_LEVEL || age_ms > NEW_GROUP_FOR_MS {
+        if !is_new {
             // An upgrade must not add a new reason for failovers without the operator's consent.
             self.policy.failover_stalled_commits_ms = 0;
         }

@@ -193,6 +193,20 @@ impl State {
         Ok(Applied::default())
     }
 
+    /// Returns a cluster in which a manual promotion may be recorded. The generation would not do as a guard, because
+    /// that promotion has just changed the topology.
+    pub(super) fn cluster_to_replace_primary_of(
+        &self,
+        id: &ClusterId,
+        epoch: u64,
+    ) -> Result<&Cluster, Refusal> {
+        let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
+        if cluster.epoch != epoch {
+            return Err(Refusal::Outdated { what: EPOCH.into(), then: epoch, now: cluster.epoch });
+        }
+        self.suspension_refusal(cluster).filter(|_| self.is_observed(cluster)).map_or(Ok(cluster), Err)
+    }
+
     /// Records a primary that was promoted outside Quorate, and a rejoin task that fences the old one.
     pub(super) fn replace_primary(
         &mut self,
@@ -202,17 +216,11 @@ impl State {
         primary: &ServerId,
         why: &str,
     ) -> Result<Applied, Refusal> {
-        // The generation would not do as a guard, because the manual promotion has just changed the topology.
-        let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
-        if cluster.epoch != epoch {
-            return Err(Refusal::Outdated { what: EPOCH.into(), then: epoch, now: cluster.epoch });
-        }
-        if let Some(observed) = self.suspension_refusal(cluster).filter(|_| self.is_observed(cluster)) {
-            return Err(observed);
-        }
+        let cluster = self.cluster_to_replace_primary_of(id, epoch)?;
         let (old, generation) = (cluster.primary_member().map(Member::target), cluster.generation);
         self.record_external_promotion(context, id, generation, primary, why)?;
         let Some(target) = old else { return Ok(Applied::default()) };
+        self.record_demotion(id, &target.server);
         let members = &mut self.cluster_mut(id)?.members;
         members.entry(target.server.clone()).and_modify(|old| old.state = MemberState::Replaced);
         self.add_rejoin_task(RejoinTask {

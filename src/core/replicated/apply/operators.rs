@@ -13,7 +13,7 @@ use crate::{
     structure::{Suspension, Switch},
 };
 use quorate_model::{
-    policy::{Policy, PromotionRule},
+    policy::{AddedPolicy, Policy, PromotionRule, WholePolicy},
     server::{ClusterId, ServerId},
 };
 
@@ -220,6 +220,7 @@ impl State {
         context: &mut Context<'_>,
         version: u64,
         policy: &Policy,
+        added: Option<&AddedPolicy>,
     ) -> Result<Applied, Refusal> {
         if version != self.policy_version {
             return Err(Refusal::Outdated {
@@ -228,9 +229,14 @@ impl State {
                 now: self.policy_version,
             });
         }
-        policy.check().map_err(Refusal::Invalid)?;
+        let before = self.whole_policy();
+        let after = WholePolicy::new(policy.clone(), added.unwrap_or(&before.added).clone());
+        after.check().map_err(Refusal::Invalid)?;
         self.cluster_policies = self.cluster_policies_over(policy)?;
-        let changes = self.policy.changes(policy).join(", ");
+        let changes = before.changes(&after).join(", ");
+        if added.is_some() {
+            self.indexes.extension_mut().policy = Some(after.added);
+        }
         if policy.datacenter_query.is_none() {
             self.sites.clear();
         }
@@ -244,6 +250,7 @@ impl State {
             _ => format!("policy version {}: {changes}", self.policy_version),
         };
         self.audit(context, EventKind::Policy, None, None, None, text);
+        self.update_cursors(context, &before.released.sinks);
         Ok(Applied::default())
     }
 }

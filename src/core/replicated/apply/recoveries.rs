@@ -174,6 +174,7 @@ impl State {
         self.check_takeover(&recovery, evidence)?;
         let voters = self.voters.keys().copied().collect();
         let recovery = self.running_mut(id)?;
+        let had_owner = recovery.has_had_owner();
         recovery.owner = owner;
         if !evidence.is_empty() {
             recovery.evidence = evidence.to_vec();
@@ -181,7 +182,9 @@ impl State {
         }
         let cluster = recovery.cluster.clone();
         let text = format!("node {} took over recovery {id} in phase {}", owner.0, recovery.phase);
-        self.audit(context, EventKind::TakenOver, Some(&cluster), None, Some(id), text);
+        if had_owner {
+            self.audit(context, EventKind::TakenOver, Some(&cluster), None, Some(id), text);
+        }
         Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
@@ -329,6 +332,7 @@ impl State {
         let loss = recovery.loss_summary().unwrap_or_default();
         let new = decision.candidate.clone();
         self.restart_rejoins(&cluster_id);
+        self.record_demotion(&cluster_id, &old.server);
         let stays_read_only = self.feature_level >= READINESS_LEVEL
             && self.clusters.get(&cluster_id).is_some_and(Cluster::is_read_only_by_request);
         let cluster = self.cluster_mut(&cluster_id)?;

@@ -1,14 +1,23 @@
 //! Tells the indexes which cluster a command is about. A command that changes other clusters as well records
 //! an event for each of them, or names them where it changes them.
 
-use crate::replicated::{Change, State};
+use crate::replicated::{Change, State, extension::AddedChange};
 use quorate_model::server::ClusterId;
 
 impl State {
     /// Marks what a change is about as changed, before the change is applied. Returns the cluster, if the
     /// change is about exactly one.
     pub(super) fn touch_subject(&mut self, change: &Change) -> Option<ClusterId> {
+        let added = change.added();
         let cluster = match change {
+            _ if added.is_some() => match &added {
+                Some(AddedChange::DeclarePrimary { cluster, .. }) => Some(cluster),
+                Some(AddedChange::SetPolicy { .. }) => {
+                    self.indexes.touch_all();
+                    None
+                }
+                Some(AddedChange::SettleSessions { .. }) | None => None,
+            },
             Change::AdoptCluster { cluster, .. }
             | Change::UpdateMembers { cluster, .. }
             | Change::SetPrimary { cluster, .. }

@@ -5,7 +5,7 @@ use crate::replicated::state::{
     DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, READINESS_LEVEL, RESEED_LEVEL,
     SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
 };
-use crate::replicated::{audit::EventSubject, reseed::ReseedUpdate};
+use crate::replicated::{audit::EventSubject, extension::AddedChange, reseed::ReseedUpdate};
 use quorate_model::policy::Policy;
 
 pub(super) fn supported_level<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
@@ -42,6 +42,9 @@ impl Change {
     /// supports that level, because a node stops when it meets an unknown command.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub fn level(&self) -> u32 {
+        if let Some(added) = self.added() {
+            return added.level();
+        }
         match self {
             Self::SetPolicy { policy, .. } => policy.level(),
             Self::TakeBack { .. } => TAKE_BACK_LEVEL,
@@ -133,11 +136,14 @@ impl Change {
                 | Self::StartAutomaticReseed(_)
                 | Self::IssueOrder { .. }
                 | Self::ReplacePrimary { .. }
-        )
+        ) || matches!(self.added(), Some(AddedChange::DeclarePrimary { .. }))
     }
 
     /// Returns a short name for log lines.
     pub fn name(&self) -> &'static str {
+        if let Some(added) = self.added() {
+            return added.name();
+        }
         match self {
             Self::AdoptCluster { .. } => "adopt_cluster",
             Self::UpdateMembers { .. } => "update_members",

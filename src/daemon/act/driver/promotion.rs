@@ -13,7 +13,7 @@ use std::{
 use futures::future::join_all;
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
-use super::{priority::Priority, proxies};
+use super::{priority::Priority, proxies, temporary_tables::TemporaryTables};
 use crate::{
     core::{
         analysis::Finding,
@@ -28,7 +28,7 @@ use crate::{
     daemon::base::{context::NodeContext, group::SYSTEM_USER, pause_point, ports::Delegation, watermarks},
     executor::Permit,
     model::server::{ClusterId, ServerId},
-    mutant::{Mutant, is_injected},
+    mutant::{AddedMutant, Mutant, is_injected},
 };
 
 /// Capacity of the state machine's event channel. A recovery has a few dozen steps at most.
@@ -84,6 +84,7 @@ pub fn drive(
         work: JoinSet::new(),
         records: Vec::new(),
         oldest_record_at: None,
+        temporary_tables: None,
     };
     let task = spawner.start(driver.run(recovery, resumed, inbox));
     RecoveryHandle { events, task }
@@ -115,6 +116,7 @@ struct RecoveryDriver {
     records: Vec<StepRecord>,
     /// When the oldest uncommitted step record was added.
     oldest_record_at: Option<Instant>,
+    temporary_tables: Option<TemporaryTables>,
 }
 
 /// A running step, kept so that it can be repeated if this node stalls.
@@ -138,6 +140,7 @@ impl RecoveryDriver {
         if let Some(request) = peer_watermarks.take_if(|_| recovery.kind == RecoveryKind::Switchover) {
             request.await.into_iter().for_each(|watermarks| self.inputs.merge_watermarks(watermarks));
         }
+        self.temporary_tables = TemporaryTables::suspect(&self.context, &recovery).await;
         proxies::hold_before_fence(&self.context, &recovery, policy.switchover_pause_ms).await;
         let mut machine = PromotionMachine::new(recovery, policy, self.context.now_ms());
         let mut event = Event::Begin { resumed };
@@ -242,6 +245,9 @@ impl RecoveryDriver {
     /// Lets the nodes take turns at unfencing: this one, and those that last reported the old primary as healthy.
     /// Another node's fence can have succeeded although this one cannot reach the server.
     fn choose_next_unfencer(&mut self) {
+        if AddedMutant::OnlyLeaderUnfences.is_injected() {
+            return;
+        }
         let mut nodes: BTreeSet<u64> = self.context.read(|state| {
             let verdicts = state.verdicts.get(&self.cluster).into_iter().flatten();
             verdicts
@@ -348,19 +354,25 @@ impl RecoveryDriver {
     /// Runs a step on this node under the current confirmation, and reports its result as an event.
     fn start_attempt(&mut self, work: Interrupted, attempt: Attempt) {
         let deadline = attempt.until.saturating_duration_since(Instant::now());
-        let (permit, step, began_ms) = (self.permit(deadline), attempt.step.clone(), attempt.began_ms);
+        let (mut permit, step, began_ms) = (self.permit(deadline), attempt.step.clone(), attempt.began_ms);
         let points = step_pause_points(&step.action, attempt.stage);
         let via =
             Some(self.unfencer).filter(|node| *node != self.context.node_id() && self.unfences(&attempt));
+        let is_fence = attempt.stage == Stage::Fence && matches!(step.action, Action::MakeReadOnly { .. });
+        let (temporary_tables, until) = (self.temporary_tables.clone().filter(|_| is_fence), attempt.until);
         self.attempts.insert(work, Attempt { confirmed: self.confirmed, ..attempt });
         let (context, events) = (self.context.clone(), self.events.clone());
         let (cluster, recovery) = (self.cluster.clone(), self.id);
         self.work.spawn(self.context.task(async move {
             let node = context.node_id();
             hold_at(node, points, "before").await;
-            let end = match via {
-                None => run(&context, permit, step.clone(), deadline).await,
-                Some(other) => {
+            let end = match (via, temporary_tables) {
+                (None, None) => run(&context, &mut permit, step.clone(), deadline).await,
+                (None, Some(tables)) => {
+                    let fence = run(&context, &mut permit, step.clone(), deadline).await;
+                    tables.end_behind(&context, (&permit, &step.target), fence, until).await
+                }
+                (Some(other), _) => {
                     let delegation = Delegation { recovery, term: permit.term, step: step.clone(), within: deadline };
                     delegate(&context, other, delegation).await
                 }
@@ -449,7 +461,7 @@ fn fence_ended(node: u64, step: &Step, end: StepEnd) -> Event {
 /// Runs a step over a session that its permit covers. If the session is newer than the permit, leadership is
 /// confirmed again. Otherwise a node that stalls here could connect after the next leader has verified that
 /// none of this node's sessions remain on the server.
-async fn run(context: &NodeContext, mut permit: Permit, step: Step, deadline: Duration) -> StepEnd {
+async fn run(context: &NodeContext, permit: &mut Permit, step: Step, deadline: Duration) -> StepEnd {
     let until = Instant::now() + deadline;
     let since = match context.ports.servers.open(&step.target, deadline).await {
         Ok(since) => since,
@@ -465,7 +477,7 @@ async fn run(context: &NodeContext, mut permit: Permit, step: Step, deadline: Du
         }
     }
     let left = until.saturating_duration_since(Instant::now());
-    context.ports.servers.run(permit, step, left).await
+    context.ports.servers.run(permit.clone(), step, left).await
 }
 
 /// Asks another node to run a step of a committed recovery.

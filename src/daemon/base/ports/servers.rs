@@ -27,6 +27,7 @@ use super::{
 };
 use crate::{
     core::{
+        plan::sessions::{Listing, Selection},
         refusal::Refusal,
         step::{Step, StepEnd},
         structure::Target,
@@ -303,6 +304,18 @@ impl Servers for SqlServers {
         }
         let executor = self.executor.clone();
         async move { executor.run(&permit, &step, deadline).await }.boxed()
+    }
+
+    fn end_sessions<'a>(
+        &'a self,
+        on: (&'a Permit, &'a Target),
+        which: (&'a [String], &'a Selection),
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<Option<Listing>, StepEnd>> {
+        if self.only_observed {
+            return ready(Err(StepEnd::Refused { why: Refusal::OnlyObserves.to_string() })).boxed();
+        }
+        async move { self.executor.end_sessions(on, which, deadline).await.map(Some) }.boxed()
     }
 }
 

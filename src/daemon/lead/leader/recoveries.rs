@@ -155,7 +155,9 @@ impl Leader {
     }
 
     fn resume(&mut self, recovery: Recovery) {
-        tracing::warn!(cluster = %recovery.cluster, recovery = recovery.id, "taking over an unfinished recovery");
+        if recovery.has_had_owner() {
+            tracing::warn!(cluster = %recovery.cluster, recovery = recovery.id, "taking over an unfinished recovery");
+        }
         if needs_fresh_verdicts(&recovery) {
             return self.await_fresh_verdicts(&recovery);
         }

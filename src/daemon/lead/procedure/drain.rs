@@ -7,8 +7,8 @@ use crate::{
     api::backend::{Failure, RoleChange},
     core::{
         plan::{
-            arrange::change_request::{self, ChangeRequest},
-            drain::{DrainAction, DrainView},
+            arrange::change_request::ChangeRequest,
+            drain::{DrainAction, DrainView, check_ackers},
         },
         refusal::Refusal,
         replicated::{
@@ -65,13 +65,8 @@ impl Runner {
 
     async fn check_and_begin(&self, part: &Part) -> Result<(), Failure> {
         let reading = self.leading.read_servers(&part.cluster).await?;
-        match self.leading.node.read(|state| change_request::start(state, &reading, &part.request)) {
-            Err(refusal @ (Refusal::TooFewAckers { .. } | Refusal::DrainLeavesTooFewAckers { .. })) => {
-                Err(refusal.into())
-            }
-            // The move itself is always refused, because the primary has not been switched over yet.
-            _ => self.commit(part, DrainUpdate::Begin { part: part.index }).await,
-        }
+        self.leading.node.read(|state| check_ackers(state, &reading, &part.request))?;
+        self.commit(part, DrainUpdate::Begin { part: part.index }).await
     }
 
     async fn switch_over(&self, part: &Part, request_id: &str) -> Result<(), Failure> {

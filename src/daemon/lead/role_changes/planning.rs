@@ -38,6 +38,15 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(25);
 impl RoleChanges {
     /// Plans a role change without changing anything. Also returns the decision, if a candidate was found.
     pub(crate) async fn plan(&self, request: &RoleChange) -> Result<(PlanView, Option<Decision>), Failure> {
+        self.plan_in(None, request).await
+    }
+
+    /// Plans a role change, with the downtimes and promotion rules of `assumed` if that is given.
+    pub(crate) async fn plan_in(
+        &self,
+        assumed: Option<&State>,
+        request: &RoleChange,
+    ) -> Result<(PlanView, Option<Decision>), Failure> {
         let cluster = self.cluster(&request.cluster)?;
         let old_primary = cluster.primary.clone().ok_or_else(|| no_primary(&cluster))?;
         let snapshot = self.observer.views().get(&request.cluster).unwrap_or_default();
@@ -51,6 +60,7 @@ impl RoleChanges {
         lock_checks.iter().for_each(|(server, end)| inputs.record_lock_check(server, end));
         let preview_request = self.preview_request(&cluster, request, &inputs);
         let (decision, mut refused_by, stages) = self.node.read(|state| {
+            let state = assumed.unwrap_or(state);
             let decision = preview::decide(state, &cluster, &preview_request, &inputs);
             let stages = decision
                 .as_ref()

@@ -39,9 +39,9 @@ pub(super) struct ClusterRecord {
 impl ClusterRecord {
     /// Copies the record for `node`. `last_policy` is shared if it is equal, and replaced otherwise.
     pub fn new(cluster: &Cluster, state: &State, node: u64, last_policy: &mut Arc<Policy>) -> Self {
-        let policy = state.policy_of(&cluster.id);
+        let policy = state.detection_policy_of(cluster);
         if **last_policy != *policy {
-            *last_policy = Arc::new(policy.clone());
+            *last_policy = Arc::new(policy.into_owned());
         }
         let contests = |verdict: &Verdict| match verdict.node == node {
             true => verdict.finding != Finding::Healthy,

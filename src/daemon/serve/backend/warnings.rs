@@ -13,7 +13,7 @@ use crate::{
             members::server::ServerView,
             problem::View,
         },
-        plan::acker_placement,
+        plan::{acker_placement, sessions},
         structure::{Cluster, Member},
     },
     model::{
@@ -77,6 +77,17 @@ impl NodeBackend {
                     nodes: [node].into(),
                 }));
             }
+            let primary =
+                cluster.primary_member().filter(|primary| only.is_none_or(|only| *only == primary.server));
+            warnings.extend(primary.zip(sessions::advice(state, &cluster)).map(|(primary, (text, mend))| {
+                CheckFinding {
+                    check: "sessions".to_owned(),
+                    server: primary.address.to_string(),
+                    text,
+                    mend,
+                    nodes: [node].into(),
+                }
+            }));
             warnings
         })
     }

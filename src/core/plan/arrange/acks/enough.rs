@@ -6,17 +6,17 @@ use std::collections::BTreeSet;
 use crate::{
     plan::{
         acker_placement,
+        ackers::{self, Occasion, Replica, View},
         arrange::{ClusterTopology, Plan, TopologyEntry},
         guard::{self, Chosen, Use},
     },
     refusal::Refusal,
     replicated::{Job, JobKind, State},
     step::ServerCommand,
-    structure::{Durability, MemberState, desired::SemiSyncGoal},
+    structure::{Durability, desired::SemiSyncGoal},
 };
 use quorate_model::{
     facts::{Receiver, SemiSync},
-    policy::Ackers,
     server::ServerId,
 };
 
@@ -43,11 +43,6 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
     /// changing is left out, and so is one that is too close to the primary to acknowledge.
     pub fn collect(state: &State, topology: &'b ClusterTopology<'a>) -> Self {
         Self::select(state, topology, |server| !topology.is_too_close(server))
-    }
-
-    /// Collects the connected replicas that are too close to the primary to acknowledge.
-    pub(crate) fn too_close(state: &State, topology: &'b ClusterTopology<'a>) -> Self {
-        Self::select(state, topology, |server| topology.is_too_close(server))
     }
 
     fn select(state: &State, topology: &'b ClusterTopology<'a>, include: impl Fn(&ServerId) -> bool) -> Self {
@@ -91,6 +86,33 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
     }
 }
 
+/// Returns the connected replicas of the primary, as the planner of ackers needs them.
+pub(crate) fn view<'a>(state: &'a State, topology: &ClusterTopology<'a>) -> View<'a> {
+    let ConnectedReplicas { acknowledging, silent } = ConnectedReplicas::select(state, topology, |_| true);
+    let all = acknowledging
+        .into_iter()
+        .map(|entry| (entry, true))
+        .chain(silent.into_iter().map(|entry| (entry, false)));
+    View {
+        state,
+        cluster: topology.cluster,
+        replicas: all.map(|(entry, on)| replica(topology, entry, on)).collect(),
+    }
+}
+
+pub(super) fn replica<'a>(
+    topology: &ClusterTopology<'a>,
+    entry: &TopologyEntry<'a>,
+    acknowledges: bool,
+) -> Replica<'a> {
+    Replica {
+        is_too_close: topology.is_too_close(&entry.member.server),
+        is_dead_end: topology.is_dead_end(entry),
+        is_behind: is_far_behind(topology, entry),
+        ..Replica::new(entry.member, acknowledges)
+    }
+}
+
 /// Returns whether commits can count on a connected replica: it is not in downtime, and not far behind in
 /// receiving.
 pub fn is_dependable(state: &State, topology: &ClusterTopology<'_>, replica: &TopologyEntry<'_>) -> bool {
@@ -105,8 +127,7 @@ fn is_far_behind(topology: &ClusterTopology<'_>, replica: &TopologyEntry<'_>) ->
 
 /// Returns the job that switches a replica's acknowledgements on or off.
 pub fn acknowledge(replica: &TopologyEntry<'_>, on: bool) -> Job {
-    let chore = ServerCommand::Acknowledge { channel: replica.member.channel.clone(), on };
-    Job { server: replica.member.server.clone(), deed: JobKind::Tend { chore, back: None } }
+    ackers::switch(replica.member, on)
 }
 
 /// Returns how many acknowledgements commits wait for without a time limit, now or by the desired state.
@@ -215,21 +236,15 @@ pub fn check(
     let jobs = || plan.stages.iter().flatten();
     // No job may be inserted before a `RebuildWithout` job (a GTID reset), because such an operation is
     // recognised by its first job.
-    let may_enlist = state.policy_of(&topology.cluster.id).semi_sync_ackers != Ackers::AsTheyAre
-        && !is_relocated
+    let may_enlist = !is_relocated
         && !jobs()
             .any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::RebuildWithout { .. }, .. }));
-    let is_spare = |replica: &&TopologyEntry<'_>| {
-        let server = &replica.member.server;
-        may_enlist
-            && is_dependable(state, topology, replica)
-            && replica.member.channels <= 1
-            && topology.cluster.desired.ackers.get(server) != Some(&false)
-            && !drained.contains(server)
-            && jobs().all(|job| job.server != *server)
-    };
-    let spare = ConnectedReplicas::collect(state, topology).silent.into_iter().filter(is_spare);
-    let enlisted: Vec<Job> = spare.take(missing).map(|replica| acknowledge(replica, true)).collect();
+    let mut view = view(state, topology);
+    view.replicas.retain(|replica| {
+        may_enlist && !drained.contains(replica.server()) && jobs().all(|job| job.server != *replica.server())
+    });
+    let enlisted: Vec<Job> =
+        view.choose(Occasion::Leaving { missing }).enable.iter().map(|replica| replica.job(true)).collect();
     if enlisted.len() == missing {
         plan.through.retain(|server| enlisted.iter().all(|job| job.server != *server));
         plan.stages.insert(0, enlisted);
@@ -273,7 +288,7 @@ pub fn check_raise(
         return Ok(());
     }
     let is_ready = |replica: &&TopologyEntry<'_>| {
-        replica.member.state == MemberState::Normal
+        guard::in_service(replica.member).is_ok()
             && !replica.member.is_binlog_server()
             && !topology.is_too_close(&replica.member.server)
             && replica.cluster_channel().is_some_and(|channel| channel.receiver == Receiver::Running)
@@ -306,16 +321,13 @@ pub(crate) fn release_drained(
     plan: &mut Plan,
     drained: &[ServerId],
 ) {
-    let is_released = |replica: &&TopologyEntry<'_>| {
-        let server = &replica.member.server;
-        drained.contains(server)
-            && replica.member.channels <= 1
-            && topology.cluster.durability.ackers().contains(server)
+    let is_released = |server: &&ServerId| {
+        topology.cluster.durability.ackers().contains(server)
             && acker_placement::leaves_when_drained(state, topology.cluster, server)
     };
-    let acknowledging = ConnectedReplicas::collect(state, topology).acknowledging.into_iter();
-    let jobs: Vec<Job> =
-        acknowledging.filter(is_released).map(|replica| acknowledge(replica, false)).collect();
+    let servers: Vec<ServerId> = drained.iter().filter(is_released).cloned().collect();
+    let choice = view(state, topology).choose(Occasion::Drained { servers: &servers, acks: 0 });
+    let jobs: Vec<Job> = choice.disable.iter().map(|replica| replica.job(false)).collect();
     if !jobs.is_empty() {
         plan.through.retain(|server| jobs.iter().all(|job| job.server != *server));
         plan.stages.push(jobs);
@@ -323,20 +335,13 @@ pub(crate) fn release_drained(
 }
 
 /// Adds the jobs that let servers which return from a drain acknowledge again, so that the next server can be
-/// drained right away. One that is far behind is left to the reconciler, because it would block a failover until
-/// it has caught up.
+/// drained right away.
 pub fn restore(state: &State, topology: &ClusterTopology<'_>, plan: &mut Plan, returning: &[ServerId]) {
-    let desired = &topology.cluster.desired;
-    let is_exact = state.policy_of(&topology.cluster.id).semi_sync_ackers == Ackers::Exact;
-    if is_exact || desired.semi_sync.acks().is_none() {
+    if topology.cluster.desired.semi_sync.acks().is_none() {
         return;
     }
-    let is_due = |server: &ServerId| returning.contains(server) && desired.ackers.get(server) == Some(&true);
-    let silent = ConnectedReplicas::collect(state, topology)
-        .silent
-        .into_iter()
-        .filter(|replica| is_due(&replica.member.server) && !is_far_behind(topology, replica));
-    let jobs: Vec<Job> = silent.map(|replica| acknowledge(replica, true)).collect();
+    let choice = view(state, topology).choose(Occasion::Returning { servers: returning });
+    let jobs: Vec<Job> = choice.enable.iter().map(|replica| replica.job(true)).collect();
     if !jobs.is_empty() {
         plan.stages.insert(0, jobs);
     }

@@ -11,7 +11,7 @@ use crate::{
     samples::{self, id},
     structure::{Cluster, Suspension},
 };
-use quorate_model::{facts::ServerFacts, server::Flavor};
+use quorate_model::{facts::ServerFacts, policy::Ackers, server::Flavor};
 
 type Facts = BTreeMap<ServerId, ServerFacts>;
 

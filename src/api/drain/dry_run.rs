@@ -1,0 +1,109 @@
+//! The dry run of a drain or a return. It takes the real drain's first steps on a copy of the state, and then asks
+//! the planners that the real drain asks.
+
+use std::sync::Arc;
+
+use futures::{StreamExt as _, stream};
+use tonic::Status;
+
+use super::{Request, Target, fail, failure_status};
+use crate::{
+    api::{
+        arrange::read_servers,
+        backend::RoleChange,
+        convert::{arrange::planned, counted_down, plan::plan},
+        dispatcher::{Dispatcher, Mutation, or_status},
+        readiness,
+        status::{refused, status_as_message},
+    },
+    core::{
+        plan::{
+            arrange::change_request,
+            drain::{Rehearsal, check_ackers, rehearse},
+        },
+        replicated::{Change, RecoveryKind, State, drain::DrainGoal},
+    },
+    proto::v1 as pb,
+};
+
+/// How many clusters are planned at a time.
+const CLUSTERS_AT_ONCE: usize = 32;
+
+pub(super) async fn run(dispatcher: &Dispatcher, request: &Request, targets: Vec<Target>) -> pb::DrainStatus {
+    let mut copy = dispatcher.read_state(State::clone);
+    let mut rehearsed = Vec::new();
+    for target in targets {
+        let rehearsal =
+            rehearse(&mut copy, request.goal.clone(), (target.cluster.clone(), target.servers.clone()));
+        rehearsed.push((rehearsal.map_err(|failure| failure_status(&failure, &target.initial)), target));
+    }
+    let planner = Planner { dispatcher, request, copy: Arc::new(copy) };
+    let plans: Vec<_> =
+        rehearsed.into_iter().map(|(rehearsal, target)| planner.plan(rehearsal, target)).collect();
+    pb::DrainStatus {
+        running: false,
+        clusters: stream::iter(plans).buffered(CLUSTERS_AT_ONCE).collect().await,
+    }
+}
+
+struct Planner<'a> {
+    dispatcher: &'a Dispatcher,
+    request: &'a Request,
+    /// The state once the servers are in downtime.
+    copy: Arc<State>,
+}
+
+impl Planner<'_> {
+    async fn plan(&self, rehearsal: Result<Rehearsal, Status>, target: Target) -> pb::ClusterDrain {
+        let mut status = target.initial.clone();
+        let result = match rehearsal {
+            _ if status.error.is_some() => return status,
+            Ok(rehearsal) if rehearsal.switches_over => {
+                self.plan_switchover(&rehearsal, &target, &mut status).await
+            }
+            Ok(rehearsal) => {
+                self.plan_moves(&rehearsal, &target).await.map(|moves| status.operation = Some(moves))
+            }
+            Err(error) => Err(error),
+        };
+        match result {
+            Ok(()) => status.state = "planned".into(),
+            Err(error) => fail(&mut status, &error),
+        }
+        status
+    }
+
+    async fn plan_switchover(
+        &self,
+        rehearsal: &Rehearsal,
+        Target { cluster, servers, .. }: &Target,
+        status: &mut pb::ClusterDrain,
+    ) -> Result<(), Status> {
+        let (Self { dispatcher, copy, .. }, kind) = (self, RecoveryKind::Switchover);
+        let record = or_status(copy.find_cluster(&cluster.0))?;
+        status.primary =
+            record.primary_member().map(|primary| primary.address.to_string()).unwrap_or_default();
+        let reading = read_servers(dispatcher, cluster).await?;
+        or_status(dispatcher.read_state(|state| check_ackers(state, &reading, &rehearsal.moves)))?;
+        status.notes = readiness::warnings_for_drain_of_primary(dispatcher, cluster, servers);
+        let DrainGoal::Drain { waived, .. } = self.request.goal.clone() else { return Ok(()) };
+        let change = RoleChange { kind, cluster: cluster.clone(), to: None, waived, kill_writers: false };
+        let view = dispatcher.backend.plan_in(copy.clone(), &change).await.map_err(Status::from);
+        let view = view.inspect_err(|error| status.switchover_refusal = Some(status_as_message(error)))?;
+        status.switchover_plan = Some(plan(record, kind, &view, *dispatcher.backend.applied().borrow()));
+        let refusal = view.refused_by.into_iter().next();
+        refusal.map_or(Ok(()), |refusal| Err(refused(&counted_down(refusal, copy, copy.log_time_ms))))
+    }
+
+    async fn plan_moves(&self, rehearsal: &Rehearsal, target: &Target) -> Result<pb::Operation, Status> {
+        let reading = read_servers(self.dispatcher, &target.cluster).await?;
+        let (start, mut notes) = or_status(change_request::start(&self.copy, &reading, &rehearsal.moves))?;
+        notes.extend(readiness::warnings_for_operation(self.dispatcher, &start));
+        let operation = pb::Operation { notes, ..planned(&self.copy, &start) };
+        if !start.stages.is_empty() {
+            let mutation = Mutation { request_id: "", validate_only: true, by: &self.request.by };
+            self.dispatcher.mutate(mutation, |_| Ok(Change::StartOperation(Box::new(start)))).await?;
+        }
+        Ok(operation)
+    }
+}

@@ -1,0 +1,202 @@
+//! The commands and the state that were added after `Change` and `State` were released, which gain no variant or field.
+//!
+//! An added command travels inside a released one that is otherwise invalid, so the log, the ports and the messages
+//! between nodes need no second path. The added state is stored in the one opaque field of `State`.
+
+use std::{borrow::Cow, collections::BTreeMap};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Change, Decision, State, state::RESUME_LEVEL};
+use crate::{
+    mutant::AddedMutant,
+    structure::{Cluster, Durability},
+};
+use quorate_model::{
+    policy::{AddedPolicy, Policy, WholePolicy},
+    server::{ClusterId, ServerId},
+};
+
+/// The added part of the replicated state.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Extension {
+    /// `None` in an upgraded group that has not set any of these keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<AddedPolicy>,
+    /// The former primaries on which the applications' sessions are still to be ended, each with the log time of its
+    /// demotion.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub demoted: BTreeMap<ServerId, u64>,
+}
+
+/// An added command. Its stored names never change.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum AddedChange {
+    /// Replaces the group's policy, including the added keys.
+    SetPolicy { version: u64, policy: Box<WholePolicy> },
+    /// Starts a recovery whose candidate an operator has already made writable, and publishes that candidate.
+    DeclarePrimary {
+        cluster: ClusterId,
+        epoch: u64,
+        decision: Box<Decision>,
+        accepts_loss: bool,
+        why: String,
+    },
+    /// Records that nothing more is to be done about the sessions on a server that was demoted at `demoted_ms`.
+    SettleSessions {
+        server: ServerId,
+        demoted_ms: u64,
+        /// The text of the audit event; empty if there is to be none.
+        text: String,
+    },
+}
+
+impl AddedChange {
+    pub(super) fn level(&self) -> u32 {
+        match self {
+            Self::SetPolicy { .. } | Self::DeclarePrimary { .. } | Self::SettleSessions { .. } => {
+                RESUME_LEVEL
+            }
+        }
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::SetPolicy { .. } => "set_policy",
+            Self::DeclarePrimary { .. } => "declare_primary",
+            Self::SettleSessions { .. } => "settle_sessions",
+        }
+    }
+}
+
+impl From<AddedChange> for Change {
+    fn from(added: AddedChange) -> Self {
+        let json = serde_json::to_string(&added).expect("a command is serializable");
+        // No cluster has the empty id.
+        Self::SetAlias { cluster: ClusterId(String::new()), alias: Some(json) }
+    }
+}
+
+impl Change {
+    /// Returns the added command that this one carries.
+    #[doc(hidden)]
+    pub fn added(&self) -> Option<AddedChange> {
+        match self {
+            Self::SetAlias { cluster, alias: Some(json) } if cluster.0.is_empty() => {
+                serde_json::from_str(json).ok()
+            }
+            _ => None,
+        }
+    }
+}
+
+impl State {
+    /// Returns all keys of the group's policy.
+    #[doc(hidden)]
+    pub fn whole_policy(&self) -> WholePolicy {
+        WholePolicy::new(self.policy.clone(), self.added_policy())
+    }
+
+    fn added_policy(&self) -> AddedPolicy {
+        self.indexes.extension().policy.clone().unwrap_or_else(AddedPolicy::upgraded)
+    }
+
+    /// Returns the added keys as they are in force for a cluster.
+    #[doc(hidden)]
+    pub fn added_policy_of(&self, cluster: &ClusterId) -> AddedPolicy {
+        let (group, own) = (self.added_policy(), self.cluster_policies.get(cluster));
+        own.and_then(|own| group.with_overrides(&own.overrides).ok()).unwrap_or(group)
+    }
+
+    /// Returns the policy by which a cluster's failures are detected. Without semi-sync, replacing a primary that has
+    /// only paused can lose confirmed writes, so its silence must last longer.
+    #[doc(hidden)]
+    pub fn detection_policy_of(&self, cluster: &Cluster) -> Cow<'_, Policy> {
+        let mut policy = Cow::Borrowed(self.policy_of(&cluster.id));
+        if !matches!(cluster.durability, Durability::SemiSync { .. })
+            && !AddedMutant::PauseTakenForDeath.is_injected()
+        {
+            let more_ms =
+                self.added_policy_of(&cluster.id).unprotected_silence_ms.saturating_sub(policy.silence_ms);
+            if more_ms > policy.soft_confirm_for_ms {
+                policy.to_mut().soft_confirm_for_ms = more_ms;
+            }
+        }
+        policy
+    }
+
+    /// Returns the former primaries whose sessions are still to be ended, each with the log time of its demotion.
+    #[doc(hidden)]
+    pub fn demoted(&self) -> &BTreeMap<ServerId, u64> {
+        &self.indexes.extension().demoted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        replicated::{Command, Outcome, state::READINESS_LEVEL},
+        samples,
+    };
+    use quorate_model::server::Flavor;
+
+    fn apply(state: &mut State, change: Change) {
+        let command =
+            Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
+        assert!(matches!(state.apply(1, &command), Outcome::Done { .. }));
+    }
+
+    /// Returns a group that has risen through these levels, with one cluster.
+    fn group(levels: &[u32]) -> (State, Cluster) {
+        let (mut state, cluster) = (State::default(), samples::cluster(Flavor::MySql, 2));
+        levels.iter().for_each(|level| apply(&mut state, Change::raise_level_to(*level)));
+        state.clusters.insert(cluster.id.clone(), cluster.clone());
+        (state, cluster)
+    }
+
+    fn silence_ms(state: &State, cluster: &Cluster) -> u64 {
+        let policy = state.detection_policy_of(cluster);
+        policy.silence_ms + policy.soft_confirm_for_ms
+    }
+
+    #[test]
+    fn only_an_unprotected_cluster_of_a_new_group_rides_out_a_pause() {
+        let (new, mut cluster) = group(&[RESUME_LEVEL]);
+        assert_eq!(silence_ms(&new, &cluster), 5_000);
+        for levels in [&[READINESS_LEVEL][..], &[READINESS_LEVEL, RESUME_LEVEL]] {
+            let (upgraded, _) = group(levels);
+            assert_eq!(silence_ms(&upgraded, &cluster), 1_200);
+            assert_eq!(upgraded.added_policy_of(&cluster.id).end_sessions_after_ms, 0);
+        }
+        cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![samples::id(2)] };
+        assert_eq!(silence_ms(&new, &cluster), 1_200);
+    }
+
+    #[test]
+    fn added_keys_are_set_overridden_hashed_and_stored() {
+        let (mut state, cluster) = group(&[READINESS_LEVEL, RESUME_LEVEL]);
+        let mut policy = state.whole_policy();
+        (policy.added.unprotected_silence_ms, policy.released.lag_s) = (4_000, 3);
+        let change = Change::from(AddedChange::SetPolicy { version: 1, policy: Box::new(policy.clone()) });
+        assert_eq!((change.level(), change.name()), (RESUME_LEVEL, "set_policy"));
+        apply(&mut state, change);
+        assert_eq!((state.whole_policy(), silence_ms(&state, &cluster)), (policy, 4_000));
+        assert!(
+            state.audit.back().unwrap().text.ends_with("lag_s 10 -> 3, unprotected_silence_ms 0 -> 4000")
+        );
+
+        let overrides = [("unprotected_silence_ms".to_owned(), "9000".to_owned())].into();
+        apply(&mut state, Change::SetClusterPolicy { cluster: cluster.id.clone(), version: 2, overrides });
+        assert_eq!(silence_ms(&state, &cluster), 9_000);
+
+        let mut stored: State = serde_json::from_str(&serde_json::to_string(&state).unwrap()).unwrap();
+        stored.enable_indexes(1);
+        assert_eq!((&stored, stored.whole_policy()), (&state, state.whole_policy()));
+        let without = State { indexes: Default::default(), ..state.clone() };
+        assert!(without != state && without.hash() != state.hash());
+    }
+}

@@ -1,0 +1,155 @@
+//! The policy keys that were added after [`Policy`] was released, which gains no field.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::{ClusterPolicy, Overrides, Policy, describe_changes, validation::TIME_MS_MAX};
+
+/// The maximum number of patterns in `spared_accounts`, and of characters in each.
+const PATTERNS_MAX: usize = 100;
+
+/// The added keys. As in [`Policy`], the field comments are user documentation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AddedPolicy {
+    /// How long the primary of a cluster that semi-sync does not protect must be unresponsive before it is replaced, so
+    /// that [a short pause](../deploy/getting-started.md#how-long-to-wait) costs no data. A primary that refuses connections is
+    /// replaced at once; 0: no longer than a protected one. An upgraded group starts with 0. Default 5000.
+    pub unprotected_silence_ms: u64,
+    /// [End the applications' sessions](../deploy/applications.md#connection-pools) on a former primary this long after
+    /// its demotion. The address that they use must have moved by then; 0: never. An upgraded group starts with 0.
+    /// Default 3000.
+    pub end_sessions_after_ms: u64,
+    /// `LIKE` patterns for the user names of administrators and backups, whose sessions `end_sessions_after_ms` leaves
+    /// alone. Default `["root","%admin%","%dba%","%backup%","%dump%"]`.
+    pub spared_accounts: Vec<String>,
+}
+
+impl Default for AddedPolicy {
+    fn default() -> Self {
+        Self {
+            unprotected_silence_ms: 5_000,
+            end_sessions_after_ms: 3_000,
+            spared_accounts: ["root", "%admin%", "%dba%", "%backup%", "%dump%"].map(str::to_owned).into(),
+        }
+    }
+}
+
+impl AddedPolicy {
+    /// The feature level that introduced these keys.
+    pub const LEVEL: u32 = 12;
+
+    /// Returns the values with which a group behaves as it did before these keys existed.
+    pub fn upgraded() -> Self {
+        Self { unprotected_silence_ms: 0, end_sessions_after_ms: 0, ..Self::default() }
+    }
+
+    pub fn has_key(key: &str) -> bool {
+        Self::default().keys().contains_key(key)
+    }
+
+    fn keys(&self) -> Map<String, Value> {
+        let Ok(Value::Object(keys)) = serde_json::to_value(self) else {
+            unreachable!("a policy is a plain struct")
+        };
+        keys
+    }
+
+    /// Applies those of a cluster's overrides that name added keys.
+    pub fn with_overrides(&self, overrides: &Overrides) -> Result<Self, String> {
+        let mut keys = self.keys();
+        for (key, value) in &mut keys {
+            if let Some(text) = overrides.get(key) {
+                *value =
+                    serde_json::from_str(text).map_err(|error| format!("policy key `{key}`: {error}"))?;
+            }
+        }
+        serde_json::from_value(keys.into()).map_err(|error| error.to_string())
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let times = [
+            ("unprotected_silence_ms", self.unprotected_silence_ms),
+            ("end_sessions_after_ms", self.end_sessions_after_ms),
+        ];
+        if let Some((key, value)) = times.into_iter().find(|(_, value)| *value > TIME_MS_MAX) {
+            return Err(format!("policy key `{key}` is {value}; it must be at most {TIME_MS_MAX}"));
+        }
+        let is_valid = |pattern: &String| {
+            (1..=PATTERNS_MAX).contains(&pattern.chars().count()) && !pattern.contains(char::is_control)
+        };
+        match self.spared_accounts.len() <= PATTERNS_MAX && self.spared_accounts.iter().all(is_valid) {
+            true => Ok(()),
+            false => Err(format!(
+                "policy key `spared_accounts` allows at most {PATTERNS_MAX} patterns, each of 1 to {PATTERNS_MAX} \
+                 printable characters"
+            )),
+        }
+    }
+}
+
+/// All policy keys, as users see them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WholePolicy {
+    pub released: Policy,
+    pub added: AddedPolicy,
+}
+
+impl WholePolicy {
+    pub fn new(released: Policy, added: AddedPolicy) -> Self {
+        Self { released, added }
+    }
+
+    /// Parses keys with their values. A missing key has its default.
+    pub fn from_keys(keys: Map<String, Value>) -> Result<Self, serde_json::Error> {
+        let (added, released): (Map<_, _>, Map<_, _>) =
+            keys.into_iter().partition(|(key, _)| AddedPolicy::has_key(key));
+        Ok(Self::new(serde_json::from_value(released.into())?, serde_json::from_value(added.into())?))
+    }
+
+    /// Returns every key with its value.
+    pub fn keys(&self) -> Map<String, Value> {
+        self.released.keys().into_iter().chain(self.added.keys()).collect()
+    }
+
+    /// Validates the values. The error message names the key.
+    pub fn check(&self) -> Result<(), String> {
+        self.released.check().and_then(|()| self.added.check())
+    }
+
+    /// Returns the validated policy of a cluster with these overrides.
+    pub fn with_overrides(&self, overrides: &Overrides) -> Result<Self, String> {
+        let added = self.added.with_overrides(overrides)?;
+        added.check()?;
+        Ok(Self::new(ClusterPolicy::new(&self.released, overrides.clone())?.effective, added))
+    }
+
+    /// Describes each key whose value differs in `to`, such as `lag_s 10 -> 30`.
+    pub fn changes(&self, to: &Self) -> Vec<String> {
+        describe_changes(&self.keys(), &to.keys())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn added_and_released_keys_are_read_and_overridden_alike() {
+        let overrides = |key: &str, value: &str| Overrides::from([(key.to_owned(), value.to_owned())]);
+        let group = WholePolicy::new(Policy { lag_s: 7, ..Policy::default() }, AddedPolicy::upgraded());
+        assert_eq!(WholePolicy::from_keys(group.keys()).unwrap(), group);
+        let own = group.with_overrides(&overrides("end_sessions_after_ms", "40")).unwrap();
+        assert_eq!(group.changes(&own), ["end_sessions_after_ms 0 -> 40"]);
+        for (key, value) in [
+            ("unprotected_silence_ms", "18446744073709551615"),
+            ("spared_accounts", r#"["a\nb"]"#),
+            ("spared_accounts", "["),
+            ("nonsense", "1"),
+        ] {
+            assert!(group.with_overrides(&overrides(key, value)).unwrap_err().contains(key), "{key}={value}");
+        }
+    }
+}
