@@ -286,7 +286,10 @@ pub const MUTANTS: &[MutantEntry] = &[
         &[core("operation::promotion::tests::setbacks::only_what_an_acker_has_forbids_a_failover")],
     ),
     entry("failed-promotion-not-resumed", &[core("reconcile::tests::each_rule_acts_as_its_table_says")]),
-    entry("only-leader-unfences", &[Detector::Sim]),
+    entry(
+        "only-leader-unfences",
+        &[lib("daemon::tests::delegations::the_fence_is_lifted_for_the_leader_only_in_a_rollback")],
+    ),
     entry(
         "rollback-crosses-rewind",
         &[core("operation::promotion::tests::setbacks::a_rollback_attaches_no_replica_across_a_rewind")],

@@ -27,7 +27,7 @@ table! {
         "a commit that only a replica without semi-sync has forbids the failover";
     FailedPromotionNotResumed "failed-promotion-not-resumed" "P16" ["core/plan/opening.rs"]
         "writes stay off although the candidate of a failed promotion is back with everything";
-    OnlyLeaderUnfences "only-leader-unfences" "P16" ["daemon/act/driver/promotion.rs"]
+    OnlyLeaderUnfences "only-leader-unfences" "P16" ["daemon/exchange/peer.rs"]
         "a rollback lifts its fence only through the leader, which may not reach the primary";
     RollbackCrossesRewind "rollback-crosses-rewind" "P15" ["core/operation/promotion/undo.rs"]
         "a rollback attaches a replica to a primary that has reused its GTIDs";

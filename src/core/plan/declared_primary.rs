@@ -47,7 +47,7 @@ pub fn plan(
     plan_with_loss(cluster, new, facts, accepts_loss).map(|(declaration, _)| declaration)
 }
 
-/// Plans the declaration as a recovery, which repoints the replicas itself. A group whose upgrade is held gets the
+/// Plans the declaration as a recovery, which repoints the replicas itself and leaves the old channel to the reconciler. A group whose upgrade is held gets the
 /// rejoin tasks of [`plan`] instead.
 pub fn plan_recovery(
     state: &State,
@@ -108,7 +108,7 @@ pub fn plan_recovery(
     let (cluster, epoch, decision, why) =
         (cluster.id.clone(), cluster.epoch, Box::new(decision), why.clone());
     declaration.change = AddedChange::DeclarePrimary { cluster, epoch, decision, accepts_loss, why }.into();
-    declaration.repoints.retain(|(change, _)| !matches!(change, Change::IssueOrder { .. }));
+    declaration.repoints.clear();
     Ok(declaration)
 }
 

@@ -2,13 +2,13 @@
 //! recovery that has failed. It may if it holds every write that it or a failed candidate has taken, and no other
 //! server may take any.
 //!
-//! If the failed candidate holds more, and lacks nothing, its promotion is resumed instead ([`is_successor`]).
+//! If the failed candidate holds more, its promotion is resumed instead ([`succession`]).
 
 use super::{guard, watermarks::Watermarks};
 use crate::{
     mutant::AddedMutant,
-    replicated::{Decision, State},
-    structure::{Cluster, Member, MemberState, starts::WriteMode},
+    replicated::{Decision, RecoveryKind, State},
+    structure::{Cluster, Durability, Member, MemberState, starts::WriteMode},
 };
 use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
 
@@ -142,22 +142,34 @@ pub(crate) fn may_unfence(state: &State, cluster: &Cluster) -> bool {
     }
 }
 
-/// Returns whether the candidate of an unfinished promotion should replace the primary. It must have everything that
-/// the primary has, which has been read-only since. If it has taken no writes either, it rejoins instead, where policy
-/// allows that.
-pub(crate) fn is_successor(
+/// Returns the kind of recovery by which the candidate of an unfinished promotion should replace the primary, which
+/// must have been read-only since. A candidate that has taken no writes rejoins instead, where policy allows that.
+///
+/// A switchover does if the candidate has everything that the primary has. Otherwise only a failover can be completed,
+/// under the rules about loss that every failover obeys.
+pub(crate) fn succession(
     state: &State,
     cluster: &Cluster,
     (member, facts): (&Member, &ServerFacts),
     primary: &ServerFacts,
-) -> bool {
-    state.unfinished_promotion(cluster, member).is_some()
+) -> Option<RecoveryKind> {
+    let is_resumable = state.unfinished_promotion(cluster, member).is_some()
         && !AddedMutant::FailedPromotionNotResumed.is_injected()
         && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
         && cluster.unresolved_rewind().is_none()
         && primary.read_only
-        && facts.read_only
-        && facts.executed.contains(&primary.executed.written_by(&primary.identity))
-        && !(state.policy_of(&cluster.id).rejoin
-            && primary.executed.contains(&facts.executed.written_by(&facts.identity)))
+        && facts.read_only;
+    let has_written = !primary.executed.contains(&facts.executed.written_by(&facts.identity));
+    let lacks_nothing = facts.executed.contains(&primary.executed.written_by(&primary.identity));
+    let policy = state.policy_of(&cluster.id);
+    let is_protected = matches!(cluster.durability, Durability::SemiSync { .. });
+    let may_lose = policy.allow_known_loss || is_protected;
+    // Without a rejoin the ackers stay below the candidate, and the primary could not commit.
+    let is_needed = has_written || is_protected && !policy.rejoin;
+    match (is_resumable, lacks_nothing) {
+        (false, _) => None,
+        (true, true) => (has_written || !policy.rejoin).then_some(RecoveryKind::Switchover),
+        (true, false) => (is_needed && may_lose && state.has_given_up_primary(cluster, member))
+            .then_some(RecoveryKind::Forced),
+    }
 }

@@ -1,7 +1,7 @@
 //! Routine work on the servers, other than repairs.
 
 use super::{
-    context::Context,
+    context::{Context, job},
     intent::{AfterStep, Response, Task},
     rules::Finding,
 };
@@ -113,9 +113,26 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
                 && matches!(source.state, MemberState::Replaced | MemberState::Quarantined { .. })
         })
     };
-    let is_leftover =
-        |channel: &&Channel| is_left_by_promotion(channel) || has_source_out_of_service(channel);
+    let declared = promotion.filter(|promotion| promotion.is_declared()).and_then(|it| it.decision.as_ref());
+    let is_left_by_operator = |channel: &Channel| {
+        declared.is_some()
+            && !is_paired
+            && channel.receiver == Receiver::Stopped
+            && cluster.source_of(channel).is_some_and(|source| channel.source == source.address)
+    };
+    let is_leftover = |channel: &&Channel| {
+        is_left_by_promotion(channel) || is_left_by_operator(channel) || has_source_out_of_service(channel)
+    };
     let finding = |leftover: &Channel| {
+        let unapplied = facts.executed.lost_since(&leftover.received);
+        if !unapplied.is_empty() && declared.is_some_and(|decision| decision.lost.contains(&unapplied)) {
+            let remove = job(&primary.server, ServerCommand::Unpair { channel: leftover.name.clone() });
+            let why = format!(
+                "remove the old channel of {}, whose relay log an operator has given up",
+                primary.address
+            );
+            return Finding::new(cx.repair_with(vec![remove], why, Vec::new())).version(cluster.epoch);
+        }
         // The step refuses to delete relay log that is not applied.
         let detach = Action::Detach { channel: leftover.name.clone(), until: GtidSet::empty(cluster.flavor) };
         let task = Task::Run {

@@ -20,7 +20,7 @@ use crate::{
     replicated::{
         Change, Ending, RecoveryKind,
         command::{REPAIR_LEVEL, StartOperation, StartRecovery},
-        recovery::StepResult,
+        recovery::{StepResult, Waiver},
     },
     step::Action,
     structure::{
@@ -291,7 +291,7 @@ pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
                 &candidates,
                 cx.answering(),
             )?;
-            switchover_to(cx, preferred)
+            promote(cx, preferred, RecoveryKind::Switchover)
         });
     start.into_iter().collect()
 }
@@ -301,13 +301,13 @@ pub(super) fn resume_promotion(cx: &Context<'_>) -> Vec<Finding> {
     let Some((_, primary)) = cx.primary().filter(|_| cx.view.is_settled() && may_switch_over(cx)) else {
         return Vec::new();
     };
-    let successor = cx.members().find(|read| {
-        opening::is_successor(cx.state, cx.cluster, *read, primary) && cx.state.is_fence_settled(read.0)
-    });
-    let Some((member, facts)) = successor else { return Vec::new() };
+    let mut fenced = cx.members().filter(|(member, _)| cx.state.is_fence_settled(member));
+    let successor =
+        fenced.find_map(|read| Some((read, opening::succession(cx.state, cx.cluster, read, primary)?)));
+    let Some(((member, facts), kind)) = successor else { return Vec::new() };
     let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
     match opening::check_candidates_writes(cx.state, cx.cluster, (member, facts), read, cx.view.watermarks) {
-        Ok(()) => switchover_to(cx, member).into_iter().collect(),
+        Ok(()) => promote(cx, member, kind).into_iter().collect(),
         Err(obstacle) => {
             vec![Finding::new(Task::Fail(format!("{} stays read-only: {obstacle}", member.address)))]
         }
@@ -319,10 +319,10 @@ fn may_switch_over(cx: &Context<'_>) -> bool {
         && cx.state.active_operations(&cx.cluster.id).next().is_none()
 }
 
-fn switchover_to(cx: &Context<'_>, candidate: &Member) -> Option<Finding> {
+fn promote(cx: &Context<'_>, candidate: &Member, kind: RecoveryKind) -> Option<Finding> {
     let cluster = cx.cluster;
     let start = StartRecovery {
-        kind: RecoveryKind::Switchover,
+        kind,
         cluster: cluster.id.clone(),
         class: Class::Primary,
         code: None,
@@ -332,7 +332,8 @@ fn switchover_to(cx: &Context<'_>, candidate: &Member) -> Option<Finding> {
         evidence: Vec::new(),
         revoked: revoked::select(cluster, |_| false),
         semi_sync: preview::semi_sync(cluster),
-        waived: Vec::new(),
+        // The failover that this one completes had a quorum of verdicts.
+        waived: (kind == RecoveryKind::Forced).then_some(Waiver::Verdict).into_iter().collect(),
         to: Some(candidate.server.clone()),
         kill_writers: false,
     };

@@ -162,12 +162,19 @@ pub(super) fn is_held_back(cx: &Context<'_>, server: &ServerId) -> bool {
 }
 
 /// Returns the connected replicas that have fresh facts, with what the leader remembers of them.
-fn view<'a>(cx: &'a Context<'_>) -> View<'a> {
+fn view<'a>(cx: &'a Context<'_>, acks: usize) -> View<'a> {
     let mut view = enough::view(cx.state, &cx.topology());
     view.replicas.retain(|replica| cx.fresh.contains_key(replica.server()));
     let is_stuck =
         |replica: &Replica<'_>| cx.history.stuck_appliers.contains(replica.server(), cx.view.now_ms);
-    let has_better = view.replicas.iter().any(|it| !it.is_too_close && !it.is_dead_end && !is_stuck(it));
+    let applies = |replica: &Replica<'_>| {
+        cx.fresh[replica.server()]
+            .channels
+            .iter()
+            .all(|channel| channel.applier_running && channel.delay_s == 0)
+    };
+    let has_better =
+        view.ackers().filter(|it| !it.is_dead_end && !is_stuck(it) && applies(it)).count() >= acks;
     for replica in &mut view.replicas {
         replica.is_dead_end |= has_better && is_stuck(replica);
         replica.is_held_back = is_held_back(cx, replica.server());
@@ -184,7 +191,10 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
     let (source, may_repair) = (&primary_facts.semi_sync, cx.may_repair());
     let (is_waiting, is_goal_met) =
         (source.source_enabled == Some(true), desired.semi_sync.is_met_by(source));
-    switch_replica_side(cx, &view(cx).choose(Occasion::Steady { acks, may_repair, is_waiting, is_goal_met }))
+    switch_replica_side(
+        cx,
+        &view(cx, acks).choose(Occasion::Steady { acks, may_repair, is_waiting, is_goal_met }),
+    )
 }
 
 /// Finds drained replicas that acknowledge although the others suffice, as after commits have needed them for a
@@ -196,7 +206,10 @@ pub(super) fn drained_ackers(cx: &Context<'_>) -> Vec<Finding> {
         return Vec::new();
     }
     let servers: Vec<ServerId> = cx.cluster.members.keys().filter(is_drained).cloned().collect();
-    switch_replica_side(cx, &view(cx).choose(Occasion::Drained { servers: &servers, acks: acks as usize }))
+    switch_replica_side(
+        cx,
+        &view(cx, acks as usize).choose(Occasion::Drained { servers: &servers, acks: acks as usize }),
+    )
 }
 
 /// Returns the finding that carries out a choice of ackers, unless that changes nothing.

@@ -3,7 +3,10 @@
 //! An added command travels inside a released one that is otherwise invalid, so the log, the ports and the messages
 //! between nodes need no second path. The added state is stored in the one opaque field of `State`.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +31,9 @@ pub(super) struct Extension {
     /// demotion.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub demoted: BTreeMap<ServerId, u64>,
+    /// The failed recoveries after which the old primary has been seen writable.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub reopened: BTreeSet<u64>,
 }
 
 /// An added command. Its stored names never change.

@@ -141,6 +141,7 @@ impl State {
             ..Self::default()
         };
         excerpt.indexes.extension_mut().policy.clone_from(&self.indexes.extension().policy);
+        excerpt.indexes.extension_mut().reopened.clone_from(&self.indexes.extension().reopened);
         excerpt
     }
 

@@ -2,7 +2,7 @@
 //! candidate that may have taken writes. That candidate is out of service until it has been compared with the primary,
 //! or until another recovery promotes it after all.
 
-use super::{Decision, Ending, Recovery, State, recovery::Revoked, state::RESUME_LEVEL};
+use super::{Decision, Ending, Recovery, RecoveryKind, State, recovery::Revoked, state::RESUME_LEVEL};
 use crate::structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinTaskStage};
 
 impl State {
@@ -29,6 +29,17 @@ impl State {
         let mut decisions = self.failed_promotions(cluster).map(|(_, decision)| decision);
         let decision = decisions.rfind(|decision| decision.candidate.server == member.server)?;
         decision.special.by_position.is_none().then_some(decision)
+    }
+
+    /// Returns whether what only the old primary has may be left behind when the promotion of `member` is resumed. That
+    /// needs a failover, which had given those transactions up, and a primary that has not been seen writable since.
+    pub(crate) fn has_given_up_primary(&self, cluster: &Cluster, member: &Member) -> bool {
+        let first =
+            self.failed_promotions(cluster).find(|(_, decision)| decision.candidate.server == member.server);
+        first.is_some_and(|(recovery, _)| {
+            recovery.kind != RecoveryKind::Switchover
+                && !self.indexes.extension().reopened.contains(&recovery.id)
+        })
     }
 
     /// Returns whether no fence of `member` is due. A recovery that chooses the member removes its rejoin task.

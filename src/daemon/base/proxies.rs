@@ -64,6 +64,14 @@ impl Proxies {
         }
     }
 
+    /// Returns whether a connected proxy knows a cluster by one of these names.
+    pub(crate) fn serves(&self, names: &BTreeSet<String>) -> bool {
+        let knows = |one: &Subscriber| {
+            !one.requests.is_closed() && one.clusters.iter().any(|name| names.contains(name))
+        };
+        self.lock().subscribers.iter().any(knows)
+    }
+
     /// Sends the request to each proxy that knows the cluster by one of these names, and returns the
     /// confirmations.
     pub(crate) fn request(

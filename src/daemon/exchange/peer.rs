@@ -24,7 +24,7 @@ use crate::{
     },
     executor::Permit,
     model::server::ClusterId,
-    mutant::{Mutant, is_injected},
+    mutant::{AddedMutant, Mutant, is_injected},
 };
 
 /// Maximum timeout that a leader may request for an urgent probe.
@@ -169,7 +169,8 @@ fn check_delegation(state: &State, delegation: &Delegation) -> Result<(), String
     let Delegation { recovery: id, term, step, .. } = delegation;
     let recovery = state.recoveries.get(id).filter(|r| r.running());
     let recovery = recovery.ok_or_else(|| format!("recovery {id} is not running"))?;
-    let lifts_fence = matches!(step.action, Action::KillPredecessors | Action::Unfence { .. });
+    let lifts_fence = matches!(step.action, Action::KillPredecessors | Action::Unfence { .. })
+        && !AddedMutant::OnlyLeaderUnfences.is_injected();
     if recovery.is_rolling_back() && !lifts_fence {
         return Err(format!("recovery {id} was aborted"));
     }

@@ -26,27 +26,25 @@ const MYSQL_LOGS_TEMPORARY_TABLES: &str =
 pub(crate) fn may_log_temporary_tables(flavor: Flavor) -> String {
     match flavor {
         Flavor::MySql => format!("SELECT {MYSQL_LOGS_TEMPORARY_TABLES}"),
-        Flavor::MariaDb => {
-            "SELECT @@global.binlog_format<>'ROW' AND VARIABLE_VALUE>0 FROM information_schema.GLOBAL_STATUS \
+        Flavor::MariaDb => "SELECT VARIABLE_VALUE>0 FROM information_schema.GLOBAL_STATUS \
                             WHERE VARIABLE_NAME='COM_CREATE_TEMPORARY_TABLE'"
-                .to_owned()
-        }
+            .to_owned(),
     }
 }
 
 /// Returns a query that counts the temporary tables which a replica keeps for its source's sessions. It first waits
-/// briefly for the replica to reach `position`.
+/// for the replica to reach `position`, and yields NULL if that takes longer than a second.
 pub(crate) fn replicated_temporary_tables(position: &GtidSet) -> String {
     let (function, schema) = match position {
         GtidSet::MySql(_) => ("WAIT_FOR_EXECUTED_GTID_SET", "performance_schema"),
         GtidSet::MariaDb(_) => ("MASTER_GTID_WAIT", "information_schema"),
     };
     let wait = match position.is_empty() {
-        true => String::new(),
-        false => format!("DO {function}({},0.25); ", literal(&position.position().to_string())),
+        true => "0".to_owned(),
+        false => format!("{function}({},1)", literal(&position.position().to_string())),
     };
     format!(
-        "{wait}SELECT MAX(CAST(VARIABLE_VALUE AS UNSIGNED)) FROM {schema}.global_status \
+        "SET @late={wait}; SELECT IF(@late=0,MAX(CAST(VARIABLE_VALUE AS UNSIGNED)),NULL) FROM {schema}.global_status \
          WHERE VARIABLE_NAME IN ('Slave_open_temp_tables','Replica_open_temp_tables')"
     )
 }
@@ -111,7 +109,7 @@ async fn list(run: &mut StepRun<'_>, spared: &[String]) -> Result<Vec<(u64, bool
 }
 
 /// Returns whether a session has a temporary table whose end the server would log. On MariaDB none can be left: the
-/// fence of a failover ends every session, a switchover ends them if there is one, and none is logged while the
+/// fence of a failover ends every session, a switchover ends them if there may be one, and none is logged while the
 /// server is read-only.
 async fn has_logged_temporary_tables(run: &mut StepRun<'_>) -> Result<bool, StepEnd> {
     if run.flavor() == Flavor::MariaDb {

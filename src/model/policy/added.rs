@@ -22,7 +22,7 @@ pub struct AddedPolicy {
     /// Default 3000.
     pub end_sessions_after_ms: u64,
     /// `LIKE` patterns for the user names of administrators and backups, whose sessions `end_sessions_after_ms` leaves
-    /// alone. Default `["root","%admin%","%dba%","%backup%","%dump%"]`.
+    /// alone. Default `["root","%admin%","dba%","%backup%","%dump%"]`.
     pub spared_accounts: Vec<String>,
 }
 
@@ -31,7 +31,7 @@ impl Default for AddedPolicy {
         Self {
             unprotected_silence_ms: 5_000,
             end_sessions_after_ms: 3_000,
-            spared_accounts: ["root", "%admin%", "%dba%", "%backup%", "%dump%"].map(str::to_owned).into(),
+            spared_accounts: ["root", "%admin%", "dba%", "%backup%", "%dump%"].map(str::to_owned).into(),
         }
     }
 }

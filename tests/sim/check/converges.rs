@@ -300,10 +300,11 @@ fn check_repointed_sources(world: &World, primary: ServerNo) -> Result<(), Strin
         // An operator may have moved the replica since. A reseed puts it below the primary again.
         let reseeds =
             state.reseeds.values().filter(|r| r.server == *id && r.ending == Some(ReseedEnding::Done));
-        let placed_at = reseeds.map(|reseed| reseed.id).chain(last_success.map(|recovery| recovery.id)).max();
+        let (placed_at, reseeded_ms) =
+            (last_success.map(|recovery| recovery.id), reseeds.filter_map(|reseed| reseed.ended_ms).max());
         let later_operations = state.operations.values().rev().take_while(|o| Some(o.id) > placed_at);
         let moved = later_operations
-            .filter(|o| o.course == OperationStatus::Done)
+            .filter(|o| o.course == OperationStatus::Done && o.ended_ms > reseeded_ms)
             .flat_map(|o| o.stages.iter().flatten());
         let new_source =
             moved.filter(|job| &job.server == id).find_map(|job| cluster.members.get(job.source()?));

@@ -181,7 +181,7 @@ impl Rejoin {
         }
         let member = cluster.and_then(|cluster| Some((cluster, cluster.members.get(server)?)));
         if member.is_some_and(|(cluster, member)| {
-            opening::is_successor(state, cluster, (member, returned), primary)
+            opening::succession(state, cluster, (member, returned), primary).is_some()
         }) {
             return (Phase::Recorded, NextAction::Done("its promotion will be resumed".into()));
         }

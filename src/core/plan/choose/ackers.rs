@@ -14,7 +14,7 @@ use crate::{
         recovery::{Decision, Recovery, RecoveryKind, Waiver},
         state::{READINESS_LEVEL, State},
     },
-    structure::{Cluster, Member},
+    structure::{Cluster, Member, starts::WriteMode},
 };
 use quorate_model::policy::TooFewAckers;
 
@@ -51,9 +51,13 @@ pub(super) fn assign(
         decision.special.unread_retired = unread.map(|member| member.address.clone()).collect();
     }
     let is_placed = |member: &Member| acker_placement::is_allowed(state, cluster, candidate.member, member);
-    // Pointing such a replica is refused, so every attempt that needs it would be rolled back.
+    // Pointing such a replica is refused, so every attempt that needs it would be rolled back. Only an ordinary
+    // switchover has a writable primary to return to.
+    let is_urgent = recovery.kind != RecoveryKind::Switchover
+        || state.failed_promotions(cluster).any(|(_, failed)| failed.candidate == decision.candidate)
+            && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly);
     let is_stranded = |member: &Member| {
-        let facts = inputs.facts.get(&member.server).filter(|_| recovery.kind != RecoveryKind::Switchover);
+        let facts = inputs.facts.get(&member.server).filter(|_| is_urgent);
         facts.is_some_and(|facts| {
             facts.channels.iter().any(|channel| stop_would_strand(facts, channel).is_some())
         })

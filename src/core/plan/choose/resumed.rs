@@ -43,8 +43,13 @@ pub(super) fn as_replicas<'a>(
         for acker in ackers.filter(|acker| state.was_acker_of_failed_promotion(cluster, acker)) {
             resumed.make_replica(acker, recovery);
         }
+        let is_given_up =
+            recovery.kind != RecoveryKind::Switchover && state.has_given_up_primary(cluster, member);
+        let of_old_primary = inputs.old_primary.as_ref().filter(|_| !is_given_up);
         let facts = inputs.facts.get(&member.server).filter(|facts| {
-            facts.read_only && state.is_fence_settled(member) && continues(failed, facts, recovery, inputs)
+            facts.read_only
+                && state.is_fence_settled(member)
+                && continues(failed, facts, recovery, (inputs, of_old_primary))
         });
         if let Some(facts) = facts {
             resumed.admit(member, facts, recovery);
@@ -54,9 +59,14 @@ pub(super) fn as_replicas<'a>(
 }
 
 /// Returns whether a failed candidate still has what it was promoted with, and the old primary has written nothing
-/// since. Two histories must never be merged.
-fn continues(failed: &Decision, facts: &ServerFacts, recovery: &Recovery, inputs: &DecisionInputs) -> bool {
-    let mut known = inputs.old_primary.clone().unwrap_or_else(|| GtidSet::empty(facts.identity.flavor));
+/// since. Two histories must never be merged. `of_old_primary` is that server's GTID set, unless it has been given up.
+fn continues(
+    failed: &Decision,
+    facts: &ServerFacts,
+    recovery: &Recovery,
+    (inputs, of_old_primary): (&DecisionInputs, Option<&GtidSet>),
+) -> bool {
+    let mut known = of_old_primary.cloned().unwrap_or_else(|| GtidSet::empty(facts.identity.flavor));
     inputs.facts.values().for_each(|other| known.merge(&other.executed_or_received()));
     let mut missing = known.written_by(&recovery.old_primary.identity).subtract(&facts.executed);
     if recovery.kind != RecoveryKind::Switchover {

@@ -7,13 +7,13 @@ use super::{
 use crate::{
     analysis::Code,
     replicated::{
-        Ending, StepRecord,
+        Change, Command, Ending, RecoveryKind, StepRecord,
         recovery::{PassedOver, Revoked, StepResult, Undo},
         state::Rule,
     },
     samples::{self, id},
     structure::{
-        MemberState,
+        Durability, MemberState,
         rejoin_tasks::{RejoinTask, RejoinTaskStage},
         starts::{PrimaryRun, WriteMode},
     },
@@ -115,6 +115,24 @@ pub fn with_candidates_write(w: &mut World, n: u32) {
     w.facts(n).executed.merge(&samples::set(&format!("{}:1", id(2))));
 }
 
+fn diverged(w: &mut World) {
+    failed_promotion(w);
+    with_candidates_write(w, 2);
+    w.facts(1).executed = primary_gtids(11);
+}
+
+/// Records that the primary was writable, and has restarted read-only since.
+fn was_writable(w: &mut World) {
+    for mode in [WriteMode::Writable, WriteMode::RestartedReadOnly] {
+        let (cluster, run) = (w.cluster().id.clone(), PrimaryRun { epoch: 2, started_at_s: 1, mode });
+        let change = Change::RecordPrimaryRun { cluster, run };
+        w.state.apply(
+            9,
+            &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },
+        );
+    }
+}
+
 /// Kills server 3, which may have acknowledged the writes of the failed candidate.
 fn acker_of_failed_promotion_down(w: &mut World) {
     failed_promotion(w);
@@ -163,7 +181,11 @@ pub const TABLES: &[Table] = &[
         ("its acker is down, and it syncs", |w| { acker_of_failed_promotion_down(w); w.facts(2).durability = Some((1, 1)) }, "Switchover"),
         ("it has not, so it rejoins", failed_promotion, NOTHING),
         ("it has not, and may not rejoin", |w| { failed_promotion(w); w.state.policy.rejoin = false }, "Switchover"),
-        ("both have written", |w| { failed_promotion(w); with_candidates_write(w, 2); w.facts(1).executed = primary_gtids(11) }, NOTHING),
+        ("only the primary has, and nothing may rejoin", |w| { failed_promotion(w); w.facts(1).executed = primary_gtids(11); w.state.policy.rejoin = false }, "kind: Forced"),
+        ("both have written", diverged, "kind: Forced"),
+        ("both have, and no loss is allowed", |w| { diverged(w); w.cluster().durability = Durability::Async; w.state.policy.allow_known_loss = false }, NOTHING),
+        ("both have, after a switchover", |w| { diverged(w); w.state.recoveries.get_mut(&5).unwrap().kind = RecoveryKind::Switchover }, NOTHING),
+        ("both have, and the primary was writable meanwhile", |w| { diverged(w); was_writable(w) }, NOTHING),
         ("the primary was opened by hand", |w| { failed_promotion(w); with_candidates_write(w, 2); w.set_read_only(1, false) }, NOTHING),
         ("the upgrade is held", |w| { failed_promotion(w); with_candidates_write(w, 2); w.state.feature_level = samples::older_level(11) }, NOTHING),
     ]),

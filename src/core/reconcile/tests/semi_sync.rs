@@ -144,6 +144,7 @@ pub const TABLES: &[Table] = &[
         ("it has been for only a moment", |w| w.block_applier(3, 99_000), NOTHING),
         ("it is delayed", |w| { w.facts(3).channels[0].delay_s = 60; w.block_applier(3, 0); }, NOTHING),
         ("every applier is stuck", |w| { w.block_applier(2, 0); w.block_applier(3, 0); }, NOTHING),
+        ("the other acker does not apply either", |w| { w.facts(2).channels[0].applier_running = false; w.block_applier(3, 0); }, NOTHING),
         ("a stuck replica stays off", |w| { w.block_applier(3, 0); w.disable_acks(3); }, NOTHING),
         ("it has another source than the record says", |w| { w.disable_acks(3); w.follow(3, 2); w.member(3).source = Some(id(1)) }, NOTHING),
         ("no failover could use its copy", |w| w.facts(3).channels[0].filtered = true, "disable the replica side of semi-sync on db3"),

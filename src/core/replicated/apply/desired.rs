@@ -170,6 +170,9 @@ impl State {
             cluster.desired.read_only_in_epoch = None;
         }
         cluster.starts.primary = Some(run);
+        if run.mode == WriteMode::Writable {
+            self.record_reopening(id);
+        }
         Ok(Applied::default())
     }
 }

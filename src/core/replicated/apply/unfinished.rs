@@ -9,6 +9,7 @@ use crate::{
         starts::WriteMode,
     },
 };
+use quorate_model::server::ClusterId;
 
 impl State {
     /// Makes a recovery that has just started read the servers of unfinished promotions too.
@@ -18,6 +19,17 @@ impl State {
         let mut revoked = recovery.revoked.clone();
         self.add_unfinished(cluster, &mut revoked);
         self.recoveries.entry(id).and_modify(|recovery| recovery.revoked = revoked);
+    }
+
+    /// Notes that the primary of a cluster is writable, so that it may have later writes than any failed candidate.
+    pub(super) fn record_reopening(&mut self, id: &ClusterId) {
+        let Some(cluster) = self.clusters.get(id).filter(|_| self.feature_level >= RESUME_LEVEL) else {
+            return;
+        };
+        let failed: Vec<u64> = self.failed_promotions(cluster).map(|(recovery, _)| recovery.id).collect();
+        let reopened = &mut self.indexes.extension_mut().reopened;
+        reopened.retain(|id| self.recoveries.contains_key(id));
+        reopened.extend(failed);
     }
 
     /// Creates a rejoin task for the candidate of a failed recovery that may have made it writable. The first

@@ -28,7 +28,7 @@ use crate::{
     daemon::base::{context::NodeContext, group::SYSTEM_USER, pause_point, ports::Delegation, watermarks},
     executor::Permit,
     model::server::{ClusterId, ServerId},
-    mutant::{AddedMutant, Mutant, is_injected},
+    mutant::{Mutant, is_injected},
 };
 
 /// Capacity of the state machine's event channel. A recovery has a few dozen steps at most.
@@ -245,9 +245,6 @@ impl RecoveryDriver {
     /// Lets the nodes take turns at unfencing: this one, and those that last reported the old primary as healthy.
     /// Another node's fence can have succeeded although this one cannot reach the server.
     fn choose_next_unfencer(&mut self) {
-        if AddedMutant::OnlyLeaderUnfences.is_injected() {
-            return;
-        }
         let mut nodes: BTreeSet<u64> = self.context.read(|state| {
             let verdicts = state.verdicts.get(&self.cluster).into_iter().flatten();
             verdicts

@@ -14,6 +14,7 @@ pub use crate::daemon::base::proxies::{Hold, Proxies};
 use crate::{
     core::replicated::{Recovery, RecoveryKind, recovery::Phase},
     daemon::base::context::NodeContext,
+    model::server::ClusterId,
 };
 
 /// The longest time that a switchover waits for proxies.
@@ -50,11 +51,16 @@ pub(super) async fn hold_before_fence(context: &NodeContext, recovery: &Recovery
 
 /// Asks the proxies that are connected to this node, and returns whether all of them confirmed in time.
 pub async fn hold_local_proxies(context: &NodeContext, hold: &Hold) -> bool {
-    let names: BTreeSet<String> = context.read(|state| {
-        let Some(cluster) = state.clusters.get(&hold.cluster) else { return BTreeSet::new() };
-        let addresses = cluster.members.values().map(|member| member.address.to_string());
-        addresses.chain(cluster.alias.clone()).chain([cluster.id.0.clone()]).collect()
-    });
+    let names = names_of(context, &hold.cluster);
     let confirmations = context.proxies.request(hold, &names, || context.ports.host.unique());
     confirmations.is_empty() || context.within(CONFIRM_TIMEOUT, join_all(confirmations)).await.is_some()
+}
+
+/// Returns the names by which a proxy may know a cluster.
+pub(super) fn names_of(context: &NodeContext, cluster: &ClusterId) -> BTreeSet<String> {
+    context.read(|state| {
+        let Some(cluster) = state.clusters.get(cluster) else { return BTreeSet::new() };
+        let addresses = cluster.members.values().map(|member| member.address.to_string());
+        addresses.chain(cluster.alias.clone()).chain([cluster.id.0.clone()]).collect()
+    })
 }

@@ -1,4 +1,4 @@
-//! Ends the applications' sessions behind the fence of a switchover, if one of them has a temporary table in the binlog.
+//! Ends the applications' sessions behind the fence of a switchover, if one may have a temporary table in the binlog.
 //!
 //! The server logs the end of such a table even while it is read-only. Before its final position is read, that reaches
 //! the next primary like any other transaction. Any later, it would be errant.
@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::select_ok;
 use tokio::time::Instant;
 
+use super::proxies::names_of;
 use crate::{
     core::{
         plan::sessions::Selection,
@@ -20,12 +21,13 @@ use crate::{
     model::address::Address,
 };
 
-const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(1_300);
 
 /// What a switchover needs in order to check for such tables.
 #[derive(Clone)]
 pub(super) struct TemporaryTables {
-    /// The replicas that may be promoted. Only a replica can count the tables.
+    /// The replicas that are asked whether there is such a table. Their count misses one that is older than their last
+    /// start or is not committed yet. So they are asked only if a proxy may be moving the sessions.
     replicas: Vec<Address>,
     spared: Vec<String>,
 }
@@ -50,7 +52,8 @@ impl TemporaryTables {
         {
             return None;
         }
-        let replicas = recovery.revoked.iter().map(|replica| &replica.target);
+        let has_proxy = context.proxies.serves(&names_of(context, &recovery.cluster));
+        let replicas = recovery.revoked.iter().map(|replica| &replica.target).filter(|_| has_proxy);
         let eligible = replicas.filter(|replica| recovery.to.as_ref().is_none_or(|to| *to == replica.server));
         Some(Self {
             replicas: eligible.map(|replica| replica.address.clone()).collect(),
@@ -71,8 +74,9 @@ impl TemporaryTables {
         else {
             return StepEnd::Done(report);
         };
-        let counts = self.replicas.iter().map(|replica| Box::pin(is_zero(context, replica, &sql)));
-        if !self.replicas.is_empty() && matches!(select_ok(counts).await, Ok((true, _))) {
+        let counts: Vec<_> =
+            self.replicas.iter().map(|replica| Box::pin(is_zero(context, replica, &sql))).collect();
+        if !counts.is_empty() && matches!(select_ok(counts).await, Ok((true, _))) {
             return StepEnd::Done(report);
         }
         let left = until.saturating_duration_since(Instant::now());

@@ -178,7 +178,7 @@ impl Worker {
         {
             return refusal.into();
         }
-        tracing::info!(cluster = %start.cluster, "starting an automatic switchover");
+        tracing::info!(cluster = %start.cluster, kind = ?start.kind, "starting an automatic change of the primary");
         (self.switch_over)(start).await
     }
 
