@@ -83,8 +83,8 @@ struct Observer {
     /// The log index up to which the replicated state has been followed.
     followed_index: Option<u64>,
     feature_level: u32,
-    /// The policy that was copied last. Clusters with an equal policy share the copy.
-    last_policy: Arc<Policy>,
+    /// The policies that were copied last. Clusters with equal policies share the copies.
+    last_policies: [Arc<Policy>; 2],
     /// The sequence numbers of this process's verdicts begin here.
     first_sequence: u64,
     sequence: u64,
@@ -130,7 +130,7 @@ pub fn observe(context: NodeContext, out: mpsc::Sender<ObserverEvent>) -> Observ
         views: views.clone(),
         followed_index: None,
         feature_level: 0,
-        last_policy: Arc::default(),
+        last_policies: Default::default(),
         first_sequence,
         sequence: first_sequence,
         renew_at_ms: 0,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::core::analysis::Code;
+use quorate::core::analysis::{Code, PrimaryEvidence};
 use quorate::core::{
     agreement::DatedVerdict,
     replicated::{Change, RecoveryKind},
@@ -68,10 +68,13 @@ fn check_observed(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), St
     let observed = world.probers.seen.get(&(verdict.node, server)).copied().unwrap_or_default();
     let hard = verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard);
     let since = at.saturating_sub(dated.age_ms + EVIDENCE_SLACK_MS);
-    // Allow 10 % for the drift of the node's clock.
     let state = &world.group.state;
-    let is_unprotected = world.semi_sync_acks.is_none() && !hard;
+    let is_gone = verdict
+        .failure()
+        .is_some_and(|(_, _, evidence)| matches!(evidence.primary, PrimaryEvidence::Gone { .. }));
+    let is_unprotected = world.semi_sync_acks.is_none() && !is_gone;
     let unprotected_ms = if is_unprotected { state.whole_policy().added.unprotected_silence_ms } else { 0 };
+    // Allow 10 % for the drift of the node's clock.
     let silence = state.policy.silence_ms.max(unprotected_ms) * 9 / 10;
     // An impostor has been responding at the address, so the real primary has been gone for long enough.
     if world.impostors.since(ServerNo(server)).is_some_and(|since| at >= since + silence) {

@@ -356,11 +356,11 @@ impl ClusterWatch {
 
     /// Returns the input of the analysis at `now_ms`.
     pub fn view(&self, now_ms: u64) -> View<'_> {
-        let ClusterRecord { cluster, policy, downtimes, orders, .. } = &*self.record;
+        let ClusterRecord { cluster, downtimes, orders, .. } = &*self.record;
         View {
             cluster,
             observations: &self.observations,
-            policy,
+            policy: self.record.policy_for(self.primary_observation()),
             downtimes,
             orders,
             now_ms,

@@ -65,7 +65,7 @@ impl Observer {
             let cluster = state.clusters.get(id)?;
             let assignments: Vec<_> =
                 cluster.members.values().map(|member| Assignment::new(cluster, member, state)).collect();
-            let record = ClusterRecord::new(cluster, state, node, &mut self.last_policy);
+            let record = ClusterRecord::new(cluster, state, node, &mut self.last_policies);
             Some((Arc::new(record), assignments, TopologyVersion::new(cluster, state)))
         });
         let Some((record, assignments, topology)) = read else { return true };

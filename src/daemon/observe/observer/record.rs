@@ -9,7 +9,10 @@ use std::{
 
 use crate::{
     core::{
-        analysis::{Class, Finding, Verdict},
+        analysis::{
+            Class, Finding, Verdict,
+            observation::{Observation, ProbeResult},
+        },
         replicated::State,
         structure::{
             Cluster, Member, MemberState, Suspension, Target,
@@ -26,7 +29,10 @@ use crate::{
 /// The input that the analysis takes from the replicated state.
 pub(super) struct ClusterRecord {
     pub cluster: Cluster,
+    /// The policy of detection, which may allow for a pause of the primary.
     pub policy: Arc<Policy>,
+    /// The policy without that allowance.
+    policy_when_gone: Arc<Policy>,
     /// The downtimes of the members.
     pub downtimes: BTreeMap<ServerId, Suspension>,
     /// The cluster's rejoin tasks.
@@ -37,12 +43,15 @@ pub(super) struct ClusterRecord {
 }
 
 impl ClusterRecord {
-    /// Copies the record for `node`. `last_policy` is shared if it is equal, and replaced otherwise.
-    pub fn new(cluster: &Cluster, state: &State, node: u64, last_policy: &mut Arc<Policy>) -> Self {
-        let policy = state.detection_policy_of(cluster);
-        if **last_policy != *policy {
-            *last_policy = Arc::new(policy.into_owned());
+    /// Copies the record for `node`. Each of `last_policies` is shared if it is equal, and replaced otherwise.
+    pub fn new(cluster: &Cluster, state: &State, node: u64, last_policies: &mut [Arc<Policy>; 2]) -> Self {
+        let policies = [&*state.detection_policy_of(cluster), state.policy_of(&cluster.id)];
+        for (last, policy) in last_policies.iter_mut().zip(policies) {
+            if **last != *policy {
+                *last = Arc::new(policy.clone());
+            }
         }
+        let [policy, policy_when_gone] = last_policies.clone();
         let contests = |verdict: &Verdict| match verdict.node == node {
             true => verdict.finding != Finding::Healthy,
             false => {
@@ -54,12 +63,21 @@ impl ClusterRecord {
         let downtimes = cluster.members.keys().filter_map(|server| state.downtimes.get_key_value(server));
         Self {
             cluster: cluster.clone(),
-            policy: last_policy.clone(),
+            policy,
+            policy_when_gone,
             downtimes: downtimes.map(|(server, downtime)| (server.clone(), downtime.clone())).collect(),
             orders: state.rejoin_tasks_of(&cluster.id).map(|task| (task.id, task.clone())).collect(),
             is_contested: cluster.slot.is_some()
                 || cluster.witness.as_ref().is_some_and(|canary_check| !canary_check.answered)
                 || logged.any(contests),
+        }
+    }
+
+    /// Returns the policy by which the primary is judged. One that refuses connections has not merely paused.
+    pub fn policy_for(&self, primary: Option<&Observation>) -> &Policy {
+        match primary.and_then(|primary| primary.last_attempt.as_ref()) {
+            Some((_, ProbeResult::Refused | ProbeResult::ShuttingDown)) => &self.policy_when_gone,
+            _ => &self.policy,
         }
     }
 }
@@ -195,9 +213,31 @@ fn settings(member: &Member, is_primary: bool, policy: &Policy) -> ProbeSettings
 mod tests {
     use super::*;
     use crate::{
-        core::samples,
+        core::{
+            replicated::{Change, Command, state::FEATURE_LEVEL},
+            samples,
+        },
         model::server::{ClusterId, Flavor},
     };
+
+    #[test]
+    fn a_primary_that_refuses_connections_gets_no_allowance_for_a_pause() {
+        let (mut state, change) = (State::default(), Change::raise_level_to(FEATURE_LEVEL));
+        state.apply(
+            1,
+            &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },
+        );
+        let record =
+            ClusterRecord::new(&samples::cluster(Flavor::MySql, 2), &state, 1, &mut Default::default());
+        let waits_ms = |result| {
+            let primary = Observation { last_attempt: Some((1, result)), ..Observation::default() };
+            let policy = record.policy_for(Some(&primary));
+            policy.silence_ms + policy.soft_confirm_for_ms
+        };
+        let results =
+            [ProbeResult::Silent { greeted: false }, ProbeResult::Refused, ProbeResult::ShuttingDown];
+        assert_eq!(results.map(waits_ms), [5_000, 1_200, 1_200]);
+    }
 
     /// A reading from before a fence is outdated, so each stage must have its own status, which triggers a
     /// new probe.
