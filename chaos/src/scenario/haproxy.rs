@@ -150,6 +150,18 @@ async fn check_routing(env: &mut TestEnv<'_>, acks: &[Ack]) -> Result<()> {
 /// Checks that connections to the read port reach a replica, and never the primary.
 async fn reads_go_to_replicas(env: &mut TestEnv<'_>, haproxy: &Haproxy) -> Result<()> {
     let primary = env.primary().server_id().to_string();
+    // The sample configuration drops a replica after three failed checks, so the promoted one stays for a moment.
+    let dropped = wait::until("HAProxy to drop the promoted replica", Duration::from_secs(2), async || {
+        let mut held = Vec::new();
+        for _ in &env.topology.servers {
+            // Open connections make `leastconn` try each server.
+            let mut db = application(env, haproxy.reads);
+            db.value("SELECT @@server_id").await.ok().flatten().filter(|id| *id != primary)?;
+            held.push(db);
+        }
+        Some(())
+    });
+    drop(dropped.await);
     let mut reached = Vec::new();
     wait::until("a read through HAProxy", Duration::from_secs(30), async || {
         let mut db = application(env, haproxy.reads);

@@ -26,7 +26,8 @@ pub const ALL: &[Scenario] = &[
     .with_topology(TopologySpec::enable_semi_sync),
     Scenario::new("pause-primary", "An asynchronous primary pauses for 3 s, and is not replaced", |env| {
         Box::pin(pause(env))
-    }),
+    })
+    .with_outcomes(&[Outcome::Nothing]),
     Scenario::new("shutdown-primary", "M2: SHUTDOWN of the primary", |env| Box::pin(shutdown(env))),
     Scenario::new(
         "partition-primary",
