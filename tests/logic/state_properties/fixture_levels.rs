@@ -13,8 +13,9 @@ const BEGIN_AT_FIRST_LEVEL: &[&str] = &[
     "src/core/samples.rs",
     // It tests the snapshot's format at each level.
     "src/raft/machine.rs",
-    // It tells new groups from upgraded ones.
+    // These need a new group, whose policy differs from that of an upgraded one.
     "src/core/replicated/extension.rs",
+    "src/daemon/observe/observer/record.rs",
     // These replay whole logs, which raise the level themselves.
     "tests/fuzz/log.rs",
     "tests/logic/state_properties.rs",
