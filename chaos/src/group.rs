@@ -44,6 +44,8 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// Timeout for electing a leader.
 const ELECTED_WITHIN: Duration = Duration::from_secs(20);
+/// How long a switchover that is refused for its candidate's lag is requested again.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(30);
 
 /// The exit code of a command that did nothing because there was no quorum.
 const NO_MAJORITY: i32 = 4;
@@ -281,14 +283,17 @@ impl Group {
         Self::parse_output(args, self.run_json(args).await?)
     }
 
-    /// Like `json`, but retries two refusals that change nothing. On two cores that are shared with starting servers,
-    /// the nodes may hold several elections, and a client's short transaction may become a long one.
+    /// Like `json`, but retries three refusals that change nothing. On two cores that are shared with starting servers,
+    /// the nodes may hold several elections, a client's short transaction may become a long one, and a candidate may lag.
     pub async fn json_with_retry(&self, args: &[&str]) -> Result<Value> {
         let (until, mut attempts) = (Instant::now() + ELECTED_WITHIN, 1..SWITCHOVER_ATTEMPTS);
+        let caught_up_by = Instant::now() + CAUGHT_UP_WITHIN;
         loop {
             match self.run_json(args).await? {
                 (NO_MAJORITY, _) if Instant::now() < until => {}
                 (1, text) if text.contains(r#""reason":"LONG_STATEMENT""#) && attempts.next().is_some() => {}
+                (1, text)
+                    if text.contains("Wait until it has caught up") && Instant::now() < caught_up_by => {}
                 result => return Self::parse_output(args, result),
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
