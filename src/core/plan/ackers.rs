@@ -167,7 +167,7 @@ impl<'a> View<'a> {
         !self.is_in_downtime(replica) && !replica.is_behind
     }
 
-    /// Returns whether a replica may be enabled although nobody has asked for it, while commits do not wait.
+    /// Returns whether a replica may be enabled without an operator's request, while no commit is waiting.
     fn is_spare(&self, replica: &Replica<'_>) -> bool {
         self.is_dependable(replica) && has_one_source(replica) && self.wanted(replica) != Some(false)
     }

@@ -2,7 +2,7 @@
 //! moves only new connections, so a pool would otherwise go on failing its writes there.
 //!
 //! That assumes that the server is still a read-only former primary, that it has not restarted since, and that its
-//! clients are not moving by themselves. Each is checked against a fresh listing.
+//! clients have stopped disconnecting. Each assumption is checked against a fresh listing.
 
 use std::collections::BTreeSet;
 
@@ -92,7 +92,7 @@ pub struct Progress {
     began_ms: Option<u64>,
     /// The sessions of the first listing that are left.
     left: BTreeSet<u64>,
-    /// Whether the sessions have stopped leaving by themselves, as they do while a proxy moves them.
+    /// Whether clients have stopped disconnecting. They disconnect while a proxy moves their sessions.
     is_ending: bool,
     ended: u32,
 }
