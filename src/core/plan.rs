@@ -40,6 +40,7 @@ pub mod second_step;
 pub mod sessions;
 pub mod starved;
 #[doc(hidden)]
+pub(crate) mod succession;
 pub mod switchover;
 pub mod watermarks;
 pub mod write_probe;

@@ -19,9 +19,9 @@ use super::{
     count::{Counts, HELD_PROMOTION, MODEL_STATES, RAFT_STATES, STATES},
     generate,
     real::Tier,
-    regressions::{held_seeds, regression_seeds},
+    regressions::{held_seeds, regression_seeds, second_fault_seeds},
     run::{self, Report},
-    scenario::{Scenario, ScenarioOptions},
+    scenario::{Kind, Scenario, ScenarioOptions},
     subprocess,
     world::POISON,
 };
@@ -95,6 +95,8 @@ fn run(batch: Batch) -> bool {
     if options.kind.is_none() {
         let held = ScenarioOptions { holds_upgrade: true, ..options };
         regressions.extend(held_seeds(options.tier).iter().map(|seed| (held, *seed)));
+        let second = ScenarioOptions { kind: Some(Kind::SecondFault), ..options };
+        regressions.extend(second_fault_seeds(options.tier).iter().map(|seed| (second, *seed)));
         let current = regression_seeds(options.tier).into_iter().filter(|_| !options.holds_upgrade);
         regressions.extend(current.map(|seed| (options, seed)));
     }

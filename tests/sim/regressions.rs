@@ -30,6 +30,14 @@ pub fn held_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
     }
 }
 
+/// Returns the seeds that every batch of a tier runs with a second fault during a recovery.
+pub fn second_fault_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
+    match tier {
+        Tier::A => SECOND_FAULT,
+        Tier::B => &[],
+    }
+}
+
 /// Returns whether this regression seed runs without added backups, topology changes and fault combinations.
 pub fn is_bare(seed: u64) -> bool {
     BARE.iter().any(|(known, _)| *known == seed)
@@ -43,8 +51,18 @@ const HELD: &[(u64, &str)] = &[
     (102868, "a held group does not reseed a primary that has reused GTIDs after a power failure"),
 ];
 
+/// Tier A seeds that run with `--kind second-fault`.
+const SECOND_FAULT: &[(u64, &str)] = &[
+    (531551, "a slow replica that a rollback left in place stops acknowledging beside the primary"),
+    (531559, "a failed promotion is completed if the old primary restarts writable and cannot commit"),
+    (531685, "the ackers of a candidate that has died do not wait for it"),
+    (532672, "the old primary is the acker of a resumed switchover, if no other replica can be"),
+    (534526, "a failover is completed although a restarted replica has the old primary's last commit"),
+];
+
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (533208, "a failed candidate that has rejoined no longer keeps the primary read-only"),
     (702171, "a hung write that should release commits does not keep the leader from unfencing"),
     (703474, "a replica below a quarantined server is reported"),
     (703833, "a replica that was added beside the primary acknowledges for a candidate elsewhere"),

@@ -25,7 +25,7 @@ table! {
         "a failover goes on waiting for a candidate that has died";
     UnacknowledgedCommitRequired "unacknowledged-commit-required" "P16" ["core/plan/choose.rs"]
         "a commit that only a replica without semi-sync has forbids the failover";
-    FailedPromotionNotResumed "failed-promotion-not-resumed" "P16" ["core/plan/opening.rs"]
+    FailedPromotionNotResumed "failed-promotion-not-resumed" "P16" ["core/plan/succession.rs"]
         "writes stay off although the candidate of a failed promotion is back with everything";
     OnlyLeaderUnfences "only-leader-unfences" "P16" ["daemon/exchange/peer.rs"]
         "a rollback lifts its fence only through the leader, which may not reach the primary";

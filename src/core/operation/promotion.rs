@@ -325,15 +325,14 @@ impl PromotionMachine {
         self.recovery.kind == RecoveryKind::Switchover
     }
 
-    /// Returns whether the new primary stays read-only, because an operator has made the old one so.
+    /// Returns whether the new primary stays read-only, because an operator has made the old one so, or because it
+    /// cannot commit before that has been repointed.
     fn stays_read_only(&self, context: &Context<'_>) -> bool {
-        context.state.feature_level >= READINESS_LEVEL
-            && context
-                .state
-                .clusters
-                .get(&self.recovery.cluster)
-                .is_some_and(Cluster::is_read_only_by_request)
-            && !AddedMutant::ReadOnlyRequestIgnored.is_injected()
+        let cluster = context.state.clusters.get(&self.recovery.cluster);
+        let is_requested = context.state.feature_level >= READINESS_LEVEL
+            && cluster.is_some_and(Cluster::is_read_only_by_request)
+            && !AddedMutant::ReadOnlyRequestIgnored.is_injected();
+        is_requested || self.decision.as_ref().is_some_and(Decision::lacks_ackers)
     }
 
     fn run(&mut self, purpose: StepPurpose, target: Target, action: Action, deadline_ms: u64) -> Effect {

@@ -234,7 +234,7 @@ pub(crate) fn decide_after(
         Some(Positions { state, cluster, recovery, inputs }).filter(|positions| positions.apply());
     let without_gtids = positions.map(Positions::inputs_without_gtids);
     let inputs = without_gtids.as_ref().unwrap_or(inputs);
-    let mut considered = Vec::new();
+    let mut considered = resumed.set_aside.clone();
     let mut candidates = Vec::new();
     for member in cluster.members.values().filter(|m| m.server != recovery.old_primary.server) {
         match eligible(state, cluster, recovery, member, inputs) {

@@ -2,13 +2,12 @@
 //! recovery that has failed. It may if it holds every write that it or a failed candidate has taken, and no other
 //! server may take any.
 //!
-//! If the failed candidate holds more, its promotion is resumed instead ([`succession`]).
+//! If the failed candidate holds more, its promotion is resumed instead (`succession`).
 
 use super::{guard, watermarks::Watermarks};
 use crate::{
-    mutant::AddedMutant,
-    replicated::{Decision, RecoveryKind, State},
-    structure::{Cluster, Durability, Member, MemberState, starts::WriteMode},
+    replicated::{Decision, State, state::RESUME_LEVEL},
+    structure::{Cluster, Member, MemberState, starts::WriteMode},
 };
 use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
 
@@ -46,16 +45,18 @@ fn check_record(
     if rewind.is_some_and(|rewind| !rewind.is_accepted) {
         return Err(Obstacle::Rewind);
     }
-    // Only GTIDs can show that a candidate has nothing that the primary lacks. An operator can forget it instead.
+    // An operator can forget a candidate that cannot be compared.
     let is_settled = |decision: &Decision| {
-        let member = cluster.members.get(&decision.candidate.server);
-        decision.special.by_position.is_none()
-            && member.is_none_or(|member| match &member.state {
-                MemberState::Normal => true,
-                MemberState::Quarantined { errant, .. } => errant.is_empty(),
-                MemberState::Replaced => is_compared(member),
-                MemberState::Changed { .. } => false,
-            })
+        let Some(member) = cluster.members.get(&decision.candidate.server) else { return true };
+        let by_gtid = decision.special.by_position.is_none();
+        // By position, a server without a channel rejoins only if its binlogs end where it was promoted.
+        let rejoin_is_proof = by_gtid || state.feature_level >= RESUME_LEVEL;
+        match &member.state {
+            MemberState::Normal => rejoin_is_proof,
+            MemberState::Changed { .. } => rejoin_is_proof && state.rejoin_task_of(&member.server).is_none(),
+            MemberState::Quarantined { errant, .. } => by_gtid && errant.is_empty(),
+            MemberState::Replaced => by_gtid && is_compared(member),
+        }
     };
     match state.failed_promotions(cluster).find(|(_, decision)| !is_settled(decision)) {
         Some((recovery, decision)) => Err(Obstacle::UnsettledCandidate {
@@ -101,17 +102,19 @@ pub(crate) fn check<'a>(
 }
 
 /// Checks that the server which is about to become writable has all that the candidates of failed recoveries wrote.
-pub(crate) fn check_candidates_writes<'a>(
+pub(super) fn check_candidates_writes<'a>(
     state: &State,
     cluster: &Cluster,
     (member, facts): (&Member, &ServerFacts),
     read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
     watermarks: &Watermarks,
 ) -> Result<(), Obstacle> {
-    for (_, Decision { candidate, ackers, .. }) in state.failed_promotions(cluster) {
-        let kept_its_own = candidate.server == member.server && facts.syncs_every_commit();
+    for (failed, Decision { candidate, ackers, .. }) in state.failed_promotions(cluster) {
+        // Once the primary has been writable again, a later restart is an ordinary one.
+        let is_past = cluster.primary.as_ref() == Some(&member.server) && state.has_reopened_since(failed);
+        let is_covered = is_past || read(&candidate.server).is_some_and(ServerFacts::syncs_every_commit);
         let is_unread = |server| cluster.members.contains_key(server) && read(server).is_none();
-        if let Some(acker) = ackers.iter().find(|acker| !kept_its_own && is_unread(&acker.target.server)) {
+        if let Some(acker) = ackers.iter().find(|acker| !is_covered && is_unread(&acker.target.server)) {
             return Err(Obstacle::UnreadAcker(acker.target.address.clone()));
         }
         for holder in cluster.members.values() {
@@ -139,37 +142,5 @@ pub(crate) fn may_unfence(state: &State, cluster: &Cluster) -> bool {
         WriteMode::SetReadOnly | WriteMode::RestartedReadOnly => {
             cluster.unresolved_rewind().is_none() && check_record(state, cluster, |_| false).is_ok()
         }
-    }
-}
-
-/// Returns the kind of recovery by which the candidate of an unfinished promotion should replace the primary, which
-/// must have been read-only since. A candidate that has taken no writes rejoins instead, where policy allows that.
-///
-/// A switchover does if the candidate has everything that the primary has. Otherwise only a failover can be completed,
-/// under the rules about loss that every failover obeys.
-pub(crate) fn succession(
-    state: &State,
-    cluster: &Cluster,
-    (member, facts): (&Member, &ServerFacts),
-    primary: &ServerFacts,
-) -> Option<RecoveryKind> {
-    let is_resumable = state.unfinished_promotion(cluster, member).is_some()
-        && !AddedMutant::FailedPromotionNotResumed.is_injected()
-        && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
-        && cluster.unresolved_rewind().is_none()
-        && primary.read_only
-        && facts.read_only;
-    let has_written = !primary.executed.contains(&facts.executed.written_by(&facts.identity));
-    let lacks_nothing = facts.executed.contains(&primary.executed.written_by(&primary.identity));
-    let policy = state.policy_of(&cluster.id);
-    let is_protected = matches!(cluster.durability, Durability::SemiSync { .. });
-    let may_lose = policy.allow_known_loss || is_protected;
-    // Without a rejoin the ackers stay below the candidate, and the primary could not commit.
-    let is_needed = has_written || is_protected && !policy.rejoin;
-    match (is_resumable, lacks_nothing) {
-        (false, _) => None,
-        (true, true) => (has_written || !policy.rejoin).then_some(RecoveryKind::Switchover),
-        (true, false) => (is_needed && may_lose && state.has_given_up_primary(cluster, member))
-            .then_some(RecoveryKind::Forced),
     }
 }

@@ -224,7 +224,10 @@ pub fn stages(
     }
     let opens = !cluster.is_read_only_by_request() || state.feature_level < READINESS_LEVEL;
     let detach = Action::Detach { channel: channel.clone(), until };
-    let (before, after) = match removes_channel_late(request.kind, candidate) && opens {
+    let (before, after) = match removes_channel_late(request.kind, candidate)
+        && opens
+        && decision.special.by_position.is_none()
+    {
         true => (Action::StopReceiver { channel }, Some(detach)),
         false => (detach, None),
     };

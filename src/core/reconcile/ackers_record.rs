@@ -242,6 +242,7 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
             || is_rejoining
             || is_changing
             || is_restored(member)
+            || cx.state.is_acker_of_unfinished_promotion(cx.cluster, server)
     };
     let (staying, leaving): (Vec<ServerId>, Vec<ServerId>) = ackers.iter().cloned().partition(stays);
     let all_clients_explained = unexplained_clients(cx, (primary, facts), &staying) == 0;

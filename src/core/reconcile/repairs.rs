@@ -13,12 +13,14 @@ use crate::{
     plan::{
         applied::start_would_lose,
         arrange::{self, ServerRequest, orphans, pair, server_request},
-        manual, opening, placement, preview,
+        manual, placement,
+        preview::{self, PreviewRequest},
         rejoin::permanent_refusal,
         repair, revoked, second_step,
+        succession::{Hindrance, Readings},
     },
     replicated::{
-        Change, Ending, RecoveryKind,
+        Change, Ending, Recovery, RecoveryKind,
         command::{REPAIR_LEVEL, StartOperation, StartRecovery},
         recovery::{StepResult, Waiver},
     },
@@ -146,6 +148,7 @@ pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
         matches!(rejoin_task.stage, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining)
             && (cx.policy.rejoin || rejoin_task.cause == RejoinCause::Writable)
             && rejoin_task.target.server != primary.server
+            && !may_be_resumed(cx, &rejoin_task.target.server)
     };
     let finding = |rejoin_task: &RejoinTask| {
         let task = Task::Rejoin { order: rejoin_task.clone(), primary: primary.target() };
@@ -154,6 +157,15 @@ pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
             .version((rejoin_task.id, cx.reachability_version()))
     };
     cx.state.rejoin_tasks_of(&cx.cluster.id).filter(is_due).map(finding).collect()
+}
+
+/// Returns whether a failed candidate must be kept from rejoining. That is final, so it waits for a probe of the server.
+fn may_be_resumed(cx: &Context<'_>, server: &ServerId) -> bool {
+    let is_unfinished = |member: &Member| cx.state.unfinished_promotion(cx.cluster, member).is_some();
+    cx.cluster.members.get(server).is_some_and(is_unfinished)
+        && (cx.primary().is_none()
+            || cx.fresh.get(server).is_none_or(|facts| !facts.read_only)
+            || resumption(cx, server).is_some())
 }
 
 /// Finds dead intermediate sources whose replicas no operation is moving yet.
@@ -291,27 +303,40 @@ pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
                 &candidates,
                 cx.answering(),
             )?;
-            promote(cx, preferred, RecoveryKind::Switchover)
+            promote(cx, preferred.server.clone(), RecoveryKind::Switchover, Vec::new())
         });
     start.into_iter().collect()
 }
 
-/// Finds that the candidate of a failed recovery is back with writes, while the primary has stayed read-only.
+/// Returns the plan that resumes the promotion of `server`, if that has failed and the server must not simply rejoin.
+fn resumption(cx: &Context<'_>, server: &ServerId) -> Option<Result<PreviewRequest, Hindrance>> {
+    let (state, cluster) = (cx.state, cx.cluster);
+    let member =
+        cluster.members.get(server).filter(|member| state.unfinished_promotion(cluster, member).is_some())?;
+    let facts = cx.members().map(|(member, facts)| (member.server.clone(), facts.clone())).collect();
+    Readings { state, cluster, facts, watermarks: cx.view.watermarks }.plan(member)
+}
+
+/// Finds that the candidate of a failed recovery is back, and has writes that the primary lacks.
 pub(super) fn resume_promotion(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((_, primary)) = cx.primary().filter(|_| cx.view.is_settled() && may_switch_over(cx)) else {
+    let (state, cluster) = (cx.state, cx.cluster);
+    // The primary's downtime forbids only failovers, and operators often set one before a switchover.
+    let was_requested = |(failed, _): (&Recovery, _)| failed.kind != RecoveryKind::Failover;
+    let is_allowed = state.failed_promotions(cluster).next().is_some_and(was_requested)
+        || state.suspension_refusal(cluster).is_none();
+    if !is_allowed || !cx.view.is_settled() || state.active_operations(&cluster.id).next().is_some() {
         return Vec::new();
-    };
-    let mut fenced = cx.members().filter(|(member, _)| cx.state.is_fence_settled(member));
-    let successor =
-        fenced.find_map(|read| Some((read, opening::succession(cx.state, cx.cluster, read, primary)?)));
-    let Some(((member, facts), kind)) = successor else { return Vec::new() };
-    let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
-    match opening::check_candidates_writes(cx.state, cx.cluster, (member, facts), read, cx.view.watermarks) {
-        Ok(()) => promote(cx, member, kind).into_iter().collect(),
-        Err(obstacle) => {
-            vec![Finding::new(Task::Fail(format!("{} stays read-only: {obstacle}", member.address)))]
-        }
     }
+    let fenced = cx.members().filter(|(member, _)| state.is_fence_settled(member));
+    let plans = fenced.filter_map(|(member, _)| Some((member, resumption(cx, &member.server)?)));
+    let finding = |(member, plan): (&Member, Result<PreviewRequest, Hindrance>)| match plan {
+        Ok(PreviewRequest { kind, to, waived, .. }) => promote(cx, to?, kind, waived),
+        Err(why) => Some(
+            Finding::new(Task::Fail(format!("{} stays read-only: {why}", member.address)))
+                .version(cx.reachability_version()),
+        ),
+    };
+    plans.min_by_key(|(_, plan)| plan.is_err()).and_then(finding).into_iter().collect()
 }
 
 fn may_switch_over(cx: &Context<'_>) -> bool {
@@ -319,7 +344,12 @@ fn may_switch_over(cx: &Context<'_>) -> bool {
         && cx.state.active_operations(&cx.cluster.id).next().is_none()
 }
 
-fn promote(cx: &Context<'_>, candidate: &Member, kind: RecoveryKind) -> Option<Finding> {
+fn promote(
+    cx: &Context<'_>,
+    candidate: ServerId,
+    kind: RecoveryKind,
+    waived: Vec<Waiver>,
+) -> Option<Finding> {
     let cluster = cx.cluster;
     let start = StartRecovery {
         kind,
@@ -332,9 +362,8 @@ fn promote(cx: &Context<'_>, candidate: &Member, kind: RecoveryKind) -> Option<F
         evidence: Vec::new(),
         revoked: revoked::select(cluster, |_| false),
         semi_sync: preview::semi_sync(cluster),
-        // The failover that this one completes had a quorum of verdicts.
-        waived: (kind == RecoveryKind::Forced).then_some(Waiver::Verdict).into_iter().collect(),
-        to: Some(candidate.server.clone()),
+        waived,
+        to: Some(candidate),
         kill_writers: false,
     };
     Some(Finding::new(Task::Switchover(Box::new(start))).version(cluster.epoch))

@@ -41,6 +41,7 @@ fn unreachable_ackers<'a>(
         observation
             .is_some_and(|seen| seen.last_attempt.as_ref().is_some_and(|(_, end)| condition(seen, end)))
             && cx.state.retirement_refusal(cx.cluster, member).is_none()
+            && !cx.state.is_acker_of_unfinished_promotion(cx.cluster, &member.server)
     };
     ackers.iter().filter_map(|server| cx.cluster.members.get(server)).filter(applies).collect()
 }

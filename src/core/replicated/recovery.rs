@@ -295,6 +295,12 @@ impl Decision {
         self.candidate.server == *server || self.ackers.iter().any(|acker| acker.target.server == *server)
     }
 
+    /// Returns whether commits will need the old primary of a switchover as an acker. The candidate is then published
+    /// read-only, and the reconciler makes it writable.
+    pub(crate) fn lacks_ackers(&self) -> bool {
+        self.semi_sync_acks.is_some_and(|acks| self.ackers.len() < acks as usize)
+    }
+
     /// Returns whether this decision keeps the candidate of `before`, with other ackers or without semi-sync.
     pub(crate) fn changes_ackers_of(&self, before: &Self) -> bool {
         self.candidate == before.candidate && self.ackers != before.ackers

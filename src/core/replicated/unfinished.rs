@@ -4,6 +4,7 @@
 
 use super::{Decision, Ending, Recovery, RecoveryKind, State, recovery::Revoked, state::RESUME_LEVEL};
 use crate::structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinTaskStage};
+use quorate_model::server::ServerId;
 
 impl State {
     /// Returns the recoveries that have failed under the current primary, each with its decision, oldest first.
@@ -37,9 +38,21 @@ impl State {
         let first =
             self.failed_promotions(cluster).find(|(_, decision)| decision.candidate.server == member.server);
         first.is_some_and(|(recovery, _)| {
-            recovery.kind != RecoveryKind::Switchover
-                && !self.indexes.extension().reopened.contains(&recovery.id)
+            recovery.kind != RecoveryKind::Switchover && !self.has_reopened_since(recovery)
         })
+    }
+
+    /// Returns whether the primary has been seen writable since a recovery failed.
+    pub(crate) fn has_reopened_since(&self, failed: &Recovery) -> bool {
+        self.indexes.extension().reopened.contains(&failed.id)
+    }
+
+    /// Returns whether `server` may have acknowledged a write of the candidate of an unfinished promotion. It must
+    /// then stay on record as an acker, so that no failover goes ahead without reading it (P6).
+    pub(crate) fn is_acker_of_unfinished_promotion(&self, cluster: &Cluster, server: &ServerId) -> bool {
+        let mut unfinished =
+            cluster.members.values().filter_map(|member| self.unfinished_promotion(cluster, member));
+        unfinished.any(|decision| decision.ackers.iter().any(|acker| acker.target.server == *server))
     }
 
     /// Returns whether no fence of `member` is due. A recovery that chooses the member removes its rejoin task.

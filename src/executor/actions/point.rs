@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     core::{
+        analysis::replica_evidence::is_connection_error,
         plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
         step::{SourceOptions, StepEnd},
     },
@@ -439,7 +440,7 @@ async fn poll_until_connected(
     mut facts: ServerFacts,
     settings: &mut ChannelSettings,
 ) -> Result<ServerFacts, ConnectFailure> {
-    let mut interval = POLL_INTERVAL;
+    let (mut interval, mut time_left_at_failure) = (POLL_INTERVAL, None);
     loop {
         let Some(found) = channel(&facts, name) else {
             return Err(run.unknown("the replication channel no longer exists".to_owned()).into());
@@ -461,6 +462,9 @@ async fn poll_until_connected(
             continue;
         }
         let receiver_error = error.as_ref().map(|(code, _)| *code);
+        let is_source_down = receiver_error.is_some_and(is_connection_error)
+            && *time_left_at_failure.get_or_insert(run.time_left())
+                > run.time_left() + settings.reconnect_wait();
         let error = error.map(|(code, text)| format!("{text} ({code})"));
         match found.receiver {
             Receiver::Running => return Ok(facts),
@@ -471,7 +475,7 @@ async fn poll_until_connected(
                 );
                 return Err(ConnectFailure { end: run.unknown(why), receiver_error });
             }
-            _ if run.time_left() <= interval => {
+            _ if is_source_down || run.time_left() <= interval => {
                 let why = error.unwrap_or_else(|| "it is still connecting".to_owned());
                 let why = format!("the source was changed, but the IO thread is not connected: {why}");
                 return Err(run.unknown(why).into());

@@ -4,7 +4,9 @@
 
 use quorate::{
     core::{
-        replicated::{Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedEnding},
+        replicated::{
+            Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedEnding, state::READINESS_LEVEL,
+        },
         structure::{Durability, Member, MemberState},
     },
     model::server::ServerId,
@@ -13,10 +15,11 @@ use quorate::{
 use super::Check;
 use crate::{
     fleet::{
-        ServerNo,
+        ServerNo, SimServer,
         channel::{Channel, Receiver},
         server::Dump,
     },
+    held_upgrade::held_level,
     trace::Event,
     world::World,
 };
@@ -103,6 +106,22 @@ pub fn awaits_decision_on_rewind(world: &World) -> bool {
     let mut servers =
         rewound.filter_map(|member| world.server_at(&member.address)).map(|no| world.fleet.server(no));
     servers.any(|server| server.spec.sync_binlog == 0 && server.power_failed_ms.is_some())
+        || has_unrecorded_rewind(world) && world.shows_critical_problem()
+}
+
+/// Returns whether a power failure has cost the primary transactions that a replica has, in a group that is held at a
+/// feature level without a record of rewinds.
+pub fn has_unrecorded_rewind(world: &World) -> bool {
+    let Some(primary) = world.primary().map(|no| world.fleet.server(no)) else { return false };
+    let is_ahead = |server: &SimServer| {
+        let written = server.log.executed_as_read().written_by(&primary.spec.identity());
+        !primary.log.executed_as_read().contains(&written)
+    };
+    world.holds_upgrade
+        && held_level(world.seed) < READINESS_LEVEL
+        && primary.spec.sync_binlog == 0
+        && primary.power_failed_ms.is_some()
+        && world.fleet.servers().iter().any(is_ahead)
 }
 
 /// Returns whether the primary waits for more acknowledgements than its replicas in service can give, which

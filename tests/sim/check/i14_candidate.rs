@@ -195,6 +195,14 @@ impl Candidate {
         let mut others = others.filter(|other| {
             stopped(&other.server) && !was_passed_over(&other.server) && !failed(&other.server)
         });
+        // An abandoned candidate may have restarted writable, and have sent errant writes to its ackers.
+        let without_errant = |gtids: GtidSet| {
+            let abandoned =
+                record.passed_over.iter().filter_map(|p| world.group.state.find_server(&p.server.0).ok());
+            abandoned.fold(gtids, |rest, (_, member)| {
+                rest.subtract(&rest.written_by(&member.identity).subtract(&decision.must_hold))
+            })
+        };
         let better = others.find(|other| {
             let Some(server_no) = world.server_at(&other.address) else { return false };
             let applier_healthy =
@@ -202,7 +210,7 @@ impl Candidate {
             applier_healthy
                 && !world.errant.contains_key(&server_no)
                 && !world.restarted.contains(&server_no)
-                && wanted(&other.server, &executed_or_received(world, server_no))
+                && wanted(&other.server, &without_errant(executed_or_received(world, server_no)))
         });
         better.map(|other| other.address.clone())
     }

@@ -7,7 +7,7 @@ use quorate::core::{
     structure::MemberState,
 };
 
-use super::Check;
+use super::{Check, converges::has_unrecorded_rewind};
 use crate::{
     fleet::{ServerNo, log::Payload},
     held_upgrade::held_level,
@@ -45,7 +45,8 @@ impl Check for Diverged {
                     || problem.code == Code::ReplicaLostItsOwn && problem.text.contains(&address)
             }) || cluster.unresolved_rewind().is_some()
                 || world.group.state.downtimes.contains_key(&member.server)
-                || is_hidden_by_held_upgrade(world, no, primary);
+                || is_hidden_by_held_upgrade(world, no, primary)
+                || has_unrecorded_rewind(world) && world.shows_critical_problem();
             if !is_shown {
                 return Err(format!(
                     "server {} has rows that the primary lacks, and no problem is shown for it",

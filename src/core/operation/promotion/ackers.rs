@@ -179,8 +179,9 @@ impl PromotionMachine {
 
     /// Returns whether the candidate is enabled as a semi-sync source, and enough ackers are connected to it.
     pub(super) fn has_enough_ackers(&self) -> bool {
-        let needed = self.current_decision().semi_sync_acks.unwrap_or(0);
-        self.ackers.source_enabled && self.ackers.connected >= needed
+        let Decision { semi_sync_acks, ackers, .. } = self.current_decision();
+        self.ackers.source_enabled
+            && self.ackers.connected >= semi_sync_acks.unwrap_or(0).min(ackers.len() as u32)
     }
 
     pub(super) fn describe_missing_ackers(&self, candidate: &Address) -> String {

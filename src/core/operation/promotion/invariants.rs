@@ -65,7 +65,8 @@ impl PromotionMachine {
                 );
                 // An earlier leader has connected the ackers before it committed the intent.
                 invariant!(
-                    decision.semi_sync_acks.is_none() || self.resumed || self.has_enough_ackers(),
+                    !decision.lacks_ackers()
+                        && (decision.semi_sync_acks.is_none() || self.resumed || self.has_enough_ackers()),
                     "{step} runs before enough ackers are connected (P6)"
                 );
             }

@@ -91,6 +91,8 @@ impl PromotionMachine {
         let Decision { candidate, channel, .. } = self.current_decision();
         self.commit.keeps_channel = !self.resumed
             && !self.stays_read_only(context)
+            // By position, only a server without a channel can later be shown to have taken no writes.
+            && self.by_position().is_none()
             && removes_channel_late(self.recovery.kind, &candidate);
         effects.push(match self.commit.keeps_channel {
             true => {

@@ -9,11 +9,11 @@ use crate::{
         acker_placement,
         guard::{self, Hold},
         manual::{self, ManualState},
-        opening,
         rejoin::{
             self, Comparison,
             origin::{self, Circumstances},
         },
+        succession,
     },
     replicated::{Change, Decision, State, recovery::ByPosition},
     step::{Action, SourceOptions, StepReport},
@@ -148,9 +148,18 @@ impl Rejoin {
         });
         match is_stopped {
             true => Some("an operator has stopped its replication; start it on the server".into()),
-            false if self.by_position(state).is_some() => None,
+            false if self.by_position(state).is_some() || self.is_in_place(returned) => None,
             false => rejoin::reason_to_wait(&self.order, returned),
         }
+    }
+
+    /// Returns whether a replica that was left behind already replicates from the primary. It is only compared, so its
+    /// relay log does not matter, however slowly it is applied.
+    fn is_in_place(&self, returned: &ServerFacts) -> bool {
+        let Target { identity, address, .. } = &self.primary;
+        let is_lagging = rejoin::reason_to_wait(&self.order, returned).is_some();
+        is_lagging
+            && matches!(&returned.channels[..], [one] if one.is_from(identity, address) && one.replicates())
     }
 
     /// Stops the receiver if the server has another source, so that it receives nothing after the comparison.
@@ -180,9 +189,9 @@ impl Rejoin {
             return self.quarantine(disputed.to_string(), why);
         }
         let member = cluster.and_then(|cluster| Some((cluster, cluster.members.get(server)?)));
-        if member.is_some_and(|(cluster, member)| {
-            opening::succession(state, cluster, (member, returned), primary).is_some()
-        }) {
+        if member
+            .is_some_and(|(cluster, member)| succession::is_due(state, cluster, (member, returned), primary))
+        {
             return (Phase::Recorded, NextAction::Done("its promotion will be resumed".into()));
         }
         let known = Circumstances::of(state, &self.order, returned, primary);
@@ -232,6 +241,9 @@ impl Rejoin {
         let was_source = returned.semi_sync.source_enabled == Some(true);
         if was_source {
             actions.push_back(NextAction::run(server, Action::DisableSemiSyncSource, STEP_TIMEOUT_MS));
+        }
+        if self.is_in_place(returned) {
+            return actions;
         }
         let channel = match &returned.channels[..] {
             [channel] => channel.name.clone(),

@@ -38,8 +38,11 @@ pub(super) fn assign(
         let start = cluster.starts.servers.get(&recovery.old_primary.server);
         decision.special.old_primary_starts_read_only = start.is_some_and(|start| start.starts_read_only());
         let file = &candidate.channel.read_position.0;
-        decision.special.last_binlog =
-            (candidate.intermediate_source.is_none() && !file.is_empty()).then(|| file.clone());
+        // The acker of a failed candidate counts as a direct replica, but has read that candidate's binlogs.
+        let mut failed = state.failed_promotions(cluster).map(|(_, failed)| &failed.candidate);
+        let is_direct = candidate.intermediate_source.is_none()
+            && !failed.any(|source| candidate.channel.source == source.address);
+        decision.special.last_binlog = (is_direct && !file.is_empty()).then(|| file.clone());
         // One that has restarted may have lost what it acknowledged, so its reading proves nothing.
         let is_unproven = |member: &&Member| {
             inputs.facts.get(&member.server).is_none_or(|facts| {
@@ -97,7 +100,17 @@ pub(super) fn assign(
     let choice = View { state, cluster, replicas }
         .choose(Occasion::Promotion { acks: acks as usize, kind: recovery.kind });
     ackers.extend(choice.enable.iter().map(|replica| replica.member));
-    decision.unprotected = too_few_ackers(state, recovery, candidate.member, ackers.len())?;
+    // A resumed switchover has no writable primary to return to. Instead of being refused, it leaves the candidate
+    // read-only until the old primary can acknowledge (`Decision::lacks_ackers`).
+    let policy = state.policy_of(&recovery.cluster);
+    let old_primary = siblings.iter().filter(|member| member.server == recovery.old_primary.server);
+    let late = old_primary.filter(|member| {
+        is_urgent
+            && policy.on_too_few_ackers == TooFewAckers::Refuse
+            && policy.reopen_restarted_primary
+            && is_placed(member)
+    });
+    decision.unprotected = too_few_ackers(state, recovery, candidate.member, ackers.len() + late.count())?;
     if decision.unprotected.is_some() {
         return Ok(());
     }

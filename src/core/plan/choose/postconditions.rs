@@ -48,7 +48,9 @@ pub(super) fn check(
     }
     let ackers: BTreeSet<&ServerId> = decision.ackers.iter().map(|acker| &acker.target.server).collect();
     invariant!(
-        ackers.is_subset(&siblings) && ackers.len() >= decision.semi_sync_acks.unwrap_or(0) as usize,
+        ackers.is_subset(&siblings)
+            && ackers.len() + usize::from(siblings.contains(&recovery.old_primary.server))
+                >= decision.semi_sync_acks.unwrap_or(0) as usize,
         "{address} has too few ackers, or one that is not pointed at it (P6)"
     );
     invariant!(

@@ -3,8 +3,9 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
-use super::DecisionInputs;
+use super::{DecisionInputs, not_chosen};
 use crate::{
+    refusal::Considered,
     replicated::{Decision, Recovery, RecoveryKind, State},
     structure::{Cluster, Member, MemberState},
 };
@@ -20,9 +21,11 @@ pub(super) struct Resumed<'a> {
     pub inputs: Cow<'a, DecisionInputs>,
     /// The failed candidates that may be chosen again.
     pub candidates: BTreeSet<ServerId>,
-    /// Those of them that are proven to hold all that they have acknowledged, even after a restart. They have had no
-    /// source since a decision that lists it.
+    /// The ackers that need not be read again, or proven to have survived a restart. An earlier decision lists all
+    /// that they have acknowledged.
     pub complete: BTreeSet<ServerId>,
+    /// The replicas that have received transactions from the old primary after a failover had given it up.
+    pub set_aside: Vec<Considered>,
 }
 
 pub(super) fn as_replicas<'a>(
@@ -36,6 +39,7 @@ pub(super) fn as_replicas<'a>(
         inputs: Cow::Borrowed(inputs),
         candidates: BTreeSet::new(),
         complete: BTreeSet::new(),
+        set_aside: Vec::new(),
     };
     for member in cluster.members.values() {
         let Some(failed) = state.unfinished_promotion(cluster, member) else { continue };
@@ -43,15 +47,24 @@ pub(super) fn as_replicas<'a>(
         for acker in ackers.filter(|acker| state.was_acker_of_failed_promotion(cluster, acker)) {
             resumed.make_replica(acker, recovery);
         }
+        let facts = inputs.facts.get(&member.server);
+        let Some(facts) = facts.filter(|facts| facts.read_only && state.is_fence_settled(member)) else {
+            continue;
+        };
         let is_given_up =
             recovery.kind != RecoveryKind::Switchover && state.has_given_up_primary(cluster, member);
-        let of_old_primary = inputs.old_primary.as_ref().filter(|_| !is_given_up);
-        let facts = inputs.facts.get(&member.server).filter(|facts| {
-            facts.read_only
-                && state.is_fence_settled(member)
-                && continues(failed, facts, recovery, (inputs, of_old_primary))
-        });
-        if let Some(facts) = facts {
+        let has_written = |other: &ServerFacts| {
+            !failed.must_hold.contains(&other.executed_or_received().written_by(&member.identity))
+        };
+        let is_needed =
+            recovery.to.as_ref() == Some(&member.server) || inputs.facts.values().any(has_written);
+        if is_given_up && is_needed && recovery.kind == RecoveryKind::Forced {
+            resumed.complete_failover(failed, facts, recovery);
+        }
+        // Under semi-sync, what only the old primary has was never confirmed.
+        let is_unconfirmed = recovery.kind != RecoveryKind::Switchover && recovery.semi_sync.is_some();
+        let of_old_primary = inputs.old_primary.as_ref().filter(|_| !is_given_up && !is_unconfirmed);
+        if continues(failed, facts, recovery, (&resumed.inputs, of_old_primary)) {
             resumed.admit(member, facts, recovery);
         }
     }
@@ -76,6 +89,28 @@ fn continues(
 }
 
 impl Resumed<'_> {
+    /// Continues from the point of no return of the failover that made the decision `failed`. That has accounted for
+    /// the old primary's ackers, and would have taken a replica out of service that is ahead of its candidate.
+    fn complete_failover(&mut self, failed: &Decision, candidate: &ServerFacts, recovery: &Recovery) {
+        let ackers = recovery.semi_sync.iter().flat_map(|(_, ackers)| ackers);
+        let is_accounted_for =
+            |acker: &&ServerId| candidate.syncs_every_commit() || !failed.moves_early(acker);
+        self.complete.extend(ackers.filter(is_accounted_for).cloned());
+        for (server, facts) in self.inputs.facts.clone() {
+            let received = facts.executed_or_received().written_by(&recovery.old_primary.identity);
+            let ahead = received.subtract(&candidate.executed).subtract(&failed.must_hold);
+            if ahead.is_empty() || failed.moves_early(&server) {
+                continue;
+            }
+            let Some(member) = self.cluster.to_mut().members.remove(&server) else { continue };
+            let why = format!("it has transactions that the new primary will lack ({ahead})");
+            self.set_aside.push(not_chosen(&member, why));
+            let inputs = self.inputs.to_mut();
+            inputs.facts.remove(&server);
+            inputs.old_primary.get_or_insert_with(|| ahead.clone()).merge(&ahead);
+        }
+    }
+
     fn make_replica(&mut self, member: &Member, recovery: &Recovery) {
         let source = Some(recovery.old_primary.server.clone());
         let replica = Member { source, channels: 1, state: MemberState::Normal, ..member.clone() };

@@ -115,6 +115,15 @@ pub fn with_candidates_write(w: &mut World, n: u32) {
     w.facts(n).executed.merge(&samples::set(&format!("{}:1", id(2))));
 }
 
+const TO_ITS_ACKER: &str = "to: Some(ServerId(\"00000000-0000-0000-0000-000000000003\"))";
+
+fn written_and_acknowledged(w: &mut World) {
+    failed_promotion(w);
+    with_acker(w, 3);
+    w.follow(3, 2);
+    [2, 3].into_iter().for_each(|n| with_candidates_write(w, n));
+}
+
 fn diverged(w: &mut World) {
     failed_promotion(w);
     with_candidates_write(w, 2);
@@ -137,9 +146,14 @@ fn was_writable(w: &mut World) {
 fn acker_of_failed_promotion_down(w: &mut World) {
     failed_promotion(w);
     with_candidates_write(w, 2);
-    let acker = Revoked { target: samples::member(Flavor::MySql, 3).target(), channel: String::new() };
-    w.state.recoveries.get_mut(&5).unwrap().decision.as_mut().unwrap().ackers = vec![acker];
+    with_acker(w, 3);
     w.kill(3);
+}
+
+/// Records that the failed recovery has pointed server `n` at its candidate.
+pub fn with_acker(w: &mut World, n: u32) {
+    let acker = Revoked { target: samples::member(Flavor::MySql, n).target(), channel: String::new() };
+    w.state.recoveries.get_mut(&5).unwrap().decision.as_mut().unwrap().ackers = vec![acker];
 }
 
 /// Records two changes of the primary since server 2 replicated from server 3, which has not returned.
@@ -169,14 +183,12 @@ pub const TABLES: &[Table] = &[
     ("rejoin a server", &[
         ("it is fenced", |w| drop(w.state.orders.insert(7, samples::order(3))), "Rejoin"),
         ("it is not fenced yet", |w| w.state.orders.entry(7).or_insert(samples::order(3)).stage = RejoinTaskStage::Waiting, NOTHING),
+        ("it is a failed candidate without writes", failed_promotion, "Rejoin"),
+        ("its acker has a write that it has lost", |w| { written_and_acknowledged(w); w.facts(2).executed = primary_gtids(10) }, NOTHING),
         ("policy forbids it", |w| { w.state.orders.insert(7, samples::order(3)); w.state.policy.rejoin = false; }, NOTHING),
     ]),
     ("resume a promotion that has failed", &[
         ("the candidate has written", |w| { failed_promotion(w); with_candidates_write(w, 2) }, "Switchover"),
-        ("it has lost a write that a replica has", |w| {
-            failed_promotion(w); with_candidates_write(w, 2);
-            w.facts(3).executed.merge(&samples::set(&format!("{}:1-2", id(2))));
-        }, "db3:3306 has"),
         ("its acker is down, and it does not sync", |w| { acker_of_failed_promotion_down(w); w.facts(2).durability = Some((0, 2)) }, "db3:3306 is unreachable"),
         ("its acker is down, and it syncs", |w| { acker_of_failed_promotion_down(w); w.facts(2).durability = Some((1, 1)) }, "Switchover"),
         ("it has not, so it rejoins", failed_promotion, NOTHING),
@@ -184,9 +196,26 @@ pub const TABLES: &[Table] = &[
         ("only the primary has, and nothing may rejoin", |w| { failed_promotion(w); w.facts(1).executed = primary_gtids(11); w.state.policy.rejoin = false }, "kind: Forced"),
         ("both have written", diverged, "kind: Forced"),
         ("both have, and no loss is allowed", |w| { diverged(w); w.cluster().durability = Durability::Async; w.state.policy.allow_known_loss = false }, NOTHING),
-        ("both have, after a switchover", |w| { diverged(w); w.state.recoveries.get_mut(&5).unwrap().kind = RecoveryKind::Switchover }, NOTHING),
-        ("both have, and the primary was writable meanwhile", |w| { diverged(w); was_writable(w) }, NOTHING),
-        ("the primary was opened by hand", |w| { failed_promotion(w); with_candidates_write(w, 2); w.set_read_only(1, false) }, NOTHING),
+        ("both have, after an asynchronous switchover", |w| {
+            diverged(w); w.cluster().durability = Durability::Async;
+            w.state.recoveries.get_mut(&5).unwrap().kind = RecoveryKind::Switchover;
+        }, NOTHING),
+        ("both have, and the primary was writable meanwhile", |w| { diverged(w); was_writable(w); w.cluster().durability = Durability::Async }, NOTHING),
+        ("it was, and no acker has its writes", |w| { diverged(w); was_writable(w) }, "kind: Forced"),
+        ("it was, and an acker has them", |w| { diverged(w); was_writable(w); w.facts(3).executed = primary_gtids(11) }, "may have confirmed"),
+        ("it is writable, and its commits hang", |w| { diverged(w); w.set_read_only(1, false); w.semi_sync_of(1).source_clients = Some(0) }, "kind: Forced"),
+        ("it is writable, and would stop waiting", |w| {
+            diverged(w); w.set_read_only(1, false);
+            (w.semi_sync_of(1).source_clients, w.semi_sync_of(1).source_timeout_ms) = (Some(0), Some(10_000));
+        }, NOTHING),
+        ("the primary is writable, and has not written", |w| { failed_promotion(w); with_candidates_write(w, 2); w.set_read_only(1, false) }, "Switchover"),
+        ("it is writable, and has", |w| { diverged(w); w.set_read_only(1, false) }, NOTHING),
+        ("it was in downtime for the switchover", |w| {
+            failed_promotion(w); with_candidates_write(w, 2); w.downtime(1);
+            w.state.recoveries.get_mut(&5).unwrap().kind = RecoveryKind::Switchover;
+        }, "Switchover"),
+        ("the candidate is in downtime", |w| { written_and_acknowledged(w); w.downtime(2) }, TO_ITS_ACKER),
+        ("only its acker has kept its write", |w| { written_and_acknowledged(w); w.facts(2).executed = primary_gtids(10) }, TO_ITS_ACKER),
         ("the upgrade is held", |w| { failed_promotion(w); with_candidates_write(w, 2); w.state.feature_level = samples::older_level(11) }, NOTHING),
     ]),
     ("move the replicas of a dead source", &[

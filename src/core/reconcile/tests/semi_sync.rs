@@ -2,7 +2,7 @@
 
 use super::{
     NOTHING, Table,
-    repairs::{failed_promotion, with_candidates_write},
+    repairs::{failed_promotion, with_acker, with_candidates_write},
     world::{World, primary_gtids},
 };
 use crate::{
@@ -102,6 +102,9 @@ pub const TABLES: &[Table] = &[
         ("one of them is behind", |w| { w.semi_sync_of(1).source_wait_for = Some(2); w.facts(3).executed = primary_gtids(9); }, NOTHING),
         ("the unknown replica takes the place of a stopped acker", |w| { with_unknown_acker(w); stopped_but_counted(w); }, NOTHING),
         ("the other acker holds everything", moved_away, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000002\")]"),
+        ("it may have acknowledged a failed candidate's write", |w| {
+            failed_promotion(w); with_acker(w, 3); moved_away(w);
+        }, NOTHING),
         ("the other acker is behind", |w| { moved_away(w); w.facts(2).executed = primary_gtids(9); }, NOTHING),
         ("the primary still counts it", |w| w.follow(3, 2), NOTHING),
         ("it is down", |w| { moved_away(w); w.kill(3); }, NOTHING),
@@ -234,6 +237,14 @@ pub const TABLES: &[Table] = &[
         ("a replica holds more", |w| { crashed(w); w.facts(2).executed = primary_gtids(11); }, "lost transactions"),
         ("a failed candidate has not been compared", failed_promotion, "may hold later writes"),
         ("it has rejoined", rejoined_candidate, "ReadOnly { on: false }"),
+        ("it has rejoined, and another server runs at its address", |w| {
+            rejoined_candidate(w);
+            w.member(2).state = MemberState::Changed { what: String::new() };
+        }, "ReadOnly { on: false }"),
+        ("it has not, and another server runs at its address", |w| {
+            failed_promotion(w);
+            w.member(2).state = MemberState::Changed { what: String::new() };
+        }, "may hold later writes"),
         ("a replica has one of its writes", |w| { rejoined_candidate(w); with_candidates_write(w, 3) }, "candidate of a failed recovery wrote"),
         ("another server is writable", |w| { crashed(w); w.set_read_only(2, false); }, "db2:3306 is writable"),
         ("an acker went down with a primary that does not sync", |w| { crashed(w); w.kill(3); w.facts(1).durability = Some((0, 2)); }, "may hold a write"),

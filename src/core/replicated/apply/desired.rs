@@ -6,8 +6,8 @@ use super::{Applied, Context};
 use crate::{
     refusal::{EPOCH, Refusal},
     replicated::{
-        EventKind, Job, JobKind, Operation, OperationStatus, State,
-        state::{DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, READINESS_LEVEL},
+        Decision, EventKind, Job, JobKind, Operation, OperationStatus, State,
+        state::{DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, READINESS_LEVEL, RESUME_LEVEL},
     },
     step::ServerCommand,
     structure::{
@@ -117,6 +117,11 @@ impl State {
         }
         if self.feature_level >= DESIRED_STATE_LEVEL {
             cluster.starts.primary = Some(promoted_run(cluster));
+        }
+        if let Some(run) = cluster.starts.primary.as_mut().filter(|_| self.feature_level >= RESUME_LEVEL)
+            && recovery.decision.as_ref().is_some_and(Decision::lacks_ackers)
+        {
+            run.mode = WriteMode::RestartedReadOnly;
         }
         let epoch = cluster.epoch;
         if self.feature_level >= READINESS_LEVEL && cluster.desired.read_only_in_epoch == epoch.checked_sub(1)

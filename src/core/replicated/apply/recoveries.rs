@@ -330,6 +330,7 @@ impl State {
         let (epoch, semi_sync) = (recovery.epoch, recovery.semi_sync.is_some());
         let durability = durability_of(recovery, &decision);
         let loss = recovery.loss_summary().unwrap_or_default();
+        let opens_late = decision.lacks_ackers() && self.feature_level >= RESUME_LEVEL;
         let new = decision.candidate.clone();
         self.restart_rejoins(&cluster_id);
         self.record_demotion(&cluster_id, &old.server);
@@ -366,8 +367,11 @@ impl State {
             self.add_rejoin_task(task);
         }
         let address = new.address.to_string();
-        let mode =
-            if stays_read_only { "stays read-only, as an operator requested" } else { "accepts writes" };
+        let mode = match (stays_read_only, opens_late) {
+            (true, _) => "stays read-only, as an operator requested",
+            (false, true) => "stays read-only until the old primary has been repointed",
+            (false, false) => "accepts writes",
+        };
         let text = format!("{address} is the primary and {mode}; {loss}");
         self.audit(context, EventKind::Published, Some(&cluster_id), Some(address), Some(id), text);
         self.end_downtime(context, &cluster_id, &new);

@@ -1,9 +1,12 @@
 //! Removes what has expired in log time, and trims the histories to the limits in policy.
 
 use super::Context;
-use crate::replicated::{
-    EventKind, Recovery, State,
-    state::{Cooldown, FLEET_LEVEL},
+use crate::{
+    replicated::{
+        Ending, EventKind, Recovery, State,
+        state::{Cooldown, FLEET_LEVEL, RESUME_LEVEL},
+    },
+    structure::Cluster,
 };
 use quorate_model::server::ClusterId;
 
@@ -109,17 +112,21 @@ impl State {
     }
 
     /// Returns whether a recovery's record must stay. Repairs, hooks and the next recovery read the last one
-    /// that ended in a cluster.
+    /// that ended in a cluster. One that has failed under the current primary says who may have later writes.
     fn is_needed(&self, recovery: &Recovery) -> bool {
         let cooldown = self.blocks.get(&recovery.id);
         if self.feature_level < FLEET_LEVEL {
             return recovery.running() || cooldown.is_some();
         }
         let last_ended = self.recoveries_of(&recovery.cluster).rfind(|other| !other.running());
+        let has_failed_in_epoch =
+            |cluster: &Cluster| recovery.ending == Some(Ending::Failed) && recovery.epoch == cluster.epoch;
         let is_last = last_ended.is_some_and(|last| last.id == recovery.id);
         recovery.running()
             || cooldown.is_some_and(|cooldown| cooldown.lifted.is_none())
             || is_last && self.clusters.contains_key(&recovery.cluster)
+            || self.feature_level >= RESUME_LEVEL
+                && self.clusters.get(&recovery.cluster).is_some_and(has_failed_in_epoch)
     }
 
     fn trim_lifted_cooldowns(&mut self) {

@@ -205,3 +205,28 @@ fn the_history_keeps_the_newest_recoveries_and_the_last_of_each_cluster() {
     assert_eq!((&kept[..29], kept[29]), (&[1; 29][..], 10));
     assert!(fleet.state.has_current_indexes());
 }
+
+#[test]
+fn the_history_keeps_a_recovery_that_has_failed_under_the_current_primary() {
+    let mut fleet = Fleet::new(1, two_homes);
+    (fleet.state.policy.recoveries_keep, fleet.state.policy.breaker_recoveries) = (10, 1_000);
+    let mut ids = Vec::new();
+    for _ in 0..30 {
+        let recovery = fleet.start(0).unwrap();
+        let (ending, reason, left_behind, repointed) = (Ending::Cancelled, String::new(), vec![], vec![]);
+        fleet
+            .commit(Change::FinishRecovery {
+                recovery,
+                ending,
+                reason,
+                left_behind,
+                repointed,
+                candidate_open: false,
+            })
+            .unwrap();
+        fleet.acknowledge(AckScope::Recovery(recovery));
+        ids.push(recovery);
+        fleet.state.recoveries.get_mut(&ids[0]).expect("it was trimmed").ending = Some(Ending::Failed);
+    }
+    assert!(!fleet.state.recoveries.contains_key(&ids[1]));
+}

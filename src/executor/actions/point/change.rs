@@ -1,7 +1,7 @@
 //! Builds the CHANGE statement for a channel: chooses its credentials and TLS settings, and the fallback if
 //! the source rejects them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use crate::{
     core::step::{SourceOptions, StepEnd},
@@ -40,6 +40,13 @@ pub(in crate::executor::actions) struct ChannelSettings {
 }
 
 impl ChannelSettings {
+    /// Returns how long a receiver may go on failing to reach its source, which is time for two more attempts. A longer
+    /// wait would keep a failover from replacing a candidate that has died.
+    pub(super) fn reconnect_wait(&self) -> Duration {
+        Duration::from_secs(self.source.connect_retry_s.saturating_mul(2).min(60))
+            + Duration::from_millis(500)
+    }
+
     /// Chooses the settings. A replica keeps its existing credentials unless the source rejects them, so that
     /// a wrong account in the configuration file never breaks working replication. A server without a channel
     /// gets the configured account.

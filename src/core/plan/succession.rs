@@ -1,0 +1,199 @@
+//! Which recovery resumes a promotion that has failed (`replicated::unfinished`), now that its candidate is back.
+//!
+//! The candidate's writes exist nowhere else than on it and its replicas, so one of those must become the primary. A
+//! switchover to the candidate is tried first. If that is refused or has just been rolled back, a forced failover
+//! chooses, under the rules about loss that every failover obeys.
+
+use std::collections::BTreeMap;
+
+use super::{
+    choose::DecisionInputs,
+    durability,
+    opening::{self, Obstacle},
+    preview::{self, PreviewRequest},
+    revoked,
+    watermarks::Watermarks,
+};
+use crate::{
+    mutant::AddedMutant,
+    refusal::Refusal,
+    replicated::{Ending, RecoveryKind, State, recovery::Waiver},
+    structure::{Cluster, Durability, Member, starts::WriteMode},
+};
+use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
+
+/// Why a promotion cannot be resumed now.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Hindrance {
+    #[error(transparent)]
+    Obstacle(#[from] Obstacle),
+    #[error("{0}")]
+    Refused(Refusal),
+    #[error(
+        "{holder} has {missing}, which the primary wrote and may have confirmed. Choose with `quorate set-primary`"
+    )]
+    TwoHistories { holder: Address, missing: GtidSet },
+}
+
+/// Returns whether the candidate of an unfinished promotion, or one of its replicas, should replace the primary. A
+/// candidate that has taken no writes rejoins instead, where policy allows that.
+pub(crate) fn is_due(
+    state: &State,
+    cluster: &Cluster,
+    (member, facts): (&Member, &ServerFacts),
+    primary: &ServerFacts,
+) -> bool {
+    let policy = state.policy_of(&cluster.id);
+    let is_protected = matches!(cluster.durability, Durability::SemiSync { .. });
+    let is_resumable = state.unfinished_promotion(cluster, member).is_some()
+        && !AddedMutant::FailedPromotionNotResumed.is_injected()
+        && cluster.unresolved_rewind().is_none()
+        && facts.read_only;
+    let has_written = !primary.executed.contains(&facts.executed.written_by(&facts.identity));
+    let lacks_nothing = lacks_nothing(facts, primary);
+    // Without a rejoin the candidate stays out of service, and its ackers stay below it.
+    let has_stayed_read_only = primary.read_only
+        && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly);
+    let cannot_rejoin = !policy.rejoin
+        && (has_stayed_read_only && (lacks_nothing || is_protected) || commits_hang(cluster, primary));
+    // Under semi-sync, a failover finds on the ackers all that the primary has confirmed.
+    let may_lose = is_protected || policy.allow_known_loss && state.has_given_up_primary(cluster, member);
+    is_resumable
+        && (has_written || cannot_rejoin)
+        && (lacks_nothing || may_lose && confirms_nothing(cluster, primary))
+}
+
+fn lacks_nothing(candidate: &ServerFacts, primary: &ServerFacts) -> bool {
+    candidate.executed.contains(&primary.executed.written_by(&primary.identity))
+}
+
+fn confirms_nothing(cluster: &Cluster, primary: &ServerFacts) -> bool {
+    primary.read_only || commits_hang(cluster, primary)
+}
+
+/// Returns whether a writable primary waits without a limit for more replicas than are connected, as when it has
+/// restarted and its ackers replicate from the candidate.
+fn commits_hang(cluster: &Cluster, primary: &ServerFacts) -> bool {
+    let semi_sync = &primary.semi_sync;
+    matches!(cluster.durability, Durability::SemiSync { .. })
+        && primary.writable()
+        && durability::weakness(semi_sync).is_none()
+        && semi_sync
+            .source_clients
+            .is_some_and(|connected| connected < semi_sync.source_wait_for.unwrap_or(1))
+}
+
+/// Fresh readings of a cluster.
+pub(crate) struct Readings<'a> {
+    pub state: &'a State,
+    pub cluster: &'a Cluster,
+    pub facts: BTreeMap<ServerId, ServerFacts>,
+    pub watermarks: &'a Watermarks,
+}
+
+impl Readings<'_> {
+    /// Plans the recovery that resumes the promotion of `member`. Returns `None` if the member is to be compared with
+    /// the primary like any other returned server.
+    pub fn plan(&self, member: &Member) -> Option<Result<PreviewRequest, Hindrance>> {
+        let (state, cluster) = (self.state, self.cluster);
+        let (facts, primary) = (self.facts.get(&member.server)?, self.facts.get(cluster.primary.as_ref()?)?);
+        state.unfinished_promotion(cluster, member)?;
+        // A crash may have cost the candidate writes that its replicas have.
+        let mut whole = facts.clone();
+        for other in self.facts.values() {
+            whole.executed.merge(&other.executed_or_received().written_by(&member.identity));
+        }
+        if !is_due(state, cluster, (member, &whole), primary) {
+            let unread = self.check_holds_all(member, facts).err();
+            let unread = unread.filter(|why| matches!(why, Obstacle::UnreadAcker(_)) && primary.read_only);
+            return unread.map(|why| Err(why.into()));
+        }
+        if let Err(hindrance) = self.check_one_history(member, facts) {
+            return Some(Err(hindrance));
+        }
+        let candidate = Some(member.server.clone());
+        let mut options = Vec::new();
+        if lacks_nothing(facts, primary) && !commits_hang(cluster, primary) {
+            options.push((RecoveryKind::Switchover, candidate.clone()));
+        }
+        if confirms_nothing(cluster, primary) {
+            options.extend([(RecoveryKind::Forced, candidate), (RecoveryKind::Forced, None)]);
+        }
+        // What has just been rolled back is tried last.
+        let last = state.recoveries_of(&cluster.id).next_back();
+        let cancelled = last.filter(|last| last.ending == Some(Ending::Cancelled));
+        options.sort_by_key(|(kind, _)| cancelled.is_some_and(|last| last.kind == *kind));
+        let outcomes = options.into_iter().map(|(kind, to)| self.dry_run(member, kind, to, primary));
+        outcomes.reduce(|first, next| first.or_else(|why| next.map_err(|_| why)))
+    }
+
+    /// Returns the request with the server that it would promote, if that has all of the candidate's writes.
+    fn dry_run(
+        &self,
+        member: &Member,
+        kind: RecoveryKind,
+        to: Option<ServerId>,
+        primary: &ServerFacts,
+    ) -> Result<PreviewRequest, Hindrance> {
+        let (state, cluster) = (self.state, self.cluster);
+        let request = PreviewRequest {
+            kind,
+            to,
+            waived: if kind == RecoveryKind::Forced { self.waivers(member) } else { Vec::new() },
+            kill_writers: false,
+            revoked: revoked::select(cluster, |_| false),
+            semi_sync: preview::semi_sync(cluster),
+        };
+        let mut facts = self.facts.clone();
+        facts
+            .retain(|server, _| kind == RecoveryKind::Switchover || cluster.primary.as_ref() != Some(server));
+        let (old_primary, marks) = (Some(primary.executed.clone()), self.watermarks.clone());
+        let inputs = DecisionInputs { facts, old_primary, marks, ..DecisionInputs::default() };
+        let decision = preview::decide(state, cluster, &request, &inputs).map_err(Hindrance::Refused)?;
+        let chosen = decision.candidate.server;
+        let mut will_have = self.facts[&chosen].clone();
+        // A switchover can fetch only from the old primary.
+        if kind == RecoveryKind::Forced {
+            will_have.executed.merge(&decision.must_hold);
+        }
+        self.check_holds_all(&cluster.members[&chosen], &will_have)?;
+        Ok(PreviewRequest { to: Some(chosen), ..request })
+    }
+
+    /// Returns the waivers of a forced failover. The recovery that it completes had a quorum of verdicts, or was
+    /// requested by an operator. A loss is never waived.
+    fn waivers(&self, member: &Member) -> Vec<Waiver> {
+        let failed = self.state.failed_promotions(self.cluster);
+        let mut own = failed.filter(|(_, decision)| decision.candidate.server == member.server);
+        let Some((failed, _)) = own.next() else { return Vec::new() };
+        let is_inherited =
+            |waiver: &Waiver| failed.kind == RecoveryKind::Switchover || failed.waived.contains(waiver);
+        [Waiver::Block, Waiver::Disabled].into_iter().filter(is_inherited).chain([Waiver::Verdict]).collect()
+    }
+
+    fn check_holds_all(&self, member: &Member, facts: &ServerFacts) -> Result<(), Obstacle> {
+        let read = |server: &ServerId| self.facts.get(server);
+        opening::check_candidates_writes(self.state, self.cluster, (member, facts), read, self.watermarks)
+    }
+
+    /// Checks that no replica has received a write of the primary that the candidate lacks, unless a failover has given
+    /// those up.
+    fn check_one_history(&self, member: &Member, facts: &ServerFacts) -> Result<(), Hindrance> {
+        let (state, cluster) = (self.state, self.cluster);
+        let unfinished = state.unfinished_promotion(cluster, member).zip(cluster.primary_member());
+        let Some((failed, primary)) = unfinished.filter(|_| !state.has_given_up_primary(cluster, member))
+        else {
+            return Ok(());
+        };
+        for holder in cluster.members.values().filter(|holder| holder.server != primary.server) {
+            let Some(held) = self.facts.get(&holder.server).map(ServerFacts::executed_or_received) else {
+                continue;
+            };
+            let missing = held.written_by(&primary.identity).subtract(&facts.executed).subtract(&failed.lost);
+            if !missing.is_empty() {
+                return Err(Hindrance::TwoHistories { holder: holder.address.clone(), missing });
+            }
+        }
+        Ok(())
+    }
+}
