@@ -57,6 +57,7 @@ const SECOND_FAULT: &[(u64, &str)] = &[
     (531559, "a failed promotion is completed if the old primary restarts writable and cannot commit"),
     (531685, "the ackers of a candidate that has died do not wait for it"),
     (532672, "the old primary is the acker of a resumed switchover, if no other replica can be"),
+    (601474, "the receivers that a failed failover has stopped are started for the old primary"),
     (534526, "a failover is completed although a restarted replica has the old primary's last commit"),
 ];
 

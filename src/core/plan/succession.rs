@@ -73,7 +73,7 @@ fn confirms_nothing(cluster: &Cluster, primary: &ServerFacts) -> bool {
 
 /// Returns whether a writable primary waits without a limit for more replicas than are connected, as when it has
 /// restarted and its ackers replicate from the candidate.
-fn commits_hang(cluster: &Cluster, primary: &ServerFacts) -> bool {
+pub(crate) fn commits_hang(cluster: &Cluster, primary: &ServerFacts) -> bool {
     let semi_sync = &primary.semi_sync;
     matches!(cluster.durability, Durability::SemiSync { .. })
         && primary.writable()

@@ -13,11 +13,11 @@ use crate::{
     plan::{
         applied::start_would_lose,
         arrange::{self, ServerRequest, orphans, pair, server_request},
-        manual, placement,
+        manual, opening, placement,
         preview::{self, PreviewRequest},
         rejoin::permanent_refusal,
         repair, revoked, second_step,
-        succession::{Hindrance, Readings},
+        succession::{self, Hindrance, Readings},
     },
     replicated::{
         Change, Ending, Recovery, RecoveryKind,
@@ -82,30 +82,51 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
     placement::left_behind_in(cx.state, &cx.cluster.id).into_iter().filter_map(finding).collect()
 }
 
-/// Finds receivers that the last recovery stopped and that its rollback could not start. Each is started once.
-///
-/// After a failure of the applier, the start makes MariaDB delete the relay log. The executor first checks that the
-/// source's binlogs still reach to its end, which it can do only for a channel that uses GTIDs.
-pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
+/// Returns the last recovery, if it has stopped a replica's receiver and its rollback could not start that again.
+fn stopped_in_rollback<'a>(cx: &Context<'a>, member: &Member, facts: &ServerFacts) -> Option<&'a Recovery> {
     let (state, cluster) = (cx.state, cx.cluster);
-    let last = state.recoveries_of(&cluster.id).next_back().filter(|recovery| {
+    let recovery = state.recoveries_of(&cluster.id).next_back().filter(|recovery| {
         (recovery.ending, recovery.epoch) == (Some(Ending::Cancelled), cluster.epoch)
             && recovery
                 .undo
                 .as_ref()
                 .is_some_and(|undo| state.log_time_ms < undo.since_ms + ROLLBACK_FOLLOWED_MS)
-    });
+    })?;
+    let (start, address) = (Action::StartReceiver { channel: String::new() }, member.address.to_string());
+    let cannot_be_pointed = has_failed_in_place(cx, facts);
+    let mut own_steps = recovery.steps.iter().filter(|step| step.server == address);
+    let attempt = own_steps.rfind(|step| cannot_be_pointed || step.step == start.name())?;
+    (attempt.result() != StepResult::Done).then_some(recovery)
+}
+
+/// Returns whether the primary keeps its role after a failed recovery. Until that is clear, it gets no ackers.
+fn stays_primary(cx: &Context<'_>, primary: (&Member, &ServerFacts)) -> bool {
+    let (state, cluster) = (cx.state, cx.cluster);
+    let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
+    primary.1.writable() && !succession::commits_hang(cluster, primary.1)
+        || opening::check(state, cluster, primary, read, cx.view.watermarks).is_ok()
+}
+
+/// Finds receivers that the last recovery has left stopped, because it failed or its rollback could not start them.
+/// Each is started once.
+///
+/// After a failure of the applier, the start makes MariaDB delete the relay log. The executor first checks that the
+/// source's binlogs still reach to its end, which it can do only for a channel that uses GTIDs.
+pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
+    let (state, cluster) = (cx.state, cx.cluster);
     // Without an acker, the first writes after a restart would hang and use up the primary's connections.
-    let is_back = |(_, facts): (&Member, &ServerFacts)| facts.writable() || restarted_read_only(cx);
-    let Some(recovery) = last.filter(|_| cx.primary().is_some_and(is_back)) else { return Vec::new() };
-    let was_not_started = |member: &Member, facts: &ServerFacts| {
-        let (start, address) = (Action::StartReceiver { channel: String::new() }, member.address.to_string());
-        let cannot_be_pointed = has_failed_in_place(cx, facts);
-        let mut own_steps = recovery.steps.iter().filter(|step| step.server == address);
-        let attempt = own_steps.rfind(|step| cannot_be_pointed || step.step == start.name());
+    let is_back = |(_, facts): &(&Member, &ServerFacts)| facts.writable() || restarted_read_only(cx);
+    let Some(primary) = cx.primary().filter(is_back) else { return Vec::new() };
+    let stopped_by = |(member, facts)| {
+        let recovery = stopped_in_rollback(cx, member, facts).or_else(|| {
+            state
+                .stopped_by_failed_failover(cluster, (&member.server, facts))
+                .filter(|_| stays_primary(cx, primary))
+        })?;
         let mut later = state.operations_of(&cluster.id).filter(|operation| operation.id > recovery.id);
-        attempt.is_some_and(|step| step.result() != StepResult::Done)
-            && !later.any(|operation| operation.changed_servers().any(|changed| *changed == member.server))
+        let was_changed =
+            later.any(|operation| operation.changed_servers().any(|changed| *changed == member.server));
+        (!was_changed).then_some((member, facts, recovery))
     };
     let is_due = |(member, facts): &(&Member, &ServerFacts)| {
         // A receiver that was stopped while it reconnected still shows that error.
@@ -117,9 +138,8 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
             && member.state == MemberState::Normal
             && manual::recorded(cluster, &member.server).is_none()
             && !state.downtimes.contains_key(&member.server)
-            && was_not_started(member, facts)
     };
-    let finding = |(member, facts): (&Member, &ServerFacts)| {
+    let finding = |(member, facts, recovery): (&Member, &ServerFacts, &Recovery)| {
         let would_lose = facts
             .channels
             .iter()
@@ -137,7 +157,7 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
         };
         Finding::new(task).about(&member.address).version(recovery.id)
     };
-    cx.members().filter(is_due).map(finding).collect()
+    cx.members().filter(is_due).filter_map(stopped_by).map(finding).collect()
 }
 
 /// Finds fenced servers that have a rejoin task. Each is compared with the primary, then rejoined or

@@ -46,6 +46,7 @@ fn on_purpose(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Stopped
         is_canary
             || cx.primary().is_none()
             || cx.state.left_behind_by(&cx.cluster.id, cx.cluster.epoch, server).is_some()
+            || cx.state.stopped_by_failed_failover(cx.cluster, (server, facts)).is_some()
     };
     StoppedThreads {
         applier: now.applier && (recorded.applier || is_by_hand),

@@ -4,7 +4,7 @@
 
 use super::{Decision, Ending, Recovery, RecoveryKind, State, recovery::Revoked, state::RESUME_LEVEL};
 use crate::structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinTaskStage};
-use quorate_model::server::ServerId;
+use quorate_model::{facts::ServerFacts, server::ServerId};
 
 impl State {
     /// Returns the recoveries that have failed under the current primary, each with its decision, oldest first.
@@ -53,6 +53,22 @@ impl State {
         let mut unfinished =
             cluster.members.values().filter_map(|member| self.unfinished_promotion(cluster, member));
         unfinished.any(|decision| decision.ackers.iter().any(|acker| acker.target.server == *server))
+    }
+
+    /// Returns the failover that has stopped a replica's receiver and then failed, if that is the cluster's last recovery
+    /// and the replica has received nothing since.
+    pub(crate) fn stopped_by_failed_failover<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        (server, facts): (&ServerId, &ServerFacts),
+    ) -> Option<&'a Recovery> {
+        let (failed, decision) = self.failed_promotions(cluster).next_back()?;
+        let held = facts.executed_or_received().written_by(&failed.old_primary.identity);
+        let is_stopped = failed.kind != RecoveryKind::Switchover
+            && self.recoveries_of(&cluster.id).next_back()?.id == failed.id
+            && failed.revoked.iter().any(|revoked| revoked.target.server == *server)
+            && held.subtract(&decision.must_hold).subtract(&decision.lost).is_empty();
+        is_stopped.then_some(failed)
     }
 
     /// Returns whether no fence of `member` is due. A recovery that chooses the member removes its rejoin task.

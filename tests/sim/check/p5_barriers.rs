@@ -91,6 +91,13 @@ impl Check for Barriers {
             Change::DecidePromotion { .. } if !world.group.state.voters.contains_key(&command.node) => Ok(()),
             Change::DecidePromotion { .. } => self.check_decision(recovery, world),
             Change::RecordIntent { .. } => self.check_drained(recovery),
+            // A candidate that needs the old primary as its acker is published read-only.
+            _ if recovery.decision.as_ref().is_some_and(|decision| {
+                decision.semi_sync_acks.is_some_and(|acks| decision.ackers.len() < acks as usize)
+            }) =>
+            {
+                self.check_done_on_candidate(recovery, "enable_semi_sync_source")
+            }
             _ if world.group.state.policy.verify_by_write => {
                 self.check_done_on_candidate(recovery, "verify_write")
             }

@@ -1,5 +1,4 @@
-//! P7: a recovery that aborts before its point of no return restarts the receivers that it stopped, unless it
-//! reports that it could not.
+//! P7: the receivers that an unsuccessful recovery has stopped are restarted, unless it reports that it could not.
 
 use quorate::{
     core::{
@@ -49,8 +48,9 @@ impl Check for Undone {
         let ended = state.recoveries.values().rev();
         let later_recoveries: Vec<&Recovery> =
             ended.take_while(|recovery| recovery.ending != Some(Ending::Succeeded)).collect();
-        if later_recoveries.iter().any(|recovery| recovery.ending == Some(Ending::Failed)) {
-            // Nothing is rolled back after the point of no return; the operator is notified instead.
+        let has_failed = later_recoveries.iter().any(|recovery| recovery.ending == Some(Ending::Failed));
+        if has_failed && world.primary().is_none_or(|no| world.fleet.server(no).switches.read_only) {
+            // The receivers wait until it is clear which server stays the primary. `converges` checks that.
             return Ok(());
         }
         let reported =

@@ -124,6 +124,15 @@ fn written_and_acknowledged(w: &mut World) {
     [2, 3].into_iter().for_each(|n| with_candidates_write(w, n));
 }
 
+fn stopped_by_failed_failover(w: &mut World) {
+    failed_promotion(w);
+    let recovery = w.state.recoveries.get_mut(&5).unwrap();
+    recovery.revoked =
+        vec![Revoked { target: samples::member(Flavor::MySql, 3).target(), channel: String::new() }];
+    recovery.decision.as_mut().unwrap().must_hold = primary_gtids(10);
+    w.facts(3).channels[0].receiver = Receiver::Stopped;
+}
+
 fn diverged(w: &mut World) {
     failed_promotion(w);
     with_candidates_write(w, 2);
@@ -176,6 +185,11 @@ pub const TABLES: &[Table] = &[
     ("start a receiver that a recovery left stopped", &[
         ("the rollback could not reach it", |w| receiver_stopped_after(w, StepResult::Failed), "StartOperation"),
         ("MariaDB's applier has failed", |w| { receiver_stopped_after(w, StepResult::Failed); failed_applier_on_mariadb(w) }, "StartOperation"),
+        ("a failover has failed, and its candidate has rejoined", |w| {
+            stopped_by_failed_failover(w);
+            w.member(2).state = MemberState::Normal;
+        }, "recovery 5 left it stopped"),
+        ("that candidate has not been compared", stopped_by_failed_failover, NOTHING),
         ("it was stopped after the rollback", |w| receiver_stopped_after(w, StepResult::Done), NOTHING),
         ("it is in downtime", |w| { receiver_stopped_after(w, StepResult::Failed); w.downtime(2) }, NOTHING),
         ("the primary is down", |w| { receiver_stopped_after(w, StepResult::Failed); w.kill(1) }, NOTHING),
