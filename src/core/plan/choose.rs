@@ -270,7 +270,11 @@ pub(crate) fn decide_after(
             || AddedMutant::UnacknowledgedCommitRequired.is_injected()
     });
     catch_up::assign(state, cluster, recovery, (inputs, setbacks), &held, &mut candidates);
-    last_resort::remove_unneeded(recovery, &mut candidates, &mut considered);
+    // No other replica could catch up with a failed candidate in a switchover.
+    let is_resumed = recovery.to.as_ref().is_some_and(|to| resumed.candidates.contains(to));
+    if !(is_resumed && recovery.kind == RecoveryKind::Switchover) {
+        last_resort::remove_unneeded(recovery, &mut candidates, &mut considered);
+    }
     loss::check_semi_sync(cluster, recovery, inputs, &required, &resumed.complete)?;
     let best = best(state, recovery, &mut candidates, (&held, &required), &mut considered)?;
     let mut known = known_transactions(union(cluster, recovery, inputs, |_| true), inputs);

@@ -33,6 +33,11 @@ pub(crate) enum Hindrance {
         "{holder} has {missing}, which the primary wrote and may have confirmed. Choose with `quorate set-primary`"
     )]
     TwoHistories { holder: Address, missing: GtidSet },
+    #[error(
+        "its old channel has fetched {0} from the primary, which may have overwritten its own writes. Compare the \
+         data, and choose with `quorate set-primary`"
+    )]
+    Mixed(GtidSet),
 }
 
 /// Returns whether the candidate of an unfinished promotion, or one of its replicas, should replace the primary. A
@@ -119,10 +124,16 @@ impl Readings<'_> {
         if confirms_nothing(cluster, primary) {
             options.extend([(RecoveryKind::Forced, candidate), (RecoveryKind::Forced, None)]);
         }
-        // What has just been rolled back is tried last.
+        // What has just been rolled back is tried last, and so is a switchover to a server in downtime.
         let last = state.recoveries_of(&cluster.id).next_back();
         let cancelled = last.filter(|last| last.ending == Some(Ending::Cancelled));
-        options.sort_by_key(|(kind, _)| cancelled.is_some_and(|last| last.kind == *kind));
+        let is_in_downtime = state.downtimes.contains_key(&member.server);
+        options.sort_by_key(|(kind, _)| {
+            (
+                cancelled.is_some_and(|last| last.kind == *kind),
+                is_in_downtime && *kind == RecoveryKind::Switchover,
+            )
+        });
         let outcomes = options.into_iter().map(|(kind, to)| self.dry_run(member, kind, to, primary));
         outcomes.reduce(|first, next| first.or_else(|why| next.map_err(|_| why)))
     }
@@ -176,15 +187,21 @@ impl Readings<'_> {
         opening::check_candidates_writes(self.state, self.cluster, (member, facts), read, self.watermarks)
     }
 
-    /// Checks that no replica has received a write of the primary that the candidate lacks, unless a failover has given
-    /// those up.
+    /// Checks that the candidate has not mixed the primary's later writes with its own, and that no replica has received
+    /// any, unless a failover has given them up.
     fn check_one_history(&self, member: &Member, facts: &ServerFacts) -> Result<(), Hindrance> {
         let (state, cluster) = (self.state, self.cluster);
         let unfinished = state.unfinished_promotion(cluster, member).zip(cluster.primary_member());
-        let Some((failed, primary)) = unfinished.filter(|_| !state.has_given_up_primary(cluster, member))
-        else {
+        let Some((failed, primary)) = unfinished else { return Ok(()) };
+        let since = facts.executed_or_received().subtract(&failed.must_hold);
+        let fetched = since.written_by(&primary.identity);
+        if !facts.channels.is_empty() && !fetched.is_empty() && !since.written_by(&member.identity).is_empty()
+        {
+            return Err(Hindrance::Mixed(fetched));
+        }
+        if state.has_given_up_primary(cluster, member) {
             return Ok(());
-        };
+        }
         for holder in cluster.members.values().filter(|holder| holder.server != primary.server) {
             let Some(held) = self.facts.get(&holder.server).map(ServerFacts::executed_or_received) else {
                 continue;

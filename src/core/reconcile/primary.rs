@@ -14,7 +14,7 @@ use crate::{
         opening, repair,
     },
     replicated::{
-        Change, EventKind,
+        Change, Decision, EventKind,
         command::REPAIR_LEVEL,
         state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
@@ -227,6 +227,13 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
     let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
     if let Err(obstacle) = opening::check(cx.state, cx.cluster, (primary, facts), read, cx.view.watermarks) {
         return Some(format!("{name} stays read-only: {obstacle}"));
+    }
+    // A recovery has just compared it with the others, and published it read-only.
+    let last =
+        cx.state.recoveries_of(&cx.cluster.id).next_back().filter(|last| last.epoch + 1 == cx.cluster.epoch);
+    let has_restarted = cx.observation(&primary.server).is_none_or(|seen| seen.discontinuity.is_some());
+    if !has_restarted && last.and_then(|last| last.decision.as_ref()).is_some_and(Decision::lacks_ackers) {
+        return None;
     }
     // Without durable commits, the primary may have lost a write that now exists only on a replica which went
     // down with it.

@@ -27,6 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a drain waits for a lock that blocks writes before reporting it. Most such locks are short, but
 /// the caller may have a better candidate.
 const LOCK_GRACE: Duration = Duration::from_millis(500);
+/// How long a promotion waits for the rollback of an incomplete transaction.
+const ROLLBACK_WAIT: Duration = Duration::from_secs(4);
 /// Errors after which removing a channel is postponed: the instance is locked for backup, so the applier
 /// cannot be stopped (MySQL); a lock wait timed out; the account lacks the RELOAD privilege.
 const POSTPONE_REMOVAL_ERRORS: [u16; 3] = [3857, 1205, 1227];
@@ -255,15 +257,24 @@ pub(super) async fn detach(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -
     }
 }
 
-/// Stops an applier that is inside an incomplete transaction. Returns why it is still running, if it is. A
-/// read-only server does not wait for the rollback, because clients are waiting for its promotion.
+/// Stops an applier that is inside an incomplete transaction. Returns why it is still running, if it is.
+///
+/// Clients are waiting for the promotion of a read-only server, so that waits only briefly. But a channel that remains
+/// would fetch the whole transaction after a crash, and apply it on top of later writes.
 async fn discard_incomplete_transaction(
     run: &mut StepRun<'_>,
     name: &str,
     facts: &ServerFacts,
 ) -> Result<Option<String>, StepEnd> {
     if facts.read_only {
-        applier::kill(run, facts).await?;
+        let was_killed = applier::kill(run, facts).await?;
+        let until = Instant::now() + ROLLBACK_WAIT.min(run.time_left() / 2);
+        while was_killed && Instant::now() < until {
+            if channel(&run.facts().await?, name).is_none_or(|found| !found.applier_running) {
+                return Ok(None);
+            }
+            run.sleep(POLL_INTERVAL * 4).await;
+        }
         let why = "the SQL thread is discarding a transaction that the old source sent only in part. Its changes \
                    to non-transactional tables, if it has any, remain";
         return Ok(Some(why.to_owned()));

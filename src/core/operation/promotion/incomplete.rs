@@ -6,8 +6,8 @@
 //! continues with a new connection to any source. The candidate is therefore pointed, for a moment, at a replica
 //! that has nothing to send to it.
 //!
-//! The promotion waits neither for the rollback nor for a second attempt: `Detach` leaves a busy applier
-//! running, and the channel is removed later.
+//! The promotion makes no second attempt. `Detach` waits briefly for an applier that it can kill. It leaves any
+//! other running, and the channel is removed later.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -58,7 +58,8 @@ pub(super) fn as_replicas<'a>(
         };
         let is_needed =
             recovery.to.as_ref() == Some(&member.server) || inputs.facts.values().any(has_written);
-        if is_given_up && is_needed && recovery.kind == RecoveryKind::Forced {
+        let is_completed = is_given_up && is_needed && recovery.kind == RecoveryKind::Forced;
+        if is_completed {
             resumed.complete_failover(failed, facts, recovery);
         }
         // Under semi-sync, what only the old primary has was never confirmed.
@@ -66,6 +67,7 @@ pub(super) fn as_replicas<'a>(
         let of_old_primary = inputs.old_primary.as_ref().filter(|_| !is_given_up && !is_unconfirmed);
         if continues(failed, facts, recovery, (&resumed.inputs, of_old_primary)) {
             resumed.admit(member, facts, recovery);
+            resumed.complete.extend(is_completed.then(|| member.server.clone()));
         }
     }
     resumed
@@ -93,9 +95,7 @@ impl Resumed<'_> {
     /// the old primary's ackers, and would have taken a replica out of service that is ahead of its candidate.
     fn complete_failover(&mut self, failed: &Decision, candidate: &ServerFacts, recovery: &Recovery) {
         let ackers = recovery.semi_sync.iter().flat_map(|(_, ackers)| ackers);
-        let is_accounted_for =
-            |acker: &&ServerId| candidate.syncs_every_commit() || !failed.moves_early(acker);
-        self.complete.extend(ackers.filter(is_accounted_for).cloned());
+        self.complete.extend(ackers.filter(|acker| !failed.moves_early(acker)).cloned());
         for (server, facts) in self.inputs.facts.clone() {
             let received = facts.executed_or_received().written_by(&recovery.old_primary.identity);
             let ahead = received.subtract(&candidate.executed).subtract(&failed.must_hold);

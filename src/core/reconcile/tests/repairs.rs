@@ -22,6 +22,7 @@ use quorate_model::{
     facts::Receiver,
     ownership::OwnershipMarker,
     policy::PromotionRule,
+    policy::TooFewAckers,
     server::{ClusterId, Flavor, ReplicationGroup, ReplicationGroupKind},
 };
 
@@ -102,6 +103,7 @@ pub fn failed_promotion(w: &mut World) {
     rolled_back(w);
     let recovery = w.state.recoveries.get_mut(&5).unwrap();
     (recovery.ending, recovery.left_behind) = (Some(Ending::Failed), Vec::new());
+    recovery.decision.as_mut().unwrap().must_hold = primary_gtids(10);
     w.member(2).state = MemberState::Replaced;
     w.state.orders.insert(7, RejoinTask { epoch: 2, ..samples::order(2) });
     w.set_read_only(1, true);
@@ -129,7 +131,6 @@ fn stopped_by_failed_failover(w: &mut World) {
     let recovery = w.state.recoveries.get_mut(&5).unwrap();
     recovery.revoked =
         vec![Revoked { target: samples::member(Flavor::MySql, 3).target(), channel: String::new() }];
-    recovery.decision.as_mut().unwrap().must_hold = primary_gtids(10);
     w.facts(3).channels[0].receiver = Receiver::Stopped;
 }
 
@@ -229,6 +230,11 @@ pub const TABLES: &[Table] = &[
             w.state.recoveries.get_mut(&5).unwrap().kind = RecoveryKind::Switchover;
         }, "Switchover"),
         ("the candidate is in downtime", |w| { written_and_acknowledged(w); w.downtime(2) }, TO_ITS_ACKER),
+        ("its acker could not be promoted with semi-sync", |w| {
+            written_and_acknowledged(w); w.downtime(2);
+            w.state.policy.on_too_few_ackers = TooFewAckers::Refuse;
+        }, "Switchover"),
+        ("its old channel has fetched more", |w| { diverged(w); w.facts(2).executed.merge(&primary_gtids(11)) }, "may have overwritten"),
         ("only its acker has kept its write", |w| { written_and_acknowledged(w); w.facts(2).executed = primary_gtids(10) }, TO_ITS_ACKER),
         ("the upgrade is held", |w| { failed_promotion(w); with_candidates_write(w, 2); w.state.feature_level = samples::older_level(11) }, NOTHING),
     ]),

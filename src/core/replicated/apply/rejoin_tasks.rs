@@ -6,9 +6,10 @@ use crate::{
     mutant::{Mutant, is_injected},
     refusal::{EPOCH, Refusal},
     replicated::{
+        Ending,
         audit::EventKind,
         index::RecordKind,
-        state::{DESIRED_STATE_LEVEL, State},
+        state::{DESIRED_STATE_LEVEL, RESUME_LEVEL, State},
     },
     structure::{
         Durability, MemberState, Target,
@@ -139,7 +140,11 @@ impl State {
         }
         task.stage = stage.clone();
         let task = task.clone();
-        let (kind, mut text) = stage_event(task.cause, stage);
+        let has_failed =
+            self.recoveries.get(&task.recovery).is_some_and(|r| r.ending == Some(Ending::Failed));
+        let is_failed_candidate =
+            task.cause == RejoinCause::Replaced && has_failed && self.feature_level >= RESUME_LEVEL;
+        let (kind, mut text) = stage_event(task.cause, is_failed_candidate, stage);
         let decision = self.recoveries.get(&task.recovery).and_then(|recovery| recovery.decision.as_ref());
         if *stage == RejoinTaskStage::Rejoining && decision.is_some_and(|d| d.special.by_position.is_some()) {
             text = "the server rejoins if its position is found in the primary's binlogs".into();
@@ -231,8 +236,13 @@ impl State {
 }
 
 /// Returns the kind and the text of the event for a stage.
-fn stage_event(cause: RejoinCause, stage: &RejoinTaskStage) -> (EventKind, String) {
-    let subject = cause.subject();
+fn stage_event(
+    cause: RejoinCause,
+    is_failed_candidate: bool,
+    stage: &RejoinTaskStage,
+) -> (EventKind, String) {
+    let subject = if is_failed_candidate { "the candidate of the failed recovery" } else { cause.subject() };
+    let is_old_primary = cause == RejoinCause::Replaced && !is_failed_candidate;
     match stage {
         RejoinTaskStage::Waiting => (
             EventKind::Fenced,
@@ -244,17 +254,19 @@ fn stage_event(cause: RejoinCause, stage: &RejoinTaskStage) -> (EventKind, Strin
             "the server has no errant transactions and is rejoining the cluster".to_owned(),
         ),
         RejoinTaskStage::Quarantined { errant, why } => {
-            let subject = if cause == RejoinCause::Replaced { "the old primary" } else { subject };
+            let subject = if is_old_primary { "the old primary" } else { subject };
             (EventKind::Quarantined, format!("{subject} is quarantined: it {}", quarantine_text(errant, why)))
         }
         RejoinTaskStage::Rejoined => (
             EventKind::Rejoined,
             match cause {
-                RejoinCause::Replaced => "the old primary now replicates from the new primary".to_owned(),
+                _ if is_old_primary => "the old primary now replicates from the new primary".to_owned(),
                 RejoinCause::Writable => {
                     "the server is read-only again and has no errant transactions".to_owned()
                 }
-                RejoinCause::LeftBehind => format!("{subject} now replicates from the primary"),
+                RejoinCause::Replaced | RejoinCause::LeftBehind => {
+                    format!("{subject} now replicates from the primary")
+                }
             },
         ),
     }
