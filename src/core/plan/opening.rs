@@ -6,7 +6,7 @@
 
 use super::{guard, watermarks::Watermarks};
 use crate::{
-    replicated::{Decision, State, state::RESUME_LEVEL},
+    replicated::{Decision, Recovery, State, state::RESUME_LEVEL},
     structure::{Cluster, Member, MemberState, starts::WriteMode},
 };
 use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
@@ -30,6 +30,20 @@ pub(crate) enum Obstacle {
     LostOwnWrites(GtidSet),
     #[error("{holder} has {missing}, which the candidate of a failed recovery wrote")]
     LacksCandidatesWrites { holder: Address, missing: GtidSet },
+}
+
+/// Returns the failed promotions that still count. One does not if the primary has gone on taking writes, and the
+/// candidate is quarantined. Keeping the primary read-only after a later restart would then save nothing.
+fn open_failures<'a>(
+    state: &'a State,
+    cluster: &'a Cluster,
+) -> impl Iterator<Item = (&'a Recovery, &'a Decision)> {
+    state.failed_promotions(cluster).filter(|(failed, decision)| {
+        let candidate = cluster.members.get(&decision.candidate.server);
+        let is_quarantined =
+            candidate.is_some_and(|member| matches!(member.state, MemberState::Quarantined { .. }));
+        !(is_quarantined && state.has_reopened_since(failed))
+    })
 }
 
 /// Checks what the log shows. `is_compared` says whether the caller compares a failed candidate with the primary.
@@ -58,7 +72,7 @@ fn check_record(
             MemberState::Replaced => by_gtid && is_compared(member),
         }
     };
-    match state.failed_promotions(cluster).find(|(_, decision)| !is_settled(decision)) {
+    match open_failures(state, cluster).find(|(_, decision)| !is_settled(decision)) {
         Some((recovery, decision)) => Err(Obstacle::UnsettledCandidate {
             recovery: recovery.id,
             candidate: decision.candidate.address.clone(),
@@ -109,7 +123,7 @@ pub(super) fn check_candidates_writes<'a>(
     read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
     watermarks: &Watermarks,
 ) -> Result<(), Obstacle> {
-    for (failed, Decision { candidate, ackers, .. }) in state.failed_promotions(cluster) {
+    for (failed, Decision { candidate, ackers, .. }) in open_failures(state, cluster) {
         // Once the primary has been writable again, a later restart is an ordinary one.
         let is_past = cluster.primary.as_ref() == Some(&member.server) && state.has_reopened_since(failed);
         let is_covered = is_past || read(&candidate.server).is_some_and(ServerFacts::syncs_every_commit);

@@ -122,9 +122,10 @@ impl State {
     #[doc(hidden)]
     pub fn detection_policy_of(&self, cluster: &Cluster) -> Cow<'_, Policy> {
         let mut policy = Cow::Borrowed(self.policy_of(&cluster.id));
-        if !matches!(cluster.durability, Durability::SemiSync { .. })
-            && !AddedMutant::PauseTakenForDeath.is_injected()
-        {
+        // A failover by position cannot prove that it loses nothing, so such a cluster is shown as unprotected.
+        let is_protected =
+            matches!(cluster.durability, Durability::SemiSync { .. }) && !policy.failover_by_position;
+        if !is_protected && !AddedMutant::PauseTakenForDeath.is_injected() {
             let more_ms =
                 self.added_policy_of(&cluster.id).unprotected_silence_ms.saturating_sub(policy.silence_ms);
             if more_ms > policy.soft_confirm_for_ms {
@@ -171,7 +172,7 @@ mod tests {
 
     #[test]
     fn only_an_unprotected_cluster_of_a_new_group_rides_out_a_pause() {
-        let (new, mut cluster) = group(&[RESUME_LEVEL]);
+        let (mut new, mut cluster) = group(&[RESUME_LEVEL]);
         assert_eq!(silence_ms(&new, &cluster), 5_000);
         for levels in [&[READINESS_LEVEL][..], &[READINESS_LEVEL, RESUME_LEVEL]] {
             let (upgraded, _) = group(levels);
@@ -180,6 +181,8 @@ mod tests {
         }
         cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![samples::id(2)] };
         assert_eq!(silence_ms(&new, &cluster), 1_200);
+        new.policy.failover_by_position = true;
+        assert_eq!(silence_ms(&new, &cluster), 5_000);
     }
 
     #[test]

@@ -7,7 +7,9 @@ use std::{
 };
 
 use super::{
-    ClusterTopology, Edges, downtime, move_order::MoveOrder, rules::check_move_in_order,
+    ClusterTopology, Edges, downtime,
+    move_order::MoveOrder,
+    rules::{check_back_in_service, check_move_in_order},
     topology::TopologyEntry,
 };
 use crate::plan::manual;
@@ -28,7 +30,7 @@ enum Relation {
     Sibling,
     Ancestor,
     OtherOrphan,
-    /// A server further up, or one of its replicas. It is only considered when the nearest one is in downtime.
+    /// A server further up, or one of its replicas. It is only considered when the nearest one is unsuitable.
     Distant,
 }
 
@@ -75,7 +77,7 @@ pub fn plan(
         let placed_orphans = placed_outside.iter().map(|entry| (Relation::OtherOrphan, *entry));
         let mut candidates: Vec<(Relation, &TopologyEntry<'_>)> =
             siblings.chain(top).chain(placed_orphans).collect();
-        if let Some(ancestor) = ancestor.filter(|ancestor| topology.in_downtime.contains(ancestor)) {
+        if let Some(ancestor) = ancestor.filter(|ancestor| is_unsuitable(topology, ancestor)) {
             let further = downtime::ancestors(topology, ancestor).filter(|server| !dead.contains(server));
             let distant = further
                 .flat_map(|server| topology.entry(server).into_iter().chain(topology.replicas_of(server)));
@@ -115,6 +117,12 @@ pub fn plan(
         }
     }
     moves
+}
+
+/// Returns whether a server is in downtime, or could not pass new transactions on.
+fn is_unsuitable(topology: &ClusterTopology<'_>, server: &ServerId) -> bool {
+    topology.in_downtime.contains(server)
+        || topology.entry(server).is_ok_and(|entry| check_back_in_service(topology, entry).is_err())
 }
 
 /// Returns the nearest reachable server upstream of a dead source.

@@ -542,3 +542,15 @@ fn orphans_move_to_a_sibling_of_the_dead_source_in_their_datacenter() {
     let found = orphans::plan(&ClusterTopology::new(&cluster, &alone), &dead, |_| None);
     assert_eq!(found.edges.len(), 3);
 }
+
+#[test]
+fn an_orphan_passes_a_stopped_server_above_its_dead_source() {
+    let mut cluster = samples::cluster(Flavor::MySql, 4);
+    let mut facts = (1..=4).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
+    follow(&mut cluster, &mut facts, 3, 2);
+    follow(&mut cluster, &mut facts, 4, 3);
+    facts.get_mut(&samples::id(2)).unwrap().channels[0].receiver = Receiver::Stopped;
+    facts.remove(&samples::id(3));
+    let found = orphans::plan(&ClusterTopology::new(&cluster, &facts), &[samples::id(3)].into(), |_| None);
+    assert_eq!(found.edges, [(samples::id(4), samples::id(1))].into(), "{:?}", found.left);
+}

@@ -95,7 +95,10 @@ impl Resumed<'_> {
     /// the old primary's ackers, and would have taken a replica out of service that is ahead of its candidate.
     fn complete_failover(&mut self, failed: &Decision, candidate: &ServerFacts, recovery: &Recovery) {
         let ackers = recovery.semi_sync.iter().flat_map(|(_, ackers)| ackers);
-        self.complete.extend(ackers.filter(|acker| !failed.moves_early(acker)).cloned());
+        // The candidate's own ackers must still be read, because they may have a write that it has lost.
+        let is_read =
+            |acker: &ServerId| *acker != failed.candidate.server && self.inputs.facts.contains_key(acker);
+        self.complete.extend(ackers.filter(|acker| !failed.moves_early(acker) || is_read(acker)).cloned());
         for (server, facts) in self.inputs.facts.clone() {
             let received = facts.executed_or_received().written_by(&recovery.old_primary.identity);
             let ahead = received.subtract(&candidate.executed).subtract(&failed.must_hold);
