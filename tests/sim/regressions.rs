@@ -63,7 +63,6 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
-    (803599, "a primary that has gone on after a failed failover is made writable after a restart"),
     (804480, "a failover is completed although its candidate's acker has restarted"),
     (533208, "a failed candidate that has rejoined no longer keeps the primary read-only"),
     (702171, "a hung write that should release commits does not keep the leader from unfencing"),

@@ -270,6 +270,11 @@ pub(crate) fn decide_after(
             || AddedMutant::UnacknowledgedCommitRequired.is_injected()
     });
     catch_up::assign(state, cluster, recovery, (inputs, setbacks), &held, &mut candidates);
+    for candidate in candidates.iter_mut().filter(|c| c.catch_up.is_some()) {
+        if resumed::mixes_histories(state, cluster, recovery, &candidate.will_hold()) {
+            candidate.catch_up = None;
+        }
+    }
     // No other replica could catch up with a failed candidate in a switchover.
     let is_resumed = recovery.to.as_ref().is_some_and(|to| resumed.candidates.contains(to));
     if !(is_resumed && recovery.kind == RecoveryKind::Switchover) {

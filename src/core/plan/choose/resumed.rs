@@ -90,6 +90,17 @@ fn continues(
     missing.is_empty() && facts.executed.contains(&failed.must_hold)
 }
 
+/// Returns whether `held` has writes of a failed candidate, and also later ones of the old primary. No catch-up may bring
+/// that about, because one would be applied on top of the other.
+pub(super) fn mixes_histories(state: &State, cluster: &Cluster, recovery: &Recovery, held: &GtidSet) -> bool {
+    state.failed_promotions(cluster).any(|(_, failed)| {
+        let since = held.subtract(&failed.must_hold);
+        [&failed.candidate, &recovery.old_primary]
+            .iter()
+            .all(|writer| !since.written_by(&writer.identity).is_empty())
+    })
+}
+
 impl Resumed<'_> {
     /// Continues from the point of no return of the failover that made the decision `failed`. That has accounted for
     /// the old primary's ackers, and would have taken a replica out of service that is ahead of its candidate.

@@ -141,7 +141,7 @@ fn diverged(w: &mut World) {
 }
 
 /// Records that the primary was writable, and has restarted read-only since.
-fn was_writable(w: &mut World) {
+pub fn was_writable(w: &mut World) {
     for mode in [WriteMode::Writable, WriteMode::RestartedReadOnly] {
         let (cluster, run) = (w.cluster().id.clone(), PrimaryRun { epoch: 2, started_at_s: 1, mode });
         let change = Change::RecordPrimaryRun { cluster, run };
@@ -234,6 +234,11 @@ pub const TABLES: &[Table] = &[
             written_and_acknowledged(w); w.downtime(2);
             w.state.policy.on_too_few_ackers = TooFewAckers::Refuse;
         }, "Switchover"),
+        ("its acker was pointed back, and has received what the failover gave up", |w| {
+            diverged(w); with_acker(w, 3);
+            w.facts(3).executed = primary_gtids(11);
+            w.state.recoveries.get_mut(&5).unwrap().decision.as_mut().unwrap().lost = primary_gtids(11).subtract(&primary_gtids(10));
+        }, "stays read-only"),
         ("its old channel has fetched more", |w| { diverged(w); w.facts(2).executed.merge(&primary_gtids(11)) }, "may have overwritten"),
         ("only its acker has kept its write", |w| { written_and_acknowledged(w); w.facts(2).executed = primary_gtids(10) }, TO_ITS_ACKER),
         ("the upgrade is held", |w| { failed_promotion(w); with_candidates_write(w, 2); w.state.feature_level = samples::older_level(11) }, NOTHING),

@@ -2,7 +2,7 @@
 
 use super::{
     NOTHING, Table,
-    repairs::{failed_promotion, with_acker, with_candidates_write},
+    repairs::{failed_promotion, was_writable, with_acker, with_candidates_write},
     world::{World, primary_gtids},
 };
 use crate::{
@@ -245,6 +245,10 @@ pub const TABLES: &[Table] = &[
             failed_promotion(w);
             w.member(2).state = MemberState::Changed { what: String::new() };
         }, "may hold later writes"),
+        ("it is quarantined, and the primary has been writable since", |w| {
+            failed_promotion(w); with_candidates_write(w, 2); was_writable(w);
+            w.member(2).state = MemberState::Quarantined { errant: "x".into(), why: String::new() };
+        }, "ReadOnly { on: false }"),
         ("a replica has one of its writes", |w| { rejoined_candidate(w); with_candidates_write(w, 3) }, "candidate of a failed recovery wrote"),
         ("another server is writable", |w| { crashed(w); w.set_read_only(2, false); }, "db2:3306 is writable"),
         ("an acker went down with a primary that does not sync", |w| { crashed(w); w.kill(3); w.facts(1).durability = Some((0, 2)); }, "may hold a write"),
