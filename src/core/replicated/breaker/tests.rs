@@ -183,23 +183,29 @@ fn a_candidate_in_a_lost_datacenter_is_avoided() {
     assert_eq!(avoided(&fleet.state), [true, false]);
 }
 
-#[test]
-fn the_history_keeps_the_newest_recoveries_and_the_last_of_each_cluster() {
-    let mut fleet = Fleet::new(30, two_homes);
-    (fleet.state.policy.recoveries_keep, fleet.state.policy.breaker_recoveries) = (10, 1_000);
-    for n in (0..30).chain([29; 100]) {
-        let recovery = fleet.start(n).unwrap();
-        let (ending, reason, left_behind, repointed) = (Ending::Cancelled, String::new(), vec![], vec![]);
-        let finish = Change::FinishRecovery {
+fn start_and_cancel(fleet: &mut Fleet, n: u32) -> u64 {
+    let recovery = fleet.start(n).unwrap();
+    let (ending, reason, left_behind, repointed) = (Ending::Cancelled, String::new(), vec![], vec![]);
+    fleet
+        .commit(Change::FinishRecovery {
             recovery,
             ending,
             reason,
             left_behind,
             repointed,
             candidate_open: false,
-        };
-        fleet.commit(finish).unwrap();
-        fleet.acknowledge(AckScope::Recovery(recovery));
+        })
+        .unwrap();
+    fleet.acknowledge(AckScope::Recovery(recovery));
+    recovery
+}
+
+#[test]
+fn the_history_keeps_the_newest_recoveries_and_the_last_of_each_cluster() {
+    let mut fleet = Fleet::new(30, two_homes);
+    (fleet.state.policy.recoveries_keep, fleet.state.policy.breaker_recoveries) = (10, 1_000);
+    for n in (0..30).chain([29; 100]) {
+        start_and_cancel(&mut fleet, n);
     }
     let kept: Vec<usize> = (0..30).map(|n| fleet.state.recoveries_of(&cluster_id(n)).count()).collect();
     assert_eq!((&kept[..29], kept[29]), (&[1; 29][..], 10));
@@ -212,19 +218,7 @@ fn the_history_keeps_a_recovery_that_has_failed_under_the_current_primary() {
     (fleet.state.policy.recoveries_keep, fleet.state.policy.breaker_recoveries) = (10, 1_000);
     let mut ids = Vec::new();
     for _ in 0..30 {
-        let recovery = fleet.start(0).unwrap();
-        let (ending, reason, left_behind, repointed) = (Ending::Cancelled, String::new(), vec![], vec![]);
-        fleet
-            .commit(Change::FinishRecovery {
-                recovery,
-                ending,
-                reason,
-                left_behind,
-                repointed,
-                candidate_open: false,
-            })
-            .unwrap();
-        fleet.acknowledge(AckScope::Recovery(recovery));
+        let recovery = start_and_cancel(&mut fleet, 0);
         ids.push(recovery);
         fleet.state.recoveries.get_mut(&ids[0]).expect("it was trimmed").ending = Some(Ending::Failed);
     }
