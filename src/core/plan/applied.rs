@@ -40,6 +40,17 @@ pub fn is_drained(facts: &ServerFacts) -> bool {
     facts.channels.iter().all(|channel| channel.receiver == Receiver::Stopped && is_applied(facts, channel))
 }
 
+/// The source port of a channel that a promotion could not remove. No database listens there, so the channel fetches
+/// nothing if a crash starts it again.
+#[doc(hidden)]
+pub const CLOSED_PORT: u16 = 1;
+
+/// Returns whether a promotion has closed the channel in place of removing it.
+#[doc(hidden)]
+pub fn is_closed(channel: &Channel) -> bool {
+    channel.source.port == CLOSED_PORT
+}
+
 /// Returns whether a replica can no longer apply `expected`, which it had received: the transactions are not in
 /// its relay log, and no source is sending them again. MariaDB deletes the relay log in a restart, and so does
 /// MySQL with `relay_log_recovery`. A channel that replicates by binlog coordinates does not show what it has.

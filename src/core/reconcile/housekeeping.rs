@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     operation::authorization::Authorization,
-    plan::{events, write_probe},
+    plan::{applied, events, write_probe},
     replicated::{Change, Ending, state::DESIRED_STATE_LEVEL},
     step::{Action, ServerCommand, Step},
     structure::{
@@ -121,7 +121,10 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
             && cluster.source_of(channel).is_some_and(|source| channel.source == source.address)
     };
     let is_leftover = |channel: &&Channel| {
-        is_left_by_promotion(channel) || is_left_by_operator(channel) || has_source_out_of_service(channel)
+        applied::is_closed(channel)
+            || is_left_by_promotion(channel)
+            || is_left_by_operator(channel)
+            || has_source_out_of_service(channel)
     };
     let finding = |leftover: &Channel| {
         let unapplied = facts.executed.lost_since(&leftover.received);

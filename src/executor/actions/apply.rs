@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{applier, receiver::channel, semi_sync};
+use super::{applier, point::change, receiver::channel, semi_sync};
 use crate::{
     core::{
-        plan::applied::{is_applied, start_would_lose},
+        plan::applied::{CLOSED_PORT, is_applied, is_closed, start_would_lose},
         step::StepEnd,
     },
     executor::batch::{BatchError, StepRun, done},
@@ -231,9 +231,7 @@ pub(super) async fn detach(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -
     if is_incomplete(run, &facts)
         && let Some(why) = discard_incomplete_transaction(run, name, &facts).await?
     {
-        let facts = run.facts().await?;
-        run.note(format!("the IO thread is stopped, but the channel could not be removed yet: {why}"));
-        return Ok(done(facts));
+        return postpone_removal(run, name, &why).await;
     }
     if channel(&facts, name).is_none() {
         if is_injected(Mutant::StepRerunNotIdempotent) {
@@ -250,11 +248,29 @@ pub(super) async fn detach(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -
         {
             let facts = run.facts().await?;
             check_applied(run, &facts, name, until)?;
-            run.note(format!("the IO thread is stopped, but the channel could not be removed yet: {error}"));
-            Ok(done(facts))
+            postpone_removal(run, name, &error.to_string()).await
         }
         Err(failure) => Err(run.fail(failure)),
     }
+}
+
+/// Closes a channel that cannot be removed yet. After a crash it would otherwise fetch the old primary's last
+/// transactions, and apply them on top of later writes. Only MySQL allows that beside a running applier, and a new port
+/// would cost a channel without GTIDs its position.
+async fn postpone_removal(run: &mut StepRun<'_>, name: &str, why: &str) -> Result<StepEnd, StepEnd> {
+    let mut facts = run.facts().await?;
+    let is_open = channel(&facts, name).is_some_and(|found| found.by_gtid && !is_closed(found));
+    if is_open && run.flavor() == Flavor::MySql {
+        let profile = run.profile()?;
+        let port = format!("{}_PORT={CLOSED_PORT}", change::option_prefix(&profile));
+        match run.change(&[change::statement(&profile, name, &[port])]).await {
+            Ok(after) => facts = after,
+            Err(BatchError::Statement(..)) => {}
+            Err(failure) => return Err(run.fail(failure)),
+        }
+    }
+    run.note(format!("the IO thread is stopped, but the channel could not be removed yet: {why}"));
+    Ok(done(facts))
 }
 
 /// Stops an applier that is inside an incomplete transaction. Returns why it is still running, if it is.

@@ -6,6 +6,7 @@ use super::*;
 
 on_both! {
     a_candidate_is_promoted_and_its_channel_is_removed_later,
+    a_channel_that_outlasts_the_promotion_fetches_nothing_after_a_crash,
     a_stop_that_cannot_finish_blocks_no_later_step,
     a_writable_replica_with_half_a_non_transactional_statement_is_repointed,
 }
@@ -81,6 +82,18 @@ async fn a_candidate_is_promoted_and_its_channel_is_removed_later(install: Insta
     assert!(report.facts.expect("facts").channels.is_empty(), "{}", report.note);
     replica.sql("SET SESSION innodb_lock_wait_timeout=1; INSERT INTO app.large VALUES (0,'')").await;
     assert_eq!(replica.value("SELECT COUNT(*) FROM app.large").await.as_deref(), Some("1"));
+}
+
+async fn a_channel_that_outlasts_the_promotion_fetches_nothing_after_a_crash(install: Install) {
+    let executor = executor(1);
+    let (primary, mut replica, other) = with_incomplete(&install, &executor, "InnoDB").await;
+    let (target, must_hold) = (replica.target().await, other.facts().await.executed);
+    done(run(&executor, &target, Action::Drain { channel: channel(), until: must_hold.clone() }).await);
+    done(run(&executor, &target, Action::Promote { channel: channel(), must_hold, test_row: None }).await);
+    replica.kill();
+    replica.boot().await;
+    let channels = replica.facts().await.channels;
+    assert!(channels.iter().all(|channel| channel.source != primary.address()), "{channels:?}");
 }
 
 async fn a_stop_that_cannot_finish_blocks_no_later_step(install: Install) {

@@ -121,9 +121,10 @@ impl SimServer {
         let relay = self.channels.iter().flat_map(|channel| &channel.relay).map(|(_, txn)| txn);
         match statement {
             _ if self.sessions[&id].account != Account::Executor => Vec::new(),
-            Statement::Start(..) | Statement::ChangeSource(..) | Statement::ResetAll(_) => {
-                relay.cloned().collect()
-            }
+            Statement::Start(..)
+            | Statement::ChangeSource(..)
+            | Statement::ChangePort(..)
+            | Statement::ResetAll(_) => relay.cloned().collect(),
             Statement::Clone(_) => {
                 relay.chain(self.log.entries().iter().map(|entry| &entry.txn)).cloned().collect()
             }
@@ -263,6 +264,7 @@ impl SimServer {
             Statement::Start(channel, thread) => self.start_replica(channel, *thread, now_ms),
             Statement::Stop(channel, thread) => self.stop_replica(channel, *thread, wait, now_ms),
             Statement::ChangeSource(channel, change) => self.change_source(channel, change),
+            Statement::ChangePort(channel, port) => self.change_port(channel, *port),
             Statement::ResetAll(channel) => self.reset_replica_all(channel),
             Statement::GtidSlavePos(position) => self.set_gtid_slave_pos(position),
             Statement::WaitForGtids(set, ms) => {

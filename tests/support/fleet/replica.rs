@@ -164,6 +164,13 @@ impl SimServer {
         ok()
     }
 
+    pub(super) fn change_port(&mut self, name: &str, port: u16) -> Progress {
+        let Some(channel) = self.channel(name) else { return self.no_channel(name) };
+        let mut change = ChangeSource { sets_auto_position: false, ..channel.options.clone() };
+        change.source.port = port;
+        self.change_source(name, &change)
+    }
+
     /// RESET REPLICA ALL.
     pub(super) fn reset_replica_all(&mut self, name: &str) -> Progress {
         let flavor = self.flavor();

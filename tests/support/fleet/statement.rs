@@ -179,6 +179,8 @@ pub enum Statement {
     Stop(String, Thread),
     /// `CHANGE REPLICATION SOURCE TO`.
     ChangeSource(String, ChangeSource),
+    /// `CHANGE REPLICATION SOURCE TO` with only a port.
+    ChangePort(String, u16),
     /// `RESET REPLICA ALL`.
     ResetAll(String),
     /// `SET GLOBAL gtid_slave_pos` (MariaDB).

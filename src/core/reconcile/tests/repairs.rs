@@ -268,6 +268,7 @@ pub const TABLES: &[Table] = &[
     ("remove the primary's leftover channel", &[
         ("it is stopped", |w| { old_channel(w); w.facts(1).channels[0].receiver = Receiver::Stopped; }, "Detach"),
         ("it runs", old_channel, NOTHING),
+        ("a crash has started it after it was closed", |w| { old_channel(w); w.facts(1).channels[0].source.port = 1 }, "Detach"),
         ("an operator is setting it up", |w| {
             w.after_failover();
             w.facts(1).channels = vec![samples::channel(Flavor::MySql, 2)];

@@ -227,6 +227,9 @@ fn change(sql: &str) -> Option<Statement> {
 
 fn change_source(sql: &str) -> Option<Statement> {
     let channel = between(sql, "FOR CHANNEL '", '\'').or_else(|| between(sql, "CHANGE MASTER '", '\''))?;
+    if !sql.contains("_HOST=") {
+        return Some(Statement::ChangePort(channel.to_owned(), number(sql, "_PORT=")?.parse().ok()?));
+    }
     let change = ChangeSource {
         source: Address::new(between(sql, "_HOST='", '\'')?, number(sql, "_PORT=")?.parse().ok()?),
         heartbeat_ms: number(sql, "_HEARTBEAT_PERIOD=").and_then(milliseconds)?,
