@@ -1,11 +1,13 @@
 //! Restarts the receiver of a canary replica, to test whether an unresponsive primary still accepts
 //! connections (ADR 0005).
 
-use super::{
-    ActionFailure, ActionResult, FixedSequence, NextAction, STEP_TIMEOUT_MS, Sequence, SequenceContext,
+use super::{ActionFailure, ActionResult, NextAction, STEP_TIMEOUT_MS, Sequence, SequenceContext};
+use crate::{
+    replicated::Change,
+    step::{Action, StepReport},
+    structure::CanaryCheck,
 };
-use crate::{replicated::Change, step::Action, structure::CanaryCheck};
-use quorate_model::server::ClusterId;
+use quorate_model::{facts::Receiver, server::ClusterId};
 
 /// Timeout of the restart. The stop may be slow (2.0 s on MySQL while it connects to an unresponsive host),
 /// but only this step waits for it.
@@ -17,14 +19,10 @@ pub fn restart(cluster: ClusterId, witness: CanaryCheck) -> impl Sequence {
 }
 
 /// Returns the sequence for a restart whose result is unknown. It kills earlier leaders' sessions, which
-/// could still send a statement, and then starts the receiver.
+/// could still send a statement, and then starts the receiver. If the primary is still silent and the receiver still
+/// connected, the restart never happened, and is made now.
 pub fn settle(cluster: ClusterId, witness: CanaryCheck) -> impl Sequence {
-    let start = Action::StartReceiver { channel: witness.channel.clone() };
-    FixedSequence::new(vec![
-        NextAction::run(&witness.target, Action::KillPredecessors, STEP_TIMEOUT_MS),
-        NextAction::run(&witness.target, start, STEP_TIMEOUT_MS),
-        settled(&cluster, &witness, "its IO thread is confirmed started".into()),
-    ])
+    Restart { cluster, witness, phase: Phase::Interrupted }
 }
 
 fn settled(cluster: &ClusterId, witness: &CanaryCheck, message: String) -> NextAction {
@@ -38,6 +36,9 @@ struct Restart {
 }
 
 enum Phase {
+    Interrupted,
+    Cleared,
+    Started,
     Start,
     Restarted,
     Settled,
@@ -46,8 +47,24 @@ enum Phase {
 impl Sequence for Restart {
     fn next(&mut self, last: ActionResult, _: &SequenceContext<'_>) -> Result<NextAction, String> {
         let Self { cluster, witness, phase } = self;
+        let is_untested = |report: &StepReport| {
+            let channel = report.facts.as_ref().and_then(|facts| facts.channel(&witness.channel));
+            !witness.answered && channel.is_some_and(|channel| channel.receiver == Receiver::Running)
+        };
         let message = match (&phase, last) {
-            (Phase::Start, _) => {
+            (Phase::Interrupted, _) => {
+                *phase = Phase::Cleared;
+                return Ok(NextAction::run(&witness.target, Action::KillPredecessors, STEP_TIMEOUT_MS));
+            }
+            (Phase::Cleared, Ok(_)) => {
+                *phase = Phase::Started;
+                let start = Action::StartReceiver { channel: witness.channel.clone() };
+                return Ok(NextAction::run(&witness.target, start, STEP_TIMEOUT_MS));
+            }
+            (Phase::Started, Ok(report)) if !is_untested(&report) => {
+                "its IO thread is confirmed started".to_owned()
+            }
+            (Phase::Start, _) | (Phase::Started, Ok(_)) => {
                 *phase = Phase::Restarted;
                 let restart = Action::RestartReceiver { channel: witness.channel.clone() };
                 return Ok(NextAction::run(&witness.target, restart, RESTART_TIMEOUT_MS));

@@ -254,8 +254,16 @@ fn canary_restart_with_an_unknown_result_is_not_settled() {
         let trace = run_sequence(&mut canary::restart(cluster.clone(), canary.clone()), |_, _| end.clone());
         assert_eq!(trace, ["2 restart_receiver", expected]);
     }
-    let trace = run_sequence(&mut canary::settle(cluster, canary), |n, _| reports(facts_up_to(n, 1)));
-    assert_eq!(trace, ["2 kill_predecessors", "2 start_receiver", "settle_witness"]);
+    let settle = |answered, receiver| {
+        let mut facts = facts_up_to(2, 1);
+        facts.channels[0].receiver = receiver;
+        let mut sequence = canary::settle(cluster.clone(), CanaryCheck { answered, ..canary.clone() });
+        run_sequence(&mut sequence, |_, _| reports(facts.clone()))
+    };
+    let only_started = ["2 kill_predecessors", "2 start_receiver", "settle_witness"];
+    assert_eq!(settle(true, Receiver::Running), only_started);
+    assert_eq!(settle(false, Receiver::Connecting), only_started);
+    assert_eq!(settle(false, Receiver::Running)[2..], ["2 restart_receiver", "settle_witness"]);
 }
 
 #[test]
