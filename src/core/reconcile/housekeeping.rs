@@ -23,12 +23,17 @@ use quorate_model::{
 
 /// Finds members on which earlier leaders may still have sessions. Before a step changes an IO thread, those
 /// sessions must have been confirmed gone, once per term. Doing that now keeps it off the failover path.
+///
+/// It is done again when the primary returns after a failed recovery, whose fence may still be on its way.
 pub(super) fn stale_sessions(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |member: &Member| {
         let authorization = Authorization::Member(cx.cluster.id.clone(), member.server.clone());
         let step = Step::new(member.target(), Action::KillPredecessors);
+        let failed = cx.state.failed_promotions(cx.cluster).next_back().map(|(failed, _)| failed.id);
+        let is_back = cx.is_primary(&member.server) && cx.primary().is_some();
         Finding::new(Task::Run { warrant: authorization, step, timeout_ms: 1_000, then: AfterStep::Nothing })
             .about(&member.server)
+            .version(failed.filter(|_| is_back))
     };
     cx.cluster
         .members
