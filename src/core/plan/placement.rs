@@ -86,7 +86,7 @@ pub(crate) fn displaced(state: &State, id: &ClusterId, epoch: u64) -> Vec<Server
             let is_away = match recovery.ending {
                 Some(Ending::Failed) => {
                     is_below_candidate
-                        && decision.moves_early(&member.server)
+                        && state.may_have_moved_early(recovery, &member.server)
                         && cluster.members.get(candidate).is_some_and(|m| m.state != MemberState::Normal)
                 }
                 _ => {

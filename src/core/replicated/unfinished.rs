@@ -96,9 +96,19 @@ impl State {
     pub(crate) fn was_acker_of_failed_promotion(&self, cluster: &Cluster, replica: &Member) -> bool {
         replica.state == MemberState::Normal
             && replica.channels == 1
-            && self.failed_promotions(cluster).any(|(_, decision)| {
+            && self.failed_promotions(cluster).any(|(failed, decision)| {
                 replica.source.as_ref() == Some(&decision.candidate.server)
-                    && decision.moves_early(&replica.server)
+                    && self.may_have_moved_early(failed, &replica.server)
             })
+    }
+
+    /// Returns whether a recovery may have given `server` another source before it published a primary. Only its last
+    /// decision is on record, and an earlier one may have had other ackers.
+    pub(crate) fn may_have_moved_early(&self, recovery: &Recovery, server: &ServerId) -> bool {
+        recovery.decision.as_ref().is_some_and(|decision| {
+            let is_sibling = decision.siblings.iter().any(|sibling| sibling.target.server == *server);
+            decision.moves_early(server)
+                || self.feature_level >= RESUME_LEVEL && recovery.semi_sync.is_some() && is_sibling
+        })
     }
 }
