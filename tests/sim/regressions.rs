@@ -54,6 +54,7 @@ const HELD: &[(u64, &str)] = &[
 /// Tier A seeds that run with `--kind second-fault`.
 const SECOND_FAULT: &[(u64, &str)] = &[
     (531551, "a slow replica that a rollback left in place stops acknowledging beside the primary"),
+    (808077, "replicas that an earlier decision has pointed at a failed candidate return to the primary"),
     (531559, "a failed promotion is completed if the old primary restarts writable and cannot commit"),
     (531685, "the ackers of a candidate that has died do not wait for it"),
     (532672, "the old primary is the acker of a resumed switchover, if no other replica can be"),
@@ -63,6 +64,9 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (807006, "the old primary keeps its role if its ackers were taken back and have its later writes"),
+    (807742, "the same after a failover in which only the candidate's datacenter could be reached"),
+    (803599, "a fence that arrives after a failed failover does not leave the primary read-only"),
     (804480, "a failover is completed although its candidate's acker has restarted"),
     (533208, "a failed candidate that has rejoined no longer keeps the primary read-only"),
     (702171, "a hung write that should release commits does not keep the leader from unfencing"),

@@ -2,9 +2,10 @@
 //! recovery that has failed. It may if it holds every write that it or a failed candidate has taken, and no other
 //! server may take any.
 //!
-//! If the failed candidate holds more, its promotion is resumed instead (`succession`).
+//! If the failed candidate holds more, its promotion is resumed instead (`succession`), unless no client can have seen
+//! those writes commit.
 
-use super::{guard, watermarks::Watermarks};
+use super::{guard, rejoin::origin, watermarks::Watermarks};
 use crate::{
     replicated::{Decision, Recovery, State, state::RESUME_LEVEL},
     structure::{Cluster, Member, MemberState, starts::WriteMode},
@@ -44,6 +45,41 @@ fn open_failures<'a>(
             candidate.is_some_and(|member| matches!(member.state, MemberState::Quarantined { .. }));
         !(is_quarantined && state.has_reopened_since(failed))
     })
+}
+
+/// Returns whether the primary has overtaken a failed candidate: the ackers were taken back before they had any of
+/// the candidate's writes, which were therefore never confirmed, and have received later ones of the primary since.
+pub(super) fn is_overtaken<'a>(
+    state: &State,
+    cluster: &Cluster,
+    candidate: &Member,
+    read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
+) -> bool {
+    let failures: Vec<_> =
+        state.failed_promotions(cluster).filter(|(_, it)| it.candidate.server == candidate.server).collect();
+    let (Some(primary), Some(own)) = (cluster.primary_member(), read(&candidate.server)) else {
+        return false;
+    };
+    let is_taken_back = |failed: &Recovery, must_hold: &GtidSet, facts: &ServerFacts| {
+        // A restart may have cost it a write that it had acknowledged.
+        origin::has_restarted(state, failed, facts) == Some(false)
+            && facts.channels.iter().all(|channel| channel.is_from(&primary.identity, &primary.address))
+            && must_hold.contains(&facts.executed_or_received().written_by(&candidate.identity))
+    };
+    let has_confirmed_nothing = |(failed, decision): &(&Recovery, &Decision)| {
+        decision.semi_sync_acks.is_some()
+            && decision.ackers.iter().all(|acker| {
+                read(&acker.target.server)
+                    .is_some_and(|facts| is_taken_back(failed, &decision.must_hold, facts))
+            })
+    };
+    let mut ackers = failures.iter().flat_map(|(_, it)| &it.ackers).filter_map(|it| read(&it.target.server));
+    // The task loses that mark if a node finds the candidate writable without semi-sync.
+    state.rejoin_task_of(&candidate.server).is_some_and(|task| task.semi_sync)
+        && state.is_fence_settled(candidate)
+        && failures.iter().all(has_confirmed_nothing)
+        && ackers
+            .any(|facts| !own.executed.contains(&facts.executed_or_received().written_by(&primary.identity)))
 }
 
 /// Checks what the log shows. `is_compared` says whether the caller compares a failed candidate with the primary.
@@ -94,6 +130,7 @@ pub(crate) fn check<'a>(
         !state.policy_of(&cluster.id).rejoin
             && state.is_fence_settled(candidate)
             && read(&candidate.server).is_some()
+            || is_overtaken(state, cluster, candidate, &read)
     })?;
     let others = cluster.members.values().filter(|member| member.server != primary.server);
     let others: Vec<_> = others.filter_map(|member| Some((member, read(&member.server)?))).collect();
@@ -125,13 +162,17 @@ pub(super) fn check_candidates_writes<'a>(
 ) -> Result<(), Obstacle> {
     for (failed, Decision { candidate, ackers, .. }) in open_failures(state, cluster) {
         // Once the primary has been writable again, a later restart is an ordinary one.
-        let is_past = cluster.primary.as_ref() == Some(&member.server) && state.has_reopened_since(failed);
+        let is_primary = cluster.primary.as_ref() == Some(&member.server);
+        let is_past = is_primary && state.has_reopened_since(failed);
         let is_covered = is_past || read(&candidate.server).is_some_and(ServerFacts::syncs_every_commit);
         let is_unread = |server| cluster.members.contains_key(server) && read(server).is_none();
         if let Some(acker) = ackers.iter().find(|acker| !is_covered && is_unread(&acker.target.server)) {
             return Err(Obstacle::UnreadAcker(acker.target.address.clone()));
         }
-        for holder in cluster.members.values() {
+        let is_given_up = |holder: &Member| {
+            is_primary && holder.server == candidate.server && is_overtaken(state, cluster, holder, &read)
+        };
+        for holder in cluster.members.values().filter(|holder| !is_given_up(holder)) {
             let seen = watermarks.get(&holder.server).map(|watermark| watermark.held.clone());
             let Some(held) = read(&holder.server).map(ServerFacts::executed_or_received).or(seen) else {
                 continue;

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     mutant::AddedMutant,
     refusal::Refusal,
-    replicated::{Ending, RecoveryKind, State, recovery::Waiver},
+    replicated::{Ending, Recovery, RecoveryKind, State, recovery::Waiver},
     structure::{Cluster, Durability, Member, starts::WriteMode},
 };
 use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
@@ -38,6 +38,10 @@ pub(crate) enum Hindrance {
          data, and choose with `quorate set-primary`"
     )]
     Mixed(GtidSet),
+    #[error(
+        "its writes were never confirmed, and the primary's may have been, so the primary keeps its role"
+    )]
+    Overtaken,
 }
 
 /// Returns whether the candidate of an unfinished promotion, or one of its replicas, should replace the primary. A
@@ -126,7 +130,10 @@ impl Readings<'_> {
         }
         // What has just been rolled back is tried last, and so is a switchover to a server in downtime.
         let last = state.recoveries_of(&cluster.id).next_back();
-        let cancelled = last.filter(|last| last.ending == Some(Ending::Cancelled));
+        let is_own = |last: &&Recovery| {
+            last.kind != RecoveryKind::Switchover || last.to.as_ref() == Some(&member.server)
+        };
+        let cancelled = last.filter(|last| last.ending == Some(Ending::Cancelled)).filter(is_own);
         let is_in_downtime = state.downtimes.contains_key(&member.server);
         options.sort_by_key(|(kind, _)| {
             (
@@ -198,6 +205,9 @@ impl Readings<'_> {
         if !facts.channels.is_empty() && !fetched.is_empty() && !since.written_by(&member.identity).is_empty()
         {
             return Err(Hindrance::Mixed(fetched));
+        }
+        if opening::is_overtaken(state, cluster, member, |server| self.facts.get(server)) {
+            return Err(Hindrance::Overtaken);
         }
         if state.has_given_up_primary(cluster, member) {
             return Ok(());

@@ -86,12 +86,19 @@ fn is_rollback_recent(world: &World, recovery: &Recovery) -> bool {
     recovery.undo.as_ref().is_some_and(|undo| now_ms < undo.since_ms + ROLLBACK_LIMIT_MS)
 }
 
-/// Returns whether a recovery failed after its point of no return in a group that cannot resume a promotion. In any
-/// other group writes must resume, because every server is reachable at the end of a run.
+/// Returns whether a recovery failed after its point of no return, and the group cannot resume a promotion or may not
+/// use one of its ackers. In any other case writes must resume, because every server is reachable at the end of a run.
 fn needs_operator(world: &World) -> bool {
     let recoveries = world.group.state.recoveries.values().rev();
-    let mut recent = recoveries.take_while(|recovery| recovery.ending != Some(Ending::Succeeded));
-    world.holds_upgrade && recent.any(|recovery| recovery.ending == Some(Ending::Failed))
+    let recent = recoveries.take_while(|recovery| recovery.ending != Some(Ending::Succeeded));
+    let awaits_confirmation = |server: &ServerId| {
+        let member = world.group.state.clusters.values().find_map(|cluster| cluster.members.get(server));
+        member.is_some_and(|member| matches!(member.state, MemberState::Changed { .. }))
+    };
+    recent.filter(|recovery| recovery.ending == Some(Ending::Failed)).any(|failed| {
+        let mut ackers = failed.decision.iter().flat_map(|decision| &decision.ackers);
+        world.holds_upgrade || ackers.any(|acker| awaits_confirmation(&acker.target.server))
+    })
 }
 
 /// Returns whether Quorate reports that a primary has lost transactions, and a power failure has really caused that.

@@ -72,11 +72,11 @@ pub(super) fn missed_a_replica(recovery: &Recovery, old: &Target, harmless: &[&M
 }
 
 /// Returns whether the server has started since its failure, or `None` if that is not known.
-fn has_restarted(state: &State, recovery: &Recovery, returned: &ServerFacts) -> Option<bool> {
+pub(crate) fn has_restarted(state: &State, recovery: &Recovery, returned: &ServerFacts) -> Option<bool> {
     let uptime_s = returned.uptime_s.filter(|_| state.feature_level >= READINESS_LEVEL)?;
     // The log time lags behind the present, so the server started no earlier than this.
-    let started_ms = state.log_time_ms.saturating_sub(uptime_s.saturating_add(1).saturating_mul(1_000));
-    Some(started_ms + RESTART_DETECTABLE_UPTIME_S * 1_000 >= recovery.started_ms)
+    let since_ms = state.log_time_ms.saturating_sub(recovery.started_ms);
+    Some(uptime_s.saturating_add(1).saturating_mul(1_000) <= since_ms + RESTART_DETECTABLE_UPTIME_S * 1_000)
 }
 
 /// Returns whether the server took no write while semi-sync was off, given that no node has recorded finding it

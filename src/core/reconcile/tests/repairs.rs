@@ -140,6 +140,17 @@ fn diverged(w: &mut World) {
     w.facts(1).executed = primary_gtids(11);
 }
 
+/// Leaves a candidate with a write that its acker never received. The acker has a later write of the primary instead.
+pub fn overtaken(w: &mut World) {
+    diverged(w);
+    with_acker(w, 3);
+    w.state.recoveries.get_mut(&5).unwrap().decision.as_mut().unwrap().semi_sync_acks = Some(1);
+    w.state.recoveries.get_mut(&5).unwrap().started_ms = 50_000;
+    w.state.log_time_ms = 60_000;
+    w.state.orders.get_mut(&7).unwrap().semi_sync = true;
+    (w.facts(3).executed, w.facts(3).uptime_s) = (primary_gtids(11), Some(50));
+}
+
 /// Records that the primary was writable, and has restarted read-only since.
 pub fn was_writable(w: &mut World) {
     for mode in [WriteMode::Writable, WriteMode::RestartedReadOnly] {
@@ -239,6 +250,7 @@ pub const TABLES: &[Table] = &[
             w.facts(3).executed = primary_gtids(11);
             w.state.recoveries.get_mut(&5).unwrap().decision.as_mut().unwrap().lost = primary_gtids(11).subtract(&primary_gtids(10));
         }, "stays read-only"),
+        ("its writes were never confirmed, and the primary's may have been", overtaken, "keeps its role"),
         ("its old channel has fetched more", |w| { diverged(w); w.facts(2).executed.merge(&primary_gtids(11)) }, "may have overwritten"),
         ("only its acker has kept its write", |w| { written_and_acknowledged(w); w.facts(2).executed = primary_gtids(10) }, TO_ITS_ACKER),
         ("the upgrade is held", |w| { failed_promotion(w); with_candidates_write(w, 2); w.state.feature_level = samples::older_level(11) }, NOTHING),
