@@ -9,6 +9,7 @@
 mod actions;
 mod admin;
 mod batch;
+mod binlog;
 mod copy;
 mod environment;
 mod hung_reads;
@@ -34,6 +35,7 @@ use tokio::{runtime::Handle, time::Instant};
 pub use self::environment::Environment;
 pub(crate) use self::{
     actions::applications::{may_log_temporary_tables, replicated_temporary_tables},
+    binlog::checkpoints::MarkerPolicyLookup,
     keepalive::Demand,
 };
 use self::{
@@ -149,7 +151,12 @@ impl Executor {
 
     /// Closes the session to a server and stops reconnecting.
     pub fn forget(&self, server: &ServerId) {
-        self.sessions.lock().expect(NOT_POISONED).remove(server);
+        let (checkpoints, mut sessions) =
+            (self.options().checkpoints.clone(), self.sessions.lock().expect(NOT_POISONED));
+        if let Some(cache) = sessions.by_server.get(server) {
+            checkpoints.forget(cache.address());
+        }
+        sessions.remove(server);
     }
 
     /// Drops every session after this node has stalled, because the permits of earlier statements are no

@@ -6,6 +6,7 @@
 pub mod access;
 mod account;
 mod binlog_dump;
+pub(crate) mod binlog_event;
 mod binlog_export;
 mod binlog_reader;
 mod connection;
@@ -45,6 +46,7 @@ pub use self::{
     socket::TransportHandle,
 };
 pub(crate) use self::{
+    binlog_dump::{BinlogDump, EventPiece},
     deadline::Deadline,
     dialect::{Profile, SemiSyncNames},
     grants::lacks_privilege,

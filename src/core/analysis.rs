@@ -2,6 +2,8 @@
 //! own observations. `rows` covers the primary and is the only source of verdicts; `members` covers every
 //! server.
 
+#[doc(hidden)]
+pub mod applier;
 pub mod checks;
 mod code;
 pub mod commit_stall;

@@ -7,6 +7,8 @@ pub(crate) mod ackers;
 pub mod admission;
 pub mod applied;
 pub mod arrange;
+#[doc(hidden)]
+pub mod binlog_match;
 pub mod canary;
 pub mod choose;
 mod compatibility;

@@ -38,7 +38,7 @@ mod write_barrier;
 mod write_probe;
 
 pub(super) use self::{
-    pseudo_gtid::marker_statement,
+    receiver::ReplicationSyntax,
     sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection},
 };
 use super::batch::{StepRun, done};

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{runtime::Handle, time::Instant};
 
-use super::{ChannelConfig, ExecutorOptions, session_lock::SessionLocks};
+use super::{ChannelConfig, ExecutorOptions, binlog::checkpoints::Checkpoints, session_lock::SessionLocks};
 use crate::{
     model::address::Address,
     session::{
@@ -96,6 +96,7 @@ pub(super) struct ExecutorContext {
     pub(super) keyring: Arc<Keyring>,
     pub(super) channels: ChannelConfig,
     pub(super) nodes: Vec<u64>,
+    pub(super) checkpoints: Checkpoints,
     pub(super) environment: Arc<dyn Environment>,
 }
 
@@ -110,7 +111,7 @@ impl ExecutorContext {
         let ExecutorOptions { group, node, account, replication, channels, nodes } = options;
         let (channel_tls, channel_options) = (channels.wish, channels.options.clone());
         let keyring = Keyring::single(Credentials { account, replication, channel_tls, channel_options });
-        Self { group, node, keyring, channels, nodes, environment }
+        Self { group, node, keyring, channels, nodes, checkpoints: Checkpoints::default(), environment }
     }
 
     pub(super) fn session_locks(&self) -> SessionLocks {

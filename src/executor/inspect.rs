@@ -9,7 +9,7 @@ use self::inherited::InheritedGtids;
 use super::{Executor, NOT_POISONED};
 use crate::{
     model::{
-        access::Access,
+        access::{Access, MARKER_FOUND},
         address::Address,
         replication_tls::{ReplicationTls, TlsOptions},
         server::ServerId,
@@ -87,8 +87,11 @@ impl Executor {
         let replication = credentials.replication_test_account();
         let tried = force || known.may_try(address);
         let replication = Some(&replication).filter(|_| tried);
-        let found =
+        let mut found =
             access::check_access(address, &credentials.account, replication, options.node, within).await?;
+        if options.checkpoints.has_marker(address) {
+            found.settings.push((MARKER_FOUND.to_owned(), "ON".to_owned()));
+        }
         let found = known.record(address, found, tried);
         if let Some(grants) = &found.grants {
             let sessions = self.sessions.lock().expect(NOT_POISONED);

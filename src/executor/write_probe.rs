@@ -19,8 +19,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    ExecutorContext, NOT_POISONED, Permit, StallDetector, actions::marker_statement, batch::GUARD_ERROR,
-    session_cache,
+    ExecutorContext, NOT_POISONED, Permit, StallDetector, batch::GUARD_ERROR, binlog::marker, session_cache,
 };
 use crate::{
     core::{
@@ -114,7 +113,7 @@ impl WriteProbes {
         let Action::Tend(command) = &step.action else { return None };
         match (command, step.target.identity.flavor) {
             (ServerCommand::WriteProbe, _) => Some(Write::Probe),
-            (ServerCommand::Mark { name }, Flavor::MySql) => marker_statement(name).map(Write::Marker),
+            (ServerCommand::Mark { name }, Flavor::MySql) => marker::statement(name).map(Write::Marker),
             (ServerCommand::ReleaseCommits { .. }, Flavor::MySql) => {
                 Some(Write::Release(self.releases.fetch_add(1, Ordering::Relaxed) % RELEASE_LOCKS.len()))
             }

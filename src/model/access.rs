@@ -14,6 +14,9 @@ pub const PERSISTED: &str = "persisted_value_of_";
 pub const CONFIGURED_READ_ONLY: &str = "configured_read_only";
 /// The name in [`Access::settings`] that is present if the semi-sync variables say `master` and `slave`.
 pub const OLD_SEMI_SYNC_NAMES: &str = "old_semi_sync_names";
+/// The name in [`Access::settings`] that is present if this node has found a Pseudo-GTID marker on the replica.
+#[doc(hidden)]
+pub const MARKER_FOUND: &str = "pseudo_gtid_marker_found";
 
 /// MySQL's error number for a replication password that a channel cannot store.
 #[doc(hidden)]

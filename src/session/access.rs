@@ -33,10 +33,12 @@ const TEXT_MAX: usize = 255;
 const PATH_MAX: usize = 1_024;
 
 /// The query for the settings that the checks use. `SHOW` does not fail on variables that a server lacks.
-const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('require_secure_transport','replica_net_timeout',\
+pub(crate) const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('require_secure_transport','replica_net_timeout',\
     'slave_net_timeout','skip_replica_start','skip_slave_start','sync_relay_log','relay_log_recovery','max_connections',\
     'rpl_semi_sync_source_timeout','rpl_semi_sync_master_timeout','event_scheduler','performance_schema','transaction_read_only','gtid_strict_mode',\
-    'persisted_globals_load')";
+    'persisted_globals_load','replica_parallel_workers','slave_parallel_workers','slave_parallel_threads',\
+    'replica_preserve_commit_order','slave_preserve_commit_order','replica_exec_mode','slave_exec_mode',\
+    'replica_skip_errors','slave_skip_errors')";
 
 /// Runs the access check on one server as `account`. If `replication` is given, also tests a login with that
 /// account.
@@ -143,7 +145,8 @@ const EVENTS: &str = "SELECT STATE AS name FROM information_schema.PROCESSLIST \
 
 const CURRENT_USER_AND_TIME: &str = "SELECT CURRENT_USER() AS account, UNIX_TIMESTAMP(NOW(6)) AS now_s";
 
-fn settings(set: &ResultSet) -> Vec<(String, String)> {
+/// Returns the result of [`SETTINGS`], with the newer names of the variables.
+pub(crate) fn settings(set: &ResultSet) -> Vec<(String, String)> {
     let read =
         |row: Row<'_>| Some((normalize_name(row.get("variable_name")?), row.sanitized("value", TEXT_MAX)));
     set.rows().filter_map(read).collect()

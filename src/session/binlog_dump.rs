@@ -14,8 +14,6 @@ const COM_BINLOG_DUMP: u8 = 0x12;
 const NON_BLOCKING: u8 = 1;
 /// The flag with which MariaDB also sends the statements that caused row events.
 const SEND_ANNOTATIONS: u8 = 2;
-/// The position of a binlog's first event.
-const FIRST_EVENT: u32 = 4;
 const PACKET_HEADER: usize = 4;
 
 /// Declares that the reader understands checksums and MariaDB's GTID events.
@@ -24,13 +22,13 @@ const READER_CAPABILITIES: &str =
 
 /// A piece of a binlog event. An event of 16 MiB or more has several.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum EventPiece {
+pub(crate) enum EventPiece {
     First(Bytes),
     Continuation(Bytes),
 }
 
 /// A running binlog dump.
-pub(super) struct BinlogDump {
+pub(crate) struct BinlogDump {
     transport: Transport,
     packets: PacketReader,
     /// How long the server may stay silent.
@@ -38,10 +36,13 @@ pub(super) struct BinlogDump {
 }
 
 impl BinlogDump {
-    /// Requests all events from the start of `file` to the end of the last binlog.
-    pub(super) async fn start(
+    /// The position of a binlog's first event.
+    pub(crate) const FIRST_EVENT: u32 = 4;
+
+    /// Requests all events from `position` in `file` to the end of the last binlog.
+    pub(crate) async fn start(
         session: &mut Session,
-        file: &str,
+        (file, position): (&str, u32),
         patience: Duration,
     ) -> Result<Self, SessionError> {
         session.run(READER_CAPABILITIES, patience).await?;
@@ -52,7 +53,7 @@ impl BinlogDump {
         // With `server_id` 0 the reader is no replica, and cannot displace one.
         let server_id = 0_u32.to_le_bytes();
         let command =
-            [&[COM_BINLOG_DUMP][..], &FIRST_EVENT.to_le_bytes(), &[flags, 0], &server_id, file.as_bytes()]
+            [&[COM_BINLOG_DUMP][..], &position.to_le_bytes(), &[flags, 0], &server_id, file.as_bytes()]
                 .concat();
         let [a, b, c, _] = (command.len() as u32).to_le_bytes();
         let mut transport = session.take_transport()?;
@@ -61,7 +62,7 @@ impl BinlogDump {
     }
 
     /// Returns the next piece of an event, or `None` at the end of the last binlog.
-    pub(super) async fn next(&mut self) -> Result<Option<EventPiece>, SessionError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<EventPiece>, SessionError> {
         loop {
             match self.packets.take()? {
                 Packet::Event(piece) => return Ok(Some(piece)),

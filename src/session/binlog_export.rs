@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::{Stream, stream};
 
 use self::filter::EventFilter;
-use super::{Session, SessionError, binlog_dump::BinlogDump, literal};
+use super::{Link, Session, SessionError, binlog_dump::BinlogDump, literal};
 use crate::model::{
     binlog_export::{EXPORT_BYTES_MAX, ExportPart, ExportSelection},
     gtid::GtidSet,
@@ -30,7 +30,7 @@ impl Session {
         let first = self.first_binlog(&selection).await.map_err(|error| error.to_string())?;
         let (dump, preceding) = match first {
             Some((file, preceding)) => {
-                let dump = BinlogDump::start(&mut self, &file, PATIENCE).await;
+                let dump = BinlogDump::start(&mut self, (&file, BinlogDump::FIRST_EVENT), PATIENCE).await;
                 (Some(dump.map_err(|error| error.to_string())?), preceding)
             }
             None => (None, GtidSet::empty(self.flavor())),
@@ -55,11 +55,11 @@ impl Session {
             files => files?,
         };
         let Some(oldest) = files.first() else { return Ok(None) };
-        let mut first = (oldest.clone(), self.preceding_gtids(oldest).await?);
+        let mut first = (oldest.clone(), (self as &mut dyn Link).preceding_gtids(oldest, PATIENCE).await?);
         let (mut low, mut high) = (1, files.len());
         while low < high {
             let middle = low.midpoint(high);
-            let preceding = self.preceding_gtids(&files[middle]).await?;
+            let preceding = (self as &mut dyn Link).preceding_gtids(&files[middle], PATIENCE).await?;
             if selection.within(&preceding).is_empty() {
                 (first, low) = ((files[middle].clone(), preceding), middle + 1);
             } else {
@@ -68,10 +68,16 @@ impl Session {
         }
         Ok(Some(first))
     }
+}
 
+impl dyn Link {
     /// Returns the transactions that were logged before a binlog, which its first events list.
-    async fn preceding_gtids(&mut self, file: &str) -> Result<GtidSet, SessionError> {
-        let sets = self.run(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(file)), PATIENCE).await?;
+    pub(crate) async fn preceding_gtids(
+        &mut self,
+        file: &str,
+        timeout: Duration,
+    ) -> Result<GtidSet, SessionError> {
+        let sets = self.run(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(file)), timeout).await?;
         let mut events = sets.iter().flat_map(|set| set.rows());
         let list =
             events.find(|event| matches!(event.get("event_type"), Some("Previous_gtids" | "Gtid_list")));

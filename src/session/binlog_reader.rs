@@ -9,7 +9,7 @@ use mysql_async::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::{Session, SessionError, literal};
+use super::{Session, SessionError, binlog_event::*, literal};
 use crate::model::{
     binlog_export::READER_SERVER_ID_BASE,
     binlog_transaction::BinlogTransaction,
@@ -24,14 +24,6 @@ const TRANSACTIONS_MAX: usize = 100;
 const STATEMENT_MAX: usize = 200;
 /// How many of the newest binlogs are searched on MariaDB, which cannot locate a transaction by its GTID.
 const FILES_MAX: usize = 5;
-
-/// Binlog event type codes.
-const QUERY: u8 = 2;
-pub(super) const ROTATE: u8 = 4;
-const TABLE_MAP: u8 = 19;
-pub(super) const GTID: u8 = 33;
-pub(super) const TAGGED_GTID: u8 = 42;
-pub(super) const MARIADB_GTID: u8 = 162;
 
 impl Session {
     /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's
@@ -148,26 +140,14 @@ fn precedes_wanted(position: &GtidSet, wanted: &GtidSet, skipped: &GtidSet) -> b
     skipped.contains(&position.intersection(wanted))
 }
 
-/// Records the connection and statement of a query event. Its layout is: thread id, execution time, length of
-/// the database name, error code, length of the status variables; then the status variables, the database
-/// name, a zero and the statement.
+/// Records the connection and statement of a query event.
 fn take_query(transaction: &mut BinlogTransaction, data: &[u8]) {
-    let (Some(thread), Some(database), Some(status)) = (number(data, 0, 4), data.get(8), number(data, 11, 2))
-    else {
-        return;
-    };
+    let (Some(thread), Some(statement)) = (number(data, 0, 4), query_statement(data)) else { return };
     transaction.connection = u32::try_from(thread).ok();
-    let begins = 13 + status as usize + usize::from(*database) + 1;
-    let statement = String::from_utf8_lossy(data.get(begins..).unwrap_or_default()).into_owned();
+    let statement = String::from_utf8_lossy(statement).into_owned();
     if !matches!(statement.as_str(), "BEGIN" | "COMMIT") && transaction.statement.is_empty() {
         transaction.statement = sanitize_text(&redact_passwords(&statement), STATEMENT_MAX);
     }
-}
-
-/// Reads a little-endian number of `bytes` bytes.
-pub(super) fn number(data: &[u8], at: usize, bytes: usize) -> Option<u64> {
-    let bytes = data.get(at..at + bytes)?;
-    Some(bytes.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
 }
 
 /// Returns the GTID of the transaction that starts with this event, if it is a GTID event.

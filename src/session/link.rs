@@ -39,6 +39,11 @@ pub trait Link: Send + Sync {
     fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
         ready(()).boxed()
     }
+
+    /// Returns the real session, which can also dump binlogs.
+    fn as_session(&mut self) -> Option<&mut Session> {
+        None
+    }
 }
 
 impl dyn Link {
@@ -104,5 +109,9 @@ impl Link for Session {
 
     fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
         Session::close(*self).boxed()
+    }
+
+    fn as_session(&mut self) -> Option<&mut Session> {
+        Some(self)
     }
 }

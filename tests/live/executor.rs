@@ -31,6 +31,7 @@ macro_rules! on_both {
 }
 
 mod bounds;
+mod by_position;
 mod defaults;
 mod events;
 mod fence;

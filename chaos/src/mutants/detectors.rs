@@ -307,4 +307,12 @@ pub const MUTANTS: &[MutantEntry] = &[
         )],
     ),
     entry("pause-taken-for-death", &[Detector::Sim]),
+    entry(
+        "transactions-only-counted",
+        &[core("plan::binlog_match::tests::a_position_needs_the_same_transactions_in_the_same_order")],
+    ),
+    entry(
+        "donors-own-writes-copied",
+        &[core("plan::binlog_match::tests::a_donor_sends_no_write_of_its_own")],
+    ),
 ];

@@ -7,6 +7,7 @@ mod advice;
 pub mod features;
 pub mod grants;
 mod limits;
+pub(crate) mod markers;
 mod replication;
 mod restarts;
 mod settings;
@@ -111,7 +112,7 @@ impl Check {
             Self::Timeouts => settings::timeouts(server),
             Self::Durability => [settings::durability(server), restarts::starts_writable(server)].concat(),
             Self::Filters => settings::filters(server),
-            Self::Logging => settings::logging(server),
+            Self::Logging => [settings::logging(server), markers::unmatchable(server)].concat(),
             Self::Clocks => settings::clock(server),
             Self::Disks | Self::Ports => Vec::new(),
         };
@@ -190,8 +191,9 @@ pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
         restarts::start_unseen,
         restarts::starts_acknowledging,
     ];
-    let found = found.into_iter().flat_map(|check| check(server));
-    found.map(|(what, fix)| Finding { check: Check::Durability, what, mend: fix }).collect()
+    let found = found.into_iter().flat_map(|check| check(server)).map(|issue| (Check::Durability, issue));
+    let found = found.chain(markers::limits(server).into_iter().map(|issue| (Check::Logging, issue)));
+    found.map(|(check, (what, fix))| Finding { check, what, mend: fix }).collect()
 }
 
 // Released names, kept for compatibility.

@@ -37,6 +37,10 @@ table! {
         "the successor of a primary that an operator has made read-only becomes writable";
     PauseTakenForDeath "pause-taken-for-death" "P12" ["core/replicated/extension.rs"]
         "a primary without semi-sync is replaced after as short a silence as a protected one";
+    TransactionsOnlyCounted "transactions-only-counted" "P15" ["core/plan/binlog_match.rs"]
+        "a replica is matched by the number of transactions after a marker, whichever they are";
+    DonorsOwnWritesCopied "donors-own-writes-copied" "P15" ["core/plan/binlog_match.rs"]
+        "a candidate without GTIDs also fetches what its donor has written itself";
 }
 
 impl AddedMutant {

@@ -19,17 +19,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::aftermath::Aftermath;
 pub use self::obstacle::{Cause, Nature, Obstacle};
 use super::{
-    choose::{DecisionInputs, by_position},
+    choose::DecisionInputs,
     preview::{self, PreviewRequest},
 };
 use crate::{
     agreement::{AgreedFailure, DatedVerdict},
-    analysis::{Class, Code, Finding, Severity, Verdict, checks::grants, observation::Observation},
+    analysis::{
+        Class, Code, Finding, Severity, Verdict,
+        checks::{
+            grants,
+            markers::{self, Risk},
+        },
+        observation::Observation,
+    },
     refusal::Refusal,
     replicated::{Decision, RecoveryKind, State, command::StartRecovery},
     structure::{Cluster, Member, MemberState},
 };
-use quorate_model::{address::Address, facts::Receiver, policy::Policy, server::ServerId};
+use quorate_model::{
+    access::Access,
+    address::Address,
+    facts::{Receiver, ServerFacts},
+    server::ServerId,
+};
 
 /// One node's knowledge of a cluster, beyond the replicated state.
 #[derive(Debug, Clone, Default)]
@@ -64,7 +76,7 @@ pub struct Readiness {
 pub struct Answer {
     /// The reasons why the primary would not be replaced, faults first.
     pub obstacles: Vec<Obstacle>,
-    /// The replicas without GTIDs that would be left stopped if they are behind the new primary.
+    /// The replicas without GTIDs that may be left stopped if they are behind the new primary.
     pub unmatchable: Vec<Address>,
 }
 
@@ -175,9 +187,7 @@ fn answer(
         false => state.check_start(&start).err().filter(|refusal| !is_consequence(refusal)),
     };
     let (of_promotion, unmatchable) = match decide(state, cluster, start, aftermath) {
-        Ok(decision) => {
-            (missing_grant(&decision, probes), unmatchable(&decision, state.policy_of(&cluster.id), probes))
-        }
+        Ok(decision) => (missing_grant(&decision, probes), unmatchable(&decision, probes)),
         Err(refusal) => (Some(Cause::Refused(refusal)), Vec::new()),
     };
     let mut causes: Vec<Cause> = undetected.into_iter().chain(of_promotion).collect();
@@ -196,19 +206,29 @@ fn answer(
     Answer { obstacles: causes.into_iter().map(obstacle).collect(), unmatchable }
 }
 
-/// Includes the candidate, because any replica may be behind when the primary dies.
-fn unmatchable(decision: &Decision, policy: &Policy, probes: &Probes) -> Vec<Address> {
+/// Returns the replicas that may not be matched. Any replica may be behind when the primary dies, and any other may
+/// then be promoted, so the candidate is included.
+fn unmatchable(decision: &Decision, probes: &Probes) -> Vec<Address> {
     if decision.special.by_position.is_none() || decision.siblings.is_empty() {
         return Vec::new();
     }
-    let replicas =
+    let targets =
         [&decision.candidate].into_iter().chain(decision.siblings.iter().map(|sibling| &sibling.target));
-    replicas
+    let replicas: Vec<_> = targets
         .filter_map(|replica| {
-            by_position::unmatchable(probes.observations.get(&replica.server)?.facts.as_deref()?, policy)?;
-            Some(replica.address.clone())
+            let seen = probes.observations.get(&replica.server)?;
+            Some((&replica.address, seen.facts.as_deref()?, seen.access.as_deref()))
         })
-        .collect()
+        .collect();
+    let reordering =
+        replicas.iter().filter(|(_, facts, access)| markers::reordering(facts, *access).is_some());
+    let reordering: Vec<&Address> = reordering.map(|(address, ..)| *address).collect();
+    let may_fail = |(address, facts, access): &&(&Address, &ServerFacts, Option<&Access>)| {
+        let is_by_position = facts.channels.iter().any(|channel| !channel.by_gtid);
+        markers::risk(facts, *access).is_some_and(|risk| !matches!(risk, Risk::RelayLogOnly(_)))
+            || is_by_position && reordering.iter().any(|other| other != address)
+    };
+    replicas.iter().filter(may_fail).map(|(address, ..)| (*address).clone()).collect()
 }
 
 /// Returns the command that the leader would propose if every voter that `survives` reported `finding`.

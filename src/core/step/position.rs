@@ -51,6 +51,13 @@ pub fn order(at: &Coordinates) -> (usize, &Coordinates) {
     (at.0.len(), at)
 }
 
+/// Returns how far a channel has got in its source's binlogs. After a crash, MariaDB's read position can be older than
+/// its executed position.
+#[doc(hidden)]
+pub fn received(channel: &Channel) -> &Coordinates {
+    std::cmp::max_by_key(&channel.executed_position, &channel.read_position, |at| order(at))
+}
+
 /// Returns the name of the binlog after `file`.
 pub fn next_binlog_name(file: &str) -> Option<String> {
     let (base, number) = file.rsplit_once('.')?;

@@ -8,7 +8,7 @@ use crate::{
     api, authorization,
     config::{self, Config},
     core::analysis::checks::grants,
-    executor::ChannelConfig,
+    executor::{ChannelConfig, MarkerPolicyLookup},
     model::server::ServerId,
     raft::{NodeTls, Options, Profile, Raft},
 };
@@ -28,6 +28,17 @@ pub(super) fn channels(raft: &Raft) -> ChannelConfig {
         by_policy: Some(Arc::new(by_policy)),
         ..ChannelConfig::default()
     }
+}
+
+/// Returns the lookup of the servers whose clusters use Pseudo-GTID markers, which another program may write.
+pub(super) fn marker_policy(raft: &Raft) -> MarkerPolicyLookup {
+    let raft = raft.clone();
+    Arc::new(move |server| {
+        raft.read(|state| {
+            let policy = state.policy_of_server(server);
+            policy.failover_by_position || policy.binlog_marks_ms > 0
+        })
+    })
 }
 
 pub(super) fn raft_options(config: &Config) -> Options {

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     core::step::{
         Coordinates, StepEnd, StepReport,
-        position::{Follow, order},
+        position::{self, Follow, order},
     },
     executor::batch::{StepRun, done},
     model::facts::{Channel, Receiver, ServerFacts},
@@ -66,7 +66,7 @@ async fn match_replica(run: &mut StepRun<'_>, request: &Follow, before: &Channel
     let on_old_source = junction.source_of(before).map(|(_, at)| at);
     // A rollback leads back only from the junction, which a donor can still send.
     let must_fetch =
-        !request.wait && on_old_source.is_some_and(|at| order(&before.read_position) < order(at));
+        !request.wait && on_old_source.is_some_and(|at| order(position::received(before)) < order(at));
     if must_fetch {
         threads::start(run, name).await?;
     }
@@ -76,10 +76,14 @@ async fn match_replica(run: &mut StepRun<'_>, request: &Follow, before: &Channel
         on_old_source.filter(|_| must_fetch || before.receiver == Receiver::Running),
     )
     .await?;
-    if before.delay_s > 0 && on_old_source.is_some_and(|at| order(&before.read_position) > order(at)) {
-        return Ok(Err("it has received more than the new primary, and may hold the only copy".into()));
+    let is_beyond = on_old_source.is_some_and(|at| order(&before.read_position) > order(at));
+    // A delayed applier must first reach the junction. Only then does its relay log show what lies beyond.
+    if before.delay_s > 0 && is_beyond && relay_log::has_complete_transaction(run, before).await? {
+        return Ok(Err("it may have received more than the new primary, and hold the only copy".into()));
     }
-    let facts = if before.delay_s > 0 || on_old_source.is_none() && !before.applier_running {
+    let facts = if before.delay_s > 0 && !is_beyond
+        || on_old_source.is_none() && (before.delay_s > 0 || !before.applier_running)
+    {
         run.change_all(&[run.syntax()?.control("STOP", "SQL_THREAD", name)]).await?
     } else {
         let Some(facts) = relay_log::apply(run, name, Exactness::Required).await? else {
@@ -101,7 +105,7 @@ async fn match_replica(run: &mut StepRun<'_>, request: &Follow, before: &Channel
         on_old_source == Some(&found.executed_position) && (has_all || !request.new_channel_by_gtid);
     match junction.on(&request.options.source).filter(|_| is_at_junction) {
         Some(at) => Ok(Ok(at.clone())),
-        None => pseudo_gtid::match_on(run, &facts, &request.options.source).await,
+        None => pseudo_gtid::match_on(run, &facts, (&request.options.source, &request.junction)).await,
     }
 }
 
@@ -112,7 +116,7 @@ async fn match_former_primary(
 ) -> Result<Match, StepEnd> {
     let facts = point::make_read_only(run, facts).await?;
     let Some(own) = request.junction.on(&run.target().address) else {
-        return Ok(Err("it has no replication channel".into()));
+        return Ok(Err("its position at the time of the promotion is not known".into()));
     };
     if !pseudo_gtid::ends_at(run, own).await? {
         return Ok(Err(format!(
@@ -122,7 +126,7 @@ async fn match_former_primary(
     }
     match request.junction.on(&request.options.source) {
         Some(at) => Ok(Ok(at.clone())),
-        None => pseudo_gtid::match_on(run, &facts, &request.options.source).await,
+        None => pseudo_gtid::match_on(run, &facts, (&request.options.source, &request.junction)).await,
     }
 }
 

@@ -23,7 +23,7 @@ const NO_SUCH_CHANNEL: u16 = 3074;
 const NO_CONNECTION: [u16; 2] = [1617, 1200];
 
 /// Builds replication statements for one flavor and version. Every statement names its channel.
-pub(super) struct ReplicationSyntax {
+pub(in crate::executor) struct ReplicationSyntax {
     flavor: Flavor,
     /// `REPLICA` since MySQL 8.0.22, otherwise `SLAVE`. MySQL 8.4 removed `START SLAVE` and the related
     /// statements.
@@ -31,7 +31,7 @@ pub(super) struct ReplicationSyntax {
 }
 
 impl ReplicationSyntax {
-    pub(super) fn new(flavor: Flavor, version: &Version) -> Self {
+    pub(in crate::executor) fn new(flavor: Flavor, version: &Version) -> Self {
         let new = flavor == Flavor::MySql && version.at_least((8, 0, 22));
         Self { flavor, noun: if new { "REPLICA" } else { "SLAVE" } }
     }
@@ -46,7 +46,7 @@ impl ReplicationSyntax {
     }
 
     /// Returns the statement that shows the channel's status.
-    pub(super) fn status(&self, channel: &str) -> String {
+    pub(in crate::executor) fn status(&self, channel: &str) -> String {
         let (noun, name) = (self.noun, literal(channel));
         match self.flavor {
             Flavor::MySql => format!("SHOW {noun} STATUS FOR CHANNEL {name}"),

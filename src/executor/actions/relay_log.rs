@@ -3,7 +3,7 @@
 //! Without GTIDs, only the relay log itself shows whether its rest is still to be applied, or is a transaction that
 //! the source sent only in part. No replica acknowledges such a transaction, so it is discarded.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, ops::ControlFlow, time::Duration};
 
 use super::{
     applier, apply,
@@ -15,14 +15,14 @@ use crate::{
         plan::applied::{is_applied, start_would_lose},
         step::{
             CoordinatePair, Coordinates, StepEnd, StepReport,
-            position::{next_binlog_name, order},
+            position::{next_binlog_name, order, received},
         },
     },
-    executor::batch::StepRun,
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        server::Flavor,
+    executor::{
+        batch::StepRun,
+        binlog::{LogError, LogKind, listing, reader::Reader},
     },
+    model::facts::{Channel, Receiver, ServerFacts},
     session::literal,
 };
 
@@ -31,7 +31,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const POLLS_BEFORE_READING: u32 = 5;
 /// Time reserved before the deadline for the last response, so that the session survives.
 const RESERVE: Duration = Duration::from_millis(100);
-const EVENTS_PER_PAGE: usize = 2_000;
 
 /// What the relay log holds beyond the applied position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +93,7 @@ pub(super) async fn receive(
 ) -> Result<(), StepEnd> {
     if let Some(until) = until {
         let mut facts = run.facts().await?;
-        while order(&existing(run, &facts, name)?.read_position) < order(until) {
+        while order(received(&existing(run, &facts, name)?)) < order(until) {
             if existing(run, &facts, name)?.receiver != Receiver::Running {
                 return Err(StepEnd::Refused {
                     why: format!(
@@ -150,6 +149,10 @@ pub(super) async fn apply(
                         }
                         run.note("a non-transactional table keeps a part of a transaction, and may differ on other servers");
                     }
+                    run.note("discarded a transaction that it had received only in part");
+                    return discard_rest(run, &found, facts).await.map(Some);
+                }
+                Rest::NoTransaction if !found.by_gtid && *received(&found) != found.read_position => {
                     return discard_rest(run, &found, facts).await.map(Some);
                 }
                 _ => {}
@@ -200,47 +203,47 @@ async fn read_rest(
         (applied == found.executed_position).then_some(start)
     });
     let Some((mut file, mut from)) = start else { return Ok(Rest::Complete) };
-    let (mut rest, mut last_end, mut repeated) = (Rest::NoTransaction, 0, 0);
-    loop {
-        let (name, range) =
-            (literal(&found.name), format!("IN {} FROM {from} LIMIT {EVENTS_PER_PAGE}", literal(&file)));
-        let sql = match run.flavor() {
-            Flavor::MySql => format!("SHOW RELAYLOG EVENTS {range} FOR CHANNEL {name}"),
-            Flavor::MariaDb => format!("SHOW RELAYLOG {name} EVENTS {range}"),
-        };
-        let (_, sets) = run.change_and_query_all(&[], &[&sql]).await.map_err(|failure| run.fail(failure))?;
-        let Some(set) = sets.first() else {
-            // The file does not exist, or cannot be read. MariaDB 11.4 reports no end inside a transaction.
-            let is_at_end = from == 4 && (last_end == 0 || last_end == found.read_position.1 % (1 << 32));
-            return Ok(if is_at_end { rest } else { Rest::Complete });
-        };
-        for row in set.rows().skip(repeated) {
-            let kind = row.get("event_type").unwrap_or_default();
-            let info = row.get("info").unwrap_or_default();
-            rest = rest.after(kind, info);
-            let table = info
-                .split_once('(')
-                .filter(|_| kind == "Table_map")
-                .and_then(|(_, name)| name.strip_suffix(')'));
-            tables.extend(table.map(str::to_owned));
-            let (Some(position), false) = (row.number("pos"), rest == Rest::Complete) else {
-                return Ok(Rest::Complete);
-            };
-            from = position;
+    let unreadable = |error| run.refuse(format!("its relay log cannot be read: {error}"));
+    let mut reader =
+        Reader::open(&run.options, &run.target().address, run.until).await.map_err(unreadable)?;
+    let (kind, mut rest, mut last_end) = (LogKind::Relay(found.name.clone()), Rest::NoTransaction, 0);
+    let rest = loop {
+        let mut is_empty = true;
+        let read = listing::read_file(&mut reader, &kind, (&file, from), &mut |event| {
+            (rest, is_empty) = (rest.after(event.kind, event.info), false);
+            let table = event.info.split_once('(').filter(|_| event.kind == "Table_map");
+            tables.extend(table.and_then(|(_, name)| name.strip_suffix(')')).map(str::to_owned));
             // Only the events of a transaction have positions in the source's binlog.
-            if Rest::NoTransaction.after(kind, "") != Rest::NoTransaction {
-                last_end = row.number("end_log_pos").unwrap_or(u64::MAX);
+            if Rest::NoTransaction.after(event.kind, "") != Rest::NoTransaction {
+                last_end = event.end.unwrap_or(0);
             }
+            if rest == Rest::Complete { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })
+        .await;
+        match (read, next_binlog_name(&file)) {
+            (Ok(ControlFlow::Continue(())), Some(next)) => (file, from) = (next, 4),
+            (Ok(_), _) => break Rest::Complete,
+            // The file does not exist, or cannot be read. MariaDB 11.4 reports no end inside a transaction.
+            (Err(LogError::Permanent(_)), _) => {
+                let has_all = last_end == 0 || last_end == found.read_position.1 % (1 << 32);
+                break if is_empty && from == 4 && has_all { rest } else { Rest::Complete };
+            }
+            (Err(error), _) => return Err(unreadable(error)),
         }
-        repeated = usize::from(set.rows().count() == EVENTS_PER_PAGE);
-        if repeated == 0 {
-            let Some(next) = next_binlog_name(&file) else { return Ok(Rest::Complete) };
-            (file, from) = (next, 4);
-        }
-    }
+    };
+    reader.close().await;
+    Ok(rest)
 }
 
-/// Rolls the incomplete transaction back, and lets the channel ask for it again if its source ever returns.
+/// Returns whether the relay log has a complete transaction that the channel has not applied.
+pub(super) async fn has_complete_transaction(
+    run: &mut StepRun<'_>,
+    found: &Channel,
+) -> Result<bool, StepEnd> {
+    Ok(read_rest(run, found, &mut BTreeSet::new()).await? == Rest::Complete)
+}
+
+/// Rolls an incomplete transaction back, and lets the channel continue at its executed position if its source ever returns.
 async fn discard_rest(
     run: &mut StepRun<'_>,
     found: &Channel,
@@ -254,7 +257,6 @@ async fn discard_rest(
     }
     let ((file, position), prefix) = (&found.executed_position, change::option_prefix(&profile));
     let parts = [format!("{prefix}_LOG_FILE={}", literal(file)), format!("{prefix}_LOG_POS={position}")];
-    run.note("discarded a transaction that it had received only in part");
     run.change_all(&[
         change::statement(&profile, name, &parts),
         run.syntax()?.control("START", "SQL_THREAD", name),

@@ -10,23 +10,13 @@ use crate::{
     },
     session::{
         binlog_dump::EventPiece,
-        binlog_reader::{GTID, MARIADB_GTID, ROTATE, TAGGED_GTID, event_gtid, number, tagged_gtid},
+        binlog_event::*,
+        binlog_reader::{event_gtid, tagged_gtid},
     },
 };
 
 /// The first bytes of every binlog file.
 const MAGIC: &[u8] = b"\xfebin";
-const EVENT_HEADER: usize = 19;
-
-/// Binlog event type codes.
-const STOP: u8 = 3;
-const FORMAT_DESCRIPTION: u8 = 15;
-const INCIDENT: u8 = 26;
-const ANONYMOUS_GTID: u8 = 34;
-const PREVIOUS_GTIDS: u8 = 35;
-const BINLOG_CHECKPOINT: u8 = 161;
-const GTID_LIST: u8 = 163;
-const START_ENCRYPTION: u8 = 164;
 
 /// The state of an export between two events.
 pub(super) struct EventFilter {

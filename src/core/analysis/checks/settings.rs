@@ -152,13 +152,6 @@ pub(super) fn logging(server: &ServerView<'_>) -> Issues {
         ));
     }
     if server.policy.failover_by_position && server.channel.is_some_and(|channel| !channel.by_gtid) {
-        let unmarked = ("Quorate writes no Pseudo-GTID markers", "quorate policy set binlog_marks_ms=5000");
-        let obstacle =
-            super::marker_obstacle(facts).map(|why| (why, "change that, or let it replicate by GTID"));
-        let obstacle = obstacle.or((server.policy.binlog_marks_ms == 0).then_some(unmarked));
-        found.extend(obstacle.map(|(why, fix)| {
-            (format!("a failover leaves it stopped if it is behind, because {why}"), fix.to_owned())
-        }));
         let has_system_users =
             |access: &&Access| access.flavor == Flavor::MySql && access.version.at_least((8, 0, 16));
         if let Some(access) = server.access.filter(has_system_users)

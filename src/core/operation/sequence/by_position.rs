@@ -3,8 +3,8 @@
 //!
 //! A move by one level uses a *reference replica*, which reports its position in its source's binlogs and in
 //! its own at the same moment. That is the new source if it is a sibling, or the old source if it replicates
-//! from the new one. The moved replica then applies up to exactly that event. Any other move counts
-//! transactions after a Pseudo-GTID marker.
+//! from the new one. The moved replica then applies up to exactly that event. Any other move is
+//! matched by a Pseudo-GTID marker (`plan::binlog_match`).
 
 use std::mem;
 
@@ -41,13 +41,11 @@ struct ReferenceReplica {
     source: Target,
 }
 
-/// The method for finding the coordinates on the new source.
+/// The reference replica that is asked, and the coordinates at which the moved replica has stopped.
 #[derive(Clone)]
-enum Search {
-    /// Ask a reference replica. The moved replica has stopped at these coordinates.
-    ByReference(ReferenceReplica, Coordinates),
-    /// Search for a Pseudo-GTID marker. The moved replica has stopped this many transactions after it.
-    ByMarker(String, u64),
+struct Search {
+    reference: ReferenceReplica,
+    stopped_at: Coordinates,
 }
 
 /// The action that was requested last.
@@ -58,7 +56,6 @@ enum Phase {
     NewSourceRead(Target),
     OldSourceRead(Target),
     Stopped(Option<ReferenceReplica>),
-    OwnMarkerRead,
     Waited(Search),
     Searched(Search),
     /// The replica applied up to the event that has these coordinates in the new source's binlogs.
@@ -101,7 +98,7 @@ impl PositionMove {
         last: ActionResult,
         context: &SequenceContext<'_>,
     ) -> Result<(Phase, NextAction), String> {
-        let MoveSpec { server, channel, source, .. } = &self.spec;
+        let MoveSpec { channel, source, .. } = &self.spec;
         Ok(match phase {
             Phase::AlreadyMoved => self.resume(None),
             Phase::Start => match &self.old_source {
@@ -119,19 +116,11 @@ impl PositionMove {
                 let reading = facts(last)?;
                 let found =
                     reading.channel(channel).ok_or("the server did not report its replication position")?;
-                self.search(Search::ByReference(guide, found.executed_position.clone()))
+                self.search(Search { reference: guide, stopped_at: found.executed_position.clone() })
             }
-            Phase::Stopped(None) => last.map(|_| (Phase::OwnMarkerRead, find_marker(server, None)))?,
-            Phase::OwnMarkerRead => {
-                let marker = last?.place.ok_or(
-                    "its binlogs do not end with a Pseudo-GTID marker followed only by writes from \
-                     the same server. Wait for the next marker (policy binlog_marks_ms), or switch it \
-                     to GTID",
-                )?;
-                self.search(Search::ByMarker(marker.mark, marker.behind))
-            }
+            Phase::Stopped(None) => last.map(|_| self.point_by_marker(context))?,
             Phase::Waited(search) => self.search(search),
-            Phase::Searched(search) => match self.on_search_result(&search, last, context)? {
+            Phase::Searched(search) => match self.on_search_result(&search, last)? {
                 Some(next) => next,
                 None if context.ms < self.spec.until_ms => {
                     (Phase::Waited(search), NextAction::Pause(POLL_INTERVAL_MS))
@@ -181,15 +170,9 @@ impl PositionMove {
     }
 
     fn search(&self, search: Search) -> (Phase, NextAction) {
-        let action = match &search {
-            Search::ByMarker(marker, offset) => {
-                find_marker(&self.spec.source, Some((marker.clone(), *offset)))
-            }
-            Search::ByReference(guide, _) => {
-                let read_position = ServerCommand::Stand { channel: guide.channel.clone() };
-                NextAction::run(&guide.server, Action::Tend(read_position), POINT_TIMEOUT_MS)
-            }
-        };
+        let ReferenceReplica { server, channel, .. } = &search.reference;
+        let read_position = ServerCommand::Stand { channel: channel.clone() };
+        let action = NextAction::run(server, Action::Tend(read_position), POINT_TIMEOUT_MS);
         (Phase::Searched(search), action)
     }
 
@@ -199,12 +182,8 @@ impl PositionMove {
         &self,
         search: &Search,
         last: ActionResult,
-        context: &SequenceContext<'_>,
     ) -> Result<Option<(Phase, NextAction)>, String> {
-        let report = last?;
-        let Search::ByReference(reference, stopped_at) = search else {
-            return Ok(report.place.map(|_| self.point_by_marker(context)));
-        };
+        let (report, Search { reference, stopped_at }) = (last?, search);
         // If the reference replica was moved meanwhile, its coordinates refer to another server's binlogs.
         let is_valid = report
             .facts
@@ -233,10 +212,6 @@ impl PositionMove {
         let point = ServerCommand::PointAt { channel: self.spec.channel.clone(), options, file, position };
         (Phase::Pointed, NextAction::run(&self.spec.server, Action::Tend(point), POINT_TIMEOUT_MS))
     }
-}
-
-fn find_marker(server: &Target, behind: Option<(String, u64)>) -> NextAction {
-    NextAction::run(server, Action::Tend(ServerCommand::FindPlace { behind }), CATCH_UP_MS)
 }
 
 /// Returns `server` as a reference replica if it replicates from `source` by position. With GTID it may have

@@ -4,7 +4,7 @@ use super::{rejoin::Rejoin, *};
 use crate::{
     replicated::{Job, JobKind, Recovery, recovery::Waiver},
     samples::{self, id},
-    step::{CoordinatePair, MarkerPosition, ServerCommand},
+    step::{CoordinatePair, ServerCommand},
     structure::{
         CanaryCheck,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
@@ -139,15 +139,8 @@ fn by_position(n: u32, action: &Action) -> ActionResult {
         (channel.by_gtid, channel.executed_position) = (false, at(source, 500));
     }
     let mut report = reports(reading)?;
-    match action {
-        Action::Tend(ServerCommand::Stand { .. }) => {
-            report.stand = Some(CoordinatePair { applied: at(source, 700), written: at(n, 900) })
-        }
-        Action::Tend(ServerCommand::FindPlace { .. }) => {
-            report.place =
-                Some(MarkerPosition { mark: "m".into(), behind: 1, file: at(n, 0).0, position: 333 });
-        }
-        _ => {}
+    if let Action::Tend(ServerCommand::Stand { .. }) = action {
+        report.stand = Some(CoordinatePair { applied: at(source, 700), written: at(n, 900) });
     }
     Ok(report)
 }

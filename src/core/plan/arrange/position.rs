@@ -3,7 +3,7 @@
 //! markers (see `operation::sequence::by_position`).
 
 use super::{move_order::MoveOrder, topology::TopologyEntry};
-use quorate_model::{facts::ServerFacts, server::ServerId};
+use quorate_model::server::ServerId;
 
 /// Returns the server whose coordinates translate the replica's position: the new source if it is the
 /// replica's sibling, or the old source if it replicates from the new one.
@@ -29,24 +29,18 @@ pub fn obstacle<'a>(
     order: &MoveOrder<'a>,
     replica: &TopologyEntry<'a>,
     source: &TopologyEntry<'a>,
-    facts: &ServerFacts,
 ) -> Option<String> {
     if source.member.is_binlog_server() {
         let why = "it replicates by file and position, and a binlog server supports only GTID; switch it \
              to GTID first (CHANGE MASTER TO MASTER_USE_GTID=slave_pos)";
         return Some(why.to_owned());
     }
-    let logs_replicated = facts.log_bin && facts.log_replica_updates;
-    if order.topology.marked && logs_replicated || reference_server(order, replica, source).is_some() {
+    if order.topology.marked || reference_server(order, replica, source).is_some() {
         return None;
     }
-    let advice = match logs_replicated {
-        true => "enable Pseudo-GTID (`quorate policy set binlog_marks_ms=5000`)",
-        false => "enable log_replica_updates on it and Pseudo-GTID in the policy (binlog_marks_ms)",
-    };
-    Some(format!(
-        "it replicates by file and position, so it can only move one level up or below a sibling. \
+    let why = "it replicates by file and position, so it can only move one level up or below a sibling. \
          That also requires that it has no delay, and that the server it passes uses file and \
-         position too. Move it step by step, switch it to GTID, or {advice}"
-    ))
+         position too. Move it step by step, switch it to GTID, or enable Pseudo-GTID (`quorate \
+         policy set binlog_marks_ms=5000`)";
+    Some(why.to_owned())
 }

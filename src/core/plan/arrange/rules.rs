@@ -185,7 +185,7 @@ fn replica_obstacle<'a>(
         (0, _) => None,
         (1, None) => Some("its source is not a member of this cluster".into()),
         (1, Some(_)) if replica.cluster_channel().is_some_and(|channel| !channel.by_gtid) => {
-            position::obstacle(order, replica, source, facts)
+            position::obstacle(order, replica, source)
         }
         (1, Some(_)) => None,
         (many, _) => Some(format!("it has {many} sources; Quorate does not change multi-source replicas")),

@@ -1,5 +1,7 @@
 //! Tests the grants and logins that a failover needs on each watched server, at first and then at every
 //! inventory interval, or less often in a large fleet. A failed inspection leaves the previous result in place.
+//!
+//! Where Pseudo-GTID is used, it also takes the binlog checkpoints from which a failover starts its searches.
 
 use std::{
     sync::{
@@ -30,6 +32,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval after an inspection that failed or found a missing grant or a refused account, unless the inventory interval is
 /// shorter.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between binlog checkpoints, and between the checks whether a server needs them.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
+const CHECKPOINT_POLICY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An inspection costs as much as a minute of probes. So the intervals grow by one step for each this many
 /// servers, up to the maximum factor.
@@ -81,6 +86,29 @@ async fn inspect(
     }
 }
 
+/// Takes checkpoints on one server, and requests an inspection whenever markers appear on it or vanish.
+async fn take_checkpoints(
+    executor: Arc<Executor>,
+    inspections: Arc<Inspections>,
+    target: ProbeTarget,
+    inspect: Arc<Notify>,
+) {
+    loop {
+        let is_wanted = target.server.as_ref().is_some_and(|server| executor.wants_checkpoints(server));
+        if !is_wanted || !FileUsage::now().has_room_for_failover() {
+            executor.forget_checkpoints(&target.address);
+            inspections.wait(CHECKPOINT_POLICY_INTERVAL).await;
+            continue;
+        }
+        let Ok(permit) = inspections.permits.acquire().await else { return };
+        if Box::pin(executor.take_checkpoint(&target.address, TIMEOUT)).await {
+            inspect.notify_one();
+        }
+        drop(permit);
+        inspections.wait(CHECKPOINT_INTERVAL).await;
+    }
+}
+
 /// Inspects one server until it is dropped.
 pub struct Inspector {
     interval: watch::Sender<Duration>,
@@ -106,6 +134,8 @@ impl Inspector {
         let (interval, mut interval_updates) = watch::channel(interval);
         let trigger = Arc::new(Notify::new());
         let triggered = trigger.clone();
+        let checkpoints =
+            take_checkpoints(executor.clone(), inspections.clone(), target.clone(), trigger.clone());
         let work = async move {
             let (mut is_requested, mut timed_out, mut is_first) = (false, false, true);
             loop {
@@ -144,7 +174,11 @@ impl Inspector {
                 };
             }
         };
-        Self { interval, trigger, task: tokio::spawn(work).abort_handle() }
+        Self {
+            interval,
+            trigger,
+            task: tokio::spawn(futures::future::join(work, checkpoints)).abort_handle(),
+        }
     }
 
     /// Inspects now.
