@@ -308,6 +308,10 @@ pub const MUTANTS: &[MutantEntry] = &[
     ),
     entry("pause-taken-for-death", &[Detector::Sim]),
     entry(
+        "binlogs-of-two-servers-compared",
+        &[core("plan::choose::by_position::tests::only_positions_in_the_binlogs_of_one_server_are_compared")],
+    ),
+    entry(
         "transactions-only-counted",
         &[core("plan::binlog_match::tests::a_position_needs_the_same_transactions_in_the_same_order")],
     ),

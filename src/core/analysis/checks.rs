@@ -126,17 +126,6 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Returns why Pseudo-GTID markers cannot show where a replica stands: its binlogs differ from its source's.
-#[doc(hidden)]
-pub fn marker_obstacle(facts: &quorate_model::facts::ServerFacts) -> Option<&'static str> {
-    match &facts.channels[..] {
-        [_, _, ..] => Some("it has several sources"),
-        [channel] if channel.filtered => Some("it has replication filters"),
-        [_] if !facts.log_replica_updates => Some("its log_replica_updates is off"),
-        _ => (!facts.log_bin).then_some("it writes no binlog"),
-    }
-}
-
 /// Pairs of a description and its fix.
 type Issues = Vec<(String, String)>;
 

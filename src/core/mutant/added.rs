@@ -37,6 +37,8 @@ table! {
         "the successor of a primary that an operator has made read-only becomes writable";
     PauseTakenForDeath "pause-taken-for-death" "P12" ["core/replicated/extension.rs"]
         "a primary without semi-sync is replaced after as short a silence as a protected one";
+    BinlogsOfTwoServersCompared "binlogs-of-two-servers-compared" "P6" ["core/plan/choose/by_position.rs"]
+        "a position in an intermediate source's binlogs is compared with one in the primary's";
     TransactionsOnlyCounted "transactions-only-counted" "P15" ["core/plan/binlog_match.rs"]
         "a replica is matched by the number of transactions after a marker, whichever they are";
     DonorsOwnWritesCopied "donors-own-writes-copied" "P15" ["core/plan/binlog_match.rs"]

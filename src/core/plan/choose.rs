@@ -137,6 +137,8 @@ struct Candidate<'a> {
     purged_errant: Option<GtidSet>,
     /// The transactions that the candidate would fetch from another replica before its promotion.
     catch_up: Option<CatchUp>,
+    /// The replica from which the candidate would first replicate, if the recovery works by position.
+    donor_by_position: Option<ServerId>,
     /// One reason for each replica that has more transactions but cannot serve as a donor.
     unusable_donors: Vec<String>,
 }
@@ -229,15 +231,12 @@ pub(crate) fn decide_after(
     }
     let resumed = resumed::as_replicas(state, cluster, recovery, inputs);
     let (cluster, inputs) = (&*resumed.cluster, &*resumed.inputs);
+    let positions = Positions::read(state, cluster, recovery, inputs);
     let inputs = &*second_tier::as_replicas(cluster, recovery, inputs);
-    let positions =
-        Some(Positions { state, cluster, recovery, inputs }).filter(|positions| positions.apply());
-    let without_gtids = positions.map(Positions::inputs_without_gtids);
-    let inputs = without_gtids.as_ref().unwrap_or(inputs);
     let mut considered = resumed.set_aside.clone();
     let mut candidates = Vec::new();
     for member in cluster.members.values().filter(|m| m.server != recovery.old_primary.server) {
-        match eligible(state, cluster, recovery, member, inputs) {
+        match eligible(state, cluster, recovery, member, inputs, positions.is_some()) {
             Ok(candidate) => candidates.push(candidate),
             Err(why) => considered.push(not_chosen(member, why.to_string())),
         }
@@ -257,7 +256,7 @@ pub(crate) fn decide_after(
             false
         }
     });
-    if let Some(positions) = positions {
+    if let Some(positions) = &positions {
         positions.keep_furthest(&mut candidates, &mut considered);
     }
     if !is_injected(Mutant::ErrantServerPromoted) {
@@ -269,7 +268,18 @@ pub(crate) fn decide_after(
             || candidates.iter().any(|c| c.member.server == member.server)
             || AddedMutant::UnacknowledgedCommitRequired.is_injected()
     });
-    catch_up::assign(state, cluster, recovery, (inputs, setbacks), &held, &mut candidates);
+    loss::check_semi_sync(cluster, recovery, inputs, &required, &resumed.complete)?;
+    let empty = GtidSet::empty(cluster.flavor);
+    let (compared, held, required) = match &positions {
+        Some(positions) => {
+            positions.assign_donors(cluster, (inputs, setbacks), &mut candidates);
+            (&Positions::without_gtids(inputs, &empty, &mut candidates), &empty, &empty)
+        }
+        None => {
+            catch_up::assign(state, cluster, recovery, (inputs, setbacks), &held, &mut candidates);
+            (inputs, &held, &required)
+        }
+    };
     for candidate in candidates.iter_mut().filter(|c| c.catch_up.is_some()) {
         if resumed::mixes_histories(state, cluster, recovery, &candidate.will_hold()) {
             candidate.catch_up = None;
@@ -280,9 +290,8 @@ pub(crate) fn decide_after(
     if !(is_resumed && recovery.kind == RecoveryKind::Switchover) {
         last_resort::remove_unneeded(recovery, &mut candidates, &mut considered);
     }
-    loss::check_semi_sync(cluster, recovery, inputs, &required, &resumed.complete)?;
-    let best = best(state, recovery, &mut candidates, (&held, &required), &mut considered)?;
-    let mut known = known_transactions(union(cluster, recovery, inputs, |_| true), inputs);
+    let best = best(state, recovery, &mut candidates, (held, required), &mut considered)?;
+    let mut known = known_transactions(union(cluster, recovery, compared, |_| true), compared);
     let mut catch_ups = recovery.decision.as_ref().map(|d| d.special.catch_ups.clone()).unwrap_or_default();
     // A donor that has died since then is no longer among the inputs.
     catch_ups.iter().for_each(|earlier| known.merge(&earlier.missing));
@@ -347,7 +356,7 @@ pub(crate) fn decide_after(
         Some(positions) => positions.complete(best, &mut decision)?,
         None => ackers::assign(state, cluster, recovery, (inputs, setbacks), (best, &others), &mut decision)?,
     }
-    postconditions::check(state, cluster, recovery, inputs, best, &decision);
+    postconditions::check(state, cluster, recovery, compared, best, &decision);
     Ok(decision)
 }
 

@@ -12,13 +12,13 @@
 
 use super::{Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS};
 use crate::{
-    plan::choose::by_position::may_lose,
+    plan::choose::{by_position::may_lose, second_tier},
     replicated::{
         Change,
         recovery::{ByPosition, Decision},
     },
     step::{Action, CoordinatePair, Coordinates, StepEnd, StepReport, position::order},
-    structure::{MemberState, Target},
+    structure::{Member, MemberState, Target},
 };
 use quorate_model::{
     facts::{ServerFacts, is_same_start},
@@ -104,7 +104,7 @@ impl PromotionMachine {
 
     fn continue_search(&mut self, report: StepReport, context: &Context<'_>) -> Result<Effect, String> {
         let (old, mut decision) = (self.recovery.old_primary.clone(), self.current_decision());
-        let mut found = self.by_position().cloned().unwrap_or_default();
+        let (mut found, origin) = (self.by_position().cloned().unwrap_or_default(), self.origin(context));
         let reading = report.stand.zip(report.facts).ok_or("a server did not report its binlog coordinates");
         self.drain.search = match (&self.drain.search, found.donor.clone(), report.unmatched) {
             (Search::Start, None, _) => {
@@ -124,7 +124,7 @@ impl PromotionMachine {
             (Search::Start, Some(donor), _) => {
                 let (CoordinatePair { applied, written }, facts) = reading?;
                 self.check_not_restarted(&donor.target, &facts)?;
-                found.junction.coordinates = vec![(old.clone(), applied), (donor.target, written)];
+                found.junction.coordinates = vec![(origin, applied), (donor.target, written)];
                 found.junction.written = Some(facts.executed.written_by(&old.identity));
                 Search::FollowDonor
             }
@@ -145,7 +145,7 @@ impl PromotionMachine {
             (_, donor, _) => {
                 let (CoordinatePair { applied, written }, facts) = reading?;
                 self.check_not_restarted(&decision.candidate, &facts)?;
-                found.junction.set(donor.as_ref().map_or(&old, |donor| &donor.target), applied);
+                found.junction.set(donor.as_ref().map_or(&origin, |donor| &donor.target), applied);
                 found.junction.set(&decision.candidate, written);
                 found.junction.written = Some(facts.executed.written_by(&old.identity));
                 decision.lost = self.check_loss(&mut found, &facts.executed, context)?;
@@ -157,6 +157,18 @@ impl PromotionMachine {
         decision.special.by_position = Some(found.clone());
         self.decision = Some(decision);
         Ok(Effect::Propose(Change::RecordJunction { recovery: self.recovery.id, found, must_hold, lost }))
+    }
+
+    /// Returns the server in whose binlogs the candidate and its donor have their positions.
+    fn origin(&self, context: &Context<'_>) -> Target {
+        let source = context.state.clusters.get(&self.recovery.cluster).and_then(|cluster| {
+            second_tier::source(
+                cluster,
+                &self.recovery,
+                cluster.members.get(&self.current_decision().candidate.server)?,
+            )
+        });
+        source.map_or_else(|| self.recovery.old_primary.clone(), Member::target)
     }
 
     /// A restart may delete the relay log for which the server was chosen.
@@ -181,11 +193,12 @@ impl PromotionMachine {
         // Under semi-sync, no client saw what only the old primary or a replica that is no acker has.
         let mut is_confirmed =
             !lost.is_empty() && (self.recovery.semi_sync.is_none() || self.is_switchover());
+        let origin = self.origin(context);
         for (server, facts) in &self.inputs.facts {
             let member = cluster.and_then(|cluster| cluster.members.get(server));
             let has_applied_more = facts.channels.iter().any(|channel| {
                 let source =
-                    found.junction.source_of(channel).filter(|(source, _)| source.server == old.server);
+                    found.junction.source_of(channel).filter(|(source, _)| source.server == origin.server);
                 source.is_some_and(|(_, at)| order(&channel.executed_position) > order(at))
             });
             let more = beyond(&facts.executed_or_received());

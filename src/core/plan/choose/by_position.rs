@@ -1,39 +1,68 @@
-//! The choice of a candidate by binlog file and position. Direct replicas of one primary report positions in the same
-//! binlogs, so they can be compared without GTIDs.
+//! Says how much each replica holds if the replicas use binlog file and position. Everything else that is known about a
+//! server counts as it does with GTIDs: the same functions decide whether it may be a candidate or a donor.
 //!
-//! Such a channel does not show which GTIDs its relay log holds. The ordinary rules therefore run on inputs without
-//! GTID sets, and the promotion completes the decision once the candidate has applied everything.
+//! Only positions in the binlogs of one server can be compared. That server is the *origin*: the old primary, or else
+//! an intermediate source that has died with it. A channel does not show which GTIDs its relay log holds, so the
+//! promotion completes the decision once the candidate has applied everything.
 
 #[cfg(test)]
 mod tests;
 
-use super::{Candidate, DecisionInputs, is_acker, left_alone, not_chosen, revoked};
+use std::cmp::Ordering;
+
+use super::{
+    Candidate, DecisionInputs, Setbacks, catch_up, is_acker, left_alone, not_chosen, revoked, second_tier,
+};
 use crate::{
-    analysis::checks::marker_obstacle,
-    mutant::{Mutant, is_injected},
-    plan::{compatibility, guard::Use},
+    mutant::{AddedMutant, Mutant, is_injected},
     refusal::{Considered, Refusal},
     replicated::{
         Decision, Recovery, RecoveryKind, State,
         recovery::{ByPosition, Waiver},
         state::READINESS_LEVEL,
     },
-    step::{Coordinates, position::order},
+    step::{
+        Coordinates,
+        position::{order, received},
+    },
     structure::{Cluster, Member, MemberState},
 };
 use quorate_model::{
-    facts::{Channel, Receiver, ServerFacts},
+    facts::{Channel, Receiver},
     gtid::GtidSet,
-    policy::{Policy, TooFewAckers},
+    policy::TooFewAckers,
+    server::ServerId,
 };
 
-/// The readings of one recovery, as positions in the old primary's binlogs.
+/// A position in the binlogs of one server. Positions in the binlogs of different servers have no order.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Position<'a> {
+    binlogs_of: &'a ServerId,
+    at: &'a Coordinates,
+}
+
+impl PartialOrd for Position<'_> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        (self.binlogs_of == other.binlogs_of).then(|| order(self.at).cmp(&order(other.at)))
+    }
+}
+
+/// A replica that was read, with the server that it replicates from.
 #[derive(Clone, Copy)]
+struct Replica<'a> {
+    member: &'a Member,
+    source: &'a Member,
+    channel: &'a Channel,
+}
+
+/// The readings of one recovery, as positions.
 pub(super) struct Positions<'a> {
-    pub state: &'a State,
-    pub cluster: &'a Cluster,
-    pub recovery: &'a Recovery,
-    pub inputs: &'a DecisionInputs,
+    state: &'a State,
+    recovery: &'a Recovery,
+    inputs: &'a DecisionInputs,
+    origin: &'a Member,
+    /// The replicas of the origin whose transactions count.
+    replicas: Vec<Replica<'a>>,
 }
 
 /// Returns whether a failover may go on without something that a replica has received.
@@ -42,110 +71,185 @@ pub(crate) fn may_lose(state: &State, recovery: &Recovery) -> bool {
         || recovery.semi_sync.is_none() && state.policy_of(&recovery.cluster).allow_known_loss
 }
 
-/// Returns why a failover could not match a replica that is behind the new primary.
-pub(crate) fn unmatchable(facts: &ServerFacts, policy: &Policy) -> Option<&'static str> {
-    let unmarked =
-        (policy.binlog_marks_ms == 0).then_some("Quorate writes no Pseudo-GTID markers (binlog_marks_ms)");
-    marker_obstacle(facts).or(unmarked).filter(|_| facts.channels.iter().any(|channel| !channel.by_gtid))
+/// Returns the member as a replica of the old primary, or of an intermediate source that was not read.
+fn as_replica<'a>(
+    cluster: &'a Cluster,
+    recovery: &Recovery,
+    inputs: &'a DecisionInputs,
+    member: &'a Member,
+) -> Option<Replica<'a>> {
+    let facts = inputs.facts.get(&member.server).filter(|_| !member.is_binlog_server())?;
+    let primary = cluster.members.get(&recovery.old_primary.server)?;
+    let intermediate = second_tier::source(cluster, recovery, member)
+        .filter(|source| !source.is_binlog_server() && !inputs.facts.contains_key(&source.server));
+    [Some(primary), intermediate].into_iter().flatten().find_map(|source| {
+        let channel = facts.channel_from(&source.identity, &source.address, &member.channel)?;
+        // Until it has connected, a channel still reports its previous source's identity.
+        let is_repointed =
+            cluster.member_at(&channel.source).is_some_and(|other| other.server != source.server);
+        let source = if AddedMutant::BinlogsOfTwoServersCompared.is_injected() { primary } else { source };
+        (!is_repointed).then_some(Replica { member, source, channel })
+    })
+}
+
+/// Returns the server whose replicas are compared. That is the old primary, unless it has no replica left, or GTIDs
+/// show that those of an intermediate source have more.
+fn origin<'a>(recovery: &Recovery, inputs: &DecisionInputs, replicas: &[Replica<'a>]) -> Option<&'a Member> {
+    let old = &recovery.old_primary;
+    let written =
+        |replica: &Replica<'_>| inputs.facts[&replica.member.server].executed.written_by(&old.identity);
+    let (direct, second_tier): (Vec<_>, Vec<_>) =
+        replicas.iter().partition(|replica| replica.source.server == old.server);
+    let is_behind = |direct: &Replica<'_>, other: &Replica<'_>| {
+        *received(direct.channel) == direct.channel.executed_position
+            && recovery.semi_sync.is_none()
+            && !written(direct).contains(&written(other))
+    };
+    let is_requested = |replica: &Replica<'_>| recovery.to.as_ref() == Some(&replica.member.server);
+    let none = GtidSet::empty(old.identity.flavor);
+    let best = second_tier
+        .iter()
+        .filter(|other| direct.iter().all(|direct| is_behind(direct, other)))
+        .max_by_key(|other| (is_requested(other), none.count_missing(&written(other))));
+    best.or(direct.first()).map(|replica| replica.source)
 }
 
 impl<'a> Positions<'a> {
-    /// Returns whether the recovery works by position. Without the policy, only a switchover does that GTIDs could
-    /// not carry out.
-    pub fn apply(self) -> bool {
-        let any = |by_gtid: bool| self.replicas().any(|(_, channel)| channel.by_gtid == by_gtid);
-        let is_wanted = self.state.policy_of(&self.cluster.id).failover_by_position
-            || self.recovery.kind == RecoveryKind::Switchover && !any(true);
-        is_wanted && self.state.feature_level >= READINESS_LEVEL && any(false)
+    /// Returns the positions if the recovery works by them. Without the policy, only a switchover does that GTIDs
+    /// could not carry out.
+    pub fn read(
+        state: &'a State,
+        cluster: &'a Cluster,
+        recovery: &'a Recovery,
+        inputs: &'a DecisionInputs,
+    ) -> Option<Self> {
+        let is_allowed = state.policy_of(&cluster.id).failover_by_position;
+        if !(is_allowed || recovery.kind == RecoveryKind::Switchover) || state.feature_level < READINESS_LEVEL
+        {
+            return None;
+        }
+        let counts = |member: &&Member| match member.state {
+            MemberState::Quarantined { .. } => false,
+            _ if is_acker(recovery, inputs, member) => true,
+            MemberState::Normal => {
+                left_alone::manual_state(state, recovery, inputs, &member.server).is_none()
+            }
+            MemberState::Changed { .. } | MemberState::Replaced => false,
+        };
+        let members = cluster.members.values().filter(counts);
+        let mut replicas: Vec<_> =
+            members.filter_map(|member| as_replica(cluster, recovery, inputs, member)).collect();
+        let origin = origin(recovery, inputs, &replicas)?;
+        replicas.retain(|replica| replica.source.server == origin.server);
+        let any = |by_gtid: bool| replicas.iter().any(|replica| replica.channel.by_gtid == by_gtid);
+        (any(false) && (is_allowed || !any(true))).then_some(Self {
+            state,
+            recovery,
+            inputs,
+            origin,
+            replicas,
+        })
     }
 
-    pub fn inputs_without_gtids(self) -> DecisionInputs {
-        let (mut inputs, empty) = (self.inputs.clone(), GtidSet::empty(self.cluster.flavor));
-        inputs.old_primary = Some(empty.clone());
-        inputs.marks.values_mut().for_each(|watermark| watermark.held = empty.clone());
+    /// Returns the inputs and the candidates without their GTID sets, which lack what is in the relay logs and so
+    /// must not rank the candidates.
+    pub fn without_gtids(
+        inputs: &DecisionInputs,
+        empty: &GtidSet,
+        candidates: &mut [Candidate<'_>],
+    ) -> DecisionInputs {
+        for candidate in candidates {
+            (candidate.reported, candidate.held, candidate.purged_errant) =
+                (empty.clone(), empty.clone(), None);
+        }
+        let mut inputs = DecisionInputs { old_primary: Some(empty.clone()), ..inputs.clone() };
         for facts in inputs.facts.values_mut() {
-            (facts.executed, facts.purged) = (empty.clone(), None);
+            facts.executed = empty.clone();
             facts.channels.iter_mut().for_each(|channel| channel.received = empty.clone());
         }
         inputs
     }
 
-    /// Returns a member's channel, if it was read and its source is the old primary.
-    fn channel(self, member: &Member) -> Option<&'a Channel> {
-        let old = &self.recovery.old_primary;
-        let found =
-            self.inputs.facts.get(&member.server)?.channel_from(&old.identity, &old.address, &member.channel);
-        found.filter(|found| {
-            self.cluster.member_at(&found.source).is_none_or(|source| source.server == old.server)
-        })
+    fn replica(&self, member: &Member) -> Option<&Replica<'a>> {
+        self.replicas.iter().find(|replica| replica.member.server == member.server)
     }
 
-    /// Returns the direct replicas whose transactions count.
-    fn replicas(self) -> impl Iterator<Item = (&'a Member, &'a Channel)> {
-        let counts = move |member: &&Member| {
-            let is_manual =
-                left_alone::manual_state(self.state, self.recovery, self.inputs, &member.server).is_some();
-            member.state == MemberState::Normal
-                && !member.is_binlog_server()
-                && (!is_manual || is_acker(self.recovery, self.inputs, member))
-        };
-        self.cluster
-            .members
-            .values()
-            .filter(counts)
-            .filter_map(move |member| Some((member, self.channel(member)?)))
-    }
-
-    /// Returns how far a channel gets. One that still receives, in a dry run or a switchover, gets as far as any.
-    fn reach(self, channel: &'a Channel) -> (usize, &'a Coordinates) {
+    /// Returns how far a replica gets. One that still receives, in a dry run or a switchover, gets as far as any.
+    fn reach(&self, replica: &Replica<'a>) -> Position<'a> {
+        let position =
+            |of: &Replica<'a>| Position { binlogs_of: &of.source.server, at: received(of.channel) };
         let receives =
-            channel.receiver != Receiver::Stopped || self.recovery.kind == RecoveryKind::Switchover;
-        let others = self.replicas().take_while(|_| receives).map(|(_, other)| order(&other.read_position));
-        others.fold(order(&channel.read_position), Ord::max)
+            replica.channel.receiver != Receiver::Stopped || self.recovery.kind == RecoveryKind::Switchover;
+        let others = self.replicas.iter().take_while(|_| receives).map(position);
+        others.fold(position(replica), |furthest, other| if other > furthest { other } else { furthest })
+    }
+
+    /// Returns the replicas that get further than `member`.
+    fn beyond(&self, member: &Member) -> impl Iterator<Item = &Replica<'a>> {
+        let own = self.replica(member).map(|replica| self.reach(replica));
+        self.replicas.iter().filter(move |other| own.is_some_and(|own| self.reach(other) > own))
     }
 
     /// Keeps the candidates that have received the most, and the one that the operator has named.
-    pub fn keep_furthest(self, candidates: &mut Vec<Candidate<'_>>, considered: &mut Vec<Considered>) {
-        let reach =
-            |candidate: &Candidate<'_>| self.channel(candidate.member).map(|channel| self.reach(channel));
-        let furthest = candidates.iter().filter_map(reach).max();
-        candidates.retain(|candidate| {
-            let is_named = self.recovery.to.as_ref() == Some(&candidate.member.server);
-            let why = match reach(candidate) {
-                None => "it has no position in the old primary's binlogs".to_owned(),
-                own if own == furthest || is_named || is_injected(Mutant::PositionsNotCompared) => {
+    pub fn keep_furthest(&self, candidates: &mut Vec<Candidate<'_>>, considered: &mut Vec<Considered>) {
+        let all: Vec<ServerId> = candidates.iter().map(|candidate| candidate.member.server.clone()).collect();
+        candidates.retain(|Candidate { member, .. }| {
+            let is_furthest = self.beyond(member).all(|other| !all.contains(&other.member.server));
+            let is_named = self.recovery.to.as_ref() == Some(&member.server);
+            let why = match self.replica(member).map(|replica| self.reach(replica).at) {
+                None => format!("it has no position in the binlogs of {}", self.origin.address),
+                Some(_) if is_furthest || is_named || is_injected(Mutant::PositionsNotCompared) => {
                     return true;
                 }
-                Some((_, (file, offset))) => format!("it has received less (up to {file}:{offset})"),
+                Some((file, offset)) => format!("it has received less (up to {file}:{offset})"),
             };
-            considered.push(not_chosen(candidate.member, why));
+            considered.push(not_chosen(member, why));
             false
         });
     }
 
+    /// Finds the donor of each candidate that another replica is ahead of.
+    pub fn assign_donors(
+        &self,
+        cluster: &Cluster,
+        (inputs, setbacks): (&DecisionInputs, &Setbacks),
+        candidates: &mut [Candidate<'_>],
+    ) {
+        let donors = catch_up::donors(self.state, cluster, self.recovery, (inputs, setbacks));
+        for candidate in candidates {
+            let mut best: Option<&Replica<'_>> = None;
+            for ahead in self.beyond(candidate.member) {
+                let Some(donor) = donors.iter().find(|donor| donor.member.server == ahead.member.server)
+                else {
+                    continue;
+                };
+                match donor.check_by_position(cluster, self.recovery, inputs, candidate) {
+                    Ok(()) if best.is_none_or(|best| self.reach(ahead) >= self.reach(best)) => {
+                        best = Some(ahead)
+                    }
+                    Ok(()) => {}
+                    Err(why) => candidate.unusable_donors.push(donor.refusal(&why)),
+                }
+            }
+            candidate.donor_by_position = best.map(|donor| donor.member.server.clone());
+        }
+    }
+
     /// Completes the decision: names the donor, refuses a loss, and says which replicas could not be matched.
-    pub fn complete(self, chosen: &Candidate<'_>, decision: &mut Decision) -> Result<(), Refusal> {
+    pub fn complete(&self, chosen: &Candidate<'_>, decision: &mut Decision) -> Result<(), Refusal> {
         let (state, recovery, candidate) = (self.state, self.recovery, chosen.member);
-        let own = self.channel(candidate).expect("candidates have a position");
-        let beyond =
-            |of: &'a Channel| self.replicas().filter(move |(_, other)| self.reach(other) > self.reach(of));
-        let can_donate = |(member, channel): &(&Member, &Channel)| {
-            let facts = &self.inputs.facts[&member.server];
-            marker_obstacle(facts).is_none()
-                && left_alone::may(state, self.cluster, recovery, (member, Some(facts)), Use::Donate).is_ok()
-                && compatibility::certain_failure(chosen.facts, facts).is_none()
-                && channel.delay_s == 0
-                && channel.applier_error.is_none()
-        };
-        let donor = beyond(own).filter(can_donate).max_by_key(|(_, channel)| self.reach(channel));
+        let mut members = self.replicas.iter().map(|replica| replica.member);
+        let donor = members.find(|member| chosen.donor_by_position.as_ref() == Some(&member.server));
         let ahead: Vec<&Member> =
-            beyond(donor.map_or(own, |(_, channel)| channel)).map(|(member, _)| member).collect();
+            self.beyond(donor.unwrap_or(candidate)).map(|replica| replica.member).collect();
         let matters =
             |member: &&&Member| recovery.semi_sync.is_none() || is_acker(recovery, self.inputs, member);
         if let Some(member) = ahead.iter().find(matters).filter(|_| !may_lose(state, recovery)) {
             let why = format!(
-                "{} has received more than {}, and cannot pass it on",
-                member.address, candidate.address
+                "{} has received more than {}, and cannot pass it on{}",
+                member.address,
+                candidate.address,
+                chosen.unusable_donors_text()
             );
             return Err(Refusal::PossibleDataLoss { why });
         }
@@ -155,47 +259,50 @@ impl<'a> Positions<'a> {
                 decision.siblings.iter().any(|sibling| sibling.target.server == considered.server);
             if considered.chosen {
                 considered.why = format!(
-                    "is the best candidate by binlog position, promotion rule {}{}",
+                    "is the best candidate by binlog position, promotion rule {}{}{}",
                     chosen.rule,
-                    chosen.warnings_text()
+                    chosen.warnings_text(),
+                    chosen.unusable_donors_text()
                 );
                 considered
                     .why
-                    .extend(donor.map(|(donor, _)| format!("; it first catches up from {}", donor.address)));
+                    .extend(donor.map(|donor| format!("; it first catches up from {}", donor.address)));
             } else if ahead.iter().any(|member| member.server == considered.server) {
                 considered.why += "; it has received more than the new primary will have";
-            } else if let Some(why) =
-                self.unmatchable(&self.cluster.members[&considered.server]).filter(|_| is_sibling)
-            {
+            } else if let Some(why) = self.unmatchable(&considered.server).filter(|_| is_sibling) {
                 considered.why += &format!("; it is left stopped if it is behind, because {why}");
             }
         }
         decision.special.by_position = Some(Box::new(ByPosition {
-            donor: donor.map(|(member, _)| revoked(member, recovery)),
-            by_gtid: own.by_gtid,
+            donor: donor.map(|member| revoked(member, recovery)),
+            by_gtid: chosen.channel.by_gtid,
             loses_received: !ahead.is_empty(),
             ..ByPosition::default()
         }));
         Ok(())
     }
 
-    fn unmatchable(self, member: &Member) -> Option<&'static str> {
-        let facts = self
-            .inputs
-            .facts
-            .get(&member.server)
-            .filter(|_| self.recovery.kind != RecoveryKind::Switchover)?;
-        unmatchable(facts, self.state.policy_of(&self.cluster.id))
+    /// Returns why a replica that is behind could certainly not be matched. Readiness knows more reasons.
+    fn unmatchable(&self, server: &ServerId) -> Option<&'static str> {
+        let facts =
+            self.inputs.facts.get(server).filter(|_| self.recovery.kind != RecoveryKind::Switchover)?;
+        let has_markers = self.state.policy_of(&self.recovery.cluster).binlog_marks_ms > 0;
+        match &facts.channels[..] {
+            channels if channels.iter().all(|channel| channel.by_gtid) => None,
+            [_] => (!has_markers).then_some("Quorate writes no Pseudo-GTID markers (binlog_marks_ms)"),
+            _ => Some("it has several sources"),
+        }
     }
 
     /// Returns the warning for a semi-sync cluster. Matching a replica can take long or fail, so the new primary does
     /// not wait for one.
-    fn without_semi_sync(self) -> Result<Option<String>, Refusal> {
+    fn without_semi_sync(&self) -> Result<Option<String>, Refusal> {
         if self.recovery.semi_sync.is_none() {
             return Ok(None);
         }
         let why = "a primary that is promoted by binlog position starts without semi-sync";
-        let is_forbidden = self.state.policy_of(&self.cluster.id).on_too_few_ackers == TooFewAckers::Refuse;
+        let is_forbidden =
+            self.state.policy_of(&self.recovery.cluster).on_too_few_ackers == TooFewAckers::Refuse;
         match is_forbidden && !self.recovery.waived.contains(&Waiver::Loss) {
             true => Err(Refusal::PossibleDataLoss {
                 why: format!("{why}, which policy (on_too_few_ackers) forbids"),

@@ -25,8 +25,8 @@ use quorate_model::{
 };
 
 /// A replica that was read after its receiver had stopped.
-struct Donor<'a> {
-    member: &'a Member,
+pub(super) struct Donor<'a> {
+    pub member: &'a Member,
     facts: &'a ServerFacts,
     channel: &'a Channel,
     /// The cluster's transactions that the donor has executed or received.
@@ -54,15 +54,7 @@ pub(super) fn assign(
     {
         return;
     }
-    let donors: Vec<Donor<'_>> = cluster
-        .members
-        .values()
-        .filter(|member| {
-            setbacks.drained.contains(&member.server)
-                || recovery.passed_over.iter().all(|passed| passed.server != member.server)
-        })
-        .filter_map(|member| donor(state, cluster, recovery, inputs, member))
-        .collect();
+    let donors = donors(state, cluster, recovery, (inputs, setbacks));
     // A server whose only drawback is errant transactions is better promoted, which gives every replica the
     // same data. As a donor it would be the only server with its errant rows.
     let only_errant: Vec<ServerId> = candidates
@@ -80,18 +72,13 @@ pub(super) fn assign(
         let is_requested = recovery.to.as_ref() == Some(server);
         let mut offers = Vec::new();
         for donor in donors.iter().filter(|donor| donor.member.server != *server) {
-            let may_have_diverged =
-                guard::shares_history(cluster, (server, Some(candidate.facts)), &donor.member.server)
-                    .is_err();
-            if may_have_diverged || !is_requested && only_errant.contains(&donor.member.server) {
+            if !is_requested && only_errant.contains(&donor.member.server) {
                 continue;
             }
-            match offer(recovery, inputs, donor, candidate) {
+            match offer(cluster, recovery, inputs, donor, candidate) {
                 Ok(Some(catch_up)) => offers.push((donor, catch_up)),
                 Ok(None) => {}
-                Err(why) => candidate
-                    .unusable_donors
-                    .push(format!("it cannot catch up from {}, {why}", donor.member.address)),
+                Err(why) => candidate.unusable_donors.push(donor.refusal(&why)),
             }
         }
         let best = offers.into_iter().min_by_key(|(donor, catch_up)| {
@@ -107,6 +94,21 @@ pub(super) fn assign(
         });
         candidate.catch_up = best.map(|(_, catch_up)| catch_up);
     }
+}
+
+/// Returns the replicas that may serve as donors.
+pub(super) fn donors<'a>(
+    state: &State,
+    cluster: &'a Cluster,
+    recovery: &Recovery,
+    (inputs, setbacks): (&'a DecisionInputs, &Setbacks),
+) -> Vec<Donor<'a>> {
+    let may_serve = |member: &&Member| {
+        setbacks.drained.contains(&member.server)
+            || recovery.passed_over.iter().all(|passed| passed.server != member.server)
+    };
+    let members = cluster.members.values().filter(may_serve);
+    members.filter_map(|member| donor(state, cluster, recovery, inputs, member)).collect()
 }
 
 /// Returns the donors of earlier attempts to replace this primary whose delay is still suspended. Such a
@@ -156,7 +158,7 @@ fn donor<'a>(
 
 /// Why a replica cannot pass on its transactions. It completes the sentence "it cannot catch up from DONOR, ...".
 #[derive(Debug, thiserror::Error)]
-enum UnusableDonor {
+pub(super) enum UnusableDonor {
     #[error("whose SQL thread stopped with error {0}")]
     ApplierFailed(u32),
     #[error("which would also send its errant transactions {0}")]
@@ -165,49 +167,45 @@ enum UnusableDonor {
     Purged(GtidSet),
     #[error("which already failed as a donor ({0})")]
     FailedBefore(String),
-    #[error("which does not write replicated transactions to its binlog with GTIDs")]
+    #[error("which does not write replicated transactions to its binlog")]
     NotLogging,
+    #[error("whose gtid_mode is not ON")]
+    WithoutGtids,
     #[error("whose replication or binlog filters leave changes out")]
     Filtered,
     #[error("because {0}")]
     Incompatible(Incompatibility),
+    #[error("whose GTIDs may stand for other transactions")]
+    Diverged,
+    #[error("which is delayed")]
+    Delayed,
 }
 
 /// Returns what `candidate` can fetch from `donor`, or `None` if the donor holds nothing more.
 fn offer(
+    cluster: &Cluster,
     recovery: &Recovery,
     inputs: &DecisionInputs,
     donor: &Donor<'_>,
     candidate: &Candidate<'_>,
 ) -> Result<Option<CatchUp>, UnusableDonor> {
     let Donor { member, facts, channel, .. } = donor;
-    // MariaDB sends only what comes after the candidate's position.
-    let not_yet_sent = |set: &GtidSet| {
-        let set = set.subtract(&candidate.held);
-        set.subtract(&set.at_or_before(
-            &candidate.reported.subtract(&candidate.reported.written_by(&candidate.facts.identity)),
-        ))
-    };
-    let mut missing = not_yet_sent(&donor.holds);
+    let mut missing = not_yet_sent(&donor.holds, candidate);
     missing = missing.subtract(&missing.written_by(&candidate.facts.identity));
     if missing.is_empty() {
         return Ok(None);
     }
-    check_can_serve(recovery, inputs, donor)?;
-    if let Some(why) = compatibility::certain_failure(candidate.facts, facts) {
-        return Err(UnusableDonor::Incompatible(why));
+    let skipped = donor.check(cluster, recovery, inputs, candidate)?;
+    if !facts.gtid_on {
+        return Err(UnusableDonor::WithoutGtids);
     }
     if let Some((number, _)) = channel.applier_error.as_ref().filter(|_| !channel.applier_running) {
         missing = missing.intersection(&facts.executed);
-        if not_yet_sent(&missing).is_empty() {
+        if not_yet_sent(&missing, candidate).is_empty() {
             return Err(UnusableDonor::ApplierFailed(*number));
         }
     }
     let flavor = facts.identity.flavor;
-    let skipped = not_yet_sent(&donor.errant);
-    if !skipped.is_empty() && (flavor == Flavor::MariaDb || !errant::are_few(&skipped)) {
-        return Err(UnusableDonor::Errant(skipped));
-    }
     // MariaDB's purged set is not read during a failover. There the donor refuses the connection instead.
     let purged = facts.has_purged_for(&candidate.reported).filter(|_| flavor == Flavor::MySql);
     if let Some(purged) = purged.map(|purged| purged.subtract(&skipped)).filter(|purged| !purged.is_empty()) {
@@ -227,27 +225,68 @@ fn offer(
     }))
 }
 
-/// Checks that the donor's binlog contains everything that it receives, and that it has not failed as a donor
-/// before.
-fn check_can_serve(
-    recovery: &Recovery,
-    inputs: &DecisionInputs,
-    donor: &Donor<'_>,
-) -> Result<(), UnusableDonor> {
-    let (server, facts) = (&donor.member.server, donor.facts);
-    let mut earlier = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
-    if let Some(why) =
-        earlier.find_map(|tried| tried.abandoned.as_ref().filter(|_| tried.donor.server == *server))
-    {
-        return Err(UnusableDonor::FailedBefore(why.clone()));
+/// Returns the part of `set` that a source would send to the candidate. MariaDB sends only what comes after the
+/// candidate's position.
+fn not_yet_sent(set: &GtidSet, candidate: &Candidate<'_>) -> GtidSet {
+    let (set, reported) = (set.subtract(&candidate.held), &candidate.reported);
+    set.subtract(&set.at_or_before(&reported.subtract(&reported.written_by(&candidate.facts.identity))))
+}
+
+impl Donor<'_> {
+    /// Returns the sentence that says why a candidate cannot use this donor.
+    pub fn refusal(&self, why: &UnusableDonor) -> String {
+        format!("it cannot catch up from {}, {why}", self.member.address)
     }
-    if !facts.gtid_on || !facts.log_bin || !facts.log_replica_updates {
-        return Err(UnusableDonor::NotLogging);
+
+    /// Checks what is required of every donor, with GTIDs or without. Returns its errant transactions that the
+    /// candidate must not receive.
+    fn check(
+        &self,
+        cluster: &Cluster,
+        recovery: &Recovery,
+        inputs: &DecisionInputs,
+        candidate: &Candidate<'_>,
+    ) -> Result<GtidSet, UnusableDonor> {
+        let (server, facts) = (&self.member.server, self.facts);
+        guard::shares_history(cluster, (&candidate.member.server, Some(candidate.facts)), server)
+            .map_err(|_| UnusableDonor::Diverged)?;
+        let mut earlier = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
+        if let Some(why) =
+            earlier.find_map(|tried| tried.abandoned.as_ref().filter(|_| tried.donor.server == *server))
+        {
+            return Err(UnusableDonor::FailedBefore(why.clone()));
+        }
+        if !facts.log_bin || !facts.log_replica_updates {
+            return Err(UnusableDonor::NotLogging);
+        }
+        let unlogged = inputs.unlogged.get(server);
+        if self.channel.filtered
+            || unlogged.is_some() && unlogged != inputs.unlogged.get(&recovery.old_primary.server)
+        {
+            return Err(UnusableDonor::Filtered);
+        }
+        if let Some(why) = compatibility::certain_failure(candidate.facts, facts) {
+            return Err(UnusableDonor::Incompatible(why));
+        }
+        let errant = not_yet_sent(&self.errant, candidate);
+        let can_skip = facts.identity.flavor == Flavor::MySql && errant::are_few(&errant);
+        if errant.is_empty() || can_skip { Ok(errant) } else { Err(UnusableDonor::Errant(errant)) }
     }
-    let unlogged = inputs.unlogged.get(server);
-    let logs_less = unlogged.is_some() && unlogged != inputs.unlogged.get(&recovery.old_primary.server);
-    match donor.channel.filtered || logs_less {
-        true => Err(UnusableDonor::Filtered),
-        false => Ok(()),
+
+    /// Checks that the donor can apply all that it has received, and pass it on by position. Whether an errant
+    /// transaction that GTIDs cannot place would be sent too is found when the binlogs are matched.
+    pub fn check_by_position(
+        &self,
+        cluster: &Cluster,
+        recovery: &Recovery,
+        inputs: &DecisionInputs,
+        candidate: &Candidate<'_>,
+    ) -> Result<(), UnusableDonor> {
+        self.check(cluster, recovery, inputs, candidate)?;
+        match &self.channel.applier_error {
+            Some((number, _)) => Err(UnusableDonor::ApplierFailed(*number)),
+            None if self.channel.delay_s > 0 => Err(UnusableDonor::Delayed),
+            None => Ok(()),
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Decides whether one server may be promoted, and what it would have to apply first.
 
 use super::{
-    Candidate, DecisionInputs, Positions, errant,
+    Candidate, DecisionInputs, errant,
     followers::{incompatible, stranded},
     last_resort::{self, Drawbacks},
     left_alone, second_tier,
@@ -66,6 +66,7 @@ pub(super) fn eligible<'a>(
     recovery: &Recovery,
     member: &'a Member,
     inputs: &'a DecisionInputs,
+    is_by_position: bool,
 ) -> Result<Candidate<'a>, Ineligible> {
     if let Some(passed) = recovery.passed_over.iter().find(|p| p.server == member.server) {
         return Err(Ineligible::PassedOver(passed.why.clone()));
@@ -91,7 +92,7 @@ pub(super) fn eligible<'a>(
     if !is_direct && let Some(why) = second_tier::obstacle(cluster, recovery, member, inputs) {
         return Err(Ineligible::NotDirect(why));
     }
-    if (!facts.gtid_on || !channel.by_gtid) && !(Positions { state, cluster, recovery, inputs }).apply() {
+    if (!facts.gtid_on || !channel.by_gtid) && !is_by_position {
         return Err(Ineligible::NoGtid);
     }
     if !facts.log_bin || !facts.log_replica_updates {
@@ -112,7 +113,7 @@ pub(super) fn eligible<'a>(
     if delay_s > 0 {
         let may_be_donor = recovery.kind != RecoveryKind::Switchover
             && state.feature_level >= DESIRED_STATE_LEVEL
-            && !(Positions { state, cluster, recovery, inputs }).apply();
+            && !is_by_position;
         return Err(Ineligible::Delayed { delay_s, may_be_donor });
     }
     // A switchover can keep the current primary, so a server in downtime is not even a last resort unless the
@@ -160,6 +161,7 @@ pub(super) fn eligible<'a>(
         drawbacks,
         purged_errant,
         catch_up: None,
+        donor_by_position: None,
         unusable_donors: Vec::new(),
     })
 }

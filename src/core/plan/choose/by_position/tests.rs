@@ -8,16 +8,23 @@ use crate::{
 use quorate_model::server::Flavor;
 
 fn decision(change: impl Fn(&mut State, &mut Recovery, &mut DecisionInputs)) -> Result<Decision, Refusal> {
-    let cluster = samples::cluster(Flavor::MySql, 4);
+    decision_on(Flavor::MySql, change)
+}
+
+fn decision_on(
+    flavor: Flavor,
+    change: impl Fn(&mut State, &mut Recovery, &mut DecisionInputs),
+) -> Result<Decision, Refusal> {
+    let cluster = samples::cluster(flavor, 4);
     let clusters = [(cluster.id.clone(), cluster)].into();
     let mut state = State { clusters, ..samples::state() };
     state.policy.failover_by_position = true;
-    let (mut recovery, mut inputs) = (samples::recovery(Flavor::MySql), DecisionInputs::default());
+    let (mut recovery, mut inputs) = (samples::recovery(flavor), DecisionInputs::default());
     for (n, file, offset) in [(2, "b.999999", 900), (3, "b.1000000", 4), (4, "b.1000000", 500)] {
-        let mut facts = samples::facts(Flavor::MySql, n);
+        let mut facts = samples::facts(flavor, n);
         let channel = &mut facts.channels[0];
         (facts.gtid_on, channel.by_gtid, channel.receiver) = (false, false, Receiver::Stopped);
-        channel.read_position = (file.into(), offset);
+        (channel.read_position, channel.executed_position) = ((file.into(), offset), (file.into(), offset));
         inputs.facts.insert(id(n), facts);
     }
     change(&mut state, &mut recovery, &mut inputs);
@@ -63,4 +70,77 @@ fn a_position_on_another_source_does_not_count() {
         inputs.facts.get_mut(&id(4)).unwrap().channels[0].source = samples::address(2)
     });
     assert_eq!(made.unwrap().candidate.server, id(3));
+}
+
+/// Puts `db4` below `db3`, which has died.
+fn below_dead_source(state: &mut State, recovery: &mut Recovery, inputs: &mut DecisionInputs) {
+    let cluster = state.clusters.values_mut().next().unwrap();
+    cluster.members.get_mut(&id(4)).unwrap().source = Some(id(3));
+    recovery.revoked = [2, 3, 4].map(|n| revoked(&cluster.members[&id(n)], recovery)).into();
+    inputs.facts.remove(&id(3));
+    inputs.passing_all.insert(id(3));
+    let (channel, from_3) =
+        (&mut inputs.facts.get_mut(&id(4)).unwrap().channels[0], samples::channel(cluster.flavor, 3));
+    (channel.source, channel.source_uuid, channel.source_server_id) =
+        (from_3.source, from_3.source_uuid, from_3.source_server_id);
+}
+
+fn set_executed(inputs: &mut DecisionInputs, n: u32, set: &str) {
+    inputs.facts.get_mut(&id(n)).unwrap().executed = GtidSet::parse(Flavor::MariaDb, set).unwrap();
+}
+
+#[test]
+fn only_positions_in_the_binlogs_of_one_server_are_compared() {
+    assert_eq!(decision(below_dead_source).unwrap().candidate.server, id(2));
+    let without_direct_replica = decision(|state, recovery, inputs| {
+        below_dead_source(state, recovery, inputs);
+        inputs.facts.remove(&id(2));
+    });
+    assert_eq!(without_direct_replica.unwrap().candidate.server, id(4));
+    for (second_tier_has, chosen) in [("0-1-8", 2), ("0-1-9", 2), ("0-1-10", 4)] {
+        let made = decision_on(Flavor::MariaDb, |state, recovery, inputs| {
+            below_dead_source(state, recovery, inputs);
+            set_executed(inputs, 2, "0-1-9");
+            set_executed(inputs, 4, second_tier_has);
+        });
+        assert_eq!(made.unwrap().candidate.server, id(chosen), "{second_tier_has}");
+    }
+}
+
+#[test]
+fn a_replica_that_would_send_its_errant_transaction_is_no_donor() {
+    for (of_db4, donor) in [("0-1-9", 4), ("0-1-9,0-4-3", 4), ("0-1-9,0-4-8", 3)] {
+        let made = decision_on(Flavor::MariaDb, |_, recovery, inputs| {
+            recovery.to = Some(id(2));
+            inputs.old_primary = GtidSet::parse(Flavor::MariaDb, "0-1-9").ok();
+            for (n, set) in [(2, "0-1-5"), (3, "0-1-7"), (4, of_db4)] {
+                set_executed(inputs, n, set);
+            }
+        });
+        let found = made.unwrap().special.by_position.unwrap();
+        assert_eq!(
+            (found.donor.unwrap().target.server, found.loses_received),
+            (id(donor), donor == 3),
+            "{of_db4}"
+        );
+    }
+}
+
+#[test]
+fn of_two_equal_replicas_the_one_without_errant_transactions_is_promoted() {
+    let made = decision_on(Flavor::MariaDb, |_, _, inputs| {
+        let furthest = inputs.facts[&id(4)].channels[0].clone();
+        inputs.facts.get_mut(&id(2)).unwrap().channels[0] = furthest;
+        inputs.old_primary = GtidSet::parse(Flavor::MariaDb, "0-1-9").ok();
+        set_executed(inputs, 2, "0-1-9,0-2-10");
+    });
+    assert_eq!(made.unwrap().candidate.server, id(4));
+}
+
+#[test]
+fn an_executed_position_beyond_the_read_position_counts() {
+    let made = decision(|_, _, inputs| {
+        inputs.facts.get_mut(&id(2)).unwrap().channels[0].executed_position = ("b.1000000".into(), 900);
+    });
+    assert_eq!(made.unwrap().candidate.server, id(2));
 }
