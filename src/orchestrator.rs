@@ -16,6 +16,7 @@ mod moves;
 mod nodes;
 mod parameters;
 mod policy;
+pub(crate) mod pseudo_gtid;
 mod request;
 mod response;
 mod settings;

@@ -33,6 +33,7 @@ use super::{
 };
 use crate::{
     model::guide,
+    orchestrator::pseudo_gtid,
     proto::v1::{self as pb, recovery_client::RecoveryClient, topology_client::TopologyClient},
 };
 
@@ -224,11 +225,18 @@ async fn show_topology(
         None => only_cluster(session).await?,
     };
     let response = ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?;
+    let mut has_markers = false;
+    if response.members.iter().any(pseudo_gtid::is_by_position) {
+        let request = pb::GetClusterPolicyRequest { cluster: response.cluster.clone(), stale };
+        // An older node lacks the method, and the tree then lacks a label.
+        has_markers = ask!(session, settings::policy, get_cluster_policy, request)
+            .is_ok_and(pseudo_gtid::are_markers_written);
+    }
     if plain {
-        let tree = show::tree::members(&response.members, Style(false));
+        let tree = show::tree::members(&response, has_markers, Style(false));
         return write_out(&sanitize(&show::layout::render(&tree, None), false));
     }
-    out.print(|| json::cluster(&response), |paint| show::tree::cluster(&response, table, paint))
+    out.print(|| json::cluster(&response), |paint| show::tree::cluster(&response, has_markers, table, paint))
 }
 
 async fn only_cluster(session: &mut Session) -> Result<String, CliError> {

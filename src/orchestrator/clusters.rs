@@ -7,6 +7,7 @@ use super::{
     group::{ApiError, Group, rpc},
     instance::{self, Threads, is_fresh},
     lookup::{self, Server},
+    pseudo_gtid,
     request::ApiRequest,
     response::{ApiResponse, ApiResult},
     tree::{self, TreeFormat},
@@ -66,9 +67,7 @@ pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult
         ("locate-gtid-errant", [host, port]) => errant_binlogs(group, host, port).await,
         ("find", []) => find(group, request.parameter("pattern")).await,
         ("lost-in-recovery", []) => members(group, "", is_lost).await,
-        ("instance-status", [host, port]) => lookup::server(group, host, port)
-            .await
-            .and_then(|server| ApiResponse::plain(tree::status(&server.cluster, server.member()))),
+        ("instance-status", [host, port]) => instance_status(group, host, port).await,
         ("master-pos-wait", [host, port, position]) => wait_for_position(group, (host, port), position).await,
         ("resolve", [host, port]) => lookup::server(group, host, port)
             .await
@@ -234,7 +233,24 @@ async fn topology(group: &dyn Group, endpoint: &str, parts: &[&str]) -> ApiResul
         [host, port] => lookup::server(group, host, port).await?.cluster,
         _ => return Err(ApiError::invalid("the cluster is missing; name a cluster or one of its servers")),
     };
-    ApiResponse::done(format!("Topology for cluster {}", lookup::name(&cluster)), tree::text(&cluster, form))
+    let text = tree::text(&cluster, has_markers(group, &cluster).await, form);
+    ApiResponse::done(format!("Topology for cluster {}", lookup::name(&cluster)), text)
+}
+
+async fn instance_status(group: &dyn Group, host: &str, port: &str) -> ApiResult {
+    let server = lookup::server(group, host, port).await?;
+    ApiResponse::plain(tree::status(
+        &server.cluster,
+        server.member(),
+        has_markers(group, &server.cluster).await,
+    ))
+}
+
+/// Returns whether Pseudo-GTID markers are written in a cluster, which takes a replica that needs them.
+async fn has_markers(group: &dyn Group, cluster: &pb::Cluster) -> bool {
+    let request = pb::GetClusterPolicyRequest { cluster: cluster.cluster.clone(), stale: false };
+    cluster.members.iter().any(pseudo_gtid::is_by_position)
+        && rpc(group, request).await.is_ok_and(pseudo_gtid::are_markers_written)
 }
 
 async fn analyses(group: &dyn Group, hint: Option<&str>, server: Option<&str>) -> ApiResult {

@@ -2,7 +2,7 @@
 
 use super::{
     instance::{Threads, is_fresh, sort_key},
-    lookup,
+    lookup, pseudo_gtid,
 };
 use crate::proto::v1 as pb;
 
@@ -17,15 +17,21 @@ pub enum TreeFormat {
     Tags,
 }
 
-/// Returns the whole tree.
-pub fn text(cluster: &pb::Cluster, tree_format: TreeFormat) -> String {
+/// Returns the whole tree. `has_markers` says whether Pseudo-GTID markers are written.
+pub fn text(cluster: &pb::Cluster, has_markers: bool, tree_format: TreeFormat) -> String {
     let mut lines = Vec::new();
     let co_primaries = lookup::in_replication_loop(cluster);
     for member in in_order(cluster.members.iter()) {
         let is_co_primary = co_primaries.contains(&member.server.as_str());
         let is_root = !cluster.members.iter().any(|source| source.server == member.source_server);
         if is_root || is_co_primary {
-            branch(cluster, member, usize::from(is_co_primary), (tree_format, &co_primaries), &mut lines);
+            branch(
+                cluster,
+                member,
+                usize::from(is_co_primary),
+                (tree_format, has_markers, &co_primaries),
+                &mut lines,
+            );
         }
     }
     match tree_format {
@@ -45,7 +51,7 @@ fn branch(
     cluster: &pb::Cluster,
     member: &pb::Member,
     depth: usize,
-    (tree_format, co_primaries): (TreeFormat, &[&str]),
+    (tree_format, has_markers, co_primaries): (TreeFormat, bool, &[&str]),
     lines: &mut Vec<String>,
 ) {
     let replicates = Threads::from_member(member).are_running() && is_fresh(member);
@@ -55,8 +61,8 @@ fn branch(
         (_, false) => "  ".repeat(depth - 1) + "- ",
     };
     let status_text = match tree_format {
-        TreeFormat::Tabulated => format!("|{}", facts(cluster, member).join("|")),
-        TreeFormat::Plain | TreeFormat::Tags => format!(" {}", status(cluster, member)),
+        TreeFormat::Tabulated => format!("|{}", facts(cluster, member, has_markers).join("|")),
+        TreeFormat::Plain | TreeFormat::Tags => format!(" {}", status(cluster, member, has_markers)),
     };
     let tags = match tree_format {
         TreeFormat::Tags => format!(" [{}]", tags(member)),
@@ -65,14 +71,15 @@ fn branch(
     lines.push(format!("{prefix}{}{status_text}{tags}", member.address));
     for replica in in_order(lookup::replicas(cluster, member)) {
         if !co_primaries.contains(&replica.server.as_str()) {
-            branch(cluster, replica, depth + 1, (tree_format, co_primaries), lines);
+            branch(cluster, replica, depth + 1, (tree_format, has_markers, co_primaries), lines);
         }
     }
 }
 
 /// Returns a server's status fields in brackets.
-pub fn status(cluster: &pb::Cluster, member: &pb::Member) -> String {
-    let facts: Vec<String> = facts(cluster, member).into_iter().filter(|fact| !fact.is_empty()).collect();
+pub fn status(cluster: &pb::Cluster, member: &pb::Member, has_markers: bool) -> String {
+    let facts: Vec<String> =
+        facts(cluster, member, has_markers).into_iter().filter(|fact| !fact.is_empty()).collect();
     format!("[{}]", facts.join(","))
 }
 
@@ -85,7 +92,7 @@ fn tags(member: &pb::Member) -> String {
 }
 
 /// Returns a server's status fields: lag, status, version, `ro` or `rw`, binlog format and flags.
-fn facts(cluster: &pb::Cluster, member: &pb::Member) -> Vec<String> {
+fn facts(cluster: &pb::Cluster, member: &pb::Member, has_markers: bool) -> Vec<String> {
     let none = pb::Live::default();
     let live = member.live.as_ref().unwrap_or(&none);
     let is_replica = !live.receiver.is_empty();
@@ -100,12 +107,14 @@ fn facts(cluster: &pb::Cluster, member: &pb::Member) -> Vec<String> {
     let can_gtid = live.gtid_on && !member.version.contains("MariaDB");
     let gtid = match (live.by_gtid || can_gtid, super::errant::gtid_set(cluster, member).as_str()) {
         (false, _) => "",
+        (true, "") if pseudo_gtid::is_by_position(member) => "",
         (true, "") => "GTID",
         (true, _) => "GTID:errant",
     };
     let extras = [
         if live.log_bin && live.log_replica_updates { ">>" } else { "" },
         gtid,
+        if has_markers && pseudo_gtid::can_match(cluster, member) { "P-GTID" } else { "" },
         if live.semi_sync_source == Some(true) { "semi:master" } else { "" },
         if live.semi_sync_replica == Some(true) { "semi:replica" } else { "" },
         if member.downtime.is_some() { "downtimed" } else { "" },
@@ -201,15 +210,15 @@ mod tests {
             "+ db2:3306   [0s,ok,8.4.2,ro,ROW,>>,GTID]",
             "  + db3:3306 [70s,lag,8.4.2,ro,ROW,>>,GTID:errant,downtimed]",
         ];
-        assert_eq!(text(&cluster(), TreeFormat::Plain), lines.join("\n"));
+        assert_eq!(text(&cluster(), false, TreeFormat::Plain), lines.join("\n"));
         let lines = [
             "db1:3306    |     0s|ok     |8.4.2|rw|ROW|>>,GTID                 ",
             "- db10:3306 |unknown|invalid|8.4.2|ro|ROW|>>,GTID                 ",
             "+ db2:3306  |     0s|ok     |8.4.2|ro|ROW|>>,GTID                 ",
             "  + db3:3306|    70s|lag    |8.4.2|ro|ROW|>>,GTID:errant,downtimed",
         ];
-        assert_eq!(text(&cluster(), TreeFormat::Tabulated), lines.join("\n"));
-        let tagged = text(&cluster(), TreeFormat::Tags);
+        assert_eq!(text(&cluster(), false, TreeFormat::Tabulated), lines.join("\n"));
+        let tagged = text(&cluster(), false, TreeFormat::Tags);
         assert!(
             tagged.contains(",GTID] []\n") && tagged.ends_with("downtimed] [old,role=backup]"),
             "{tagged}"

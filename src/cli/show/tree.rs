@@ -8,16 +8,20 @@
 //! ```
 
 use super::{cluster_name, layout, servers, style::Style};
-use crate::{cli::duration::format_duration, proto::v1 as pb};
+use crate::{cli::duration::format_duration, orchestrator::pseudo_gtid, proto::v1 as pb};
 
 /// The deepest level that is still indented further.
 pub const DEPTH_MAX: u32 = 100;
 
 /// Formats a summary line, the servers as a tree or a table, and the cluster's problems and cooldowns.
-pub fn cluster(cluster: &pb::Cluster, as_table: bool, paint: Style) -> String {
+/// `has_markers` says whether its policy writes Pseudo-GTID markers.
+pub fn cluster(cluster: &pb::Cluster, has_markers: bool, as_table: bool, paint: Style) -> String {
     let mut text = summary_line(cluster, paint);
-    let format_members = if as_table { servers::table } else { members };
-    text.push_str(&format_members(&cluster.members, paint));
+    text += &if as_table {
+        servers::table(&cluster.members, paint)
+    } else {
+        members(cluster, has_markers, paint)
+    };
     for problem in &cluster.problems {
         let code = paint.severity(&problem.severity, &problem.code);
         text.push_str(&format!("{code}: {}\n", problem.text));
@@ -64,13 +68,14 @@ fn summary_line(cluster: &pb::Cluster, paint: Style) -> String {
 }
 
 /// Formats only the tree.
-pub fn members(members: &[pb::Member], paint: Style) -> String {
+pub fn members(cluster: &pb::Cluster, has_markers: bool, paint: Style) -> String {
     let line = |member: &pb::Member| {
+        let is_marked = has_markers && pseudo_gtid::can_match(cluster, member);
         let plain = |text: String| text.replace(layout::MARKERS, " ");
-        let (name, fields) = (plain(name(member, paint)), plain(fields(member, paint)));
+        let (name, fields) = (plain(name(member, paint)), plain(fields(member, is_marked, paint)));
         format!("{name}{}[{fields}]\n", layout::NARROW_COLUMN)
     };
-    members.iter().map(line).collect()
+    cluster.members.iter().map(line).collect()
 }
 
 fn name(member: &pb::Member, paint: Style) -> String {
@@ -85,7 +90,7 @@ fn name(member: &pb::Member, paint: Style) -> String {
     format!("{}{sign} {address}", "  ".repeat(member.depth.min(DEPTH_MAX) as usize - 1))
 }
 
-fn fields(member: &pb::Member, paint: Style) -> String {
+fn fields(member: &pb::Member, is_marked: bool, paint: Style) -> String {
     let status = match member.status.as_str() {
         "ok" => paint.good("ok"),
         "lag" => paint.warn("lag"),
@@ -93,7 +98,7 @@ fn fields(member: &pb::Member, paint: Style) -> String {
     };
     let mut fields = vec![lag(member), status, member.version.clone()];
     match &member.live {
-        Some(live) if live.fresh => fields.extend(live_fields(member, live, paint)),
+        Some(live) if live.fresh => fields.extend(live_fields(member, live, is_marked, paint)),
         // Values from an old probe may no longer be true.
         _ => fields.extend(["?".to_owned(), "?".to_owned()]),
     }
@@ -110,7 +115,7 @@ fn lag(member: &pb::Member) -> String {
     }
 }
 
-fn live_fields(member: &pb::Member, live: &pb::Live, paint: Style) -> Vec<String> {
+fn live_fields(member: &pb::Member, live: &pb::Live, is_marked: bool, paint: Style) -> Vec<String> {
     let mode = match (live.writable, member.role()) {
         (true, pb::Role::Primary) => "rw".to_owned(),
         (true, _) => paint.warn("rw"),
@@ -130,9 +135,13 @@ fn live_fields(member: &pb::Member, live: &pb::Live, paint: Style) -> Vec<String
     if live.log_bin && live.log_replica_updates {
         fields.push(">>".into());
     }
-    if live.gtid_on {
-        let errant = !live.gtid_ahead.is_empty();
-        fields.push(if errant { paint.bad("GTID:errant") } else { "GTID".into() });
+    if !live.gtid_ahead.is_empty() && live.gtid_on {
+        fields.push(paint.bad("GTID:errant"));
+    } else if live.gtid_on && !pseudo_gtid::is_by_position(member) {
+        fields.push("GTID".into());
+    }
+    if is_marked && pseudo_gtid::is_by_position(member) {
+        fields.push("P-GTID".into());
     }
     // A server that was just promoted still has a receiver in its last probe, but was read-only then.
     if member.role() == pb::Role::Primary && live.writable && !live.receiver.is_empty() {

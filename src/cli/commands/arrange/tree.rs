@@ -110,7 +110,7 @@ fn as_text(bytes: Vec<u8>) -> String {
 
 /// Opens the current tree in the user's editor and returns the edited text.
 pub fn edited(cluster: &pb::Cluster) -> Result<String, CliError> {
-    let tree = show::tree::members(&cluster.members, show::style::Style(false));
+    let tree = show::tree::members(cluster, false, show::style::Style(false));
     let file = std::env::temp_dir().join(format!("quorate-{}.tree", uuid::Uuid::new_v4()));
     let failed = |what: &str, error: std::io::Error| CliError::local(format!("{what}: {error}"));
     std::fs::write(&file, format!("{HELP}{}", show::layout::render(&tree, None)))
