@@ -75,7 +75,7 @@ pub fn all() -> impl Iterator<Item = &'static Row> {
 }
 
 pub fn named(name: &str) -> Option<&'static Row> {
-    all().find(|row| row.name == name)
+    all().chain(FLEETS).find(|row| row.name == name)
 }
 
 use Scope::{Cluster, Replica, Servers as AnyServers};
@@ -315,6 +315,21 @@ const APPLICATIONS: &[Row] = &[
     })
     .in_percent(12),
 ];
+
+/// Published fleets, which are too large to be drawn. Only a shop's file can name them.
+const FLEETS: &[Row] = &[row(Cluster, "github", "GitHub's tree of 2016", |shop, all| {
+    by_position(shop, all);
+    set_format(shop, all, Format::Statement);
+    shop.add_option(all, shop.pick("--gtid-mode=OFF", "--gtid-strict-mode=OFF"));
+    for (replica, source) in [(3, 2), (4, 2), (7, 6), (9, 8)] {
+        shop.servers[replica - 1].source = Some(source);
+    }
+    unlogged(shop, Servers::Only(7));
+    shop.add_option(Servers::Only(7), "--skip-log-bin");
+    shop.add_channel_option(Servers::Only(9), shop.pick("SOURCE_DELAY=3", "MASTER_DELAY=3"));
+    shop.has_datacenters = true;
+})
+.with_servers(9)];
 
 /// Lets these servers replicate by file and position, and prepares Quorate as the manual says.
 fn by_position(shop: &mut Blueprint, servers: Servers) {

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::{fmt, str::FromStr};
 
 /// The sizes that a shop's cluster may have.
-pub const SERVERS: RangeInclusive<usize> = 2..=6;
+pub const SERVERS: RangeInclusive<usize> = 2..=9;
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// A cluster with its settings and applications, and what happens to it.

@@ -37,8 +37,8 @@ pub const NAME: &str = "shop";
 const SLOWDOWN: u32 = 5;
 const REPLICATE_WITHIN: Duration = Duration::from_secs(30);
 /// The datacenter of server 1, 2 and so on.
-const DATACENTERS: [&str; 6] = ["dc1", "dc1", "dc2", "dc3", "dc2", "dc3"];
-const SECOND_SOURCE: usize = 9;
+const DATACENTERS: [&str; 9] = ["dc1", "dc1", "dc2", "dc3", "dc2", "dc3", "dc1", "dc2", "dc3"];
+const SECOND_SOURCE: usize = 10;
 const NO_GTIDS: &str = "--gtid-mode=OFF";
 
 /// Starts the servers with their replication, and the nodes.
