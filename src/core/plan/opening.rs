@@ -5,7 +5,7 @@
 //! If the failed candidate holds more, its promotion is resumed instead (`succession`), unless no client can have seen
 //! those writes commit.
 
-use super::{guard, rejoin::origin, watermarks::Watermarks};
+use super::{guard, watermarks::Watermarks};
 use crate::{
     replicated::{Decision, Recovery, State, state::RESUME_LEVEL},
     structure::{Cluster, Member, MemberState, starts::WriteMode},
@@ -60,17 +60,14 @@ pub(super) fn is_overtaken<'a>(
     let (Some(primary), Some(own)) = (cluster.primary_member(), read(&candidate.server)) else {
         return false;
     };
-    let is_taken_back = |failed: &Recovery, must_hold: &GtidSet, facts: &ServerFacts| {
-        // A restart may have cost it a write that it had acknowledged.
-        origin::has_restarted(state, failed, facts) == Some(false)
-            && facts.channels.iter().all(|channel| channel.is_from(&primary.identity, &primary.address))
+    let is_taken_back = |must_hold: &GtidSet, facts: &ServerFacts| {
+        facts.channels.iter().all(|channel| channel.is_from(&primary.identity, &primary.address))
             && must_hold.contains(&facts.executed_or_received().written_by(&candidate.identity))
     };
     let has_confirmed_nothing = |(failed, decision): &(&Recovery, &Decision)| {
-        decision.semi_sync_acks.is_some()
-            && decision.ackers.iter().all(|acker| {
-                read(&acker.target.server)
-                    .is_some_and(|facts| is_taken_back(failed, &decision.must_hold, facts))
+        state.has_confirmed_nothing(failed)
+            && (decision.ackers.iter()).all(|acker| {
+                read(&acker.target.server).is_some_and(|facts| is_taken_back(&decision.must_hold, facts))
             })
     };
     let mut ackers = failures.iter().flat_map(|(_, it)| &it.ackers).filter_map(|it| read(&it.target.server));

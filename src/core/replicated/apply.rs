@@ -176,6 +176,7 @@ impl State {
                     self.finish_recovery(context, *recovery, *ending, reason, left_behind, repointed)?;
                 if *candidate_open {
                     self.fence_candidate(context, *recovery);
+                    self.record_returned_ackers(*recovery, repointed);
                 }
                 self.fence_unfinished_again(context, *recovery);
                 Ok(done)

@@ -34,6 +34,9 @@ pub(super) struct Extension {
     /// The failed recoveries after which the old primary has been seen writable.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub reopened: BTreeSet<u64>,
+    /// The failed recoveries whose ackers had received no write of the candidate when they were pointed back.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unconfirmed: BTreeSet<u64>,
 }
 
 /// An added command. Its stored names never change.

@@ -142,6 +142,7 @@ impl State {
         };
         excerpt.indexes.extension_mut().policy.clone_from(&self.indexes.extension().policy);
         excerpt.indexes.extension_mut().reopened.clone_from(&self.indexes.extension().reopened);
+        excerpt.indexes.extension_mut().unconfirmed.clone_from(&self.indexes.extension().unconfirmed);
         excerpt
     }
 

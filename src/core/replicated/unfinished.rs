@@ -47,6 +47,11 @@ impl State {
         self.indexes.extension().reopened.contains(&failed.id)
     }
 
+    /// Returns whether a recovery has proved, as it failed, that no acker had a write of its candidate.
+    pub(crate) fn has_confirmed_nothing(&self, failed: &Recovery) -> bool {
+        self.indexes.extension().unconfirmed.contains(&failed.id)
+    }
+
     /// Returns whether `server` may have acknowledged a write of the candidate of an unfinished promotion. It must
     /// then stay on record as an acker, so that no failover goes ahead without reading it (P6).
     pub(crate) fn is_acker_of_unfinished_promotion(&self, cluster: &Cluster, server: &ServerId) -> bool {

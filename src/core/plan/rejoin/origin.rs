@@ -72,7 +72,7 @@ pub(super) fn missed_a_replica(recovery: &Recovery, old: &Target, harmless: &[&M
 }
 
 /// Returns whether the server has started since its failure, or `None` if that is not known.
-pub(crate) fn has_restarted(state: &State, recovery: &Recovery, returned: &ServerFacts) -> Option<bool> {
+fn has_restarted(state: &State, recovery: &Recovery, returned: &ServerFacts) -> Option<bool> {
     let uptime_s = returned.uptime_s.filter(|_| state.feature_level >= READINESS_LEVEL)?;
     // The log time lags behind the present, so the server started no earlier than this.
     let since_ms = state.log_time_ms.saturating_sub(recovery.started_ms);

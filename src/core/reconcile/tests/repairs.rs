@@ -140,15 +140,19 @@ fn diverged(w: &mut World) {
     w.facts(1).executed = primary_gtids(11);
 }
 
-/// Leaves a candidate with a write that its acker never received. The acker has a later write of the primary instead.
-pub fn overtaken(w: &mut World) {
+/// Leaves a candidate with a write that its acker does not have. The acker has a later write of the primary instead.
+pub fn acker_follows_primary(w: &mut World) {
     diverged(w);
     with_acker(w, 3);
     w.state.recoveries.get_mut(&5).unwrap().decision.as_mut().unwrap().semi_sync_acks = Some(1);
-    w.state.recoveries.get_mut(&5).unwrap().started_ms = 50_000;
-    w.state.log_time_ms = 60_000;
     w.state.orders.get_mut(&7).unwrap().semi_sync = true;
-    (w.facts(3).executed, w.facts(3).uptime_s) = (primary_gtids(11), Some(50));
+    w.facts(3).executed = primary_gtids(11);
+}
+
+/// Adds that the failed recovery has itself pointed that acker back.
+pub fn overtaken(w: &mut World) {
+    acker_follows_primary(w);
+    w.state.record_returned_ackers(5, &[id(3)]);
 }
 
 /// Records that the primary was writable, and has restarted read-only since.

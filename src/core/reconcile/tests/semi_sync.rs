@@ -2,7 +2,9 @@
 
 use super::{
     NOTHING, Table,
-    repairs::{failed_promotion, overtaken, was_writable, with_acker, with_candidates_write},
+    repairs::{
+        acker_follows_primary, failed_promotion, overtaken, was_writable, with_acker, with_candidates_write,
+    },
     world::{World, primary_gtids},
 };
 use crate::{
@@ -237,7 +239,8 @@ pub const TABLES: &[Table] = &[
         ("a replica holds more", |w| { crashed(w); w.facts(2).executed = primary_gtids(11); }, "lost transactions"),
         ("a failed candidate has not been compared", failed_promotion, "may hold later writes"),
         ("its acker has only the primary's writes", overtaken, "ReadOnly { on: false }"),
-        ("that acker has restarted", |w| { overtaken(w); w.facts(3).uptime_s = Some(5) }, "may hold later writes"),
+        ("that acker has restarted", |w| { overtaken(w); w.facts(3).uptime_s = Some(5) }, "ReadOnly { on: false }"),
+        ("the recovery could not prove that", acker_follows_primary, "may hold later writes"),
         ("that acker is down", |w| { overtaken(w); w.kill(3) }, "may hold later writes"),
         ("that acker still follows the candidate", |w| { overtaken(w); w.follow(3, 2) }, "may hold later writes"),
         ("the candidate was found writable without semi-sync", |w| {

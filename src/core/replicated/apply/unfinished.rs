@@ -9,7 +9,7 @@ use crate::{
         starts::WriteMode,
     },
 };
-use quorate_model::server::ClusterId;
+use quorate_model::server::{ClusterId, ServerId};
 
 impl State {
     /// Makes a recovery that has just started read the servers of unfinished promotions too.
@@ -30,6 +30,21 @@ impl State {
         let reopened = &mut self.indexes.extension_mut().reopened;
         reopened.retain(|id| self.recoveries.contains_key(id));
         reopened.extend(failed);
+    }
+
+    /// Notes that a failed recovery has pointed all of its ackers back, which it does only if they have acknowledged
+    /// nothing.
+    pub(crate) fn record_returned_ackers(&mut self, id: u64, repointed: &[ServerId]) {
+        let failed = self.recoveries.get(&id).filter(|recovery| recovery.ending == Some(Ending::Failed));
+        let ackers =
+            failed.and_then(|failed| failed.decision.as_ref()).map_or(&[][..], |decision| &decision.ackers);
+        let are_back =
+            !ackers.is_empty() && ackers.iter().all(|acker| repointed.contains(&acker.target.server));
+        if are_back && self.feature_level >= RESUME_LEVEL {
+            let unconfirmed = &mut self.indexes.extension_mut().unconfirmed;
+            unconfirmed.retain(|id| self.recoveries.contains_key(id));
+            unconfirmed.insert(id);
+        }
     }
 
     /// Creates a rejoin task for the candidate of a failed recovery that may have made it writable. The first

@@ -73,8 +73,8 @@ fn an_incomplete_transaction_that_could_not_be_rolled_back_is_reported() {
 }
 
 #[test]
-fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candidate() {
-    for has_written in [false, true] {
+fn a_failed_recovery_points_the_ackers_back_unless_one_may_have_a_write_of_the_candidate() {
+    for (has_written, has_restarted) in [(false, false), (true, false), (false, true)] {
         let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
         for action in ["verify_write", "make_read_only"] {
             world.ends.insert((action, id(2)), StepEnd::Unknown { why: "no response".into() });
@@ -84,13 +84,18 @@ fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candid
                 let written = set("00000000-0000-0000-0000-000000000002:1");
                 world.facts.get_mut(&id(4)).unwrap().channels[0].received.merge(&written);
             }
+            if has_restarted && matches!(action, Action::MakeReadOnly { .. }) {
+                world.facts.get_mut(&id(4)).unwrap().started_at_s = Some(100);
+            }
         };
         let back: Vec<ServerId> = pointed(&mut world, receive_a_write)
             .into_iter()
             .filter(|(_, to)| *to == samples::address(1))
             .map(|(server, _)| server)
             .collect();
-        assert_eq!(back, if has_written { vec![] } else { vec![id(3), id(4)] }, "{:?}", world.trace);
+        let is_proven = !has_written && !has_restarted;
+        assert_eq!(back, if is_proven { vec![id(3), id(4)] } else { vec![] }, "{:?}", world.trace);
+        assert_eq!(world.state.has_confirmed_nothing(world.recovery()), is_proven);
         assert_eq!(world.recovery().ending, Some(Ending::Failed));
     }
 }
