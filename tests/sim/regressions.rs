@@ -65,6 +65,8 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
     (807006, "the old primary keeps its role if its ackers were taken back and have its later writes"),
+    (900368, "a replica that is first probed after it has restarted writable is reported and left alone"),
+    (900773, "an acker that restarts after it was pointed back does not keep the old primary read-only"),
     (807742, "the same after a failover in which only the candidate's datacenter could be reached"),
     (803599, "a fence that arrives after a failed failover does not leave the primary read-only"),
     (804480, "a failover is completed although its candidate's acker has restarted"),

@@ -69,7 +69,15 @@ impl Check for Converges {
         let since = world.now.saturating_sub(FINAL_WINDOW_MS);
         let ack_delayed = server.semi.source_enabled && world.fleet.was_ack_delayed(primary, since);
         let needs_ackers = has_too_few_ackers(world, primary) && world.shows_critical_problem();
-        if idle && !ack_delayed && !awaits_replica_reconnect(world, primary) && !needs_ackers {
+        let are_clients_elsewhere = (0..world.fleet.servers().len()).map(ServerNo).any(|other| {
+            was_found_writable(world, other) && world.clients.last_ack_at(other).is_some_and(|at| at >= since)
+        });
+        if idle
+            && !are_clients_elsewhere
+            && !ack_delayed
+            && !awaits_replica_reconnect(world, primary)
+            && !needs_ackers
+        {
             return Err(format!("the primary, server {}, has not acknowledged a write recently", primary.0));
         }
         check_operations_ended(world)?;
@@ -239,7 +247,7 @@ fn check_group_converged(world: &World) -> Result<(), String> {
 /// Returns whether a replica was recorded as writable before any change of primary, and is reported.
 fn was_found_writable(world: &World, no: ServerNo) -> bool {
     world.shows_critical_problem()
-        && world.group.state.clusters.values().filter(|cluster| cluster.epoch == 1).any(|cluster| {
+        && world.group.state.clusters.values().any(|cluster| {
             let member = cluster.members.values().find(|member| world.server_at(&member.address) == Some(no));
             member
                 .and_then(|member| cluster.starts.servers.get(&member.server))

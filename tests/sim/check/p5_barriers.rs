@@ -187,7 +187,9 @@ impl Barriers {
         };
         // P17 forbids touching it, and it can neither acknowledge a write nor be promoted.
         let is_set_aside = |server: &ServerId| {
-            world.group.state.clusters[&recovery.cluster].desired.stopped.contains_key(server)
+            let cluster = &world.group.state.clusters[&recovery.cluster];
+            let has_own_writes = cluster.starts.servers.get(server).is_some_and(|start| start.has_own_writes);
+            (cluster.desired.stopped.contains_key(server) || has_own_writes)
                 && recovery.semi_sync.as_ref().is_none_or(|(_, ackers)| !ackers.contains(server))
                 && recovery.decision.as_ref().is_some_and(|decision| decision.candidate.server != *server)
         };
