@@ -265,7 +265,9 @@ async fn postpone_removal(run: &mut StepRun<'_>, name: &str, why: &str) -> Resul
         let port = format!("{}_PORT={CLOSED_PORT}", change::option_prefix(&profile));
         match run.change(&[change::statement(&profile, name, &[port])]).await {
             Ok(after) => facts = after,
-            Err(BatchError::Statement(..)) => {}
+            Err(BatchError::Statement(_, error)) => {
+                run.note(format!("the channel could not be closed: {error}"))
+            }
             Err(failure) => return Err(run.fail(failure)),
         }
     }
