@@ -15,6 +15,7 @@ use crate::{
         applied::{has_delayed_relay_log, is_applied, stop_would_strand},
         compatibility,
         guard::{self, Hold},
+        manual,
     },
     structure::{Cluster, MemberState},
 };
@@ -255,7 +256,12 @@ fn source_obstacle(order: &MoveOrder<'_>, source: &TopologyEntry<'_>, facts: &Se
             "{address} does not write replicated transactions to its binlog (log_replica_updates)"
         ));
     }
-    if facts.writable() && order.topology.closes_replicas && facts.alliance.is_none() {
+    // A server that has always been a writable intermediate source stays so, as long as it takes no writes.
+    let (cluster, server) = (order.topology.cluster, &source.member.server);
+    let is_accepted = cluster.was_found_writable(server)
+        && manual::recorded(cluster, server).is_none()
+        && cluster.replicas_of(server).next().is_some();
+    if facts.writable() && order.topology.closes_replicas && facts.alliance.is_none() && !is_accepted {
         return Some(format!(
             "{address} is writable, and client writes on it would spread; run `quorate read-only on \
              {address}` first"
