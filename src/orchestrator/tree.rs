@@ -231,7 +231,7 @@ mod tests {
             .map(|host| member(host, if host == "db1" { "db2" } else { "db1" }, pb::Role::Intermediate));
         let below = member("db3", "db1", pb::Role::Replica);
         let cluster = pb::Cluster { members: [ring.to_vec(), vec![below]].concat(), ..Default::default() };
-        let hosts: Vec<String> = text(&cluster, TreeFormat::Plain)
+        let hosts: Vec<String> = text(&cluster, false, TreeFormat::Plain)
             .lines()
             .map(|line| line.split('[').next().unwrap().trim_end().to_owned())
             .collect();

@@ -181,3 +181,32 @@ pub fn extras(member: &pb::Member, paint: Style) -> Vec<String> {
     }
     extras
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_is_labelled_with_the_way_it_replicates() {
+        for (by_gtid, has_markers, is_unmatchable, expected) in [
+            (true, true, false, ",GTID]"),
+            (false, true, false, ",P-GTID]"),
+            (false, false, false, "nobinlog]"),
+            (false, true, true, "nobinlog]"),
+        ] {
+            let live = pb::Live {
+                fresh: true,
+                gtid_on: true,
+                by_gtid,
+                receiver: "running".into(),
+                ..Default::default()
+            };
+            let member = pb::Member { address: "db2".into(), live: Some(live), ..Default::default() };
+            let unmatchable = Vec::from_iter(is_unmatchable.then(|| member.address.clone()));
+            let readiness = Some(pb::Readiness { unmatchable, ..Default::default() });
+            let cluster = pb::Cluster { members: vec![member], readiness, ..Default::default() };
+            let line = members(&cluster, has_markers, Style(false));
+            assert!(line.trim_end().ends_with(expected), "{line}");
+        }
+    }
+}
