@@ -167,6 +167,27 @@ impl Log {
         Ok(tail)
     }
 
+    /// Returns whether a binlog from `position` on ends without a rotation or a shutdown.
+    pub(super) async fn has_crashed_since(
+        &self,
+        reader: &mut Reader<'_>,
+        position: &Coordinates,
+    ) -> Result<bool, LogError> {
+        let files = self.files.iter().map(|(name, _)| name).skip_while(|name| **name != position.0);
+        for file in files.take_while(|name| **name != self.end.at.0) {
+            let (from, mut is_closed) = (if *file == position.0 { position.1 } else { FIRST_EVENT }, false);
+            let _ = listing::read_file(reader, &self.kind, (file, from), &mut |event| {
+                is_closed = matches!(event.kind, "Rotate" | "Stop");
+                ControlFlow::Continue(())
+            })
+            .await?;
+            if !is_closed {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the name of the oldest file.
     pub(super) fn oldest_file(&self) -> &str {
         self.files.first().map_or(&self.end.at.0, |(name, _)| name)

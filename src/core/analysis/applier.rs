@@ -11,6 +11,8 @@ pub struct ApplierSettings {
     pub reorders_domains: bool,
     /// Changes that fail are ignored, so a transaction may be missing from the binlog.
     pub ignores_errors: bool,
+    /// The binlog and the data still agree after a power failure.
+    pub syncs_commits: bool,
 }
 
 impl ApplierSettings {
@@ -23,6 +25,7 @@ impl ApplierSettings {
             reorders_commits: number("replica_parallel_workers") > 1
                 && value("replica_preserve_commit_order") == Some("OFF"),
             reorders_domains: number("replica_parallel_threads") > 1,
+            syncs_commits: number("sync_binlog") == 1 && number("innodb_flush_log_at_trx_commit") == 1,
             ignores_errors: value("replica_exec_mode") == Some("IDEMPOTENT")
                 || value("replica_skip_errors").is_some_and(|errors| !["", "OFF"].contains(&errors)),
         }

@@ -17,10 +17,7 @@ use std::{
 };
 
 pub use self::domains::GtidStates;
-use crate::{
-    mutant::AddedMutant,
-    step::{Coordinates, position::order},
-};
+use crate::{mutant::AddedMutant, step::Coordinates};
 use quorate_model::gtid::GtidSet;
 
 /// The number of transactions before the marker that are compared. MySQL's parallel applier reorders at most 512.
@@ -66,11 +63,14 @@ pub struct Tail {
     marker: Option<(String, usize)>,
     earlier_markers: VecDeque<String>,
     is_too_long: bool,
+    /// The start of the last transaction.
+    pub last_start: Coordinates,
 }
 
 impl Tail {
     /// Appends the log's next transaction.
     pub fn push(&mut self, transaction: Transaction) {
+        self.last_start = transaction.start;
         if transaction.marker.is_some() || self.marker.is_none() {
             self.transactions.drain(..self.transactions.len().saturating_sub(BEFORE_MARKER_MAX));
         }
@@ -118,8 +118,8 @@ pub struct Writers {
     pub source: u32,
     /// The source of the new source.
     pub above_source: Option<u32>,
-    /// The position up to which the new source must send no local transaction, because it is a donor.
-    pub donates_until: Option<Coordinates>,
+    /// Whether the new source is a donor, which must send no local transaction.
+    pub is_donor: bool,
 }
 
 /// Why no position is the right one. It completes the sentence "it is not at the position of SOURCE, and ...".
@@ -165,6 +165,8 @@ pub struct Search<'a> {
     expected: Vec<Fingerprint>,
     /// How many of `expected` the source has shown.
     matched: usize,
+    /// Whether the source has written the marker and everything since, so that it was still the primary.
+    is_source_primary: bool,
     logged: BTreeMap<(u32, u32), u64>,
     position: Option<Coordinates>,
     mismatch: Option<Mismatch>,
@@ -193,6 +195,7 @@ impl<'a> Search<'a> {
             expected: tail.transactions.range(index..).copied().filter(is_kept).collect(),
             left_out,
             matched: 0,
+            is_source_primary: marker_writer == writers.source,
             logged: BTreeMap::new(),
             position: None,
             mismatch: None,
@@ -201,6 +204,7 @@ impl<'a> Search<'a> {
 
     /// Visits the source's next transaction, and says whether further ones are needed.
     pub fn visit(&mut self, transaction: &Transaction) -> ControlFlow<()> {
+        self.is_source_primary &= self.matched == 0 || transaction.fingerprint.writer == self.writers.source;
         let outcome = match self.matched == self.expected.len() {
             false => self.compare(transaction).map(ControlFlow::Continue),
             true => self.check_later(transaction),
@@ -262,13 +266,12 @@ impl<'a> Search<'a> {
         if is_repeated || old_source == Some(fingerprint.writer) {
             return Err(Mismatch::Different);
         }
-        let is_donated = self.writers.donates_until.as_ref().is_some_and(|until| order(start) < order(until));
         let is_local = fingerprint.writer == self.writers.source
-            && self.local_to_source.contains(&fingerprint.writer)
+            && !self.is_source_primary
             && !AddedMutant::DonorsOwnWritesCopied.is_injected();
-        match (is_donated, is_local) {
+        match (self.writers.is_donor, is_local) {
             (true, true) => Err(Mismatch::LocalWrites),
-            _ if is_donated || old_source.is_some() => Ok(ControlFlow::Continue(())),
+            (is_donor, _) if is_donor || old_source.is_some() => Ok(ControlFlow::Continue(())),
             _ => Ok(ControlFlow::Break(())),
         }
     }

@@ -81,6 +81,7 @@ async fn match_replica(run: &mut StepRun<'_>, request: &Follow, before: &Channel
     if before.delay_s > 0 && is_beyond && relay_log::has_complete_transaction(run, before).await? {
         return Ok(Err("it may have received more than the new primary, and hold the only copy".into()));
     }
+    let mut is_drained = false;
     let facts = if before.delay_s > 0 && !is_beyond
         || on_old_source.is_none() && (before.delay_s > 0 || !before.applier_running)
     {
@@ -91,11 +92,12 @@ async fn match_replica(run: &mut StepRun<'_>, request: &Follow, before: &Channel
                 "it has applied a part of a transaction to a table that cannot roll it back".into()
             ));
         };
+        is_drained = true;
         facts
     };
     let found = relay_log::existing(run, &facts, name)?;
     // Parallel workers leave gaps only if one of them has failed.
-    if let Some((code, text)) = &found.applier_error {
+    if let Some((code, text)) = found.applier_error.as_ref().filter(|_| !is_drained) {
         return Err(run.refuse(format!("its SQL thread has failed: {text} ({code})")));
     }
     // A candidate that used GTIDs may have had more than its position said.

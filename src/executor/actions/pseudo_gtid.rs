@@ -157,10 +157,23 @@ impl<'a> Matcher<'a> {
     /// Returns the end of the replica's log, and the way to read binlogs that makes them comparable with it.
     async fn read_tail(&self) -> Result<(Tail, LogKind), LogError> {
         let mut replica = self.open(self.replica, Some(&self.facts.identity)).await?;
-        let kind = replica.applied_log().await?;
+        let (mut kind, is_mysql) =
+            (replica.applied_log().await?, self.facts.identity.flavor == Flavor::MySql);
+        let log = Log::open(&mut replica, kind.clone()).await?;
+        let mut tail = log.tail(&mut replica).await?;
+        // A power failure may have cut the binlog and the data at different points. MariaDB's GTID state shows that.
+        if let Some(channel) = self.facts.channels.first()
+            && (is_mysql
+                && kind == LogKind::Binlog
+                && !replica.settings.syncs_commits
+                && tail.marker().is_some())
+            && log.has_crashed_since(&mut replica, &tail.last_start).await?
+        {
+            kind = LogKind::Relay(channel.name.clone());
+            tail = Log::open(&mut replica, kind.clone()).await?.tail(&mut replica).await?;
+        }
         // MariaDB's GTIDs are the same in the text and in the dump.
-        let is_text = kind != LogKind::Binlog && self.facts.identity.flavor == Flavor::MySql;
-        let tail = Log::open(&mut replica, kind).await?.tail(&mut replica).await?;
+        let is_text = kind != LogKind::Binlog && is_mysql;
         replica.close().await;
         Ok((tail, if is_text { LogKind::ListedBinlog } else { LogKind::Binlog }))
     }
@@ -188,7 +201,7 @@ impl<'a> Matcher<'a> {
             old_source: None,
             source: source.facts.identity.server_id,
             above_source: channel.and_then(|channel| channel.source_server_id),
-            donates_until: channel.and(self.junction.on(self.source)).cloned(),
+            is_donor: channel.and(self.junction.on(self.source)).is_some() && !source.facts.writable(),
         };
         let upstream = self.upstream(&source.facts, source.settings).await;
         let mut found = compare(source, (&log, start), tail, &writers).await.map_err(&failed)?;

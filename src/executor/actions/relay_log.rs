@@ -150,7 +150,11 @@ pub(super) async fn apply(
                         run.note("a non-transactional table keeps a part of a transaction, and may differ on other servers");
                     }
                     run.note("discarded a transaction that it had received only in part");
-                    return discard_rest(run, &found, facts).await.map(Some);
+                    return match exactness {
+                        // The next source replaces the relay log, which is needed until then to find the position.
+                        Exactness::Required => roll_back(run, &found, facts).await.map(Some),
+                        Exactness::BestEffort => discard_rest(run, &found, facts).await.map(Some),
+                    };
                 }
                 Rest::NoTransaction if !found.by_gtid && *received(&found) != found.read_position => {
                     return discard_rest(run, &found, facts).await.map(Some);
@@ -243,18 +247,28 @@ pub(super) async fn has_complete_transaction(
     Ok(read_rest(run, found, &mut BTreeSet::new()).await? == Rest::Complete)
 }
 
-/// Rolls an incomplete transaction back, and lets the channel continue at its executed position if its source ever returns.
+/// Stops the applier, which rolls an incomplete transaction back.
+async fn roll_back(
+    run: &mut StepRun<'_>,
+    found: &Channel,
+    facts: ServerFacts,
+) -> Result<ServerFacts, StepEnd> {
+    let facts = applier::abort(run, &found.name, facts).await?;
+    let now = existing(run, &facts, &found.name)?;
+    match (&now.read_position, &now.executed_position) == (&found.read_position, &found.executed_position) {
+        true => Ok(facts),
+        false => Err(run.unknown("its position changed while the SQL thread was being stopped".into())),
+    }
+}
+
+/// Deletes the relay log, so that the channel continues at its executed position if its source ever returns.
 async fn discard_rest(
     run: &mut StepRun<'_>,
     found: &Channel,
     facts: ServerFacts,
 ) -> Result<ServerFacts, StepEnd> {
     let (name, profile) = (&found.name, run.profile()?);
-    let facts = applier::abort(run, name, facts).await?;
-    let now = existing(run, &facts, name)?;
-    if (&now.read_position, &now.executed_position) != (&found.read_position, &found.executed_position) {
-        return Err(run.unknown("its position changed while the SQL thread was being stopped".into()));
-    }
+    roll_back(run, found, facts).await?;
     let ((file, position), prefix) = (&found.executed_position, change::option_prefix(&profile));
     let parts = [format!("{prefix}_LOG_FILE={}", literal(file)), format!("{prefix}_LOG_POS={position}")];
     run.change_all(&[

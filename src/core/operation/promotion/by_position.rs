@@ -17,7 +17,10 @@ use crate::{
         Change,
         recovery::{ByPosition, Decision},
     },
-    step::{Action, CoordinatePair, Coordinates, StepEnd, StepReport, position::order},
+    step::{
+        Action, CoordinatePair, Coordinates, StepEnd, StepReport,
+        position::{order, received},
+    },
     structure::{Member, MemberState, Target},
 };
 use quorate_model::{
@@ -124,6 +127,18 @@ impl PromotionMachine {
             (Search::Start, Some(donor), _) => {
                 let (CoordinatePair { applied, written }, facts) = reading?;
                 self.check_not_restarted(&donor.target, &facts)?;
+                let own = self
+                    .inputs
+                    .facts
+                    .get(&decision.candidate.server)
+                    .and_then(|it| it.channel(&decision.channel));
+                // The donor's lead was only a part of a transaction.
+                let own = own.filter(|own| own.is_from(&origin.identity, &origin.address) && !self.resumed);
+                if own.is_some_and(|own| order(&applied) <= order(received(own))) {
+                    found.donor = None;
+                    self.drain.search = Search::DrainCandidate(None);
+                    return Ok(self.record_junction(found, decision));
+                }
                 found.junction.coordinates = vec![(origin, applied), (donor.target, written)];
                 found.junction.written = Some(facts.executed.written_by(&old.identity));
                 Search::FollowDonor
@@ -153,10 +168,14 @@ impl PromotionMachine {
                 Search::Found
             }
         };
+        Ok(self.record_junction(found, decision))
+    }
+
+    fn record_junction(&mut self, found: ByPosition, mut decision: Decision) -> Effect {
         let (found, must_hold, lost) = (Box::new(found), decision.must_hold.clone(), decision.lost.clone());
         decision.special.by_position = Some(found.clone());
         self.decision = Some(decision);
-        Ok(Effect::Propose(Change::RecordJunction { recovery: self.recovery.id, found, must_hold, lost }))
+        Effect::Propose(Change::RecordJunction { recovery: self.recovery.id, found, must_hold, lost })
     }
 
     /// Returns the server in whose binlogs the candidate and its donor have their positions.

@@ -75,10 +75,18 @@ fn writes_of_the_old_source_are_left_out_only_if_the_new_one_never_gets_them() {
 
 #[test]
 fn a_donor_sends_no_write_of_its_own() {
-    let donor = |until| Writers { donates_until: Some(at(until)), ..writers() };
-    assert_eq!(position("m1", "m1 2 2:1 3", &donor(4)), Err(Mismatch::LocalWrites));
-    assert_eq!(position("m1 2", "m1 2:1 2 3", &donor(4)), Ok(3));
-    assert_eq!(position("m1", "m1 2 2:1", &donor(2)), Ok(1));
+    let donor = Writers { is_donor: true, ..writers() };
+    assert_eq!(position("m1", "m1 2 2:1 3", &donor), Err(Mismatch::LocalWrites));
+    assert_eq!(position("m1", "m1 2 2:1", &donor), Err(Mismatch::LocalWrites));
+    assert_eq!(position("m1 2", "m1 2:1 2 3", &donor), Ok(3));
+    assert_eq!(
+        position("2:1 m1", "2:1 m1 2:2", &donor),
+        Err(Mismatch::LocalWrites),
+        "it was the primary before"
+    );
+    let former_primary = Writers { source: 1, ..donor };
+    assert_eq!(position("m1", "m1 2 4:1", &former_primary), Ok(1));
+    assert_eq!(position("m1", "m1 2 4:1 3", &former_primary), Err(Mismatch::LocalWrites));
 }
 
 #[test]
