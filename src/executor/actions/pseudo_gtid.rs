@@ -196,15 +196,16 @@ impl<'a> Matcher<'a> {
             return Err(Mismatch::SourceBehind.into());
         };
         let channel = source.facts.channels.first();
+        let drained_at = channel.and(self.junction.on(self.source));
         let mut writers = Writers {
             replica: self.facts.identity.server_id,
             old_source: None,
             source: source.facts.identity.server_id,
             above_source: channel.and_then(|channel| channel.source_server_id),
-            is_donor: channel.and(self.junction.on(self.source)).is_some() && !source.facts.writable(),
+            is_donor: drained_at.is_some() && !source.facts.writable(),
         };
         let upstream = self.upstream(&source.facts, source.settings).await;
-        let mut found = compare(source, (&log, start), tail, &writers).await.map_err(&failed)?;
+        let mut found = compare(source, (&log, start, &log.end.at), tail, &writers).await.map_err(&failed)?;
         let is_local = |writer: &u32| {
             ![marker_writer, writers.source].contains(writer)
                 && tail.has_writer(*writer)
@@ -214,9 +215,15 @@ impl<'a> Matcher<'a> {
         let old_source = self.facts.channels.first().and_then(|channel| channel.source_server_id);
         if let Some(writer) = old_source.filter(is_local).filter(|_| found.is_err()) {
             writers.old_source = Some(writer);
-            found = compare(source, (&log, start), tail, &writers).await.map_err(&failed)?;
+            found = compare(source, (&log, start, &log.end.at), tail, &writers).await.map_err(&failed)?;
         }
         let found = found?;
+        // A writable server may be a new primary whose channel is not removed yet, so only its earlier writes count.
+        if let Some(until) = drained_at.filter(|_| !writers.is_donor) {
+            writers.is_donor = true;
+            let earlier = compare(source, (&log, start, until), tail, &writers).await.map_err(&failed)?;
+            earlier.err().filter(|why| *why == Mismatch::LocalWrites).map_or(Ok(()), Err)?;
+        }
         if let Some(now) = &log.end.state {
             found.check_domains(&GtidStates {
                 replica: self.facts.executed.clone(),
@@ -270,7 +277,7 @@ fn check_source_settings(source: &Reader<'_>, kind: &LogKind) -> Result<(), Fail
 
 async fn compare(
     source: &mut Reader<'_>,
-    (log, start): (&Log, &Checkpoint),
+    (log, start, until): (&Log, &Checkpoint, &Coordinates),
     tail: &Tail,
     writers: &Writers,
 ) -> Result<Result<Found, Mismatch>, LogError> {
@@ -278,8 +285,8 @@ async fn compare(
         Ok(search) => search,
         Err(mismatch) => return Ok(Err(mismatch)),
     };
-    log.read(source, (&start.at, &log.end.at), &mut |transaction| search.visit(&transaction)).await?;
-    Ok(search.finish(&log.end.at))
+    log.read(source, (&start.at, until), &mut |transaction| search.visit(&transaction)).await?;
+    Ok(search.finish(until))
 }
 
 /// Returns whether the target's binlogs reach the coordinates, and have no transaction after them.

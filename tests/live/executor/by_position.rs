@@ -1,7 +1,10 @@
 //! Matches replicas without GTIDs by a Pseudo-GTID marker. The table has no key that would reveal a repeated
 //! transaction, so its sum is compared.
 
-use quorate::core::step::position::{Follow, Junction};
+use quorate::{
+    core::step::position::{Follow, Junction},
+    model::facts::Channel,
+};
 
 use super::*;
 use live::my_cnf::because;
@@ -66,11 +69,19 @@ async fn catch_up(replica: &Server, source: &Server) {
     replica.until("the replica has the source's rows", SUM, |own| own == sum.as_deref()).await;
 }
 
-/// Stops a replica's receiver when it has received all that the primary has written.
+/// Waits until a position of the replica is the end of the primary's binlogs.
+async fn wait_until(replica: &Server, primary: &Server, position: fn(&Channel) -> &(String, u64)) {
+    let (end, began) = (end_of(primary).await, Instant::now());
+    while *position(&replica.facts().await.channels[0]) != end {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "DEADLINE MISSED: the replica does not reach {end:?}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Stops a replica's receiver when it has applied all that the primary has written.
 async fn fall_behind(replica: &Server, primary: &Server) {
-    let drain = Action::DrainByPosition { channel: channel(), until: Some(end_of(primary).await) };
-    replica.until("the replica has the table", SUM, |sum| sum.is_some()).await;
-    done(run(&executor(1), &replica.target().await, drain).await);
+    wait_until(replica, primary, |channel| &channel.executed_position).await;
+    replica.sql("STOP REPLICA IO_THREAD").await;
 }
 
 async fn follow(replica: &Server, source: &Server, junction: Junction) -> StepEnd {
@@ -162,11 +173,15 @@ async fn a_donor_does_not_pass_on_a_write_of_its_own(install: Install) {
     fall_behind(&candidate, &primary).await;
     insert(&primary, 1, 0).await;
     catch_up(&donor, &primary).await;
+    let drained_at = end_of(&donor).await;
     donor.sql("TRUNCATE app.t").await;
-    let junction =
-        Junction { coordinates: vec![(donor.target().await, end_of(&donor).await)], written: None };
-    let why = done(follow(&candidate, &donor, junction).await).unmatched.expect("no match");
-    assert!(why.contains("written itself"), "{why}");
+    // A writable donor is drained after its write, and a read-only one before it.
+    for (read_only, at) in [("OFF", end_of(&donor).await), ("ON", drained_at)] {
+        donor.sql(&format!("SET GLOBAL read_only={read_only}")).await;
+        let junction = Junction { coordinates: vec![(donor.target().await, at)], written: None };
+        let why = done(follow(&candidate, &donor, junction).await).unmatched.expect("no match");
+        assert!(why.contains("written itself"), "{why}");
+    }
 }
 
 async fn a_delayed_replica_waits_for_a_complete_transaction_beyond_the_junction(install: Install) {
@@ -183,11 +198,8 @@ async fn a_delayed_replica_waits_for_a_complete_transaction_beyond_the_junction(
     };
     delayed.sql(&format!("STOP REPLICA; CHANGE {delay}=3600; START REPLICA")).await;
     insert(&primary, 1, 0).await;
-    let (end, began) = (end_of(&primary).await, Instant::now());
-    while delayed.facts().await.channels[0].read_position != end {
-        assert!(began.elapsed() < WAIT_TIMEOUT, "DEADLINE MISSED: the row is not received");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    wait_until(&delayed, &primary, |channel| &channel.read_position).await;
+    let end = end_of(&primary).await;
     let refusal = follow(&delayed, &promoted, Junction { coordinates, written: None }).await;
     assert!(refusal.to_string().contains("only copy"), "{refusal}");
     assert_eq!(delayed.facts().await.channels[0].read_position, end, "its relay log is kept");
