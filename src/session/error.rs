@@ -4,6 +4,7 @@
 use std::{io, time::Duration};
 
 use mysql_async::{DriverError, Error, IoError, ServerError};
+use mysql_common::proto::codec::error::PacketCodecError;
 
 use super::Resource;
 use crate::model::text::{redact_passwords, sanitize_text};
@@ -170,7 +171,14 @@ impl From<Error> for SessionError {
     fn from(error: Error) -> Self {
         match error {
             Error::Server(ServerError { code, message, state }) => Self::from_server(code, &state, &message),
-            Error::Io(IoError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
+            // The driver reports a packet above its limit as an I/O error, although the connection has not failed.
+            Error::Io(IoError::Io(error))
+                if error.kind() == io::ErrorKind::InvalidData
+                    || matches!(
+                        error.get_ref().and_then(|inner| inner.downcast_ref()),
+                        Some(PacketCodecError::PacketTooLarge)
+                    ) =>
+            {
                 Self::Protocol(sanitize_text(&error.to_string(), MESSAGE_MAX))
             }
             Error::Io(IoError::Io(error)) => Self::from_open_socket(&error),
