@@ -51,7 +51,7 @@ impl Check for Converges {
                 if recovery.is_rolling_back() { ", rolling back" } else { "" }
             ));
         }
-        if needs_operator(world) && world.shows_critical_problem() {
+        if (needs_operator(world) || has_two_confirmed_histories(world)) && world.shows_critical_problem() {
             return Ok(());
         }
         let Some(primary) = world.primary() else { return Err("the cluster has no primary".into()) };
@@ -107,6 +107,29 @@ fn needs_operator(world: &World) -> bool {
         let mut ackers = failed.decision.iter().flat_map(|decision| &decision.ackers);
         world.holds_upgrade || ackers.any(|acker| awaits_confirmation(&acker.target.server))
     })
+}
+
+/// Returns whether the primary and the candidate of a failed recovery each have a confirmed write that the other lacks,
+/// and policy forbids a known loss. Neither is a safe primary then.
+fn has_two_confirmed_histories(world: &World) -> bool {
+    let state = &world.group.state;
+    let failed =
+        state.recoveries.values().rev().take_while(|recovery| recovery.ending != Some(Ending::Succeeded));
+    let decisions =
+        failed.filter(|recovery| recovery.ending == Some(Ending::Failed)).flat_map(|it| &it.decision);
+    let mut candidates = decisions.filter_map(|decision| world.server_at(&decision.candidate.address));
+    let has_more = |one: ServerNo, other: ServerNo| {
+        let holds = |server: ServerNo, row: u64| world.fleet.server(server).log.holds(row);
+        world
+            .clients
+            .rows
+            .iter()
+            .any(|(row, ack)| ack.server == one && holds(one, *row) && !holds(other, *row))
+    };
+    !state.policy.allow_known_loss
+        && world
+            .primary()
+            .is_some_and(|primary| candidates.any(|it| has_more(it, primary) && has_more(primary, it)))
 }
 
 /// Returns whether Quorate reports that a primary has lost transactions, and a power failure has really caused that.
