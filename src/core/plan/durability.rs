@@ -10,6 +10,7 @@ use std::{
 pub use crate::structure::desired::FOREVER_MS;
 use crate::{
     mutant::{Mutant, is_injected},
+    step::position::order,
     structure::{Durability, Member},
 };
 use quorate_model::{
@@ -130,6 +131,26 @@ pub fn acknowledges(facts: &ServerFacts, primary: &Member) -> bool {
 pub fn all_caught_up(primary: &ServerFacts, ackers: &[ServerFacts]) -> bool {
     let executed = primary.executed.position();
     ackers.iter().all(|acker| acker.executed_or_received().contains(&executed))
+}
+
+/// Returns whether `acker` can stand in for replicas that leave the record of ackers. It was read after the primary and
+/// after those of the `leaving` replicas that respond.
+///
+/// Without GTIDs, a reading of the primary does not show its position. The acker must then be receiving, and be as far
+/// as every leaving replica whose position in the primary's binlog is known.
+pub(crate) fn can_stand_in(
+    acker: &ServerFacts,
+    (primary, primary_facts): (&Member, &ServerFacts),
+    leaving: &[&ServerFacts],
+) -> bool {
+    if primary_facts.gtid_on {
+        return all_caught_up(primary_facts, std::slice::from_ref(acker));
+    }
+    let Some(channel) = acker.channel_from(&primary.identity, &primary.address, "") else { return false };
+    let mut others =
+        leaving.iter().filter_map(|facts| facts.channel_from(&primary.identity, &primary.address, ""));
+    channel.receiver == Receiver::Running
+        && others.all(|other| order(&channel.read_position) >= order(&other.read_position))
 }
 
 // Released names, kept for compatibility.

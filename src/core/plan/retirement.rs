@@ -39,10 +39,10 @@ pub fn plan<'a>(
         });
     };
     let others = ackers.iter().filter(|acker| **acker != member.server);
-    let holders = others
-        .filter_map(|acker| read(cluster.members.get(acker)?))
-        .filter(|facts| durability::all_caught_up(primary, std::slice::from_ref(facts)))
-        .count();
+    let can_stand_in = |facts: &&ServerFacts| {
+        cluster.primary_member().is_some_and(|source| durability::can_stand_in(facts, (source, primary), &[]))
+    };
+    let holders = others.filter_map(|acker| read(cluster.members.get(acker)?)).filter(can_stand_in).count();
     if holders < *acks as usize {
         return Err(Refusal::PossibleDataLoss {
             why: format!(

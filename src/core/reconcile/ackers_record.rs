@@ -222,6 +222,8 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
         cx.cluster.desired.ackers.get(&member.server) == Some(&true)
             && cx.policy.semi_sync_ackers != Ackers::Exact
             && member.source.as_ref() == Some(&primary.server)
+            // A failover does not read a replica with several sources, and would wait for it.
+            && member.channels <= 1
             && acker_placement::is_allowed(cx.state, cx.cluster, primary, member)
             && !semi_sync::is_held_back(cx, &member.server)
     };
@@ -283,8 +285,8 @@ pub(super) fn retire_if_safe(cx: &Context<'_>, _subject: &str, response: Respons
     let primary = cx.cluster.primary_member()?;
     let primary_facts = read(primary)?;
     let has_stopped = |member| read(member).is_some_and(|facts| !durability::acknowledges(facts, primary));
-    let holds_all =
-        |facts: &&ServerFacts| durability::all_caught_up(primary_facts, std::slice::from_ref(facts));
+    let former: Vec<&ServerFacts> = members(&leaving).into_iter().filter_map(read).collect();
+    let holds_all = |facts: &&ServerFacts| durability::can_stand_in(facts, (primary, primary_facts), &former);
     let holders = members(&staying).into_iter().filter_map(read).filter(holds_all).count();
     let is_safe = members(&leaving).into_iter().all(has_stopped)
         && unexplained_clients(cx, (primary, primary_facts), &staying) == 0

@@ -23,6 +23,12 @@ use quorate_model::{
 
 const MAY_PERSIST: &str = "SYSTEM_VARIABLES_ADMIN, PERSIST_RO_VARIABLES_ADMIN";
 
+fn drained_without_gtids(w: &mut World) {
+    w.disable_acks(3);
+    w.downtime(3);
+    w.facts(1).gtid_on = false;
+}
+
 /// Moves server 3 below server 2, so that the primary no longer counts it as a semi-sync client.
 fn moved_away(w: &mut World) {
     w.follow(3, 2);
@@ -111,6 +117,14 @@ pub const TABLES: &[Table] = &[
         ("the primary still counts it", |w| w.follow(3, 2), NOTHING),
         ("it is down", |w| { moved_away(w); w.kill(3); }, NOTHING),
         ("its replica side is about to be restored", |w| w.disable_acks(3), NOTHING),
+        ("it has a second source", |w| {
+            w.disable_acks(3); w.cluster().members.get_mut(&id(3)).unwrap().channels = 2;
+        }, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000002\")]"),
+        ("without GTIDs, the other acker has read as far", drained_without_gtids, "SetDurability"),
+        ("without GTIDs, it has read further", |w| { drained_without_gtids(w); w.facts(3).channels[0].read_position.1 += 1; }, NOTHING),
+        ("without GTIDs, the other acker is cut off", |w| {
+            drained_without_gtids(w); w.facts(2).channels[0].receiver = Receiver::Connecting;
+        }, NOTHING),
         ("it is drained", |w| { w.disable_acks(3); w.downtime(3); }, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000002\")]"),
         ("it is drained, and may start with the replica side on", |w| { w.disable_acks(3); w.downtime(3); w.start(3).replica_side = None; }, NOTHING),
         ("it is beside the primary", |w| { across_datacenters(w); w.disable_acks(2); }, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000003\")]"),
