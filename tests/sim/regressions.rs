@@ -66,7 +66,7 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 const COMPLETE: &[(u64, &str)] = &[
     (807006, "the old primary keeps its role if its ackers were taken back and have its later writes"),
     (900368, "a replica that is first probed after it has restarted writable is reported and left alone"),
-    (904293, "neither of two servers with confirmed writes of their own opens if no loss is allowed"),
+    (904293, "neither of two servers with commits of their own opens if no loss is allowed"),
     (900773, "an acker that restarts after it was pointed back does not keep the old primary read-only"),
     (807742, "the same after a failover in which only the candidate's datacenter could be reached"),
     (803599, "a fence that arrives after a failed failover does not leave the primary read-only"),

@@ -51,7 +51,7 @@ impl Check for Converges {
                 if recovery.is_rolling_back() { ", rolling back" } else { "" }
             ));
         }
-        if (needs_operator(world) || has_two_confirmed_histories(world)) && world.shows_critical_problem() {
+        if (needs_operator(world) || has_two_histories(world)) && world.shows_critical_problem() {
             return Ok(());
         }
         let Some(primary) = world.primary() else { return Err("the cluster has no primary".into()) };
@@ -109,9 +109,9 @@ fn needs_operator(world: &World) -> bool {
     })
 }
 
-/// Returns whether the primary and the candidate of a failed recovery each have a confirmed write that the other lacks,
-/// and policy forbids a known loss. Neither is a safe primary then.
-fn has_two_confirmed_histories(world: &World) -> bool {
+/// Returns whether the primary and the candidate of a failed recovery have each committed a write that the other lacks,
+/// without semi-sync, and policy forbids a known loss. Either write may have been confirmed, so neither is a safe primary.
+fn has_two_histories(world: &World) -> bool {
     let state = &world.group.state;
     let failed =
         state.recoveries.values().rev().take_while(|recovery| recovery.ending != Some(Ending::Succeeded));
@@ -119,14 +119,11 @@ fn has_two_confirmed_histories(world: &World) -> bool {
         failed.filter(|recovery| recovery.ending == Some(Ending::Failed)).flat_map(|it| &it.decision);
     let mut candidates = decisions.filter_map(|decision| world.server_at(&decision.candidate.address));
     let has_more = |one: ServerNo, other: ServerNo| {
-        let holds = |server: ServerNo, row: u64| world.fleet.server(server).log.holds(row);
-        world
-            .clients
-            .rows
-            .iter()
-            .any(|(row, ack)| ack.server == one && holds(one, *row) && !holds(other, *row))
+        let (one, other) = (world.fleet.server(one), world.fleet.server(other));
+        !other.log.executed_as_read().contains(&one.log.executed_as_read().written_by(&one.spec.identity()))
     };
     !state.policy.allow_known_loss
+        && state.clusters.values().all(|cluster| cluster.durability.ackers().is_empty())
         && world
             .primary()
             .is_some_and(|primary| candidates.any(|it| has_more(it, primary) && has_more(primary, it)))
