@@ -52,7 +52,7 @@ impl From<SessionError> for LogError {
     }
 }
 
-/// Which log is read, and how.
+/// The log that a scan reads, and the way in which it is fetched from the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum LogKind {
     /// The binlogs, over the replication protocol.

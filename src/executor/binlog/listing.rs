@@ -26,7 +26,7 @@ const PAGE_BYTES: usize = 2 << 20;
 /// The factor by which a page grows at most, and shrinks after a response was too large.
 const PAGE_FACTOR: usize = 8;
 
-/// One row of a listing.
+/// A row of `SHOW BINLOG EVENTS` or `SHOW RELAYLOG EVENTS`.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::executor) struct Event<'a> {
     pub position: u64,
@@ -53,7 +53,7 @@ impl<'a> Event<'a> {
     }
 }
 
-/// Where the next page begins.
+/// The place in a log file at which the next query for events begins.
 #[derive(Debug, PartialEq, Eq)]
 struct Cursor {
     from: u64,

@@ -7,7 +7,7 @@ use quorate_model::{gtid::GtidSet, server::Flavor};
 /// The GTID states of a replica and of its new source.
 #[derive(Debug, Clone)]
 pub struct GtidStates {
-    /// What the replica has applied.
+    /// The GTIDs that the replica has applied.
     pub replica: GtidSet,
     /// The source's binlog state before its oldest binlog. A replica that was restored from a backup may not
     /// list these transactions.
