@@ -8,7 +8,10 @@ use super::{
 };
 use crate::{
     core::{
-        analysis::observation::ProbeResult, plan::retirement, refusal::Refusal, replicated::Change,
+        analysis::observation::ProbeResult,
+        plan::{durability::Progress, retirement},
+        refusal::Refusal,
+        replicated::Change,
         structure::retirement::RetirementCause,
     },
     proto::v1 as pb,
@@ -36,6 +39,16 @@ async fn plan(dispatcher: &Dispatcher, name: &str) -> Result<Change, Status> {
     })?;
     // The first reading gives the primary's position, and the second shows which ackers have reached it.
     let before = dispatcher.backend.facts(&cluster.id).await;
+    let source = cluster.primary_member();
+    let facts = source.and_then(|source| before.get(&source.server));
+    let binlog_end = match source.filter(|_| facts.is_some_and(|facts| !facts.gtid_on)) {
+        Some(source) => dispatcher.backend.binlog_position(&source.address).await,
+        None => None,
+    };
+    let binlog_end = binlog_end.and_then(|text| {
+        let (file, offset) = text.rsplit_once(':')?;
+        Some((file.to_owned(), offset.parse().ok()?))
+    });
     let after = dispatcher.backend.facts(&cluster.id).await;
     let last_attempt =
         dispatcher.backend.shared_live(&cluster.id).remove(&member.server).and_then(|live| live.last_attempt);
@@ -50,7 +63,7 @@ async fn plan(dispatcher: &Dispatcher, name: &str) -> Result<Change, Status> {
         let why = format!("{address} responds. To take it out of service, run `quorate drain {address}`");
         return Err(refused(&Refusal::Invalid(why)));
     }
-    let primary = cluster.primary.as_ref().and_then(|primary| before.get(primary));
+    let primary = facts.map(|facts| Progress { facts, binlog_end: binlog_end.as_ref() });
     let request = (&member, RetirementCause::Silent);
     or_status(dispatcher.read_state(|state| {
         retirement::plan(state, &cluster, request, primary, |other| after.get(&other.server))

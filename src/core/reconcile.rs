@@ -23,6 +23,7 @@ mod retirement;
 mod rewinds;
 pub mod rules;
 mod semi_sync;
+mod stand_ins;
 mod starts;
 mod stopped;
 mod stuck_appliers;
@@ -70,8 +71,7 @@ fn run_rules(
         // No rule acts on a cluster while a recovery runs there (`slot` is the active recovery).
         let is_allowed = view.cluster.slot.is_none() && rule.gate.is_open(&context);
         let findings = if is_allowed { (rule.find)(&context) } else { Vec::new() };
-        let resume =
-            |subject: &str, response| rule.resume.and_then(|resume| resume(&context, subject, response));
+        let resume = |subject: &str, responses: &[Response]| rule.resume(&context, subject, responses);
         let tasks = attempts.due(&rule.pacing, findings, resume, view.now_ms);
         check_level(state, rule.pacing.name, &tasks);
         intents.extend(tasks.into_iter().map(|(subject, task)| Intent {
@@ -100,8 +100,9 @@ pub fn reconcile_group(state: &State, view: &GroupView<'_>, memory: &mut Memory)
     let context = GroupContext { state, view, datacenters };
     let mut intents = Vec::new();
     for rule in rules::GROUP_RULES {
-        let resume =
-            |subject: &str, response| rule.resume.and_then(|resume| resume(&context, subject, response));
+        let resume = |subject: &str, responses: &[Response]| {
+            rule.resume?(&context, subject, responses.last()?.clone())
+        };
         let tasks = attempts.due(&rule.pacing, (rule.find)(&context), resume, view.now_ms);
         check_level(state, rule.pacing.name, &tasks);
         intents.extend(tasks.into_iter().map(|(subject, task)| Intent {

@@ -10,7 +10,7 @@ use std::{
 pub use crate::structure::desired::FOREVER_MS;
 use crate::{
     mutant::{Mutant, is_injected},
-    step::position::order,
+    step::{Coordinates, position::order},
     structure::{Durability, Member},
 };
 use quorate_model::{
@@ -133,24 +133,25 @@ pub fn all_caught_up(primary: &ServerFacts, ackers: &[ServerFacts]) -> bool {
     ackers.iter().all(|acker| acker.executed_or_received().contains(&executed))
 }
 
-/// Returns whether `acker` can stand in for replicas that leave the record of ackers. It was read after the primary and
-/// after those of the `leaving` replicas that respond.
-///
-/// Without GTIDs, a reading of the primary does not show its position. The acker must then be receiving, and be as far
-/// as every leaving replica whose position in the primary's binlog is known.
-pub(crate) fn can_stand_in(
-    acker: &ServerFacts,
-    (primary, primary_facts): (&Member, &ServerFacts),
-    leaving: &[&ServerFacts],
-) -> bool {
-    if primary_facts.gtid_on {
-        return all_caught_up(primary_facts, std::slice::from_ref(acker));
+/// How far a primary had got at one moment.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct Progress<'a> {
+    pub facts: &'a ServerFacts,
+    /// The end of its binlogs, which is needed only without GTIDs.
+    pub binlog_end: Option<&'a Coordinates>,
+}
+
+/// Returns whether `acker`, which was read later, holds all that the primary had. It can then stand in for replicas
+/// that had stopped acknowledging by then.
+pub(crate) fn can_stand_in(acker: &ServerFacts, primary: &Member, progress: Progress<'_>) -> bool {
+    if progress.facts.gtid_on {
+        return all_caught_up(progress.facts, std::slice::from_ref(acker));
     }
-    let Some(channel) = acker.channel_from(&primary.identity, &primary.address, "") else { return false };
-    let mut others =
-        leaving.iter().filter_map(|facts| facts.channel_from(&primary.identity, &primary.address, ""));
-    channel.receiver == Receiver::Running
-        && others.all(|other| order(&channel.read_position) >= order(&other.read_position))
+    // Until it has connected, a channel may show a position in the binlogs of another server.
+    let channel = acker.channel_from(&primary.identity, &primary.address, "");
+    let channel = channel.filter(|channel| channel.receiver == Receiver::Running);
+    channel.zip(progress.binlog_end).is_some_and(|(channel, end)| order(&channel.read_position) >= order(end))
 }
 
 // Released names, kept for compatibility.

@@ -3,7 +3,7 @@
 //! Whatever the replica acknowledged, the primary had executed before the replica became unreachable. So the
 //! replica is not needed once enough other ackers hold what the primary had executed after that.
 
-use super::durability;
+use super::durability::{self, Progress};
 use crate::{
     refusal::Refusal,
     replicated::{Change, State},
@@ -18,14 +18,15 @@ pub fn plan<'a>(
     state: &State,
     cluster: &Cluster,
     (member, cause): (&Member, RetirementCause),
-    primary: Option<&ServerFacts>,
+    primary: Option<Progress<'_>>,
     read: impl Fn(&Member) -> Option<&'a ServerFacts>,
 ) -> Result<Change, Refusal> {
     state.retirement_refusal(cluster, member).map_or(Ok(()), Err)?;
     let address = &member.address;
     // A primary that restarted read-only may itself have lost what the replica acknowledged.
-    let is_intact = |facts: &&ServerFacts| {
-        facts.writable() || cluster.primary_run().is_some_and(|run| run.mode == WriteMode::SetReadOnly)
+    let is_intact = |progress: &Progress<'_>| {
+        progress.facts.writable()
+            || cluster.primary_run().is_some_and(|run| run.mode == WriteMode::SetReadOnly)
     };
     let (Some(primary), Durability::SemiSync { acks, ackers }) =
         (primary.filter(is_intact), &cluster.durability)
@@ -40,7 +41,7 @@ pub fn plan<'a>(
     };
     let others = ackers.iter().filter(|acker| **acker != member.server);
     let can_stand_in = |facts: &&ServerFacts| {
-        cluster.primary_member().is_some_and(|source| durability::can_stand_in(facts, (source, primary), &[]))
+        cluster.primary_member().is_some_and(|source| durability::can_stand_in(facts, source, primary))
     };
     let holders = others.filter_map(|acker| read(cluster.members.get(acker)?)).filter(can_stand_in).count();
     if holders < *acks as usize {

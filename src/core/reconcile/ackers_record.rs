@@ -11,7 +11,7 @@ use super::{
     context::Context,
     intent::{Response, Task},
     rules::Finding,
-    semi_sync,
+    semi_sync, stand_ins,
 };
 use crate::{
     analysis::{observation::ProbeResult, replica_evidence::is_connection_error},
@@ -106,12 +106,33 @@ fn covers_earlier_writes(cx: &Context<'_>, durability: &Durability) -> bool {
     ackers.iter().filter(holds_them).count() >= *acks as usize
 }
 
+fn observed_with_duplicates(cx: &Context<'_>) -> Durability {
+    observed(cx).with_ackers((1..=cx.cluster.acknowledging_duplicates()).map(Durability::unknown_acker))
+}
+
+/// Records semi-sync in a cluster without GTIDs, once enough ackers hold what the primary committed before.
+pub(super) fn record_if_covered(cx: &Context<'_>, _subject: &str, responses: &[Response]) -> Option<Task> {
+    let durability = observed_with_duplicates(cx);
+    let Durability::SemiSync { acks, ackers } = &durability else { return None };
+    stand_ins::then(cx, responses, stand_ins::read(cx, &[], ackers), |evidence| {
+        let change = Change::SetDurability { cluster: cx.cluster.id.clone(), durability: durability.clone() };
+        (evidence.holders(cx, ackers) >= *acks as usize).then_some(Task::Propose(change))
+    })
+}
+
 /// Finds that the recorded durability lacks an acker or has the wrong mode.
 pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
-    let duplicates = (1..=cx.cluster.acknowledging_duplicates()).map(Durability::unknown_acker);
-    let durability = observed(cx).with_ackers(duplicates);
+    let durability = observed_with_duplicates(cx);
     if durability == cx.cluster.durability {
         return Vec::new();
+    }
+    let is_protected = |durability: &Durability| matches!(durability, Durability::SemiSync { .. });
+    let lacks_gtids = cx.primary().is_some_and(|(_, facts)| !facts.gtid_on);
+    if lacks_gtids && is_protected(&durability) && !is_protected(&cx.cluster.durability) {
+        let task = stand_ins::read(cx, &[], durability.ackers());
+        return vec![
+            Finding::new(task).about("binlog before semi-sync").version((durability, cx.cluster.epoch)),
+        ];
     }
     if !covers_earlier_writes(cx, &durability) {
         return vec![Finding::new(Task::Refresh(Vec::new())).about("writes from before semi-sync")];
@@ -257,44 +278,28 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
 /// Finds recorded ackers that no longer acknowledge, or that commits wait for more ackers than recorded. The
 /// leaving ackers are read first, then the primary, then the ackers that stay.
 pub(super) fn retire(cx: &Context<'_>) -> Vec<Finding> {
-    let (Some(found), Some(primary)) = (retirement(cx), cx.cluster.primary_member()) else {
-        return Vec::new();
+    let finding = |Retirement { leaving, staying, .. }| {
+        Finding::new(stand_ins::read(cx, &leaving, &staying)).version((&leaving, &staying, cx.cluster.epoch))
     };
-    let addresses = |servers: &[ServerId]| {
-        let answering = servers.iter().filter(|server| cx.fresh.contains_key(*server));
-        answering.filter_map(|server| Some(cx.cluster.members.get(server)?.address.clone())).collect()
-    };
-    let batches = vec![addresses(&found.leaving), vec![primary.address.clone()], addresses(&found.staying)];
-    vec![Finding::new(Task::Read(batches)).version((&found.leaving, &found.staying, cx.cluster.epoch))]
+    retirement(cx).map(finding).into_iter().collect()
 }
 
 /// Updates the record if enough of the remaining ackers have everything that the primary had executed after
 /// the change.
-pub(super) fn retire_if_safe(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
+pub(super) fn retire_if_safe(cx: &Context<'_>, _subject: &str, responses: &[Response]) -> Option<Task> {
     let Retirement { acks, leaving, staying } = retirement(cx)?;
-    let read = |member: &Member| -> Option<&ServerFacts> {
-        response
-            .facts_at(&member.address)?
-            .as_ref()
-            .ok()
-            .filter(|facts| member.identity.matches(&facts.identity))
-    };
-    let members = |servers: &[ServerId]| -> Vec<&Member> {
-        servers.iter().filter_map(|server| cx.cluster.members.get(server)).collect()
-    };
-    let primary = cx.cluster.primary_member()?;
-    let primary_facts = read(primary)?;
-    let has_stopped = |member| read(member).is_some_and(|facts| !durability::acknowledges(facts, primary));
-    let former: Vec<&ServerFacts> = members(&leaving).into_iter().filter_map(read).collect();
-    let holds_all = |facts: &&ServerFacts| durability::can_stand_in(facts, (primary, primary_facts), &former);
-    let holders = members(&staying).into_iter().filter_map(read).filter(holds_all).count();
-    let is_safe = members(&leaving).into_iter().all(has_stopped)
-        && unexplained_clients(cx, (primary, primary_facts), &staying) == 0
-        && holders >= acks as usize;
-    let raised =
-        primary_facts.semi_sync.source_wait_for.filter(|now| *now > acks && holders >= *now as usize);
-    let durability = Durability::SemiSync { acks: raised.unwrap_or(acks), ackers: staying };
-    let has_changed = durability != cx.cluster.durability;
-    (is_safe && has_changed)
-        .then(|| Task::Propose(Change::SetDurability { cluster: cx.cluster.id.clone(), durability }))
+    stand_ins::then(cx, responses, stand_ins::read(cx, &leaving, &staying), |evidence| {
+        let (primary, primary_facts) = (evidence.primary, evidence.facts_of(evidence.primary)?);
+        let mut former = leaving.iter().filter_map(|server| cx.cluster.members.get(server));
+        let holders = evidence.holders(cx, &staying);
+        let is_safe = former.all(|member| evidence.has_stopped_acknowledging(member))
+            && unexplained_clients(cx, (primary, primary_facts), &staying) == 0
+            && holders >= acks as usize;
+        let raised =
+            primary_facts.semi_sync.source_wait_for.filter(|now| *now > acks && holders >= *now as usize);
+        let durability = Durability::SemiSync { acks: raised.unwrap_or(acks), ackers: staying };
+        let has_changed = durability != cx.cluster.durability;
+        (is_safe && has_changed)
+            .then(|| Task::Propose(Change::SetDurability { cluster: cx.cluster.id.clone(), durability }))
+    })
 }

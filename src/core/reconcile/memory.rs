@@ -92,8 +92,11 @@ impl Memory {
         let (pacing, subjects) = attempts.by_rule.get_mut(key.rule)?;
         let attempt = subjects.get_mut(&key.subject)?;
         attempt.is_running = false;
+        if !matches!(outcome, Outcome::Answered(_)) {
+            attempt.responses.clear();
+        }
         match outcome {
-            Outcome::Answered(response) => attempt.response = Some(response),
+            Outcome::Answered(response) => attempt.responses.push(response),
             Outcome::Postponed => attempt.not_before_ms = now_ms + POSTPONE_MS,
             Outcome::Done => match attempt.period_ms {
                 Some(period_ms) => {
@@ -134,8 +137,8 @@ struct Attempt {
     /// The interval of a periodic task.
     period_ms: Option<u64>,
     is_running: bool,
-    /// The result of a read task, until the rule continues with it.
-    response: Option<Response>,
+    /// The results of the present attempt's read tasks, oldest first.
+    responses: Vec<Response>,
     /// The number of attempts so far, which determines the backoff.
     count: u32,
     not_before_ms: u64,
@@ -161,7 +164,7 @@ impl Attempts {
         &mut self,
         pacing: &Pacing,
         findings: Vec<Finding>,
-        resume: impl Fn(&str, Response) -> Option<Task>,
+        resume: impl Fn(&str, &[Response]) -> Option<Task>,
         now_ms: u64,
     ) -> Vec<(String, Task)> {
         if findings.is_empty() && !self.by_rule.contains_key(pacing.name) {
@@ -173,11 +176,11 @@ impl Attempts {
             if found.contains(subject) {
                 return true;
             }
-            (attempt.since_ms, attempt.response) = (None, None);
+            (attempt.since_ms, attempt.responses) = (None, Vec::new());
             attempt.is_running || now_ms < attempt.not_before_ms.saturating_add(FORGET_AFTER_MS)
         });
         let mut running =
-            subjects.values().filter(|attempt| attempt.is_running || attempt.response.is_some()).count();
+            subjects.values().filter(|attempt| attempt.is_running || !attempt.responses.is_empty()).count();
         let mut due = Vec::new();
         for Finding { subject, version, period_ms, task } in findings {
             let attempt = subjects.entry(subject.clone()).or_default();
@@ -192,16 +195,17 @@ impl Attempts {
             attempt.period_ms = period_ms;
             let has_lasted =
                 now_ms.saturating_sub(*attempt.since_ms.get_or_insert(now_ms)) >= pacing.debounce_ms;
-            let task = match attempt.response.take() {
-                Some(response) => resume(&subject, response).or_else(|| {
+            let task = if !attempt.responses.is_empty() {
+                resume(&subject, &attempt.responses).or_else(|| {
+                    attempt.responses.clear();
                     attempt.not_before_ms = now_ms.saturating_add(period_ms.unwrap_or(pacing.recheck_ms));
                     None
-                }),
-                None if has_lasted && now_ms >= attempt.not_before_ms && running < pacing.max_concurrent => {
-                    running += 1;
-                    Some(task)
-                }
-                None => None,
+                })
+            } else if has_lasted && now_ms >= attempt.not_before_ms && running < pacing.max_concurrent {
+                running += 1;
+                Some(task)
+            } else {
+                None
             };
             attempt.is_running = task.is_some();
             if !attempt.is_running && pacing.name != WRITE_PROBE.pacing.name {

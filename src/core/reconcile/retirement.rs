@@ -13,6 +13,7 @@ use super::{
     context::Context,
     intent::{Response, Task},
     rules::Finding,
+    stand_ins,
 };
 use crate::{
     analysis::{
@@ -24,7 +25,7 @@ use crate::{
     replicated::{Change, state::READINESS_LEVEL},
     structure::{Durability, Member, retirement::RetirementCause},
 };
-use quorate_model::{facts::ServerFacts, server::ServerId};
+use quorate_model::server::ServerId;
 
 /// Returns the recorded ackers whose last probe meets `condition`, if the primary and enough other ackers respond.
 fn unreachable_ackers<'a>(
@@ -48,24 +49,17 @@ fn unreachable_ackers<'a>(
 
 /// Returns the task that reads the primary, and after it the ackers that respond.
 fn read_primary_and_ackers(cx: &Context<'_>) -> Task {
-    let ackers = cx.members().filter(|(member, _)| cx.cluster.durability.ackers().contains(&member.server));
-    let primary = cx.cluster.primary_member().map(|primary| primary.address.clone());
-    Task::Read(vec![
-        primary.into_iter().collect(),
-        ackers.map(|(member, _)| member.address.clone()).collect(),
-    ])
-}
-
-fn facts_of<'a>(response: &'a Response, member: &Member) -> Option<&'a ServerFacts> {
-    let facts = response.facts_at(&member.address)?.as_ref().ok();
-    facts.filter(|facts| member.identity.matches(&facts.identity))
+    stand_ins::read(cx, &[], cx.cluster.durability.ackers())
 }
 
 /// Returns the task that retires the member, if the readings allow that.
-fn retire(cx: &Context<'_>, member: &Member, cause: RetirementCause, response: &Response) -> Option<Task> {
-    let primary = facts_of(response, cx.cluster.primary_member()?);
-    let change = retirement::plan(cx.state, cx.cluster, (member, cause), primary, |m| facts_of(response, m));
-    change.ok().map(Task::Propose)
+fn retire(cx: &Context<'_>, member: &Member, cause: RetirementCause, responses: &[Response]) -> Option<Task> {
+    stand_ins::then(cx, responses, read_primary_and_ackers(cx), |evidence| {
+        let read = |other: &Member| evidence.facts_of(other);
+        retirement::plan(cx.state, cx.cluster, (member, cause), evidence.progress(), read)
+            .ok()
+            .map(Task::Propose)
+    })
 }
 
 /// Finds ackers whose process has ended, and that will not acknowledge after their next start.
@@ -83,8 +77,8 @@ pub(super) fn stopped(cx: &Context<'_>) -> Vec<Finding> {
 }
 
 /// Retires a stopped acker if the other ackers have caught up.
-pub(super) fn retire_stopped(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
-    retire(cx, cx.cluster.members.get(&ServerId(subject.to_owned()))?, RetirementCause::Stopped, &response)
+pub(super) fn retire_stopped(cx: &Context<'_>, subject: &str, responses: &[Response]) -> Option<Task> {
+    retire(cx, cx.cluster.members.get(&ServerId(subject.to_owned()))?, RetirementCause::Stopped, responses)
 }
 
 /// Finds ackers that have been unreachable for as long as the policy allows.
@@ -104,12 +98,13 @@ pub(super) fn silent(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Reads the servers once a majority of the nodes cannot reach a silent acker, and then retires it if the other
 /// ackers have caught up.
-pub(super) fn retire_silent(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
+pub(super) fn retire_silent(cx: &Context<'_>, subject: &str, responses: &[Response]) -> Option<Task> {
     let member = cx.cluster.members.get(&ServerId(subject.to_owned()))?;
-    if matches!(response, Response::Facts { .. }) {
-        return retire(cx, member, RetirementCause::Silent, &response);
+    let (problems, readings) = responses.split_first()?;
+    if !readings.is_empty() {
+        return retire(cx, member, RetirementCause::Silent, readings);
     }
-    let agreed = cx.agreed(Code::UnreachableReplica, &response);
+    let agreed = cx.agreed(Code::UnreachableReplica, problems);
     agreed.iter().any(|agreed| agreed.subject == member.server).then(|| read_primary_and_ackers(cx))
 }
 

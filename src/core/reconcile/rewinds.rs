@@ -112,11 +112,7 @@ fn restarted_servers<'a>(cx: &'a Context<'_>) -> Vec<(&'a Member, &'a ServerFact
 /// Finds a primary that has restarted, and reads the name of its current binlog.
 pub(super) fn restarted(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts, seen): (&Member, &ServerFacts, &Discontinuity)| {
-        let sql = match cx.cluster.flavor == Flavor::MySql && facts.version.at_least((8, 2, 0)) {
-            true => "SHOW BINARY LOG STATUS",
-            false => "SHOW MASTER STATUS",
-        };
-        Finding::new(query(member, sql.to_owned()))
+        Finding::new(binlog_status(member, facts))
             .about(&member.server)
             .version((&seen.before, &seen.received))
     };
@@ -132,6 +128,15 @@ fn record_if_reused(cx: &Context<'_>, member: &Member, before: &GtidSet, kept: G
         .iter()
         .all(|server| may_hold(cx.fresh.get(*server), &rewind));
     (is_reused && !rewind.lost.is_empty()).then(|| propose(cx, member, rewind))
+}
+
+/// Returns the task that reads the end of a server's binlogs.
+pub(super) fn binlog_status(server: &Member, facts: &ServerFacts) -> Task {
+    let sql = match facts.identity.flavor == Flavor::MySql && facts.version.at_least((8, 2, 0)) {
+        true => "SHOW BINARY LOG STATUS",
+        false => "SHOW MASTER STATUS",
+    };
+    query(server, sql.to_owned())
 }
 
 fn query(server: &Member, sql: String) -> Task {

@@ -122,7 +122,15 @@ impl Gate {
     }
 }
 
-type Resume = fn(&Context<'_>, &str, Response) -> Option<Task>;
+/// How a rule continues after a task that read servers or asked the other nodes for their agreement.
+#[derive(Clone, Copy)]
+enum Resume {
+    Never,
+    WithLast(fn(&Context<'_>, &str, Response) -> Option<Task>),
+    /// With all responses of the attempt, oldest first.
+    WithAll(fn(&Context<'_>, &str, &[Response]) -> Option<Task>),
+}
+
 type GroupResume = fn(&GroupContext<'_>, &str, Response) -> Option<Task>;
 
 /// A rule about one cluster.
@@ -131,13 +139,12 @@ pub(super) struct Rule {
     pub gate: Gate,
     /// Returns the places where the rule applies now.
     pub find: fn(&Context<'_>) -> Vec<Finding>,
-    /// Continues with the response to a task that read servers or asked the other nodes for their agreement.
-    pub resume: Option<Resume>,
+    resume: Resume,
 }
 
 impl Rule {
     const fn always(pacing: Pacing, find: fn(&Context<'_>) -> Vec<Finding>) -> Self {
-        Self { pacing, gate: Gate::Always, find, resume: None }
+        Self { pacing, gate: Gate::Always, find, resume: Resume::Never }
     }
 
     const fn repairs(pacing: Pacing, find: fn(&Context<'_>) -> Vec<Finding>) -> Self {
@@ -149,8 +156,22 @@ impl Rule {
     }
 
     /// Sets the function that continues with the response to a read task.
-    const fn then(self, resume: Resume) -> Self {
-        Self { resume: Some(resume), ..self }
+    const fn then(self, resume: fn(&Context<'_>, &str, Response) -> Option<Task>) -> Self {
+        Self { resume: Resume::WithLast(resume), ..self }
+    }
+
+    /// Like [`Self::then`], for a rule that reads several times before it decides.
+    const fn then_with_all(self, resume: fn(&Context<'_>, &str, &[Response]) -> Option<Task>) -> Self {
+        Self { resume: Resume::WithAll(resume), ..self }
+    }
+
+    /// Returns the task that follows these responses of one attempt.
+    pub fn resume(&self, cx: &Context<'_>, subject: &str, responses: &[Response]) -> Option<Task> {
+        match self.resume {
+            Resume::Never => None,
+            Resume::WithLast(resume) => resume(cx, subject, responses.last()?.clone()),
+            Resume::WithAll(resume) => resume(cx, subject, responses),
+        }
     }
 }
 
@@ -170,13 +191,14 @@ pub(super) const WRITE_PROBE: Rule =
 
 pub(super) const CLUSTER_RULES: &[Rule] = &[
     // The record of the replicas that may have acknowledged a commit.
-    Rule::always(Pacing::record("record the semi-sync replicas").backoff(200, 2_000), ackers_record::record),
+    Rule::always(Pacing::record("record the semi-sync replicas").backoff(200, 2_000), ackers_record::record)
+        .then_with_all(ackers_record::record_if_covered),
     Rule::always(
         Pacing::record("record an unknown semi-sync replica").after(2_000),
         ackers_record::record_hidden,
     ),
     Rule::always(Pacing::record("retire a former semi-sync replica"), ackers_record::retire)
-        .then(ackers_record::retire_if_safe),
+        .then_with_all(ackers_record::retire_if_safe),
     Rule::always(
         Pacing::record("look for an unknown semi-sync replica").backoff(500, 30_000),
         ackers_record::uncounted_clients,
@@ -192,12 +214,12 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     .then(duplicates::record),
     // Ackers that cannot be reached.
     Rule::always(Pacing::record("retire a semi-sync replica that has stopped"), retirement::stopped)
-        .then(retirement::retire_stopped),
+        .then_with_all(retirement::retire_stopped),
     Rule::repairs(
         Pacing { recheck_ms: 1_000, ..Pacing::record("retire a silent semi-sync replica") },
         retirement::silent,
     )
-    .then(retirement::retire_silent),
+    .then_with_all(retirement::retire_silent),
     Rule::always(Pacing::record("end the retirement of a replica"), retirement::returned),
     // Transactions that the primary has lost.
     Rule::always(Pacing::record("record the primary's lost transactions"), rewinds::shrunk),

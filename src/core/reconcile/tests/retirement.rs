@@ -50,6 +50,10 @@ pub const TABLES: &[Table] = &[
         ("its start is not known", |w| { stopped(w); w.start(3).replica_side = None; }, NOTHING),
         ("the replica side is persisted as on", |w| { stopped(w); w.start(3).persisted_replica_side = Some(true); }, NOTHING),
         ("the other acker is behind", |w| { stopped(w); w.facts(2).executed = primary_gtids(9); }, NOTHING),
+        ("without GTIDs, the other acker has the primary's binlog", |w| { w.without_gtids(); stopped(w); }, "cause: Stopped"),
+        ("without GTIDs, the other acker is behind", |w| {
+            w.without_gtids(); stopped(w); w.facts(2).channels[0].read_position.1 -= 1;
+        }, NOTHING),
         ("the other acker is down too", |w| { stopped(w); w.kill(2); }, NOTHING),
         ("commits wait for both", |w| { stopped(w); w.cluster().durability = Durability::SemiSync { acks: 2, ackers: vec![id(2), id(3)] }; }, NOTHING),
         ("the primary is down too", |w| { stopped(w); w.kill(1); }, NOTHING),

@@ -26,7 +26,7 @@ const MAY_PERSIST: &str = "SYSTEM_VARIABLES_ADMIN, PERSIST_RO_VARIABLES_ADMIN";
 fn drained_without_gtids(w: &mut World) {
     w.disable_acks(3);
     w.downtime(3);
-    w.facts(1).gtid_on = false;
+    w.without_gtids();
 }
 
 /// Moves server 3 below server 2, so that the primary no longer counts it as a semi-sync client.
@@ -87,6 +87,11 @@ fn set_mode(w: &mut World, mode: WriteMode) {
 #[rustfmt::skip]
 pub const TABLES: &[Table] = &[
     ("record the semi-sync replicas", &[
+        ("without GTIDs, semi-sync begins", |w| { w.without_gtids(); w.cluster().durability = Durability::Async; }, "SemiSync"),
+        ("without GTIDs, the ackers lack earlier writes", |w| {
+            w.without_gtids(); w.cluster().durability = Durability::Async;
+            (2..=3).for_each(|n| w.facts(n).channels[0].read_position.1 -= 1);
+        }, NOTHING),
         ("a replica is attached while another is down", |w| { w.kill(3); w.add(4); }, "000000000004"),
         ("a replica is attached while the primary is down", |w| { w.kill(1); w.add(4); }, "000000000004"),
         ("a replica acknowledges until it reconnects", |w| { w.add(4); w.semi_sync_of(4).replica_enabled = Some(false); }, "000000000004"),
@@ -120,8 +125,11 @@ pub const TABLES: &[Table] = &[
         ("it has a second source", |w| {
             w.disable_acks(3); w.cluster().members.get_mut(&id(3)).unwrap().channels = 2;
         }, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000002\")]"),
-        ("without GTIDs, the other acker has read as far", drained_without_gtids, "SetDurability"),
-        ("without GTIDs, it has read further", |w| { drained_without_gtids(w); w.facts(3).channels[0].read_position.1 += 1; }, NOTHING),
+        ("without GTIDs, the other acker has the primary's binlog", drained_without_gtids, "SetDurability"),
+        ("without GTIDs, the other acker is behind", |w| { drained_without_gtids(w); w.facts(2).channels[0].read_position.1 -= 1; }, NOTHING),
+        ("without GTIDs, it has moved and the other is behind", |w| {
+            moved_away(w); w.without_gtids(); w.facts(2).channels[0].read_position.1 -= 1;
+        }, NOTHING),
         ("without GTIDs, the other acker is cut off", |w| {
             drained_without_gtids(w); w.facts(2).channels[0].receiver = Receiver::Connecting;
         }, NOTHING),

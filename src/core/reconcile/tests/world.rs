@@ -266,6 +266,12 @@ impl World {
             .ok_or_else(|| "connection refused".to_owned())
     }
 
+    /// Takes the GTIDs from the primary, and puts its replicas at the end of its binlog.
+    pub fn without_gtids(&mut self) {
+        self.facts(1).gtid_on = false;
+        (2..=3).for_each(|n| self.facts(n).channels[0].read_position = ("binlog.2".into(), 900));
+    }
+
     /// Answers a task that only reads.
     fn respond(&self, task: &Task) -> Option<Response> {
         Some(match task {
@@ -305,9 +311,10 @@ impl World {
             let view = self.view(NOW_MS);
             let cx = Context::new(&self.state, &view, &self.history);
             let found = (rule.find)(&cx).into_iter().next().filter(|_| rule.gate.is_open(&cx))?;
-            let mut task = found.task;
+            let (mut task, mut responses) = (found.task, Vec::new());
             while let Some(response) = self.respond(&task) {
-                task = rule.resume.unwrap()(&cx, &found.subject, response)?;
+                responses.push(response);
+                task = rule.resume(&cx, &found.subject, &responses)?;
             }
             return Some(task);
         }
