@@ -37,6 +37,7 @@ mod ackers;
 mod advance;
 mod by_position;
 mod catch_up;
+mod co_primary;
 mod direct;
 mod drain;
 mod fence_check;
@@ -204,6 +205,7 @@ enum StepPurpose {
     Revoke,
     Fence,
     Read,
+    StopCoPrimary,
     KillWriters,
     CheckFence,
     Junction,

@@ -137,6 +137,9 @@ pub fn stages(
         let lock_wait_s = policy.read_only_wait_ms(request.kill_writers).div_ceil(1_000).max(1);
         let mut steps =
             request.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)).collect::<Vec<_>>();
+        if let Some(channel) = channel_from_co_primary(cluster, request.to.as_ref()) {
+            steps.push(step(&old, Action::StopReceiver { channel }));
+        }
         steps.push(step(&old, Action::MakeReadOnly { lock_wait_s }));
         stages.push(("fence".into(), steps));
         if request.kill_writers {
@@ -255,6 +258,13 @@ pub fn stages(
         stages.push(("re-point".into(), repoint));
     }
     stages
+}
+
+/// Returns the primary's channel from its co-primary, which a switchover stops first. The channel can keep running if the
+/// co-primary is the `requested` candidate, which has everything that it sends.
+pub(crate) fn channel_from_co_primary(cluster: &Cluster, requested: Option<&ServerId>) -> Option<String> {
+    cluster.co_primary().filter(|other| Some(&other.server) != requested)?;
+    Some(cluster.primary_member()?.channel.clone())
 }
 
 /// Returns whether the candidate's channel is removed only after it is writable, to shorten the write pause.

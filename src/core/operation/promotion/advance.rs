@@ -158,6 +158,7 @@ impl PromotionMachine {
                 self.maybe_decide(context)
             }
             StepPurpose::Fence => self.on_switchover_fence_ended(&running.step, end, context),
+            StepPurpose::StopCoPrimary => self.maybe_decide(context),
             StepPurpose::KillWriters => self.pause_writes(context),
             StepPurpose::CheckFence => self.on_fence_checked(&end, context),
             StepPurpose::Junction => self.on_junction_step_ended(end, context),

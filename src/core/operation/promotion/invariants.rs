@@ -97,6 +97,7 @@ impl PromotionMachine {
             // The rollback restores only the servers in `touched`.
             Action::StopReceiver { .. } => self.touched.contains(&step.target.server),
             Action::MakeReadOnly { .. } | Action::KillWriters => is_old_primary && self.is_switchover(),
+            Action::Drain { .. } if self.stage == Stage::Fence => is_old_primary,
             Action::Unfence { .. } => is_old_primary && self.stage == Stage::Undo,
             Action::MakeWritable { .. } | Action::Promote { .. } | Action::Detach { .. } => false,
             _ => self.stage == Stage::Undo,

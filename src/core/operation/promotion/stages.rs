@@ -208,7 +208,8 @@ impl PromotionMachine {
         if self.waiting_for_stops(context) && !self.stops_are_overdue(context) {
             return Vec::new();
         }
-        let reading = [StepPurpose::Read, StepPurpose::Fence, StepPurpose::KillWriters];
+        let reading =
+            [StepPurpose::Read, StepPurpose::StopCoPrimary, StepPurpose::Fence, StepPurpose::KillWriters];
         if reading.into_iter().any(|purpose| self.is_running(purpose)) {
             return Vec::new();
         }
@@ -285,7 +286,7 @@ impl PromotionMachine {
     pub(super) fn start_fence(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Fence, context.now_ms);
         let deadline_ms = SWITCHOVER_READ_MS.min(self.policy.switchover_pause_ms);
-        let mut effects = Vec::new();
+        let mut effects = Vec::from_iter(self.stop_co_primary_channel(deadline_ms, context));
         for Revoked { target, .. } in self.usable(self.recovery.revoked.clone()) {
             effects.push(self.run(StepPurpose::Read, target, Action::ReadFacts, deadline_ms));
         }

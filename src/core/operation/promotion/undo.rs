@@ -82,6 +82,10 @@ impl PromotionMachine {
                 );
             }
         }
+        if let Some(action) = self.restart_co_primary_channel(context) {
+            let old = self.recovery.old_primary.clone();
+            effects.push(self.run(StepPurpose::Undo, old, action, UNDO_STEP_MS));
+        }
         effects.extend(self.start_unfence(context));
         effects
     }

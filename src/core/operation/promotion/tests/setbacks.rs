@@ -111,3 +111,19 @@ fn a_rollback_attaches_no_replica_across_a_rewind() {
         assert!(!world.trace.contains(&step.to_owned()), "{:?}", world.trace);
     }
 }
+
+#[test]
+fn a_switchover_stops_what_the_co_primary_sends_and_a_rollback_starts_it_again() {
+    for is_rolled_back in [false, true] {
+        let mut world = World::new(RecoveryKind::Switchover, None);
+        let old = cluster(&mut world).members.get_mut(&id(1)).unwrap();
+        (old.source, old.channels) = (Some(id(4)), 1);
+        if is_rolled_back {
+            fail(&mut world, &["make_read_only"], 1);
+        }
+        assert!(world.run(false));
+        assert!(world.position("stop_receiver db1") < world.position("drain db1"));
+        assert!(world.position("drain db1") < world.position("make_read_only db1"));
+        assert_eq!(world.trace.contains(&"start_receiver db1".into()), is_rolled_back, "{:?}", world.trace);
+    }
+}
