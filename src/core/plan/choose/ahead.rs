@@ -13,7 +13,9 @@ pub fn transactions(old_primary: &Target, decision: &Decision, facts: &ServerFac
     let Decision { candidate, must_hold, lost, .. } = decision;
     let held = facts.executed_or_received();
     let mut ahead = held.written_by(&old_primary.identity);
-    ahead.merge(&held.intersection(lost));
+    let also_lost = held.intersection(lost);
+    // A replica's own writes, such as a co-primary's heartbeat, do not keep it from rejoining either.
+    ahead.merge(&also_lost.subtract(&also_lost.written_by(&facts.identity)));
     ahead = ahead.subtract(must_hold).subtract(&ahead.written_by(&candidate.identity));
     // The executed set of a MariaDB candidate that was restored from a backup omits what precedes its
     // position.
