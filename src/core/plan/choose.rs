@@ -257,7 +257,7 @@ pub(crate) fn decide_after(
         }
     });
     if let Some(positions) = &positions {
-        positions.keep_furthest(&mut candidates, &mut considered);
+        positions.keep_furthest(&resumed.candidates, &mut candidates, &mut considered);
     }
     if !is_injected(Mutant::ErrantServerPromoted) {
         last_resort::assess(state, recovery, &mut candidates, inputs);
@@ -286,7 +286,7 @@ pub(crate) fn decide_after(
         }
     }
     // No other replica could catch up with a failed candidate in a switchover.
-    let is_resumed = recovery.to.as_ref().is_some_and(|to| resumed.candidates.contains(to));
+    let is_resumed = recovery.to.as_ref().is_some_and(|to| resumed.candidates.contains_key(to));
     if !(is_resumed && recovery.kind == RecoveryKind::Switchover) {
         last_resort::remove_unneeded(recovery, &mut candidates, &mut considered);
     }
@@ -312,7 +312,8 @@ pub(crate) fn decide_after(
     let (mut others, mut left_alone) = (Vec::new(), Vec::new());
     for member in cluster.members.values() {
         // A failed candidate that is not chosen again is left to its rejoin task.
-        let is_set_apart = member.server == best.member.server || resumed.candidates.contains(&member.server);
+        let is_set_apart =
+            member.server == best.member.server || resumed.candidates.contains_key(&member.server);
         if !is_set_apart && is_sibling(cluster, recovery, member) {
             match left_alone::reason(state, cluster, recovery, inputs, (member, &best.member.server)) {
                 Some(why) => left_alone.push((member.server.clone(), why)),
@@ -352,9 +353,12 @@ pub(crate) fn decide_after(
         };
         ahead::record(recovery, inputs, &mut decision);
     }
-    match positions {
-        Some(positions) => positions.complete(best, &mut decision)?,
-        None => ackers::assign(state, cluster, recovery, (inputs, setbacks), (best, &others), &mut decision)?,
+    match (&positions, resumed.candidates.get(&best.member.server)) {
+        (Some(positions), Some(failed)) => positions.resume(best, failed, &mut decision)?,
+        (Some(positions), None) => positions.complete(best, &mut decision)?,
+        (None, _) => {
+            ackers::assign(state, cluster, recovery, (inputs, setbacks), (best, &others), &mut decision)?
+        }
     }
     postconditions::check(state, cluster, recovery, compared, best, &decision);
     Ok(decision)

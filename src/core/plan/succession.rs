@@ -17,7 +17,7 @@ use super::{
 use crate::{
     mutant::AddedMutant,
     refusal::Refusal,
-    replicated::{Ending, Recovery, RecoveryKind, State, recovery::Waiver},
+    replicated::{Decision, Ending, Recovery, RecoveryKind, State, recovery::Waiver},
     structure::{Cluster, Durability, Member, starts::WriteMode},
 };
 use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
@@ -45,7 +45,7 @@ pub(crate) enum Hindrance {
 }
 
 /// Returns whether the candidate of an unfinished promotion, or one of its replicas, should replace the primary. A
-/// candidate that has taken no writes rejoins instead, where policy allows that.
+/// candidate whose GTIDs show that it has taken no writes rejoins instead, where policy allows that.
 pub(crate) fn is_due(
     state: &State,
     cluster: &Cluster,
@@ -54,10 +54,20 @@ pub(crate) fn is_due(
 ) -> bool {
     let policy = state.policy_of(&cluster.id);
     let is_protected = matches!(cluster.durability, Durability::SemiSync { .. });
-    let is_resumable = state.unfinished_promotion(cluster, member).is_some()
+    // By position, the junction is known to hold only for a candidate that was detached there.
+    let is_intact = |failed: &Decision| failed.special.by_position.is_none() || facts.channels.is_empty();
+    let is_resumable = state.unfinished_promotion(cluster, member).is_some_and(is_intact)
         && !AddedMutant::FailedPromotionNotResumed.is_injected()
         && cluster.unresolved_rewind().is_none()
         && facts.read_only;
+    if !facts.gtid_on {
+        // Nothing shows what either server has written or lost. So the primary must have had no chance to write, and a
+        // crash no chance to shorten the candidate's history.
+        return is_resumable
+            && primary.read_only
+            && !state.has_reopened_after(cluster, member)
+            && facts.syncs_every_commit();
+    }
     let has_written = !primary.executed.contains(&facts.executed.written_by(&facts.identity));
     let lacks_nothing = lacks_nothing(facts, primary);
     // Without a rejoin the candidate stays out of service, and its ackers stay below it.

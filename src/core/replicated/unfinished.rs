@@ -17,8 +17,7 @@ impl State {
             .filter_map(|recovery| Some((recovery, recovery.decision.as_ref()?)))
     }
 
-    /// Returns the decision that chose `member`, if that promotion can still be resumed. One by binlog position
-    /// cannot, because only GTIDs show what the member has written.
+    /// Returns the decision that chose `member`, if that promotion can still be resumed.
     pub(crate) fn unfinished_promotion<'a>(
         &'a self,
         cluster: &'a Cluster,
@@ -28,8 +27,13 @@ impl State {
             return None;
         }
         let mut decisions = self.failed_promotions(cluster).map(|(_, decision)| decision);
-        let decision = decisions.rfind(|decision| decision.candidate.server == member.server)?;
-        decision.special.by_position.is_none().then_some(decision)
+        decisions.rfind(|decision| decision.candidate.server == member.server)
+    }
+
+    /// Returns whether the primary has been seen writable since the promotion of `member` first failed.
+    pub(crate) fn has_reopened_after(&self, cluster: &Cluster, member: &Member) -> bool {
+        let mut failed = self.failed_promotions(cluster);
+        failed.any(|(it, decision)| decision.candidate.server == member.server && self.has_reopened_since(it))
     }
 
     /// Returns whether what only the old primary has may be left behind when the promotion of `member` is resumed. That

@@ -8,7 +8,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, collections::BTreeMap};
 
 use super::{
     Candidate, DecisionInputs, Setbacks, catch_up, is_acker, left_alone, not_chosen, revoked, second_tier,
@@ -190,11 +190,20 @@ impl<'a> Positions<'a> {
         self.replicas.iter().filter(move |other| own.is_some_and(|own| self.reach(other) > own))
     }
 
-    /// Keeps the candidates that have received the most, and the one that the operator has named.
-    pub fn keep_furthest(&self, candidates: &mut Vec<Candidate<'_>>, considered: &mut Vec<Considered>) {
+    /// Keeps the candidates that have received the most, and the one that the operator has named. The candidate of a
+    /// failed promotion, if `resumed` has one, is further than any: no other replica could fetch its writes.
+    pub fn keep_furthest(
+        &self,
+        resumed: &BTreeMap<ServerId, &Decision>,
+        candidates: &mut Vec<Candidate<'_>>,
+        considered: &mut Vec<Considered>,
+    ) {
         let all: Vec<ServerId> = candidates.iter().map(|candidate| candidate.member.server.clone()).collect();
         candidates.retain(|Candidate { member, .. }| {
-            let is_furthest = self.beyond(member).all(|other| !all.contains(&other.member.server));
+            let is_furthest = match all.iter().any(|server| resumed.contains_key(server)) {
+                true => resumed.contains_key(&member.server),
+                false => self.beyond(member).all(|other| !all.contains(&other.member.server)),
+            };
             let is_named = self.recovery.to.as_ref() == Some(&member.server);
             let why = match self.replica(member).map(|replica| self.reach(replica).at) {
                 None => format!("it has no position in the binlogs of {}", self.origin.address),
@@ -233,6 +242,22 @@ impl<'a> Positions<'a> {
             }
             candidate.donor_by_position = best.map(|donor| donor.member.server.clone());
         }
+    }
+
+    /// Completes a decision that resumes the promotion which `failed` began. That one has found the junction, and has
+    /// accounted for what any replica has beyond it.
+    pub fn resume(
+        &self,
+        chosen: &Candidate<'_>,
+        failed: &Decision,
+        decision: &mut Decision,
+    ) -> Result<(), Refusal> {
+        decision.unprotected = self.without_semi_sync()?;
+        decision.must_hold = self.inputs.facts[&chosen.member.server].executed.clone();
+        decision.lost = failed.lost.subtract(&decision.must_hold);
+        let found = failed.special.by_position.as_deref().cloned().unwrap_or_default();
+        decision.special.by_position = Some(Box::new(ByPosition { donor: None, ..found }));
+        Ok(())
     }
 
     /// Completes the decision: names the donor, refuses a loss, and says which replicas could not be matched.

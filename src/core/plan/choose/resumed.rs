@@ -1,12 +1,16 @@
 //! Lets a recovery resume a promotion that has failed (`replicated::unfinished`). That candidate and its ackers
 //! then count as replicas of the old primary, and its writes as the cluster's.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use super::{DecisionInputs, not_chosen};
 use crate::{
     refusal::Considered,
     replicated::{Decision, Recovery, RecoveryKind, State},
+    step::position::{order, received},
     structure::{Cluster, Member, MemberState},
 };
 use quorate_model::{
@@ -19,8 +23,8 @@ use quorate_model::{
 pub(super) struct Resumed<'a> {
     pub cluster: Cow<'a, Cluster>,
     pub inputs: Cow<'a, DecisionInputs>,
-    /// The failed candidates that may be chosen again.
-    pub candidates: BTreeSet<ServerId>,
+    /// The failed candidates that may be chosen again, each with the decision that chose it.
+    pub candidates: BTreeMap<ServerId, &'a Decision>,
     /// The ackers that need not be read again, or proven to have survived a restart. An earlier decision lists all
     /// that they have acknowledged.
     pub complete: BTreeSet<ServerId>,
@@ -29,7 +33,7 @@ pub(super) struct Resumed<'a> {
 }
 
 pub(super) fn as_replicas<'a>(
-    state: &State,
+    state: &'a State,
     cluster: &'a Cluster,
     recovery: &Recovery,
     inputs: &'a DecisionInputs,
@@ -37,7 +41,7 @@ pub(super) fn as_replicas<'a>(
     let mut resumed = Resumed {
         cluster: Cow::Borrowed(cluster),
         inputs: Cow::Borrowed(inputs),
-        candidates: BTreeSet::new(),
+        candidates: BTreeMap::new(),
         complete: BTreeSet::new(),
         set_aside: Vec::new(),
     };
@@ -65,8 +69,10 @@ pub(super) fn as_replicas<'a>(
         // Under semi-sync, what only the old primary has was never confirmed.
         let is_unconfirmed = recovery.kind != RecoveryKind::Switchover && recovery.semi_sync.is_some();
         let of_old_primary = inputs.old_primary.as_ref().filter(|_| !is_given_up && !is_unconfirmed);
-        if continues(failed, facts, recovery, (&resumed.inputs, of_old_primary)) {
-            resumed.admit(member, facts, recovery);
+        if continues(failed, facts, recovery, (&resumed.inputs, of_old_primary))
+            && continues_by_position(state, cluster, recovery, (member, failed), inputs)
+        {
+            resumed.admit((member, failed), facts, recovery);
             resumed.complete.extend(is_completed.then(|| member.server.clone()));
         }
     }
@@ -90,6 +96,29 @@ fn continues(
     missing.is_empty() && facts.executed.contains(&failed.must_hold)
 }
 
+/// Adds to [`continues`] what a promotion by position needs. The candidate must have been detached at the junction.
+/// Without GTIDs, the old primary must not have been writable since. A replica beyond the junction could show that it
+/// was, so it forbids the choice, unless `succession` or an operator has named the candidate.
+fn continues_by_position(
+    state: &State,
+    cluster: &Cluster,
+    recovery: &Recovery,
+    (member, failed): (&Member, &Decision),
+    inputs: &DecisionInputs,
+) -> bool {
+    let (Some(found), Some(facts)) = (&failed.special.by_position, inputs.facts.get(&member.server)) else {
+        return true;
+    };
+    let is_beyond = |channel: &Channel| {
+        found.junction.source_of(channel).is_some_and(|(_, at)| order(received(channel)) > order(at))
+    };
+    let is_unchallenged = recovery.to.as_ref() == Some(&member.server)
+        || !inputs.facts.values().flat_map(|other| &other.channels).any(is_beyond);
+    facts.channels.is_empty()
+        && found.junction.on(&recovery.old_primary.address).is_some()
+        && (facts.gtid_on || is_unchallenged && !state.has_reopened_after(cluster, member))
+}
+
 /// Returns whether `held` has writes of a failed candidate, and also later ones of the old primary. No catch-up may bring
 /// that about, because one would be applied on top of the other.
 pub(super) fn mixes_histories(state: &State, cluster: &Cluster, recovery: &Recovery, held: &GtidSet) -> bool {
@@ -101,7 +130,7 @@ pub(super) fn mixes_histories(state: &State, cluster: &Cluster, recovery: &Recov
     })
 }
 
-impl Resumed<'_> {
+impl<'a> Resumed<'a> {
     /// Continues from the point of no return of the failover that made the decision `failed`. That has accounted for
     /// the old primary's ackers, and would have taken a replica out of service that is ahead of its candidate.
     fn complete_failover(&mut self, failed: &Decision, candidate: &ServerFacts, recovery: &Recovery) {
@@ -131,22 +160,24 @@ impl Resumed<'_> {
         self.cluster.to_mut().members.insert(member.server.clone(), replica);
     }
 
-    fn admit(&mut self, member: &Member, facts: &ServerFacts, recovery: &Recovery) {
+    fn admit(&mut self, (member, failed): (&Member, &'a Decision), facts: &ServerFacts, recovery: &Recovery) {
         self.make_replica(member, recovery);
-        self.candidates.insert(member.server.clone());
+        self.candidates.insert(member.server.clone(), failed);
         let inputs = self.inputs.to_mut();
         let own = facts.executed.written_by(&facts.identity);
         inputs.old_primary.get_or_insert_with(|| own.clone()).merge(&own);
         if facts.channels.is_empty() {
             self.complete.insert(member.server.clone());
-            let channels = vec![removed_channel(member, recovery)];
+            let channels = vec![removed_channel(member, failed, recovery)];
             inputs.facts.insert(member.server.clone(), ServerFacts { channels, ..facts.clone() });
         }
     }
 }
 
 /// Returns the channel that the failed recovery has removed, as it was then: stopped and fully applied.
-fn removed_channel(member: &Member, recovery: &Recovery) -> Channel {
+fn removed_channel(member: &Member, failed: &Decision, recovery: &Recovery) -> Channel {
+    let found = failed.special.by_position.as_ref();
+    let position = found.and_then(|found| found.junction.on(&recovery.old_primary.address)).cloned();
     Channel {
         name: member.channel.clone(),
         source: recovery.old_primary.address.clone(),
@@ -158,9 +189,9 @@ fn removed_channel(member: &Member, recovery: &Recovery) -> Channel {
         has_until_condition: false,
         applier_error: None,
         received: GtidSet::empty(member.identity.flavor),
-        by_gtid: true,
-        read_position: Default::default(),
-        executed_position: Default::default(),
+        by_gtid: found.is_none(),
+        read_position: position.clone().unwrap_or_default(),
+        executed_position: position.unwrap_or_default(),
         lag_s: Some(0),
         lag_by: Default::default(),
         delay_s: 0,
