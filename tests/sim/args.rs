@@ -4,11 +4,11 @@ use std::{ops::Range, thread::available_parallelism, time::Duration};
 
 use super::{
     real::Tier,
-    scenario::{HELD, Kind, ScenarioOptions},
+    scenario::{BY_POSITION, HELD, Kind, ScenarioOptions},
 };
 
-pub const USAGE: &str = "usage: sim [--tier a|b] [--kind storm|observers|flap|fleet|second-fault|held] --seeds A..B [--jobs N] | --seed S [--verbose]\n\
-or: sim --hunt [--tier a|b] [--kind storm|observers|flap|fleet|second-fault|held] --seeds A..B [--all] [--jobs N] | --mistakes\n\
+pub const USAGE: &str = "usage: sim [--tier a|b] [--kind storm|observers|flap|fleet|second-fault|held|by-position] --seeds A..B [--jobs N] | --seed S [--verbose]\n\
+or: sim --hunt [--tier a|b] [--kind storm|observers|flap|fleet|second-fault|held|by-position] --seeds A..B [--all] [--jobs N] | --mistakes\n\
 without arguments: a batch of each tier, about 40 s in total";
 /// The batches that `cargo test` runs: tier (A uses a model of Raft, B the real one), first seed and time
 /// limit. Tier B starts with a seed that is run twice to check determinism.
@@ -74,7 +74,7 @@ pub struct Batch {
 pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
     let (mut tier, mut kind, mut seeds, mut jobs, mut seed) = (None, None, None, None, None);
     let (mut verbose, mut is_child, mut hunt, mut all) = (false, false, false, false);
-    let (mut args, mut holds_upgrade) = (args, false);
+    let (mut args, mut holds_upgrade, mut by_position) = (args, false, false);
     while let Some(arg) = args.next() {
         let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
         match arg.as_str() {
@@ -85,6 +85,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
             },
             "--kind" => match value()?.as_str() {
                 HELD => holds_upgrade = true,
+                BY_POSITION => by_position = true,
                 name => kind = Some(Kind::named(name).ok_or_else(|| format!("unknown kind {name}"))?),
             },
             "--seeds" => seeds = Some(range(&value()?)?),
@@ -102,7 +103,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
             other => return Err(format!("unknown argument {other}")),
         }
     }
-    let options = ScenarioOptions { tier: tier.unwrap_or_default(), kind, holds_upgrade };
+    let options = ScenarioOptions { tier: tier.unwrap_or_default(), kind, holds_upgrade, by_position };
     if hunt {
         let seeds = seeds.ok_or("--hunt needs --seeds")?;
         return Ok(Mode::Hunt(Hunt { options, seeds, all, jobs: jobs.unwrap_or(1) }));

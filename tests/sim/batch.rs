@@ -19,7 +19,7 @@ use super::{
     count::{Counts, HELD_PROMOTION, MODEL_STATES, RAFT_STATES, STATES},
     generate,
     real::Tier,
-    regressions::{held_seeds, regression_seeds, second_fault_seeds},
+    regressions::{by_position_seeds, held_seeds, regression_seeds, second_fault_seeds},
     run::{self, Report},
     scenario::{Kind, Scenario, ScenarioOptions},
     subprocess,
@@ -92,7 +92,9 @@ fn run(batch: Batch) -> bool {
     let began = Instant::now();
     // Regression seeds run first.
     let mut regressions = Vec::new();
-    if options.kind.is_none() {
+    if options.kind.is_none() && !options.by_position {
+        let by_position = ScenarioOptions { by_position: true, ..options };
+        regressions.extend(by_position_seeds(options.tier).iter().map(|seed| (by_position, *seed)));
         let held = ScenarioOptions { holds_upgrade: true, ..options };
         regressions.extend(held_seeds(options.tier).iter().map(|seed| (held, *seed)));
         let second = ScenarioOptions { kind: Some(Kind::SecondFault), ..options };
@@ -256,9 +258,9 @@ fn summary(options: ScenarioOptions, totals: &Totals, took: Duration, jobs: usiz
         totals.broken.len()
     );
     // A single kind of scenario does not reach every state. The shortest batch has held groups among its first seeds.
-    let is_mixed = options.kind.is_none() && !options.holds_upgrade;
+    let is_mixed = options.kind.is_none() && !options.holds_upgrade && !options.by_position;
     let missed = is_mixed && totals.seeds >= seeds_for_full_coverage(options.tier) && !never.is_empty()
-        || options.kind.is_none() && never.contains(&HELD_PROMOTION);
+        || options.kind.is_none() && !options.by_position && never.contains(&HELD_PROMOTION);
     totals.broken.is_empty() && totals.nondeterministic.is_empty() && !missed
 }
 

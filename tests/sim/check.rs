@@ -1,7 +1,7 @@
 //! Checkers for the promises and invariants, one per file, all fed the same events. Each checker keeps its
 //! own record of what happened and does not rely on the product's judgement.
 //!
-//! Each file's head comment states the property that it checks. P1 to P18 are the promises in
+//! Each file's head comment states the property that it checks. P1 to P20 are the promises in
 //! docs/ARCHITECTURE.md. Labels such as `I7` (a safety invariant) and `L3` (a liveness property) only
 //! identify a checker in file names and reports.
 //!
@@ -31,6 +31,7 @@ mod p17_deliberate;
 mod p18_fleet;
 mod p19_automatic_reseed;
 mod p1_permitted;
+mod p20_exact;
 mod p2_majority;
 mod p3_one_slot;
 mod p4_begins_fresh;
@@ -112,6 +113,7 @@ pub fn all(kind: Kind) -> Vec<Box<dyn Check>> {
         Box::new(p4_procedures_end::ProceduresEnd),
         Box::new(p15_diverged::Diverged),
         Box::<p17_deliberate::Deliberate>::default(),
+        Box::<p20_exact::Exact>::default(),
     ];
     match kind {
         Kind::Fleet => checks.push(Box::<p18_fleet::Limits>::default()),

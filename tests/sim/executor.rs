@@ -29,7 +29,7 @@ use quorate::{
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
-    fleet::{Account, Reply, Statement},
+    fleet::{Account, Reply, Statement, binlog},
     session::{CURRENT_STEP, SimSession},
     trace::{Event, PermitInfo},
     world::Sim,
@@ -155,12 +155,16 @@ impl Servers for SimServers {
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
         async move {
             self.environment.query(address, Statement::Ping).await.map_err(|error| error.to_string())?;
-            let (file, at_start) = self.environment.sim.with(|world| {
+            let ((number, end), at_start) = self.environment.sim.with(|world| {
                 let server = world.fleet.server(world.server_at(address).expect("it has just responded"));
-                (format!("binlog.{:06}", server.binlog_number), server.executed_at_start.to_string())
+                match server.log.binlogs() {
+                    Some(files) => (files.start_of(server.log.entries().len()), files.preceding_current()),
+                    None => ((server.binlog_number, 4), server.executed_at_start.to_string()),
+                }
             });
+            let (file, end) = (binlog::file_name(number), end.to_string());
             let row: &[&str] = match sql {
-                "SHOW BINARY LOG STATUS" | "SHOW MASTER STATUS" => &[&file, "4", "", ""],
+                "SHOW BINARY LOG STATUS" | "SHOW MASTER STATUS" => &[&file, &end, "", ""],
                 _ if !sql.contains(&file) => return Err("only the current binlog is simulated".into()),
                 _ if sql.starts_with("SHOW BINLOG EVENTS IN 'binlog.") && sql.ends_with("' LIMIT 1,1") => {
                     &[&file, "4", "Previous_gtids", "1", "9", &at_start]

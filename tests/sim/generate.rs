@@ -8,7 +8,7 @@ use quorate::model::{
 };
 
 use super::{
-    backups, combinations,
+    backups, by_position, combinations,
     config_files::{self, SemiSyncLines},
     fault::{Fault, NodeSelector, PlannedFault, Point, ServerSelector, When},
     fleet::Kill,
@@ -34,6 +34,7 @@ const HEALED_MS: u64 = 45_000;
 pub fn scenario(options: ScenarioOptions, seed: u64) -> Scenario {
     let mut scenario = at_current_level(options, seed);
     held_upgrade::vary(options, seed, &mut scenario);
+    by_position::vary(options, seed, &mut scenario);
     scenario
 }
 
@@ -185,6 +186,7 @@ fn base_scenario(seed: u64, kind: Option<Kind>) -> Scenario {
         persists: false,
         rewords: false,
         holds_upgrade: false,
+        by_position: None,
         timing,
         latencies_ms: (*rng.pick(&[0, 1]), far, *rng.pick(&[0, 0, 1, 10])),
         snapshot_every: *rng.pick(&[(20, 5), (50, 10), (400, 50), (5_000, 2_000)]),

@@ -144,6 +144,7 @@ impl World {
                 heartbeat_ms: 500,
                 connect_retry_s: 1,
                 sets_auto_position: true,
+                position: None,
             });
         }
         server

@@ -7,6 +7,7 @@
 mod args;
 mod backups;
 mod batch;
+mod by_position;
 mod check;
 mod client;
 mod clock;

@@ -1,11 +1,14 @@
-//! Detects that a healed run is quiescent, so that it can end early. Only heartbeats, probes and client
+//! Detects that a healed run is quiescent, so that it can end early. Only heartbeats, probes, markers and client
 //! writes would follow.
 //!
 //! A run is quiescent if nothing but acknowledged writes has happened for ten seconds, no rejoin task or
 //! canary restart is pending, and the strict convergence check passes. Otherwise it runs to its scheduled
 //! end.
 
-use quorate::core::structure::rejoin_tasks::RejoinTaskStage;
+use quorate::core::{
+    step::{Action, ServerCommand},
+    structure::rejoin_tasks::RejoinTaskStage,
+};
 
 use super::{
     check::{converges, desired_state},
@@ -22,7 +25,16 @@ const RECENT_WRITE_MS: u64 = 2_000;
 impl World {
     /// Records the time of any event that does not occur in a quiescent run.
     pub fn record_activity(&mut self, event: &Event) {
-        if !matches!(event, Event::Acknowledged { .. } | Event::Compared { .. }) {
+        let is_routine = match event {
+            Event::Acknowledged { .. } | Event::Compared { .. } => true,
+            Event::StepBegan { step, .. } | Event::StepEnded { step, .. } => {
+                matches!(step.action, Action::Tend(ServerCommand::Mark { .. }))
+            }
+            // These are part of every marker's step. Any other step also has a beginning and an end.
+            Event::Opening { .. } | Event::Sent { .. } => self.group.state.policy.binlog_marks_ms > 0,
+            _ => false,
+        };
+        if !is_routine {
             self.last_activity_at = self.now;
         }
     }

@@ -38,6 +38,14 @@ pub fn second_fault_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
     }
 }
 
+/// Returns the seeds that every batch of a tier runs in a cluster that replicates by position.
+pub fn by_position_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
+    match tier {
+        Tier::A => BY_POSITION,
+        Tier::B => &[],
+    }
+}
+
 /// Returns whether this regression seed runs without added backups, topology changes and fault combinations.
 pub fn is_bare(seed: u64) -> bool {
     BARE.iter().any(|(known, _)| *known == seed)
@@ -49,6 +57,13 @@ const HELD: &[(u64, &str)] = &[
     (6, "a held group fails over with semi-sync"),
     (7, "a held group has no record of an operator's stop"),
     (102868, "a held group does not reseed a primary that has reused GTIDs after a power failure"),
+];
+
+/// Tier A seeds that run with `--kind by-position`.
+const BY_POSITION: &[(u64, &str)] = &[
+    (4, "a replica with a write of its own is matched by a marker"),
+    (157, "two failovers and a switchover under semi-sync, without GTIDs"),
+    (229, "a replica is promoted in the middle of its own move"),
 ];
 
 /// Tier A seeds that run with `--kind second-fault`.

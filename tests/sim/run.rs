@@ -190,6 +190,7 @@ fn build_servers(world: &mut World, scenario: &Scenario) {
         ServerSpec {
             config,
             large_transaction_ms: scenario.large_transaction_ms,
+            by_position: scenario.by_position,
             apply_ms: plan.apply_ms,
             sync_binlog: plan.sync_binlog,
             ..ordinary

@@ -5,7 +5,8 @@ use quorate::model::{policy::Policy, server::Flavor};
 use std::ops::Range;
 
 use super::{
-    config_files::SemiSyncLines, fault::PlannedFault, operator::Operation, raft::Timing, real::Tier,
+    config_files::SemiSyncLines, fault::PlannedFault, fleet::ByPosition, operator::Operation, raft::Timing,
+    real::Tier,
 };
 
 /// The kind of scenario.
@@ -46,6 +47,8 @@ impl Kind {
 
 /// The value of `--kind` that makes every group hold the previous feature level. It can be given beside another.
 pub const HELD: &str = "held";
+/// The value of `--kind` that makes every cluster replicate by position. It can be given beside another.
+pub const BY_POSITION: &str = "by-position";
 
 /// The options that, together with a seed, determine a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -55,6 +58,8 @@ pub struct ScenarioOptions {
     pub kind: Option<Kind>,
     /// Whether the group holds the previous feature level. Otherwise the seed decides.
     pub holds_upgrade: bool,
+    /// Whether the cluster replicates by position. Otherwise the seed decides.
+    pub by_position: bool,
 }
 
 impl ScenarioOptions {
@@ -62,7 +67,8 @@ impl ScenarioOptions {
     pub fn args(self) -> Vec<&'static str> {
         let kind = self.kind.into_iter().flat_map(|kind| ["--kind", kind.name()]);
         let held = self.holds_upgrade.then_some(["--kind", HELD]).into_iter().flatten();
-        ["--tier", self.tier.name()].into_iter().chain(kind).chain(held).collect()
+        let by_position = self.by_position.then_some(["--kind", BY_POSITION]).into_iter().flatten();
+        ["--tier", self.tier.name()].into_iter().chain(kind).chain(held).chain(by_position).collect()
     }
 }
 
@@ -133,6 +139,8 @@ pub struct Scenario {
     pub rewords: bool,
     /// Whether the group begins at the previous feature level, and its nodes have `hold_upgrade`.
     pub holds_upgrade: bool,
+    /// Present if the servers replicate by binlog file and position.
+    pub by_position: Option<ByPosition>,
 }
 
 impl Scenario {

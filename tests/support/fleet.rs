@@ -8,11 +8,13 @@
 //! `tests/live/fleet` compares the model with real servers of both flavors. It does not cover what cannot be
 //! produced there on demand: a hanging disk, a power failure, one-way partitions, delays between servers,
 //! clean shutdowns, delayed and slow appliers, purged binlogs, `relay_log_recovery`, servers without
-//! semi-sync plug-ins, `log_bin` off, incomplete transactions, persisted variables, CLONE. Simplifications:
+//! semi-sync plug-ins, `log_bin` off, incomplete transactions, persisted variables, CLONE, positions. Simplifications:
 //! - *Data.* Rows are numbers in one table: no conflicting updates, no row locks between clients, no failing DDL.
 //! - *Large transactions* arrive in two parts. An applier that has the first part changes only transactional tables.
 //! - *Channels.* There may be several, but multi-source replication is not tested. No GTID domains other than 0, no
-//!   filters, no positions without GTID, no tags, no group replication; positions in files are counts.
+//!   filters, no tags, no group replication. With GTIDs, positions in files are counts.
+//! - *Positions.* A server that replicates by position has binlog files, which can be listed but not dumped. A channel has
+//!   one relay log, and its position survives a power failure together with the data. Quorate has `SYSTEM_USER` there.
 //! - *Parallel appliers.* There is one per channel. It waits neither for acknowledgements of its own server's replicas nor
 //!   behind LOCK TABLES or a global read lock; a switch to read-only does not wait for it.
 //! - *Power failures* discard the last milliseconds from binlog and engine alike, and all unapplied relay log.
@@ -25,15 +27,18 @@
 //! - *STOP REPLICA* on MySQL takes 2 s after a failed attempt to connect; the real one 1 to 4.5 s.
 //! - *Shutdown* lasts as long as the caller specifies; running commits are dropped at once.
 
+pub mod binlog;
 pub mod channel;
 pub mod clone;
 mod execute;
 mod facts;
 mod faults;
+mod listing;
 pub mod log;
 pub mod net;
 mod persisted;
 mod pipe;
+pub mod position;
 mod queries;
 mod replica;
 mod semi_sync;
@@ -56,7 +61,7 @@ pub use self::{
     faults::Kill,
     net::{Net, OpenNet, ServerNo},
     server::{Process, SimServer},
-    spec::{Account, Config, SemiSyncSource, ServerSpec},
+    spec::{Account, ByPosition, Config, SemiSyncSource, ServerSpec},
     statement::{
         Answer, BackupLock, ChangeSource, ConnectResult, Reply, ServerOutput, SessionNo, SqlError, Statement,
         Thread, Ticket,
@@ -119,8 +124,10 @@ impl Fleet {
 
     /// Sets a server up as a read-only replica of `source`, with both threads started.
     pub fn follow(&mut self, replica: ServerNo, source: ServerNo, heartbeat_ms: u64, connect_retry_s: u64) {
-        let source = self.servers[source.0].spec.address.clone();
-        let change = ChangeSource { source, heartbeat_ms, connect_retry_s, sets_auto_position: true };
+        let source = &self.servers[source.0];
+        let (position, source) = (source.log.binlogs().map(|it| it.start_of(0)), source.spec.address.clone());
+        let sets_auto_position = position.is_none();
+        let change = ChangeSource { source, heartbeat_ms, connect_retry_s, sets_auto_position, position };
         let now = self.now_ms;
         let server = &mut self.servers[replica.0];
         server.change_source("", &change);

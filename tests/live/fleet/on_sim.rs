@@ -163,8 +163,13 @@ impl SimRun {
             Line::ChangeSource(at, to, sets_auto_position) => {
                 let source = self.fleet.server(server_no(*to)).spec.address.clone();
                 let sets_auto_position = *sets_auto_position;
-                let change =
-                    ChangeSource { source, heartbeat_ms: 500, connect_retry_s: 1, sets_auto_position };
+                let change = ChangeSource {
+                    source,
+                    heartbeat_ms: 500,
+                    connect_retry_s: 1,
+                    sets_auto_position,
+                    position: None,
+                };
                 let result = self.operator(*at, vec![Statement::ChangeSource(String::new(), change)]);
                 self.record(line, result);
             }

@@ -105,7 +105,12 @@ fn needs_operator(world: &World) -> bool {
     };
     recent.filter(|recovery| recovery.ending == Some(Ending::Failed)).any(|failed| {
         let mut ackers = failed.decision.iter().flat_map(|decision| &decision.ackers);
-        world.holds_upgrade || ackers.any(|acker| awaits_confirmation(&acker.target.server))
+        // Without GTIDs, nothing shows whether a server that does not sync its commits has lost any.
+        let candidate = failed.decision.as_ref().and_then(|it| world.server_at(&it.candidate.address));
+        let spec = candidate.map(|no| &world.fleet.server(no).spec);
+        world.holds_upgrade
+            || spec.is_some_and(|spec| !spec.has_gtids() && spec.sync_binlog != 1)
+            || ackers.any(|acker| awaits_confirmation(&acker.target.server))
     })
 }
 
@@ -365,7 +370,14 @@ fn check_repointed_sources(world: &World, primary: ServerNo) -> Result<(), Strin
         let source = new_source.map_or(address, |member| &member.address);
         let has_source =
             world.fleet.server(server_no).channels.iter().any(|channel| &channel.options.source == source);
-        if !has_source && !was_rolled_back(world, id, server_no) {
+        let old_primary = last_success.map(|recovery| &recovery.old_primary.address);
+        // A replica by position that could not be matched in time stays below the old primary if that rejoins first.
+        let has_stayed = world.fleet.server(server_no).channels.iter().any(|channel| {
+            channel.positions.is_some()
+                && Some(&channel.options.source) == old_primary
+                && channel.receiver.stream().is_some()
+        });
+        if !has_source && !has_stayed && !was_rolled_back(world, id, server_no) {
             return Err(format!("server {} does not replicate from {source}", server_no.0));
         }
     }

@@ -17,6 +17,7 @@ use super::{
     Check,
     account::{applied_change, applied_command},
     i16_relay_log::executed_or_received,
+    p20_exact::local_by_position,
 };
 use crate::{fleet::ServerNo, trace::Event, world::World};
 
@@ -134,7 +135,11 @@ impl Candidate {
     ) -> Option<Address> {
         let identity = world.fleet.server(candidate).spec.identity();
         let gtids = executed_or_received(world, candidate);
-        let received = gtids.subtract(&gtids.written_by(&identity));
+        if !world.fleet.server(candidate).spec.has_gtids() {
+            // Nothing shows an errant row then.
+            return None;
+        }
+        let received = gtids.subtract(&gtids.written_by(&identity)).subtract(&local_by_position(world));
         let state = &world.group.state;
         let is_eligible = |server: &ServerId| {
             !self.locked.contains(&(proposal.0.id, server.clone()))
@@ -169,6 +174,10 @@ impl Candidate {
         // has them before it becomes writable.
         let mut gtids = executed_or_received(world, candidate);
         decision.catch_up().into_iter().for_each(|catch_up| gtids.merge(&catch_up.missing));
+        let donor = decision.special.by_position.as_ref().and_then(|found| found.donor.as_ref());
+        let donor = donor.and_then(|donor| world.server_at(&donor.target.address));
+        donor.into_iter().for_each(|donor| gtids.merge(&executed_or_received(world, donor)));
+        let gtids = gtids.subtract(&local_by_position(world));
         self.find_other_replica(world, (record, proposed), decision, |_, other_gtids| {
             other_gtids.contains(&gtids) && !gtids.contains(other_gtids)
         })
@@ -199,7 +208,7 @@ impl Candidate {
         let without_errant = |gtids: GtidSet| {
             let abandoned =
                 record.passed_over.iter().filter_map(|p| world.group.state.find_server(&p.server.0).ok());
-            abandoned.fold(gtids, |rest, (_, member)| {
+            abandoned.fold(gtids.subtract(&local_by_position(world)), |rest, (_, member)| {
                 rest.subtract(&rest.written_by(&member.identity).subtract(&decision.must_hold))
             })
         };

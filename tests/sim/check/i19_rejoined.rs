@@ -12,7 +12,7 @@ use quorate::{
     model::{address::Address, gtid::GtidSet},
 };
 
-use super::{Check, account::applied_command};
+use super::{Check, account::applied_command, p20_exact::local_by_position};
 use crate::{fleet::SimServer, trace::Event, world::World};
 
 /// Maximum time for comparing two servers and acting on the result.
@@ -73,9 +73,17 @@ impl Check for Rejoined {
             server.channels.iter().any(|channel| matches!(channel.receiver_error, Some((1236 | 13_114, _))));
         // A primary that was reseeded has no binlogs from before its copy.
         let is_refused = is_refused || !executed.contains(primary.log.purged());
+        // Without GTIDs, a quarantine cannot name the transactions that the primary lacks.
+        let has_more = !server.spec.has_gtids()
+            && server
+                .log
+                .entries()
+                .iter()
+                .rev()
+                .any(|entry| !entry.txn.is_local && !primary.holds(entry.txn.id));
         match stage {
             RejoinTaskStage::Quarantined { errant, .. }
-                if errant.is_empty() && lost.is_empty() && !is_refused =>
+                if errant.is_empty() && lost.is_empty() && !is_refused && !has_more =>
             {
                 return Err(format!(
                     "server {} was quarantined although its transactions match the primary's",
@@ -98,6 +106,9 @@ impl Check for Rejoined {
         let alone = alone.subtract(&alone.written_by(&primary.spec.identity()));
         let own = alone.written_by(&server.spec.identity());
         let alone = if was_replica { alone.subtract(&own) } else { alone };
+        // By position, a replica that stays where it is is not compared, and without GTIDs no local write can be seen.
+        let stays = was_replica || keeps_source && !server.spec.has_gtids();
+        let alone = if stays { alone.subtract(&local_by_position(world)) } else { alone };
         match alone.is_empty() {
             true => Ok(()),
             false => Err(format!("server {} was rejoined with errant transactions {alone}", target.0)),

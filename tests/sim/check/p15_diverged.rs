@@ -46,6 +46,7 @@ impl Check for Diverged {
             }) || cluster.unresolved_rewind().is_some()
                 || world.group.state.downtimes.contains_key(&member.server)
                 || is_hidden_by_held_upgrade(world, no, primary)
+                || has_only_anonymous_local_writes(world, no, primary)
                 || has_unrecorded_rewind(world) && world.shows_critical_problem();
             if !is_shown {
                 return Err(format!(
@@ -66,6 +67,13 @@ fn is_hidden_by_held_upgrade(world: &World, no: ServerNo, primary: ServerNo) -> 
         && held_level(world.seed) < READINESS_LEVEL
         && world.fleet.servers().iter().any(|server| server.power_failed_ms.is_some())
         && own.entries().iter().all(|entry| of_primary.executed_as_read().contains(&entry.txn.gtid))
+}
+
+/// Returns whether a server differs from the primary only by writes that were made on a replica with `gtid_mode=OFF`.
+fn has_only_anonymous_local_writes(world: &World, no: ServerNo, primary: ServerNo) -> bool {
+    let (server, primary) = (world.fleet.server(no), world.fleet.server(primary));
+    !server.spec.has_gtids()
+        && server.log.entries().iter().all(|entry| entry.txn.is_local || primary.holds(entry.txn.id))
 }
 
 /// Returns whether a server has applied rows that the primary lacks.

@@ -3,7 +3,10 @@
 //! This is tried on whatever the faults have left behind. Once a run is quiescent, its primary dies permanently. In some
 //! semi-sync runs a replica is frozen first, so that the failover is refused until that replica is back.
 
-use quorate::core::structure::{Durability, MemberState};
+use quorate::{
+    core::structure::{Durability, MemberState},
+    model::policy::TooFewAckers,
+};
 
 use super::{Violation, p15_diverged::has_diverged};
 use crate::{
@@ -59,6 +62,9 @@ impl World {
         let is_forbidden = state.suspension_refusal(cluster).is_some()
             || state.blocked(&cluster.id)
             || !state.downtimes.is_empty()
+            || state.policy.failover_by_position
+                && state.policy.on_too_few_ackers == TooFewAckers::Refuse
+                && self.semi_sync_acks.is_some()
             || !state.policy.allow_known_loss && cluster.durability.ackers().is_empty();
         let source = &self.fleet.server(primary).spec.address;
         // The primary may still list an impostor whose machine has died, and which then counts as an unknown acker.

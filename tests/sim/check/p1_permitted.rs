@@ -102,6 +102,7 @@ fn is_desired(world: &World, server: ServerNo, action: &str, statement: &Stateme
     match statement {
         Statement::KillConnection(_) => action == "kill_predecessors",
         Statement::WriteProbe(_) => has_been_primary && state.policy.write_probe_interval_ms > 0,
+        Statement::WriteMarker(_) => has_been_primary && state.policy.binlog_marks_ms > 0,
         Statement::EmptyCommit | Statement::KillAckWait(_) => has_been_primary && manages_semi_sync,
         Statement::SemiSyncSource(false) | Statement::Persist { .. } => manages_semi_sync,
         other => !other.changes_server(),

@@ -324,7 +324,11 @@ impl Barriers {
         let published = recovery.phase >= Phase::Published;
         let is_rolling_back = recovery.undo.is_some();
         let mut catch_ups = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
-        let catches_up = catch_ups.any(|catch_up| &catch_up.recipient == target);
+        let catches_up = catch_ups.any(|catch_up| &catch_up.recipient == target)
+            || recovery.decision.as_ref().is_some_and(|decision| {
+                let has_donor = decision.special.by_position.as_ref().is_some_and(|it| it.donor.is_some());
+                has_donor && decision.candidate.server == *target
+            });
         match published
             || is_rolling_back
             || ((acker || catches_up || is_incomplete) && recovery.phase >= Phase::Decided)

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use quorate::model::gtid::GtidSet;
 
-use super::{log::Txn, statement::ChangeSource};
+use super::{log::Txn, position::Positions, statement::ChangeSource};
 
 /// A replication channel.
 #[derive(Debug)]
@@ -34,6 +34,8 @@ pub struct Channel {
     pub apply_at: Option<u64>,
     /// Read position, counted in entries of the source's binlog.
     pub read: usize,
+    /// Present if the channel replicates by binlog file and position.
+    pub positions: Option<Positions>,
     /// The GTID of a transaction of which the relay log has only the first part.
     pub incomplete: Option<GtidSet>,
     /// When an applier that was told to stop gives up waiting for the rest of that transaction (MySQL).
@@ -125,6 +127,7 @@ impl Channel {
     pub fn new(name: &str, options: ChangeSource, empty_set: GtidSet) -> Self {
         Self {
             name: name.to_owned(),
+            positions: options.position.map(Positions::new),
             options,
             delay_ms: 0,
             source_identity: None,
@@ -161,5 +164,6 @@ impl Channel {
         self.apply_at = None;
         self.received = received;
         self.incomplete = None;
+        self.positions.iter_mut().for_each(Positions::discard_relay_log);
     }
 }

@@ -123,6 +123,8 @@ impl SimServer {
             _ if self.sessions[&id].account != Account::Executor => Vec::new(),
             Statement::Start(..)
             | Statement::ChangeSource(..)
+            | Statement::StartUntil(..)
+            | Statement::ChangePosition(..)
             | Statement::ChangePort(..)
             | Statement::ResetAll(_) => relay.cloned().collect(),
             Statement::Clone(_) => {
@@ -262,6 +264,9 @@ impl SimServer {
             | Statement::SemiSyncWaitFor(_)
             | Statement::SemiSyncReplica(_) => self.set_semi_sync(statement),
             Statement::Start(channel, thread) => self.start_replica(channel, *thread, now_ms),
+            Statement::StartUntil(channel, until) => self.start_until(channel, *until, now_ms),
+            Statement::ChangePosition(channel, position) => self.change_position(channel, *position),
+            Statement::ListLog(query) => self.list(query),
             Statement::Stop(channel, thread) => self.stop_replica(channel, *thread, wait, now_ms),
             Statement::ChangeSource(channel, change) => self.change_source(channel, change),
             Statement::ChangePort(channel, port) => self.change_port(channel, *port),
@@ -429,7 +434,10 @@ impl SimServer {
         let session = self.sessions.get(&id)?;
         let others = || self.sessions.values().filter(|other| other.id != id);
         let behind = others().any(|o| o.table_lock || matches!(o.wait(), Some(Wait::Switch(_))));
-        let is_ddl = matches!(statement, Statement::CreateProof(_) | Statement::CreateUser);
+        let is_ddl = matches!(
+            statement,
+            Statement::CreateProof(_) | Statement::CreateUser | Statement::WriteMarker(_)
+        );
         let backup = self.is_locked_for_backup(BackupLock::Writes)
             || (is_ddl && self.is_locked_for_backup(BackupLock::Instance));
         if backup || (behind && !session.table_lock) {
@@ -458,6 +466,7 @@ impl SimServer {
             Statement::Insert(row) => Payload::Rows(vec![*row]),
             Statement::LongUpdate(_) | Statement::EmptyCommit | Statement::WriteProbe(_) => Payload::Update,
             Statement::CreateUser => Payload::User,
+            Statement::WriteMarker(statement) => Payload::Marker(statement.clone()),
             Statement::CreateProof(part) => Payload::Proof(*part),
             Statement::WriteProof(recovery, epoch) => Payload::Verified(recovery.clone(), *epoch),
             _ => {
@@ -473,7 +482,7 @@ impl SimServer {
             return Progress::Wait(Wait::Disk);
         }
         self.set_session(id, |session| session.transaction = None);
-        let index = self.log.write(payload, now_ms);
+        let index = self.log.write(payload, !self.channels.is_empty(), now_ms);
         self.facts_stale = true;
         if self.flavor() == Flavor::MariaDb {
             // MariaDB defaults to AFTER_COMMIT, so readers see a waiting commit. With MySQL's AFTER_SYNC they

@@ -5,18 +5,20 @@ use std::sync::Arc;
 
 use quorate::model::{
     facts::{self, DumpClient, ListedReplica, ServerFacts},
+    gtid::GtidSet,
     server::Flavor,
 };
 
 use super::{
+    binlog::{self, HEADER_BYTES, Position},
     channel::{Channel, Receiver},
     server::SimServer,
+    spec::ServerSpec,
 };
 
 /// Unix time at simulated time zero.
 const EPOCH_S: u64 = 1_700_000_000;
-/// Offset of the first event in a binlog, and the size of each transaction.
-const BINLOG_HEAD: u64 = 158;
+/// The size of each transaction, for a channel that uses GTIDs.
 const TRANSACTION: u64 = 300;
 /// Initial uptime of the servers.
 const INITIAL_UPTIME_S: u64 = 86_400;
@@ -70,15 +72,18 @@ impl SimServer {
             read_only: self.switches.read_only,
             super_read_only: mysql.then_some(self.switches.super_read_only),
             offline_mode: mysql.then_some(self.switches.offline),
-            gtid_on: true,
-            executed: self.log.executed_as_read(),
+            gtid_on: self.spec.has_gtids(),
+            executed: match self.spec.has_gtids() {
+                true => self.log.executed_as_read(),
+                false => GtidSet::empty(self.flavor()),
+            },
             purged: mysql.then(|| self.log.purged().clone()),
             log_bin: self.spec.log_bin,
             log_replica_updates: self.spec.log_replica_updates,
             binlog_format: Some(if mysql { "ROW" } else { "MIXED" }.to_owned()),
             semi_sync: self.semi_sync_facts(),
             connections: Some((self.connected(), self.spec.max_connections)),
-            channels: self.channels.iter().map(|channel| channel_facts(self.flavor(), channel)).collect(),
+            channels: self.channels.iter().map(|channel| channel_facts(&self.spec, channel)).collect(),
             replicas: None,
             dump_clients: None,
             durability: None,
@@ -131,13 +136,23 @@ impl SimServer {
 }
 
 fn position(channel: &Channel, transactions: usize, has_part: bool) -> (String, u64) {
-    let file = channel.source_binlog.map(|number| format!("binlog.{number:06}")).unwrap_or_default();
-    (file, BINLOG_HEAD + transactions as u64 * TRANSACTION + u64::from(has_part))
+    let file = channel.source_binlog.map(binlog::file_name).unwrap_or_default();
+    (file, HEADER_BYTES + transactions as u64 * TRANSACTION + u64::from(has_part))
 }
 
 /// Returns the channel facts that do not depend on the current time.
-fn channel_facts(flavor: Flavor, channel: &Channel) -> facts::Channel {
-    let seen = channel.source_identity.as_ref();
+fn channel_facts(spec: &ServerSpec, channel: &Channel) -> facts::Channel {
+    let (flavor, seen, has_part) =
+        (spec.flavor, channel.source_identity.as_ref(), channel.incomplete.is_some());
+    let named = |(number, offset): Position| (binlog::file_name(number), offset);
+    let (read_position, executed_position) = match &channel.positions {
+        Some(positions) => (named(positions.shown_read(has_part)), named(positions.executed)),
+        None => (
+            position(channel, channel.read, has_part),
+            position(channel, channel.read - channel.relay.len(), false),
+        ),
+    };
+    let shows_gtids = channel.positions.is_none() || flavor == Flavor::MySql && spec.has_gtids();
     facts::Channel {
         name: channel.name.clone(),
         source: channel.options.source.clone(),
@@ -151,16 +166,16 @@ fn channel_facts(flavor: Flavor, channel: &Channel) -> facts::Channel {
         receiver_error: channel.receiver_error.clone(),
         applier_running: channel.applier_running,
         applier_error: channel.applier_error.clone(),
-        received: channel.received.clone(),
-        by_gtid: true,
-        read_position: position(channel, channel.read, channel.incomplete.is_some()),
-        executed_position: position(channel, channel.read - channel.relay.len(), false),
+        received: if shows_gtids { channel.received.clone() } else { GtidSet::empty(flavor) },
+        by_gtid: channel.positions.is_none(),
+        read_position,
+        executed_position,
         lag_s: None,
         lag_by: Default::default(),
         delay_s: channel.delay_ms / 1000,
         heartbeat_period_ms: Some(channel.options.heartbeat_ms),
         heartbeats: None,
-        has_until_condition: false,
+        has_until_condition: channel.positions.as_ref().is_some_and(|positions| positions.until.is_some()),
         heartbeat_age_ms: None,
         filtered: false,
         tls: flavor == Flavor::MySql,

@@ -33,6 +33,8 @@ impl Fleet {
             server.power_failed_ms = Some(now_ms);
             if server.spec.sync_binlog != 1 && server.process != Process::Down {
                 server.log.lose_after(now_ms.saturating_sub(lost_ms));
+                let positions = server.channels.iter_mut().filter_map(|channel| channel.positions.as_mut());
+                positions.for_each(|positions| positions.rewind(server.log.entries().len()));
             }
         }
         server.machine_off = how != Kill::Process;
@@ -173,7 +175,8 @@ impl Fleet {
     /// Writes an errant transaction despite `read_only`, under the server's own GTID.
     pub fn write_errant(&mut self, no: ServerNo, row: u64, now_ms: u64) {
         self.alter(no, now_ms, |server| {
-            let index = server.log.write(super::log::Payload::Rows(vec![row]), now_ms);
+            let index =
+                server.log.write(super::log::Payload::Rows(vec![row]), !server.channels.is_empty(), now_ms);
             server.log.commit(index);
         });
     }

@@ -7,7 +7,10 @@ use std::{
 
 use quorate::model::{gtid::GtidSet, server::Flavor};
 
-use super::spec::ServerSpec;
+use super::{
+    binlog::{Binlogs, Position},
+    spec::ServerSpec,
+};
 
 /// The identity of a transaction. Unlike a GTID, it is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +34,10 @@ pub struct Txn {
     pub payload: Payload,
     /// When the originating server wrote it.
     pub at_ms: u64,
+    /// Whether the originating server was a replica then.
+    pub is_local: bool,
+    /// The transaction before it on the originating server, apart from local ones.
+    pub previous: Option<TxnId>,
 }
 
 /// What a transaction changes.
@@ -46,6 +53,8 @@ pub enum Payload {
     Proof(ProofPart),
     /// The test write after a promotion: recovery and epoch.
     Verified(String, u64),
+    /// The statement of a Pseudo-GTID marker.
+    Marker(String),
 }
 
 /// A part of the schema for the test write.
@@ -84,7 +93,12 @@ pub struct Log {
     server_id: u32,
     uuid: String,
     strict: bool,
+    has_gtids: bool,
     entries: Vec<Entry>,
+    /// The files, if the server replicates by position.
+    binlogs: Option<Binlogs>,
+    /// The number of entries that survive any power failure.
+    synced: usize,
     /// On MySQL `gtid_executed`. MariaDB: `gtid_binlog_state`.
     executed: GtidSet,
     /// MariaDB: `gtid_slave_pos`.
@@ -111,7 +125,10 @@ impl Log {
             server_id: spec.server_id,
             uuid: spec.uuid.clone().unwrap_or_default(),
             strict: spec.gtid_strict,
+            has_gtids: spec.has_gtids(),
             entries: Vec::new(),
+            binlogs: Binlogs::new(spec),
+            synced: 0,
             executed: none.clone(),
             slave_pos: none.clone(),
             purged: none,
@@ -152,6 +169,20 @@ impl Log {
 
     pub fn entries(&self) -> &[Entry] {
         &self.entries
+    }
+
+    pub fn binlogs(&self) -> Option<&Binlogs> {
+        self.binlogs.as_ref()
+    }
+
+    /// Writes everything to disk.
+    pub fn sync(&mut self) {
+        self.synced = self.entries.len();
+    }
+
+    fn push(&mut self, entry: Entry) {
+        self.entries.push(entry);
+        self.binlogs.iter_mut().for_each(|files| files.rotate_if_full(self.entries.len(), &self.executed));
     }
 
     /// `gtid_executed`, or `gtid_binlog_state`.
@@ -208,18 +239,20 @@ impl Log {
     }
 
     /// Writes a local transaction to the binlog without committing it, and returns its index.
-    pub fn write(&mut self, payload: Payload, at_ms: u64) -> usize {
+    pub fn write(&mut self, payload: Payload, is_local: bool, at_ms: u64) -> usize {
         self.sequence += 1;
         let gtid = self.single(self.server_id, self.sequence);
         let id = TxnId { server_id: self.server_id, at_ms, serial: self.written };
         self.written += 1;
-        let txn = Txn { id, server_id: self.server_id, sequence: self.sequence, gtid, payload, at_ms };
+        let previous = self.entries.iter().rev().find(|entry| !entry.txn.is_local).map(|entry| entry.txn.id);
+        let (server_id, sequence) = (self.server_id, self.sequence);
+        let txn = Txn { id, server_id, sequence, gtid, payload, at_ms, is_local, previous };
         if self.flavor == Flavor::MariaDb {
             // MariaDB's binlog state advances at the binlog write, MySQL's gtid_executed at the engine
             // commit.
             self.executed.merge(&txn.gtid);
         }
-        self.entries.push(Entry { txn: Arc::new(txn), logged: true, written_ms: at_ms, committed: false });
+        self.push(Entry { txn: Arc::new(txn), logged: true, written_ms: at_ms, committed: false });
         self.entries.len() - 1
     }
 
@@ -251,13 +284,18 @@ impl Log {
                 self.has_test_write_schema = true;
                 self.test_writes.insert(recovery.clone(), *epoch);
             }
-            Payload::Update | Payload::User => {}
+            Payload::Update | Payload::User | Payload::Marker(_) => {}
         }
+    }
+
+    /// Returns whether the server skips a transaction, because it has executed its GTID.
+    pub fn skips(&self, txn: &Txn) -> bool {
+        self.flavor == Flavor::MySql && self.has_gtids && self.executed.contains(&txn.gtid)
     }
 
     /// Applies a replicated transaction.
     pub fn apply(&mut self, txn: &Arc<Txn>, logged: bool, now_ms: u64) -> Result<(), Conflict> {
-        if self.flavor == Flavor::MySql && self.executed.contains(&txn.gtid) {
+        if self.skips(txn) {
             return Ok(());
         }
         if let Payload::Rows(rows) = &txn.payload
@@ -276,7 +314,7 @@ impl Log {
             self.executed.merge(&txn.gtid);
         }
         self.apply_payload(&txn.payload);
-        self.entries.push(Entry { txn: txn.clone(), logged, written_ms: now_ms, committed: true });
+        self.push(Entry { txn: txn.clone(), logged, written_ms: now_ms, committed: true });
         Ok(())
     }
 
@@ -312,7 +350,8 @@ impl Log {
     /// Discards what was written after `since_ms`, as a power failure does.
     pub fn lose_after(&mut self, since_ms: u64) {
         let kept = self.entries.partition_point(|entry| entry.written_ms <= since_ms);
-        self.entries.truncate(kept.max(self.first));
+        let closed = self.binlogs.as_ref().map_or(0, Binlogs::closed_entries);
+        self.entries.truncate(kept.max(self.first).max(self.synced).max(closed));
         self.rebuild();
         if self.flavor == Flavor::MariaDb {
             let foreign = self.entries.iter().rev().find(|entry| entry.txn.server_id != self.server_id);
@@ -331,6 +370,7 @@ impl Log {
         for index in 0..self.entries.len() {
             self.commit(index);
         }
+        self.binlogs.iter_mut().for_each(|files| files.begin_file(self.entries.len(), &self.executed));
     }
 
     /// Recomputes the GTID sets and the rows from the entries.
@@ -357,6 +397,12 @@ impl Log {
             Flavor::MySql => self.start_of_mysql(known),
             Flavor::MariaDb => self.start_of_mariadb(known),
         }
+    }
+
+    /// Returns the entry at a position, or the source's fatal error.
+    pub fn start_at(&self, position: Position) -> Result<usize, String> {
+        let index = self.binlogs.as_ref().and_then(|files| files.index_of(position, self.entries.len()));
+        index.ok_or_else(|| fatal("Client requested source to start replication from an impossible position"))
     }
 
     fn start_of_mysql(&self, known: &GtidSet) -> Result<usize, String> {

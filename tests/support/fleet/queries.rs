@@ -43,7 +43,7 @@ impl SimServer {
             Statement::GuardApplierWaits => false,
             Statement::GuardWritableUntil(until_ms) => !self.switches.read_only && now_ms < *until_ms,
             Statement::GuardLock(name) => self.take_user_lock(id, name).is_none(),
-            Statement::GuardSubset(set) => set.contains(self.log.executed()),
+            Statement::GuardSubset(set) => !self.spec.has_gtids() || set.contains(self.log.executed()),
             _ => return None,
         };
         Some(if holds { ok() } else { fail(code::GUARD, "BIGINT UNSIGNED value is out of range") })
@@ -72,7 +72,8 @@ impl SimServer {
                 self.persisted.clone().into_iter().filter(|(name, _)| names.contains(name)).collect(),
             ),
             Statement::AskOpenTransaction => {
-                let incomplete = |channel: &Channel| channel.incomplete.clone();
+                let incomplete =
+                    |channel: &Channel| channel.incomplete.clone().filter(|_| self.spec.has_gtids());
                 Reply::OpenTransaction {
                     owned: self
                         .channels

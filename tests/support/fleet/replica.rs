@@ -3,9 +3,11 @@
 use quorate::model::{gtid::GtidSet, server::Flavor};
 
 use super::{
+    binlog::{FIRST_EVENT, Position},
     channel::{Channel, Receiver},
     execute::{Progress, fail, ok},
     log::Conflict,
+    position::Positions,
     server::{Effect, SimServer},
     session::Wait,
     statement::{BackupLock, ChangeSource, Thread, code},
@@ -44,7 +46,7 @@ impl SimServer {
             return self.no_channel(name);
         }
         let Some(channel) = self.channel_mut(name) else { return ok() };
-        if flavor == Flavor::MariaDb && channel.is_stopped() {
+        if flavor == Flavor::MariaDb && channel.is_stopped() && channel.positions.is_none() {
             // Measured on 10.11: what was received and not applied is deleted, without an error.
             channel.discard_relay(applied);
         }
@@ -56,9 +58,19 @@ impl SimServer {
         if thread.applier() && !channel.applier_running {
             channel.applier_running = true;
             channel.applier_error = None;
+            channel.positions.iter_mut().for_each(|positions| positions.until = None);
         }
         self.effects.push(Effect::Wake(now_ms));
         ok()
+    }
+
+    /// START REPLICA UNTIL. An applier that already runs ignores the position.
+    pub(super) fn start_until(&mut self, name: &str, until: Position, now_ms: u64) -> Progress {
+        let was_running = self.channel(name).is_some_and(|channel| channel.applier_running);
+        let progress = self.start_replica(name, Thread::Both, now_ms);
+        let positions = self.channel_mut(name).and_then(|channel| channel.positions.as_mut());
+        positions.filter(|_| !was_running).into_iter().for_each(|positions| positions.until = Some(until));
+        progress
     }
 
     /// STOP REPLICA.
@@ -125,6 +137,13 @@ impl SimServer {
     /// Kills the applier. On MySQL that takes SYSTEM_USER, which Quorate's documented grants lack.
     pub(super) fn kill_applier(&mut self) -> Progress {
         match self.flavor() {
+            Flavor::MySql if self.spec.by_position.is_some() => {
+                for channel in &mut self.channels {
+                    (channel.applier_running, channel.apply_at, channel.gives_up_ms) = (false, None, None);
+                }
+                self.facts_stale = true;
+                ok()
+            }
             Flavor::MySql => fail(code::NOT_OWNER, "You are not owner of thread 1"),
             Flavor::MariaDb => self.stop_replica("", Thread::Applier, None, 0),
         }
@@ -138,6 +157,9 @@ impl SimServer {
     /// CHANGE REPLICATION SOURCE TO / CHANGE MASTER TO.
     pub(super) fn change_source(&mut self, name: &str, change: &ChangeSource) -> Progress {
         let (flavor, nothing) = (self.flavor(), GtidSet::empty(self.flavor()));
+        if change.position.is_some() {
+            self.log.sync();
+        }
         let Some(channel) = self.channel_mut(name) else {
             self.channels.push(Channel::new(name, change.clone(), nothing));
             self.facts_stale = true;
@@ -147,26 +169,39 @@ impl SimServer {
         if channel.receiver != Receiver::Stopped {
             return fail(code, "This operation cannot be performed with a running replica io thread");
         }
-        let needs_applier_stopped = flavor == Flavor::MariaDb || change.sets_auto_position;
+        let needs_applier_stopped =
+            flavor == Flavor::MariaDb || change.sets_auto_position || change.position.is_some();
         if channel.applier_running && needs_applier_stopped {
             return fail(code, "This operation cannot be performed with a running replica sql thread");
         }
         if channel.is_stopped() {
             // MariaDB keeps showing the old received position until the channel is started.
-            let shown = if flavor == Flavor::MySql { nothing } else { channel.received.clone() };
+            let is_shown = flavor == Flavor::MariaDb && channel.positions.is_none();
+            let shown = if is_shown { channel.received.clone() } else { nothing };
             channel.discard_relay(shown);
         }
         if channel.options.source != change.source {
             channel.source_binlog = None;
             channel.source_identity = channel.source_identity.take().map(|(_, id)| (None, id));
         }
+        if change.sets_auto_position || change.position.is_some() {
+            channel.positions = change.position.map(Positions::new);
+        }
         channel.options = change.clone();
         ok()
     }
 
+    pub(super) fn change_position(&mut self, name: &str, position: Position) -> Progress {
+        let Some(channel) = self.channel(name) else { return self.no_channel(name) };
+        let change = ChangeSource { position: Some(position), ..channel.options.clone() };
+        self.change_source(name, &change)
+    }
+
     pub(super) fn change_port(&mut self, name: &str, port: u16) -> Progress {
         let Some(channel) = self.channel(name) else { return self.no_channel(name) };
-        let mut change = ChangeSource { sets_auto_position: false, ..channel.options.clone() };
+        // Another source is read from its oldest binlog.
+        let position = channel.positions.as_ref().map(|_| (0, FIRST_EVENT));
+        let mut change = ChangeSource { sets_auto_position: false, position, ..channel.options.clone() };
         change.source.port = port;
         self.change_source(name, &change)
     }
@@ -229,6 +264,13 @@ impl SimServer {
             (channel.applier_running, channel.gives_up_ms, self.facts_stale) = (false, None, true);
             return false;
         }
+        if let Some(positions) = &mut channel.positions {
+            self.facts_stale |= positions.skip_to_next();
+            if positions.has_reached_until() {
+                (channel.applier_running, self.facts_stale) = (false, true);
+                return false;
+            }
+        }
         let Some((_, txn)) = channel.relay.front() else { return false };
         let due =
             *channel.apply_at.get_or_insert_with(|| (now_ms + apply_ms).max(txn.at_ms + channel.delay_ms));
@@ -236,7 +278,7 @@ impl SimServer {
             self.effects.push(Effect::Wake(due));
             return false;
         }
-        let txn = txn.clone();
+        let (txn, history_length) = (txn.clone(), self.log.entries().len());
         let result = self.log.apply(&txn, logged, now_ms);
         self.facts_stale = true;
         let channel = &mut self.channels[at];
@@ -244,6 +286,7 @@ impl SimServer {
         match result {
             Ok(()) => {
                 channel.relay.pop_front();
+                channel.positions.iter_mut().for_each(|positions| positions.on_applied(history_length));
                 true
             }
             Err(conflict) => {

@@ -10,6 +10,7 @@ use quorate::model::{
 };
 
 use super::{
+    binlog::Position,
     channel::{Channel, Receiver},
     clone::CloneReport,
     log::{Log, Txn, TxnId},
@@ -77,6 +78,8 @@ pub struct Dump {
     pub sending_until_ms: Option<u64>,
     /// Number of entries acknowledged.
     pub acked: usize,
+    /// The position up to which the binlogs were sent, if the replica has requested one.
+    pub position: Option<Position>,
     /// The replica's GTID set when it connected.
     pub known: GtidSet,
     /// Entries from here on are not in `known`.
@@ -287,12 +290,13 @@ impl SimServer {
             channel.receiver_error = None;
             channel.applier_error = None;
             match flavor {
-                Flavor::MySql if config.relay_log_recovery || power_failed => {
-                    channel.discard_relay(GtidSet::empty(flavor));
+                Flavor::MariaDb if channel.positions.is_none() => channel.discard_relay(applied.clone()),
+                _ if config.relay_log_recovery || power_failed => {
+                    channel.discard_relay(GtidSet::empty(flavor))
                 }
-                Flavor::MySql => {}
-                Flavor::MariaDb => channel.discard_relay(applied.clone()),
+                _ => {}
             }
+            channel.positions.iter_mut().for_each(|positions| positions.until = None);
             if !config.skip_replica_start {
                 channel.receiver = Receiver::Waiting(now_ms);
                 channel.applier_running = true;

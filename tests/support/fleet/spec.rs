@@ -47,8 +47,19 @@ pub struct ServerSpec {
     pub apply_ms: u64,
     /// How long it takes to send every third transaction to a replica, milliseconds.
     pub large_transaction_ms: u64,
+    /// Present if the server's cluster replicates by binlog file and position.
+    pub by_position: Option<ByPosition>,
     /// The configuration file.
     pub config: Config,
+}
+
+/// The settings of a server whose cluster replicates by binlog file and position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ByPosition {
+    /// `gtid_mode` (MySQL). MariaDB always has GTIDs.
+    pub gtid_mode: bool,
+    /// About how many transactions fill a binlog.
+    pub transactions_per_file: usize,
 }
 
 /// Settings from the configuration file. A restart discards `SET GLOBAL` changes and applies these.
@@ -114,6 +125,7 @@ impl ServerSpec {
             startup_ms: 500,
             apply_ms: 0,
             large_transaction_ms: 0,
+            by_position: None,
             config: Config::default(),
         }
     }
@@ -126,6 +138,11 @@ impl ServerSpec {
             server_id: self.server_id,
             server_uid: self.uid.clone(),
         }
+    }
+
+    /// Returns whether transactions have GTIDs. The model numbers them in any case, for the checkers.
+    pub fn has_gtids(&self) -> bool {
+        self.flavor == Flavor::MariaDb || self.by_position.is_none_or(|settings| settings.gtid_mode)
     }
 
     /// Returns whether the server has the semi-sync variables.

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use super::binlog::{Event, Position};
 use super::clone::CloneReport;
+use super::listing::LogQuery;
 use super::log::ProofPart;
 use quorate::model::commits::CommitQueue;
 use quorate::model::{
@@ -36,6 +38,8 @@ pub mod code {
     pub const NOT_CONFIGURED: u16 = 1200;
     /// The replication threads must be stopped first.
     pub const MUST_STOP: u16 = 1198;
+    /// `SHOW BINLOG EVENTS` or `SHOW RELAYLOG EVENTS` has failed.
+    pub const CANNOT_LIST: u16 = 1220;
     /// The server runs with --read-only.
     pub const READ_ONLY: u16 = 1290;
     /// Fatal error from the source while reading the binlog.
@@ -136,6 +140,9 @@ pub enum Statement {
     /// Reads the state of the last CLONE.
     AskClone,
     ListAppliers,
+    ListLog(LogQuery),
+    /// The statement of a Pseudo-GTID marker.
+    WriteMarker(String),
     /// Lists the committing sessions, as the product's probe does.
     SampleCommits {
         has_sizes: bool,
@@ -175,12 +182,16 @@ pub enum Statement {
 
     /// `START REPLICA`.
     Start(String, Thread),
+    /// `START REPLICA UNTIL` a position.
+    StartUntil(String, Position),
     /// `STOP REPLICA`.
     Stop(String, Thread),
     /// `CHANGE REPLICATION SOURCE TO`.
     ChangeSource(String, ChangeSource),
     /// `CHANGE REPLICATION SOURCE TO` with only a port.
     ChangePort(String, u16),
+    /// `CHANGE REPLICATION SOURCE TO` with only a position.
+    ChangePosition(String, Position),
     /// `RESET REPLICA ALL`.
     ResetAll(String),
     /// `SET GLOBAL gtid_slave_pos` (MariaDB).
@@ -250,7 +261,7 @@ impl Thread {
     }
 }
 
-/// The relevant options of `CHANGE REPLICATION SOURCE`. Positioning is always by GTID.
+/// The relevant options of `CHANGE REPLICATION SOURCE`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChangeSource {
     pub source: Address,
@@ -260,6 +271,8 @@ pub struct ChangeSource {
     pub connect_retry_s: u64,
     /// Whether the auto-position option is in the statement (MySQL refuses it while the applier runs).
     pub sets_auto_position: bool,
+    /// The position in the source's binlogs, if the statement has one.
+    pub position: Option<Position>,
 }
 
 /// A server's error for one statement.
@@ -297,6 +310,8 @@ pub enum Reply {
     Persisted(Vec<(String, String)>),
     Clone(Option<CloneReport>),
     Commits(CommitQueue),
+    Positions(Vec<Position>),
+    Events(Vec<Event>),
     /// To [`Statement::AskProfile`].
     Profile(Profile),
     /// To [`Statement::TakeSessionLock`]: `None` if the lock was taken, otherwise its holder (0 if that session has
@@ -420,6 +435,7 @@ impl Statement {
                 | Self::ListClients
                 | Self::ListTableLocks
                 | Self::ListAppliers
+                | Self::ListLog(_)
                 | Self::SampleCommits { .. }
                 | Self::WaitForGtids(..)
         )

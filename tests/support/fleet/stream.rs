@@ -12,6 +12,7 @@ use quorate::model::{
 
 use super::{
     Fleet, Item,
+    binlog::Position,
     channel::{Heartbeats, Receiver},
     log::Txn,
     net::{Net, ServerNo},
@@ -48,6 +49,8 @@ struct Hello {
     reports: Address,
     semi_sync: bool,
     known: GtidSet,
+    /// The position that a replica without GTIDs requests.
+    position: Option<Position>,
 }
 
 /// A message from the source to the replica.
@@ -63,10 +66,12 @@ enum Down {
     TurnedAway(u32, String),
     /// An error that stops the receiver.
     Fatal(u32, String),
-    /// An entry of the source's binlog, with its index.
-    Event(usize, Arc<Txn>),
-    /// The first part of a large transaction with this GTID.
-    Part(GtidSet),
+    /// An entry of the source's binlog, with its index, and its end if the replica has requested a position.
+    Event(usize, Arc<Txn>, Option<Position>),
+    /// The first part of a large transaction.
+    Part(Arc<Txn>),
+    /// The source has gone on to another binlog.
+    Rotate(Position),
     Heartbeat,
     Fin,
 }
@@ -103,7 +108,9 @@ impl Fleet {
         let now = self.now_ms;
         let server = &mut self.servers[replica.0];
         let flavor = server.flavor();
+        let position = server.channels[at].positions.as_ref().map(|positions| positions.read);
         let known = match flavor {
+            _ if position.is_some() => GtidSet::empty(flavor),
             Flavor::MySql => {
                 let mut all = server.log.executed().clone();
                 all.merge(&server.channels[at].received);
@@ -117,6 +124,7 @@ impl Fleet {
             reports: server.spec.address.clone(),
             semi_sync,
             known,
+            position,
         };
         let deadline = now + server.spec.net_timeout_ms;
         let channel = &mut server.channels[at];
@@ -222,7 +230,8 @@ impl Fleet {
             return;
         }
         let flavor = self.servers[source.0].flavor();
-        let begins = self.servers[source.0].log.start_of(&hello.known);
+        let log = &self.servers[source.0].log;
+        let begins = hello.position.map_or_else(|| log.start_of(&hello.known), |at| log.start_at(at));
         let begins = match begins {
             _ if hello.identity.server_id == self.servers[source.0].spec.server_id => {
                 Err((equal_ids(flavor), "source and replica have equal server ids".to_owned()))
@@ -261,6 +270,7 @@ impl Fleet {
             sending_until_ms: None,
             // The replica already has all earlier entries.
             acked: from,
+            position: hello.position,
             known: hello.known,
             known_until: until,
         });
@@ -331,6 +341,7 @@ impl Fleet {
         }
         let end = self.servers[source.0].log.entries().len();
         for at in 0..self.servers[source.0].dumps.len() {
+            self.send_rotation(source, at, net);
             while self.servers[source.0].dumps[at].sent < end {
                 let server = &mut self.servers[source.0];
                 let dump = &mut server.dumps[at];
@@ -351,13 +362,27 @@ impl Fleet {
                         let until =
                             *dump.sending_until_ms.insert(self.now_ms + server.spec.large_transaction_ms);
                         self.wake(until, Item::Server(source));
-                        self.send_down(stream, Down::Part(txn.gtid.clone()), net);
+                        self.send_down(stream, Down::Part(txn), net);
                         break;
                     }
                     _ => (dump.sent, dump.sending_until_ms) = (index + 1, None),
                 }
-                self.send_down(stream, Down::Event(index, txn), net);
+                dump.position = dump.position.and(server.log.binlogs()).map(|files| files.end_of(index));
+                let event = Down::Event(index, txn, dump.position);
+                self.send_down(stream, event, net);
+                self.send_rotation(source, at, net);
             }
+        }
+    }
+
+    /// Tells a replica without GTIDs that the next transaction is in another file.
+    fn send_rotation(&mut self, source: ServerNo, at: usize, net: &mut dyn Net) {
+        let server = &mut self.servers[source.0];
+        let dump = &mut server.dumps[at];
+        let next = dump.position.and(server.log.binlogs()).map(|files| files.start_of(dump.sent));
+        if let Some(next) = next.filter(|next| dump.position.replace(*next) != Some(*next)) {
+            let stream = dump.stream;
+            self.send_down(stream, Down::Rotate(next), net);
         }
     }
 
@@ -418,11 +443,18 @@ impl Fleet {
                 server.channels[at].receiver_error = Some((code, why));
                 return false;
             }
-            Down::Event(index, txn) => self.receive(id, replica, at, index, &txn, net),
-            Down::Part(gtid) => {
+            Down::Event(index, txn, end) => self.receive(id, replica, at, (index, end), &txn, net),
+            Down::Part(txn) => {
                 server.facts_stale = true;
-                server.channels[at].incomplete =
-                    Some(gtid).filter(|gtid| !server.log.executed().contains(gtid));
+                let is_new = !server.spec.has_gtids() || !server.log.executed().contains(&txn.gtid);
+                let channel = &mut server.channels[at];
+                channel.incomplete = is_new.then(|| txn.gtid.clone());
+                channel.positions.iter_mut().for_each(|positions| positions.part = Some(txn.clone()));
+            }
+            Down::Rotate(next) => {
+                server.facts_stale = true;
+                server.channels[at].positions.iter_mut().for_each(|positions| positions.receive(None, next));
+                self.due(Item::Server(replica));
             }
             Down::Heartbeat => {
                 server.channels[at].heartbeats.beat(now);
@@ -444,7 +476,7 @@ impl Fleet {
         id: u64,
         replica: ServerNo,
         at: usize,
-        index: usize,
+        (index, end): (usize, Option<Position>),
         txn: &Arc<Txn>,
         net: &mut dyn Net,
     ) {
@@ -452,7 +484,7 @@ impl Fleet {
         let server = &mut self.servers[replica.0];
         let flavor = server.flavor();
         let own = txn.server_id == server.spec.server_id;
-        let had = flavor == Flavor::MySql && server.log.executed().contains(&txn.gtid);
+        let had = server.log.skips(txn);
         let channel = &mut server.channels[at];
         channel.heartbeats.on_event(now);
         (channel.read, channel.incomplete) = (channel.read + 1, None);
@@ -463,6 +495,9 @@ impl Fleet {
         }
         if !own && !had {
             channel.relay.push_back((now, txn.clone()));
+        }
+        if let Some((positions, end)) = channel.positions.as_mut().zip(end) {
+            positions.receive(Some(txn).filter(|_| !own && !had), end);
         }
         let acks = channel.semi_sync;
         server.facts_stale = true;

@@ -7,7 +7,12 @@ use quorate::model::{
 };
 
 use super::results::Shape;
-use crate::fleet::{ChangeSource, Statement, Thread, log::ProofPart};
+use crate::fleet::{
+    ChangeSource, Statement, Thread,
+    binlog::{self, FIRST_EVENT, Position},
+    listing::LogQuery,
+    log::ProofPart,
+};
 
 type Parsed = Option<(Vec<Statement>, Shape)>;
 
@@ -20,9 +25,6 @@ const WITHOUT_EFFECT: &[&str] = &[
     "FROM performance_schema.session_connect_attrs",
     "INTO @quorate_",
     "SELECT BINLOG_GTID_POS(",
-    "SHOW BINARY LOG STATUS",
-    "SHOW BINLOG EVENTS",
-    "SHOW MASTER STATUS",
     "Variable_name IN ('innodb_page_size'",
     "XA END",
     "XA RECOVER",
@@ -146,6 +148,18 @@ fn query(sql: &str) -> Parsed {
         "SELECT 1" => (Statement::Ping, Shape::Empty),
         "SHOW REPLICA STATUS" | "SHOW ALL SLAVES STATUS" => facts(Shape::Channels),
         "SHOW REPLICAS" | "SHOW SLAVE HOSTS" => (Statement::ReadFacts(true), Shape::Replicas),
+        "SHOW BINARY LOG STATUS" | "SHOW MASTER STATUS" => (Statement::ListLog(LogQuery::End), Shape::Files),
+        "SHOW BINARY LOGS" => (Statement::ListLog(LogQuery::Files), Shape::Files),
+        "SELECT @@GLOBAL.gtid_binlog_state AS state" => facts(Shape::BinlogState),
+        _ if sql.starts_with("SHOW BINLOG EVENTS") || sql.starts_with("SHOW RELAYLOG") => {
+            (Statement::ListLog(events(sql)?), Shape::Events)
+        }
+        _ if sql.starts_with("SHOW REPLICA STATUS FOR") || sql.starts_with("SHOW SLAVE '") => {
+            (Statement::ListLog(LogQuery::RelayPosition(channel_name(sql)?)), Shape::RelayPosition)
+        }
+        _ if has("Variable_name IN ('require_secure_transport'") => {
+            (Statement::ReadFacts(true), Shape::Settings)
+        }
         "SHOW GRANTS" => (Statement::Ping, Shape::Constant(&[("grants", crate::fleet::spec::GRANTS)])),
         _ if has("@@server_id AS server_id") => facts(Shape::Variables),
         _ if has("VARIABLE_NAME IN ('Uptime'") => facts(Shape::Status),
@@ -191,6 +205,26 @@ fn query(sql: &str) -> Parsed {
     Some((vec![statement], shape))
 }
 
+fn channel_name(sql: &str) -> Option<String> {
+    let starts = ["FOR CHANNEL '", "CHANGE MASTER '", "SLAVE '", "RELAYLOG '"];
+    starts.into_iter().find_map(|start| between(sql, start, '\'')).map(str::to_owned)
+}
+
+/// Parses `SHOW BINLOG EVENTS` and `SHOW RELAYLOG EVENTS`.
+fn events(sql: &str) -> Option<LogQuery> {
+    let file = between(sql, " IN '", '\'').map_or(Some(0), binlog::file_number)?;
+    let offset = number(sql, " FROM ").map_or(Some(FIRST_EVENT), |offset| offset.parse().ok())?;
+    let limit = between(sql, " LIMIT ", ' ')?;
+    let (skip, count) = limit.split_once(',').unwrap_or(("0", limit));
+    let (skip, count) = (skip.parse().ok()?, count.parse().ok()?);
+    Some(LogQuery::Events { channel: channel_name(sql), from: (file, offset), skip, count })
+}
+
+/// Returns the binlog position in a `CHANGE` or `START` statement.
+fn position(sql: &str) -> Option<Position> {
+    Some((binlog::file_number(between(sql, "_LOG_FILE='", '\'')?)?, number(sql, "_LOG_POS=")?.parse().ok()?))
+}
+
 fn change(sql: &str) -> Option<Statement> {
     let words: Vec<&str> = sql.split_whitespace().collect();
     let thread = match (words.contains(&"IO_THREAD"), words.contains(&"SQL_THREAD")) {
@@ -199,7 +233,10 @@ fn change(sql: &str) -> Option<Statement> {
         _ => Thread::Both,
     };
     Some(match words[..] {
-        ["START", ..] if !words.contains(&"UNTIL") => Statement::Start(literals(sql).next()?, thread),
+        ["START", ..] if words.contains(&"UNTIL") => {
+            Statement::StartUntil(channel_name(sql)?, position(sql)?)
+        }
+        ["START", ..] => Statement::Start(literals(sql).next()?, thread),
         ["STOP", ..] => Statement::Stop(literals(sql).next()?, thread),
         ["RESET", "PERSIST", "IF", "EXISTS", name] => {
             Statement::Persist { name: name.to_owned(), value: None, is_applied: false }
@@ -209,6 +246,7 @@ fn change(sql: &str) -> Option<Statement> {
         ["KILL", "CONNECTION", id] => Statement::KillConnection(id.parse().ok()?),
         ["KILL", "QUERY", "ID", id] => Statement::KillAckWait(id.parse().ok()?),
         ["FLUSH", "TABLES", "WITH", "READ", "LOCK"] => Statement::ReadLock,
+        ["DROP", "VIEW", ..] if sql.contains("`mark_") => Statement::WriteMarker(sql.to_owned()),
         ["DROP", "VIEW", ..] => Statement::EmptyCommit,
         ["CREATE", "DATABASE", ..] => Statement::CreateProof(ProofPart::Database),
         ["CREATE", "TABLE", _, _, _, "quorate.verified_write", ..] => {
@@ -226,15 +264,19 @@ fn change(sql: &str) -> Option<Statement> {
 }
 
 fn change_source(sql: &str) -> Option<Statement> {
-    let channel = between(sql, "FOR CHANNEL '", '\'').or_else(|| between(sql, "CHANGE MASTER '", '\''))?;
+    let (channel, position) = (channel_name(sql)?, position(sql));
     if !sql.contains("_HOST=") {
-        return Some(Statement::ChangePort(channel.to_owned(), number(sql, "_PORT=")?.parse().ok()?));
+        return Some(match position {
+            Some(position) => Statement::ChangePosition(channel, position),
+            None => Statement::ChangePort(channel, number(sql, "_PORT=")?.parse().ok()?),
+        });
     }
     let change = ChangeSource {
         source: Address::new(between(sql, "_HOST='", '\'')?, number(sql, "_PORT=")?.parse().ok()?),
         heartbeat_ms: number(sql, "_HEARTBEAT_PERIOD=").and_then(milliseconds)?,
         connect_retry_s: number(sql, "_CONNECT_RETRY=")?.parse().ok()?,
         sets_auto_position: sql.contains("_AUTO_POSITION=1") || sql.contains("_USE_GTID=slave_pos"),
+        position,
     };
-    (!sql.contains("_LOG_FILE=")).then(|| Statement::ChangeSource(channel.to_owned(), change))
+    Some(Statement::ChangeSource(channel, change))
 }

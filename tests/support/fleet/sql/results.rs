@@ -10,6 +10,7 @@ use quorate::{
 
 use crate::fleet::{
     Reply,
+    binlog::{self, Event},
     clone::CloneReport,
     statement::{Client, Profile},
 };
@@ -35,6 +36,11 @@ pub(super) enum Shape {
     Persisted,
     CloneStatus,
     CloneProgress,
+    Settings,
+    BinlogState,
+    Files,
+    RelayPosition,
+    Events,
 }
 
 type Row = Vec<(&'static str, Option<String>)>;
@@ -81,6 +87,16 @@ impl Shape {
             (Self::CloneProgress, Reply::Clone(report)) => {
                 report.iter().map(|report| row!["copied": (report.percent), "total": 100]).collect()
             }
+            (Self::Files, Reply::Positions(ends)) => ends.iter().map(|end| file(*end)).collect(),
+            (Self::RelayPosition, Reply::Positions(positions)) => match positions[..] {
+                [(number, offset), (file, executed)] => vec![row![
+                    "Relay_Log_File": (format!("relay.{number:06}")), "Relay_Log_Pos": offset,
+                    "Relay_Source_Log_File": (binlog::file_name(file)), "Exec_Source_Log_Pos": executed,
+                ]],
+                _ => Vec::new(),
+            },
+            (Self::Events, Reply::Events(events)) => events.iter().map(event).collect(),
+            (Self::Events, Reply::Positions(_)) => Vec::new(),
             _ => unreachable!("{reply:?} does not fit its query"),
         }
     }
@@ -103,9 +119,24 @@ impl Shape {
             Self::Durability => (facts.durability.iter())
                 .map(|(binlog, engine)| row!["sync_binlog": binlog, "innodb_flush_log_at_trx_commit": engine])
                 .collect(),
+            Self::Settings => (facts.durability.iter())
+                .flat_map(|(binlog, engine)| [("sync_binlog", binlog), ("innodb_flush_log_at_trx_commit", engine)])
+                .map(|(name, value)| row!["Variable_name": name, "Value": value])
+                .collect(),
+            Self::BinlogState => vec![row!["state": (facts.executed)]],
             _ => unreachable!("facts do not fit this query"),
         }
     }
+}
+
+/// Returns a row with the columns of both `SHOW BINARY LOG STATUS` and `SHOW BINARY LOGS`.
+fn file((number, size): binlog::Position) -> Row {
+    let name = binlog::file_name(number);
+    row!["File": name, "Position": size, "Log_name": name, "File_size": size]
+}
+
+fn event(Event { offset, end, server_id, kind, info }: &Event) -> Row {
+    row!["Pos": offset, "Event_type": kind, "Server_id": server_id, "End_log_pos": end, "Info": info]
 }
 
 fn optional_variables(profile: &Profile) -> Vec<Row> {
@@ -128,7 +159,8 @@ fn variables(facts: &ServerFacts) -> Row {
         "server_uuid": [identity.server_uuid], "server_id": (identity.server_id), "server_uid": [identity.server_uid],
         "version": (facts.version.text), "hostname": [host], "port": [port], "now_s": [now_s],
         "read_only": (facts.read_only), "super_read_only": [facts.super_read_only], "offline_mode": [facts.offline_mode],
-        "gtid_mode": "ON", "gtid_executed": (facts.executed), "gtid_binlog_state": (facts.executed),
+        "gtid_mode": (if facts.gtid_on { "ON" } else { "OFF" }),
+        "gtid_executed": (facts.executed), "gtid_binlog_state": (facts.executed),
         "gtid_purged": [facts.purged], "log_bin": (facts.log_bin), "log_replica_updates": (facts.log_replica_updates),
         "binlog_format": [facts.binlog_format], "max_connections": [facts.connections.map(|(_, max)| max)],
         "semi_source_enabled": [semi.source_enabled], "semi_source_timeout": [semi.source_timeout_ms],
@@ -164,17 +196,21 @@ fn channel(flavor: Flavor, channel: &Channel) -> Row {
     let mut row = row![
         "Source_Host": (channel.source.host), "Source_Port": (channel.source.port), "Source_UUID": [channel.source_uuid],
         "Source_Server_Id": [channel.source_server_id], "Replica_IO_Running": receiver,
-        "Replica_SQL_Running": (channel.applier_running), "Last_IO_Errno": [io_number], "Last_IO_Error": [io_error],
-        "Last_SQL_Errno": [sql_number], "Last_SQL_Error": [sql_error], "Source_Log_File": read_file,
+        "Replica_SQL_Running": (if channel.applier_running { "Yes" } else { "No" }),
+        "Until_Condition": (if channel.has_until_condition { "Source" } else { "None" }),
+        "Last_IO_Errno": [io_number], "Last_IO_Error": [io_error],
+        "Last_SQL_Errno": (sql_number.unwrap_or(0)), "Last_SQL_Error": [sql_error], "Source_Log_File": read_file,
         "Read_Source_Log_Pos": read, "Relay_Source_Log_File": executed_file, "Exec_Source_Log_Pos": executed,
         "Seconds_Behind_Source": [channel.lag_s], "SQL_Delay": (channel.delay_s), "Source_SSL_Allowed": (channel.tls),
     ];
     row.extend(match flavor {
-        Flavor::MySql => {
-            row!["Channel_Name": (channel.name), "Retrieved_Gtid_Set": (channel.received), "Auto_Position": 1]
-        }
+        Flavor::MySql => row![
+            "Channel_Name": (channel.name), "Retrieved_Gtid_Set": (channel.received),
+            "Auto_Position": (u8::from(channel.by_gtid)),
+        ],
         Flavor::MariaDb => row![
-            "Connection_name": (channel.name), "Gtid_IO_Pos": (channel.received), "Using_Gtid": "Slave_Pos",
+            "Connection_name": (channel.name), "Gtid_IO_Pos": (channel.received),
+            "Using_Gtid": (if channel.by_gtid { "Slave_Pos" } else { "No" }),
             "Slave_received_heartbeats": [channel.heartbeats], "Slave_heartbeat_period": [period_s(channel)],
         ],
     });
