@@ -187,7 +187,8 @@ pub enum Action {
     /// Read the end of the server's own binlogs.
     #[doc(hidden)]
     ReadPosition,
-    /// Receive up to `until`, stop the receiver, apply every complete transaction, and read the coordinates.
+    /// Receive up to `until`, stop the receiver, apply every complete transaction, and read the coordinates. For a
+    /// server without channels, `until` is in its own binlogs, and the report is `unmatched` if they do not end there.
     #[doc(hidden)]
     DrainByPosition { channel: String, until: Option<Coordinates> },
     #[doc(hidden)]

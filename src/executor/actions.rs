@@ -83,11 +83,7 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         }
         Action::EnableEvents { events } => events::enable(run, events).await,
         Action::ReadPosition => relay_log::read_position(run, None).await,
-        Action::DrainByPosition { channel, until } => {
-            relay_log::receive(run, channel, until.as_ref()).await?;
-            relay_log::apply(run, channel, relay_log::Exactness::BestEffort).await?;
-            relay_log::read_position(run, Some(channel)).await
-        }
+        Action::DrainByPosition { channel, until } => relay_log::drain(run, channel, until.as_ref()).await,
         Action::PointByPosition(request) => follow::follow(run, request).await,
         Action::Tend(command) => server_command::run_command(run, command).await,
         Action::ListBlockers { older_than_ms } => sessions::list_blockers(run, *older_than_ms).await,

@@ -60,13 +60,15 @@ pub(crate) fn is_due(
         && !AddedMutant::FailedPromotionNotResumed.is_injected()
         && cluster.unresolved_rewind().is_none()
         && facts.read_only;
+    let may_lose = may_lose(state, cluster, member);
     if !facts.gtid_on {
-        // Nothing shows what either server has written or lost. So the primary must have had no chance to write, and a
-        // crash no chance to shorten the candidate's history.
+        // No reading shows what either server has written or lost. So the primary must not have been seen writable, and a
+        // crash must have no chance to shorten the candidate's history.
         return is_resumable
             && primary.read_only
             && !state.has_reopened_after(cluster, member)
-            && facts.syncs_every_commit();
+            && facts.syncs_every_commit()
+            && (may_lose || !has_primary_grown(state, cluster, member));
     }
     let has_written = !primary.executed.contains(&facts.executed.written_by(&facts.identity));
     let lacks_nothing = lacks_nothing(facts, primary);
@@ -75,11 +77,25 @@ pub(crate) fn is_due(
         && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly);
     let cannot_rejoin = !policy.rejoin
         && (has_stayed_read_only && (lacks_nothing || is_protected) || commits_hang(cluster, primary));
-    // Under semi-sync, a failover finds on the ackers all that the primary has confirmed.
-    let may_lose = is_protected || policy.allow_known_loss && state.has_given_up_primary(cluster, member);
     is_resumable
         && (has_written || cannot_rejoin)
         && (lacks_nothing || may_lose && confirms_nothing(cluster, primary))
+}
+
+/// Returns whether a failover to `member` may leave behind what only the primary has. Under semi-sync, it finds on the
+/// ackers all that the primary has confirmed.
+fn may_lose(state: &State, cluster: &Cluster, member: &Member) -> bool {
+    matches!(cluster.durability, Durability::SemiSync { .. })
+        || state.policy_of(&cluster.id).allow_known_loss && state.has_given_up_primary(cluster, member)
+}
+
+/// Returns whether a switchover to `member` has found transactions after the junction in the primary's binlogs.
+fn has_primary_grown(state: &State, cluster: &Cluster, member: &Member) -> bool {
+    let is_attempt = |it: &&Recovery| it.epoch == cluster.epoch && it.kind == RecoveryKind::Switchover;
+    let decisions = state.recoveries_of(&cluster.id).filter(is_attempt).flat_map(|it| &it.decision);
+    decisions
+        .filter(|decision| decision.candidate.server == member.server)
+        .any(|decision| decision.special.by_position.as_ref().is_some_and(|found| found.loses_received))
 }
 
 fn lacks_nothing(candidate: &ServerFacts, primary: &ServerFacts) -> bool {
@@ -132,11 +148,14 @@ impl Readings<'_> {
         }
         let candidate = Some(member.server.clone());
         let mut options = Vec::new();
-        if lacks_nothing(facts, primary) && !commits_hang(cluster, primary) {
+        let has_grown = has_primary_grown(state, cluster, member);
+        if lacks_nothing(facts, primary) && !has_grown && !commits_hang(cluster, primary) {
             options.push((RecoveryKind::Switchover, candidate.clone()));
         }
-        if confirms_nothing(cluster, primary) {
-            options.extend([(RecoveryKind::Forced, candidate), (RecoveryKind::Forced, None)]);
+        // Without GTIDs, only a switchover finds out whether the primary has more, and no replica can replace the candidate.
+        if confirms_nothing(cluster, primary) && (facts.gtid_on || may_lose(state, cluster, member)) {
+            options.push((RecoveryKind::Forced, candidate));
+            options.extend(facts.gtid_on.then_some((RecoveryKind::Forced, None)));
         }
         // What has just been rolled back is tried last, and so is a switchover to a server in downtime.
         let last = state.recoveries_of(&cluster.id).next_back();
@@ -152,7 +171,9 @@ impl Readings<'_> {
             )
         });
         let outcomes = options.into_iter().map(|(kind, to)| self.dry_run(member, kind, to, primary));
-        outcomes.reduce(|first, next| first.or_else(|why| next.map_err(|_| why)))
+        let outcome = outcomes.reduce(|first, next| first.or_else(|why| next.map_err(|_| why)));
+        // The candidate may have written nothing, which only its rejoin can show without GTIDs.
+        outcome.filter(|outcome| outcome.is_ok() || facts.gtid_on || !has_grown)
     }
 
     /// Returns the request with the server that it would promote, if that has all of the candidate's writes.

@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, ops::ControlFlow, time::Duration};
 use super::{
     applier, apply,
     point::change,
+    pseudo_gtid,
     receiver::{self, channel},
 };
 use crate::{
@@ -83,6 +84,26 @@ async fn poll(run: &mut StepRun<'_>, waiting_for: &str) -> Result<ServerFacts, S
     }
     run.sleep(POLL_INTERVAL).await;
     run.facts().await
+}
+
+/// Brings a server to an exact position, and reports it.
+pub(super) async fn drain(
+    run: &mut StepRun<'_>,
+    name: &str,
+    until: Option<&Coordinates>,
+) -> Result<StepEnd, StepEnd> {
+    if let Some(end) = until
+        && run.facts().await?.channels.is_empty()
+    {
+        let is_at_end = pseudo_gtid::ends_at(run, end).await?;
+        let note =
+            if is_at_end { String::new() } else { format!("its binlogs do not end at {}:{}", end.0, end.1) };
+        let unmatched = (!is_at_end).then(|| note.as_str().into());
+        return Ok(StepEnd::Done(StepReport { note, unmatched, ..StepReport::default() }));
+    }
+    receive(run, name, until).await?;
+    apply(run, name, Exactness::BestEffort).await?;
+    read_position(run, Some(name)).await
 }
 
 /// Stops the receiver, once it has reached `until` in its source's binlogs.

@@ -158,7 +158,7 @@ impl PromotionMachine {
                 self.maybe_decide(context)
             }
             StepPurpose::Fence => self.on_switchover_fence_ended(&running.step, end, context),
-            StepPurpose::StopCoPrimary => self.maybe_decide(context),
+            StepPurpose::StopCoPrimary => self.on_co_primary_step_ended(&end, context),
             StepPurpose::KillWriters => self.pause_writes(context),
             StepPurpose::CheckFence => self.on_fence_checked(&end, context),
             StepPurpose::Junction => self.on_junction_step_ended(end, context),
@@ -248,7 +248,7 @@ impl PromotionMachine {
                     false => self.start_drain(context),
                 }
             }
-            Stage::Drain if self.by_position().is_some() => vec![self.drain_step(context)],
+            Stage::Drain if self.by_position().is_some() => self.on_junction_committed(context),
             Stage::Drain => self.on_next_candidate_committed(context),
             Stage::Commit if self.commit.direct == DirectPromotion::AwaitingDecision => {
                 (self.recovery.phase, self.commit.direct) = (Phase::Decided, DirectPromotion::AwaitingIntent);

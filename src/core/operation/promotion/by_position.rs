@@ -21,7 +21,7 @@ use crate::{
         Action, CoordinatePair, Coordinates, StepEnd, StepReport,
         position::{order, received},
     },
-    structure::{Member, MemberState, Target},
+    structure::{Cluster, Member, MemberState, Target},
 };
 use quorate_model::{
     facts::{ServerFacts, is_same_start},
@@ -43,6 +43,8 @@ pub(super) enum Search {
     /// The candidate must get this far in the binlogs of its source.
     DrainCandidate(Option<Coordinates>),
     Found,
+    /// The old primary of a switchover has written more since the candidate was detached.
+    Diverged,
 }
 
 impl PromotionMachine {
@@ -55,9 +57,9 @@ impl PromotionMachine {
         let donor = self.by_position()?.donor.clone();
         let Decision { candidate, channel, .. } = self.current_decision();
         let (target, action, timeout_ms) = match (self.drain.search.clone(), donor) {
-            (Search::Found, _) => return None,
+            (Search::Found | Search::Diverged, _) => return None,
             (Search::Start, _) if self.is_switchover() => {
-                (self.recovery.old_primary.clone(), Action::ReadPosition, SHORT_TIMEOUT_MS)
+                (self.recovery.old_primary.clone(), self.read_old_end(context), SHORT_TIMEOUT_MS)
             }
             (Search::Start, _) if self.is_detached() => return None,
             (Search::Start, Some(donor)) => (
@@ -80,7 +82,27 @@ impl PromotionMachine {
         Some(self.run(StepPurpose::Junction, target, action, self.cap_to_write_pause(timeout_ms, context)))
     }
 
-    /// Returns whether the junction was found and the candidate detached, before a change of leader or a `TakeBack`.
+    /// Returns the action that reads the end of the old primary's binlogs. If the candidate is detached already, that end
+    /// is compared with the junction. Equal coordinates are too strict a test, because a restart begins a new file.
+    fn read_old_end(&self, context: &Context<'_>) -> Action {
+        let old = context.state.clusters.get(&self.recovery.cluster).and_then(Cluster::primary_member);
+        let old = old.filter(|old| old.channels == 0 && self.is_detached());
+        match old.and_then(|old| self.by_position()?.junction.on(&old.address)) {
+            Some(end) => Action::DrainByPosition { channel: String::new(), until: Some(end.clone()) },
+            None => Action::ReadPosition,
+        }
+    }
+
+    pub(super) fn on_junction_committed(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        if self.drain.search != Search::Diverged {
+            return vec![self.drain_step(context)];
+        }
+        let old = &self.recovery.old_primary.address;
+        self.start_undo(format!("the binlogs of {old} have grown since the candidate was detached"), context)
+    }
+
+    /// Returns whether the junction was found and the candidate detached, before a change of leader, a `TakeBack` or a
+    /// failure.
     fn is_detached(&self) -> bool {
         let candidate = self.current_decision().candidate;
         self.by_position().is_some_and(|found| found.junction.on(&candidate.address).is_some())
@@ -110,18 +132,19 @@ impl PromotionMachine {
         let (mut found, origin) = (self.by_position().cloned().unwrap_or_default(), self.origin(context));
         let reading = report.stand.zip(report.facts).ok_or("a server did not report its binlog coordinates");
         self.drain.search = match (&self.drain.search, found.donor.clone(), report.unmatched) {
+            (Search::Start, None, unmatched) if self.is_detached() => {
+                let end = reading.ok().map(|(pair, _)| pair.written);
+                if unmatched.is_none() && end.is_none_or(|end| found.junction.on(&old.address) == Some(&end))
+                {
+                    self.drain.search = Search::Found;
+                    return Ok(self.drain_step(context));
+                }
+                // `succession` reads this, and does not try the same switchover again.
+                found.loses_received = true;
+                Search::Diverged
+            }
             (Search::Start, None, _) => {
-                let end = reading?.0.written;
-                self.drain.search = match self.is_detached() {
-                    false => Search::DrainCandidate(Some(end)),
-                    true if found.junction.on(&old.address) == Some(&end) => Search::Found,
-                    true => {
-                        return Err(format!(
-                            "the binlogs of {} have grown since the candidate was detached",
-                            old.address
-                        ));
-                    }
-                };
+                self.drain.search = Search::DrainCandidate(Some(reading?.0.written));
                 return Ok(self.drain_step(context));
             }
             (Search::Start, Some(donor), _) => {

@@ -64,6 +64,8 @@ pub(super) struct SwitchoverState {
     pub(super) paused_since_ms: Option<u64>,
     /// `KillWriters` has been sent, which is done at most once.
     kill_writers_tried: bool,
+    /// The old primary's channel from its co-primary may have been stopped.
+    pub(super) stopped_co_primary_channel: bool,
 }
 
 /// The state of the `Repoint` stage.
@@ -285,13 +287,17 @@ impl PromotionMachine {
     /// the candidate must apply whatever the old primary has once it is read-only.
     pub(super) fn start_fence(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Fence, context.now_ms);
-        let deadline_ms = SWITCHOVER_READ_MS.min(self.policy.switchover_pause_ms);
-        let mut effects = Vec::from_iter(self.stop_co_primary_channel(deadline_ms, context));
+        let deadline_ms = self.switchover_read_ms();
+        let mut effects = Vec::from_iter(self.read_co_primary_channel(context));
         for Revoked { target, .. } in self.usable(self.recovery.revoked.clone()) {
             effects.push(self.run(StepPurpose::Read, target, Action::ReadFacts, deadline_ms));
         }
         effects.extend(self.maybe_decide(context));
         effects
+    }
+
+    pub(super) fn switchover_read_ms(&self) -> u64 {
+        SWITCHOVER_READ_MS.min(self.policy.switchover_pause_ms)
     }
 
     pub(super) fn pause_writes(&mut self, context: &Context<'_>) -> Vec<Effect> {

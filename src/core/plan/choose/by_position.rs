@@ -200,7 +200,8 @@ impl<'a> Positions<'a> {
     ) {
         let all: Vec<ServerId> = candidates.iter().map(|candidate| candidate.member.server.clone()).collect();
         candidates.retain(|Candidate { member, .. }| {
-            let is_furthest = match all.iter().any(|server| resumed.contains_key(server)) {
+            let is_resumed = all.iter().any(|server| resumed.contains_key(server));
+            let is_furthest = match is_resumed {
                 true => resumed.contains_key(&member.server),
                 false => self.beyond(member).all(|other| !all.contains(&other.member.server)),
             };
@@ -209,6 +210,9 @@ impl<'a> Positions<'a> {
                 None => format!("it has no position in the binlogs of {}", self.origin.address),
                 Some(_) if is_furthest || is_named || is_injected(Mutant::PositionsNotCompared) => {
                     return true;
+                }
+                Some(_) if is_resumed => {
+                    "it cannot fetch what the candidate of a failed recovery wrote".into()
                 }
                 Some((file, offset)) => format!("it has received less (up to {file}:{offset})"),
             };
@@ -254,9 +258,12 @@ impl<'a> Positions<'a> {
     ) -> Result<(), Refusal> {
         decision.unprotected = self.without_semi_sync()?;
         decision.must_hold = self.inputs.facts[&chosen.member.server].executed.clone();
-        decision.lost = failed.lost.subtract(&decision.must_hold);
+        if self.recovery.kind != RecoveryKind::Switchover {
+            decision.lost = failed.lost.subtract(&decision.must_hold);
+        }
         let found = failed.special.by_position.as_deref().cloned().unwrap_or_default();
-        decision.special.by_position = Some(Box::new(ByPosition { donor: None, ..found }));
+        let loses_received = found.loses_received && self.recovery.kind != RecoveryKind::Switchover;
+        decision.special.by_position = Some(Box::new(ByPosition { donor: None, loses_received, ..found }));
         Ok(())
     }
 

@@ -97,8 +97,8 @@ fn continues(
 }
 
 /// Adds to [`continues`] what a promotion by position needs. The candidate must have been detached at the junction.
-/// Without GTIDs, the old primary must not have been writable since. A replica beyond the junction could show that it
-/// was, so it forbids the choice, unless `succession` or an operator has named the candidate.
+/// Without GTIDs, the old primary must not have been writable since. A switchover checks its binlogs. In a failover, a
+/// replica beyond the junction forbids the choice, unless the candidate is named and no write was protected.
 fn continues_by_position(
     state: &State,
     cluster: &Cluster,
@@ -112,7 +112,8 @@ fn continues_by_position(
     let is_beyond = |channel: &Channel| {
         found.junction.source_of(channel).is_some_and(|(_, at)| order(received(channel)) > order(at))
     };
-    let is_unchallenged = recovery.to.as_ref() == Some(&member.server)
+    let is_unchallenged = recovery.kind == RecoveryKind::Switchover
+        || recovery.to.as_ref() == Some(&member.server) && recovery.semi_sync.is_none()
         || !inputs.facts.values().flat_map(|other| &other.channels).any(is_beyond);
     facts.channels.is_empty()
         && found.junction.on(&recovery.old_primary.address).is_some()

@@ -114,16 +114,19 @@ fn a_rollback_attaches_no_replica_across_a_rewind() {
 
 #[test]
 fn a_switchover_stops_what_the_co_primary_sends_and_a_rollback_starts_it_again() {
-    for is_rolled_back in [false, true] {
+    for (applier_running, is_rolled_back) in [(true, false), (true, true), (false, true)] {
         let mut world = World::new(RecoveryKind::Switchover, None);
         let old = cluster(&mut world).members.get_mut(&id(1)).unwrap();
         (old.source, old.channels) = (Some(id(4)), 1);
+        let channel = Channel { applier_running, ..samples::channel(Flavor::MySql, 4) };
+        world.facts.get_mut(&id(1)).unwrap().channels = vec![channel];
         if is_rolled_back {
             fail(&mut world, &["make_read_only"], 1);
         }
         assert!(world.run(false));
-        assert!(world.position("stop_receiver db1") < world.position("drain db1"));
-        assert!(world.position("drain db1") < world.position("make_read_only db1"));
-        assert_eq!(world.trace.contains(&"start_receiver db1".into()), is_rolled_back, "{:?}", world.trace);
+        let has = |step: &str| world.trace.contains(&step.to_owned());
+        assert_eq!((has("stop_receiver db1"), has("drain db1")), (applier_running, applier_running));
+        assert!(!applier_running || world.position("drain db1") < world.position("make_read_only db1"));
+        assert_eq!(has("start_receiver db1"), applier_running && is_rolled_back, "{:?}", world.trace);
     }
 }
