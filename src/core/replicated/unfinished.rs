@@ -64,8 +64,8 @@ impl State {
         unfinished.any(|decision| decision.ackers.iter().any(|acker| acker.target.server == *server))
     }
 
-    /// Returns the failover that has stopped a replica's receiver and then failed, if that is the cluster's last recovery
-    /// and the replica has received nothing since.
+    /// Returns the failover that has stopped a replica's receiver and then failed, if the replica has received nothing
+    /// since. Only switchovers may have followed it: one that is rolled back leaves the receivers as they are.
     pub(crate) fn stopped_by_failed_failover<'a>(
         &'a self,
         cluster: &'a Cluster,
@@ -74,7 +74,8 @@ impl State {
         let (failed, decision) = self.failed_promotions(cluster).next_back()?;
         let held = facts.executed_or_received().written_by(&failed.old_primary.identity);
         let is_stopped = failed.kind != RecoveryKind::Switchover
-            && self.recoveries_of(&cluster.id).next_back()?.id == failed.id
+            && self.recoveries_of(&cluster.id).rfind(|it| it.kind != RecoveryKind::Switchover)?.id
+                == failed.id
             && failed.revoked.iter().any(|revoked| revoked.target.server == *server)
             && held.subtract(&decision.must_hold).subtract(&decision.lost).is_empty();
         is_stopped.then_some(failed)
