@@ -12,7 +12,7 @@ use crate::{
     refusal::Refusal,
     replicated::{
         recovery::{Decision, Recovery, RecoveryKind, Waiver},
-        state::{READINESS_LEVEL, State},
+        state::{READINESS_LEVEL, RESUME_LEVEL, State},
     },
     structure::{Cluster, Member, starts::WriteMode},
 };
@@ -106,6 +106,8 @@ pub(super) fn assign(
     let old_primary = siblings.iter().filter(|member| member.server == recovery.old_primary.server);
     let late = old_primary.filter(|member| {
         is_urgent
+            // Below this level the reconciler would take the read-only primary for an operator's wish.
+            && state.feature_level >= RESUME_LEVEL
             && policy.on_too_few_ackers == TooFewAckers::Refuse
             && policy.reopen_restarted_primary
             && is_placed(member)
