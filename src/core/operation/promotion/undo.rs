@@ -16,7 +16,7 @@ use crate::{
     },
     replicated::{
         Change, Recovery,
-        recovery::{Ending, Revoked},
+        recovery::{ByPosition, Ending, Revoked},
     },
     step::{Action, SourceOptions, Step, StepEnd},
     structure::{MemberState, Target},
@@ -271,6 +271,10 @@ impl PromotionMachine {
         // A promotion by GTID switches its ackers to GTIDs.
         let is_by_position = self.by_position().is_some() || uses_position && self.decision.is_none();
         match moved && !is_by_position && !self.was_left_alone(&revoked.target.server, context) {
+            // The replica may not have been read, and a channel without GTIDs must stay so.
+            true if self.policy.failover_by_position => {
+                ByPosition { by_gtid: true, ..ByPosition::default() }.translate(point)
+            }
             true => point,
             false => Action::StartReceiver { channel },
         }
