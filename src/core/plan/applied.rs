@@ -63,9 +63,10 @@ pub fn has_lost_relay_log(facts: &ServerFacts, expected: &GtidSet) -> bool {
 ///
 /// If both threads are stopped, MariaDB deletes the relay log at the start and fetches again from
 /// `gtid_slave_pos`. That is harmless while the source is alive, and silently loses data if it is not
-/// (measured on 10.11).
+/// (measured on 10.11). A channel that replicates by position keeps its relay log.
 pub fn start_would_lose(flavor: Flavor, facts: &ServerFacts, channel: &Channel) -> bool {
     flavor == Flavor::MariaDb
+        && channel.by_gtid
         && channel.receiver == Receiver::Stopped
         && !channel.applier_running
         && !is_applied(facts, channel)

@@ -11,7 +11,6 @@ use super::{
 use crate::{
     analysis::{Class, Code},
     plan::{
-        applied::start_would_lose,
         arrange::{self, ServerRequest, orphans, pair, server_request},
         manual, opening, placement,
         preview::{self, PreviewRequest},
@@ -111,7 +110,7 @@ fn stays_primary(cx: &Context<'_>, primary: (&Member, &ServerFacts)) -> bool {
 /// Each is started once.
 ///
 /// After a failure of the applier, the start makes MariaDB delete the relay log. The executor first checks that the
-/// source's binlogs still reach to its end, which it can do only for a channel that uses GTIDs.
+/// source's binlogs still reach to its end.
 pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
     let (state, cluster) = (cx.state, cx.cluster);
     // Without an acker, the first writes after a restart would hang and use up the primary's connections.
@@ -126,7 +125,7 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
         let mut later = state.operations_of(&cluster.id).filter(|operation| operation.id > recovery.id);
         let was_changed =
             later.any(|operation| operation.changed_servers().any(|changed| *changed == member.server));
-        (!was_changed).then_some((member, facts, recovery))
+        (!was_changed).then_some((member, recovery))
     };
     let is_due = |(member, facts): &(&Member, &ServerFacts)| {
         // A receiver that was stopped while it reconnected still shows that error.
@@ -139,17 +138,8 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
             && manual::recorded(cluster, &member.server).is_none()
             && !state.downtimes.contains_key(&member.server)
     };
-    let finding = |(member, facts, recovery): (&Member, &ServerFacts, &Recovery)| {
-        let would_lose = facts
-            .channels
-            .iter()
-            .any(|channel| start_would_lose(cluster.flavor, facts, channel) && !channel.by_gtid);
+    let finding = |(member, recovery): (&Member, &Recovery)| {
         let task = match server_request::plan(state, &cx.topology(), &member.server, &ServerRequest::Start) {
-            Ok(_) if would_lose => Task::Fail(format!(
-                "its SQL thread has failed, and a start deletes its relay log. Copy the relay logs, then run \
-                 `quorate replica start {}`",
-                member.address
-            )),
             Ok((plan, start)) => cx
                 .repair((plan, format!("{start}: recovery {} left it stopped", recovery.id)), Vec::new())
                 .into(),

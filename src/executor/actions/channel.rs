@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let before = sessions::kill_stale_sessions(run).await?;
     match channel(&before, name).filter(|found| start_would_lose(run.flavor(), &before, found)) {
-        Some(found) if found.by_gtid && found.applier_error.is_some() => {
+        Some(found) if found.applier_error.is_some() => {
             source::check_has_relay_log(run, found).await.map_err(|why| {
                 run.refuse(format!(
                     "this would delete relay log that is not applied yet, and {} {why}",

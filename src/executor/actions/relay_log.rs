@@ -184,9 +184,7 @@ pub(super) async fn apply(
             }
         }
         if !found.applier_running {
-            if std::mem::replace(&mut was_started, true)
-                || found.by_gtid && start_would_lose(run.flavor(), &facts, &found)
-            {
+            if std::mem::replace(&mut was_started, true) || start_would_lose(run.flavor(), &facts, &found) {
                 let error =
                     found.applier_error.map(|(code, text)| format!(": {text} ({code})")).unwrap_or_default();
                 return Err(StepEnd::Refused { why: format!("the SQL thread is stopped{error}") });
