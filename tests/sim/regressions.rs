@@ -55,12 +55,16 @@ pub fn is_bare(seed: u64) -> bool {
 const HELD: &[(u64, &str)] = &[
     (5, "a held group replaces its primary twice"),
     (6, "a held group fails over with semi-sync"),
+    (1002210, "a held group publishes no primary that only a later level would make writable"),
     (7, "a held group has no record of an operator's stop"),
     (102868, "a held group does not reseed a primary that has reused GTIDs after a power failure"),
 ];
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (1003328, "a rollback does not switch a replica that it has not read to GTIDs"),
+    (1000879, "the same after a change of leader"),
+    (1003124, "a MariaDB replica whose applier has failed is started again, because it keeps its relay log"),
     (4, "a replica with a write of its own is matched by a marker"),
     (157, "two failovers and a switchover under semi-sync, without GTIDs"),
     (229, "a replica is promoted in the middle of its own move"),
@@ -79,6 +83,10 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (
+        1000605,
+        "a cancelled switchover does not make Quorate forget the receivers that a failed failover stopped",
+    ),
     (807006, "the old primary keeps its role if its ackers were taken back and have its later writes"),
     (900368, "a replica that is first probed after it has restarted writable is reported and left alone"),
     (904293, "neither of two servers with commits of their own opens if no loss is allowed"),

@@ -13,7 +13,11 @@ use quorate::{
 };
 
 use super::{Check, account::applied_command, p20_exact::local_by_position};
-use crate::{fleet::SimServer, trace::Event, world::World};
+use crate::{
+    fleet::{SimServer, log::Payload},
+    trace::Event,
+    world::World,
+};
 
 /// Maximum time for comparing two servers and acting on the result.
 const COMPARISON_WINDOW_MS: u64 = 5_000;
@@ -83,7 +87,11 @@ impl Check for Rejoined {
                 .any(|entry| !entry.txn.is_local && !primary.holds(entry.txn.id));
         match stage {
             RejoinTaskStage::Quarantined { errant, .. }
-                if errant.is_empty() && lost.is_empty() && !is_refused && !has_more =>
+                if errant.is_empty()
+                    && lost.is_empty()
+                    && !is_refused
+                    && !has_more
+                    && !is_out_of_reach(server, primary) =>
             {
                 return Err(format!(
                     "server {} was quarantined although its transactions match the primary's",
@@ -106,9 +114,10 @@ impl Check for Rejoined {
         let alone = alone.subtract(&alone.written_by(&primary.spec.identity()));
         let own = alone.written_by(&server.spec.identity());
         let alone = if was_replica { alone.subtract(&own) } else { alone };
-        // By position, a replica that stays where it is is not compared, and without GTIDs no local write can be seen.
-        let stays = was_replica || keeps_source && !server.spec.has_gtids();
-        let alone = if stays { alone.subtract(&local_by_position(world)) } else { alone };
+        // By position, what was written on a replica does not reach every server. Only GTIDs show a server's own writes.
+        let local = local_by_position(world);
+        let is_visible = server.spec.has_gtids() && !was_replica;
+        let alone = alone.subtract(&if is_visible { local.subtract(&own) } else { local });
         match alone.is_empty() {
             true => Ok(()),
             false => Err(format!("server {} was rejoined with errant transactions {alone}", target.0)),
@@ -122,4 +131,12 @@ fn can_detect_own_loss(server: &SimServer, lost: &GtidSet) -> bool {
     let executed = server.log.executed_as_read();
     let is_past_lost = executed.is_empty() || lost.at_or_before(&executed).contains(lost);
     !executed.written_by(&server.spec.identity()).is_empty() || !is_past_lost
+}
+
+/// Returns whether a server's last marker is older than the primary's last ten binlogs, which is as far as a match goes.
+fn is_out_of_reach(server: &SimServer, primary: &SimServer) -> bool {
+    let (Some(files), entries) = (primary.log.binlogs(), primary.log.entries()) else { return false };
+    let marker = server.log.entries().iter().rfind(|entry| matches!(entry.txn.payload, Payload::Marker(_)));
+    let index = marker.and_then(|marker| entries.iter().rposition(|entry| entry.txn.id == marker.txn.id));
+    index.is_some_and(|index| files.start_of(index).0 + 10 <= files.start_of(entries.len()).0)
 }

@@ -9,7 +9,10 @@ use quorate::core::{
 
 use super::{Check, converges::has_unrecorded_rewind};
 use crate::{
-    fleet::{ServerNo, log::Payload},
+    fleet::{
+        ServerNo,
+        log::{Payload, Txn},
+    },
     held_upgrade::held_level,
     trace::Event,
     world::World,
@@ -46,7 +49,7 @@ impl Check for Diverged {
             }) || cluster.unresolved_rewind().is_some()
                 || world.group.state.downtimes.contains_key(&member.server)
                 || is_hidden_by_held_upgrade(world, no, primary)
-                || has_only_anonymous_local_writes(world, no, primary)
+                || has_only_hidden_local_writes(world, no, primary)
                 || has_unrecorded_rewind(world) && world.shows_critical_problem();
             if !is_shown {
                 return Err(format!(
@@ -69,11 +72,18 @@ fn is_hidden_by_held_upgrade(world: &World, no: ServerNo, primary: ServerNo) -> 
         && own.entries().iter().all(|entry| of_primary.executed_as_read().contains(&entry.txn.gtid))
 }
 
-/// Returns whether a server differs from the primary only by writes that were made on a replica with `gtid_mode=OFF`.
-fn has_only_anonymous_local_writes(world: &World, no: ServerNo, primary: ServerNo) -> bool {
+/// Returns whether a server by position differs from the primary only by writes that were made on a replica, and that
+/// the primary's GTIDs cannot tell from its own.
+fn has_only_hidden_local_writes(world: &World, no: ServerNo, primary: ServerNo) -> bool {
     let (server, primary) = (world.fleet.server(no), world.fleet.server(primary));
-    !server.spec.has_gtids()
-        && server.log.entries().iter().all(|entry| entry.txn.is_local || primary.holds(entry.txn.id))
+    let is_hidden =
+        |txn: &Txn| !server.spec.has_gtids() || primary.log.executed_as_read().contains(&txn.gtid);
+    server.spec.by_position.is_some()
+        && server
+            .log
+            .entries()
+            .iter()
+            .all(|it| it.txn.is_local && is_hidden(&it.txn) || primary.holds(it.txn.id))
 }
 
 /// Returns whether a server has applied rows that the primary lacks.

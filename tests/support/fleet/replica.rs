@@ -157,6 +157,12 @@ impl SimServer {
     /// CHANGE REPLICATION SOURCE TO / CHANGE MASTER TO.
     pub(super) fn change_source(&mut self, name: &str, change: &ChangeSource) -> Progress {
         let (flavor, nothing) = (self.flavor(), GtidSet::empty(self.flavor()));
+        if change.sets_auto_position && !self.spec.has_gtids() {
+            return fail(
+                code::NEEDS_GTIDS,
+                "SOURCE_AUTO_POSITION = 1 cannot be used, because GTID_MODE = OFF",
+            );
+        }
         if change.position.is_some() {
             self.log.sync();
         }

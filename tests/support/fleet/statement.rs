@@ -50,6 +50,8 @@ pub mod code {
     pub const INTERRUPTED: u16 = 1317;
     /// BIGINT UNSIGNED out of range, which guard statements raise on purpose.
     pub const GUARD: u16 = 1690;
+    /// Auto-positioning needs `gtid_mode` (MySQL).
+    pub const NEEDS_GTIDS: u16 = 1777;
     /// `gtid_slave_pos` conflicts with the binlog (MariaDB).
     pub const POSITION_CONFLICT: u16 = 1947;
     /// Out-of-order sequence number under strict mode (MariaDB).
