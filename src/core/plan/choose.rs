@@ -392,10 +392,10 @@ fn union(
                 all
             });
         }
-        // Transactions that the replica or its intermediate source wrote, and the old primary lacks, are
+        // Transactions that the replica or an intermediate source above it wrote, and the old primary lacks, are
         // errant rather than lost.
-        let above = second_tier::source(cluster, recovery, member).map(|source| &source.identity);
-        for writer in above.into_iter().chain([&facts.identity]) {
+        let above = second_tier::sources(cluster, recovery, member);
+        for writer in above.iter().map(|source| &source.identity).chain([&facts.identity]) {
             let own = transactions.written_by(writer);
             if !inputs.old_primary.as_ref().is_some_and(|old| old.contains(&own)) {
                 transactions = transactions.subtract(&own);

@@ -16,6 +16,19 @@ pub fn source<'a>(cluster: &'a Cluster, recovery: &Recovery, member: &Member) ->
     recovery.revoked.iter().any(|read| read.target.server == member.server).then_some(source)
 }
 
+/// Returns the intermediate sources between the old primary and a member. A dry run also has the facts of replicas that
+/// the recovery does not read, at any depth.
+pub(super) fn sources<'a>(cluster: &'a Cluster, recovery: &Recovery, member: &Member) -> Vec<&'a Member> {
+    if recovery.revoked.iter().any(|read| read.target.server == member.server) {
+        return Vec::from_iter(source(cluster, recovery, member));
+    }
+    let source_of = |below: &Member| cluster.members.get(below.source.as_ref()?);
+    // A ring has no end, so the walk is limited.
+    let above =
+        std::iter::successors(source_of(member), |below| source_of(below)).take(cluster.members.len());
+    above.take_while(|source| source.server != recovery.old_primary.server).collect()
+}
+
 /// Returns whether the member replicates from a binlog server. Such a member keeps receiving: the binlog
 /// server is stopped instead, and sends it the remaining transactions.
 pub fn is_behind_binlog_server(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {

@@ -70,3 +70,13 @@ fn a_server_that_is_not_read_by_design_is_not_called_unreachable() {
         assert_eq!(case.reason_for(4), "it has 2 sources; multi-source servers are never promoted");
     }
 }
+
+#[test]
+fn a_dry_run_does_not_call_the_writes_of_an_intermediate_source_lost() {
+    let mut case = behind_db2();
+    case.recovery.revoked.truncate(1);
+    let own = set(&format!("{}:1-2", id(2)));
+    (3..=4).for_each(|n| case.facts(n).executed.merge(&own));
+    case.member(4).source = Some(id(3));
+    assert!(case.decide().unwrap().lost.is_empty());
+}
