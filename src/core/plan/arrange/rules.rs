@@ -267,6 +267,20 @@ fn source_obstacle(order: &MoveOrder<'_>, source: &TopologyEntry<'_>, facts: &Se
              {address}` first"
         ));
     }
+    let upstream = iter::successors(Some(source), |entry| order.topology.entry(entry.source?).ok());
+    let stays = |entry: &&TopologyEntry<'_>| {
+        cluster.primary.as_ref() != Some(&entry.member.server)
+            && order.stage_of(&entry.member.server).is_none()
+    };
+    let mut upstream = upstream.take(order.topology.len()).take_while(stays);
+    if let Some(end) = upstream.find(|entry| {
+        matches!(
+            guard::in_service(entry.member),
+            Err(Hold::Quarantined(_) | Hold::Diverged(_) | Hold::NotRejoined)
+        )
+    }) {
+        return Some(format!("{address} is below {}, which is out of service", end.member.address));
+    }
     // A source whose own source is dead resumes receiving once it has been moved, which happens first.
     let will_replicate = order.stage_of(&source.member.server).is_some()
         && source.cluster_channel().is_some_and(|channel| channel.applier_running);
