@@ -62,6 +62,13 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (
+        1003488,
+        "a rollback does not unfence a primary without GTIDs whose binlog a power failure has shortened",
+    ),
+    (1006182, "a restarted primary without GTIDs stays read-only while a replica stands beyond its binlog"),
+    (1004022, "a replica in a later binlog does not outrank one that has what the primary has lost"),
+    (1003763, "a replica is not moved below one whose source is out of service"),
     (1003328, "a rollback does not switch a replica that it has not read to GTIDs"),
     (1000879, "the same after a change of leader"),
     (1003124, "a MariaDB replica whose applier has failed is started again, because it keeps its relay log"),

@@ -5,12 +5,21 @@
 //! If the failed candidate holds more, its promotion is resumed instead (`succession`), unless no client can have seen
 //! those writes commit.
 
-use super::{guard, watermarks::Watermarks};
+use super::{guard, rejoin::FATAL_SOURCE_ERRORS, watermarks::Watermarks};
 use crate::{
     replicated::{Decision, Recovery, State, state::RESUME_LEVEL},
+    step::{
+        Coordinates,
+        position::{order, received},
+    },
     structure::{Cluster, Member, MemberState, starts::WriteMode},
 };
-use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
+use quorate_model::{
+    address::Address,
+    facts::{ServerFacts, is_same_start},
+    gtid::GtidSet,
+    server::ServerId,
+};
 
 /// A reason for which a server must not be made writable.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
@@ -31,6 +40,16 @@ pub(crate) enum Obstacle {
     LostOwnWrites(GtidSet),
     #[error("{holder} has {missing}, which the candidate of a failed recovery wrote")]
     LacksCandidatesWrites { holder: Address, missing: GtidSet },
+    #[error(
+        "it has no GTIDs and does not sync its commits, so its restart may have shortened its binlog, and {0} has not \
+         reconnected to show otherwise"
+    )]
+    UnconfirmedPosition(Address),
+    #[error(
+        "it cannot serve {0} from where that replica stands, so its restart has probably shortened its binlog. Promote \
+         the replica: quorate failover --to {0} --waive verdict --waive loss"
+    )]
+    RejectedPosition(Address),
 }
 
 /// Returns the failed promotions that still count. One does not if the primary has gone on taking writes, and the
@@ -181,6 +200,61 @@ pub(super) fn check_candidates_writes<'a>(
         }
     }
     Ok(())
+}
+
+/// Returns whether the primary has restarted after it wrote without syncing, and has not been writable since.
+pub(crate) fn may_have_shortened_binlog(cluster: &Cluster) -> bool {
+    wrote_unsynced(cluster)
+        && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
+}
+
+fn wrote_unsynced(cluster: &Cluster) -> bool {
+    let start = cluster.primary.as_ref().and_then(|primary| cluster.starts.servers.get(primary));
+    start.is_some_and(|start| start.wrote_unsynced)
+}
+
+/// Returns whether the read-only primary may have lost writes that no GTID shows, so that it must pass
+/// [`check_positions`]. The restart need not be on record yet.
+pub(crate) fn needs_positions(cluster: &Cluster, facts: &ServerFacts) -> bool {
+    let has_restarted = cluster.primary_run().is_some_and(|run| {
+        run.mode == WriteMode::RestartedReadOnly
+            || facts.started_at_s.is_some_and(|started_at_s| !is_same_start(run.started_at_s, started_at_s))
+    });
+    !facts.gtid_on
+        && facts.read_only
+        && has_restarted
+        && (wrote_unsynced(cluster) || !facts.syncs_every_commit())
+}
+
+/// Checks that no replica has received more than a restarted primary without GTIDs still has. A source rejects a position
+/// beyond the end of a file, so each replica must have reached the primary's current binlog.
+pub(crate) fn check_positions<'a>(
+    cluster: &Cluster,
+    (primary, (current_file, _)): (&Member, &Coordinates),
+    read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
+) -> Result<(), Obstacle> {
+    // A replica that an operator has stopped does not reconnect.
+    let counts = |member: &&Member| {
+        let is_stopped = cluster.desired.stopped.get(&member.server).is_some_and(|threads| threads.receiver);
+        cluster.durability.ackers().contains(&member.server)
+            || member.state == MemberState::Normal && !is_stopped
+    };
+    let start = (current_file.clone(), 0);
+    let mut behind: Vec<_> = (cluster.members.values().filter(counts))
+        .filter_map(|member| {
+            Some((
+                member,
+                read(&member.server)?.channel_from(&primary.identity, &primary.address, &member.channel)?,
+            ))
+        })
+        .filter(|(_, channel)| order(received(channel)) < order(&start))
+        .collect();
+    behind.sort_by_key(|(_, channel)| order(received(channel)));
+    let Some((furthest, channel)) = behind.last() else { return Ok(()) };
+    Err(match channel.receiver_error.as_ref().is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code)) {
+        true => Obstacle::RejectedPosition(furthest.address.clone()),
+        false => Obstacle::UnconfirmedPosition(furthest.address.clone()),
+    })
 }
 
 /// Returns whether a rollback may undo its fence of the old primary. A primary that was writable when the recovery

@@ -3,6 +3,7 @@
 use super::{
     context::{Context, job},
     intent::{Response, Task},
+    rewinds::{binlog_end, binlog_status},
     rules::Finding,
 };
 use crate::{
@@ -25,7 +26,7 @@ use crate::{
     },
 };
 use quorate_model::{
-    facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts, is_same_start},
+    facts::{RESTART_DETECTABLE_UPTIME_S, Receiver, ServerFacts, is_same_start},
     server::ServerId,
 };
 
@@ -195,13 +196,27 @@ pub(super) fn read_only(cx: &Context<'_>) -> Vec<Finding> {
         None => return Vec::new(),
     };
     let is_refused = matches!(task, Task::Fail(_));
-    vec![Finding::new(task).version((cx.reachability_version(), is_refused))]
+    // Each replica that reconnects or is rejected may change the result of `opening::check_positions`.
+    let replicas = cx.members().filter(|_| opening::needs_positions(cx.cluster, facts));
+    let positions: Vec<_> = (replicas.flat_map(|(_, facts)| &facts.channels))
+        .map(|channel| (&channel.read_position.0, channel.receiver == Receiver::Stopped))
+        .collect();
+    vec![Finding::new(task).version((cx.reachability_version(), is_refused, positions))]
 }
 
 /// Makes the primary writable if a majority of the nodes sees it read-only.
-pub(super) fn reopen(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
-    let agreed = cx.agreed(Code::ReadOnlyPrimary, &response);
-    let primary = cx.cluster.primary_member().filter(|_| !agreed.is_empty())?;
+pub(super) fn reopen(cx: &Context<'_>, _subject: &str, responses: &[Response]) -> Option<Task> {
+    let agreed = cx.agreed(Code::ReadOnlyPrimary, responses.first()?);
+    let (primary, facts) = cx.primary().filter(|_| !agreed.is_empty())?;
+    if opening::needs_positions(cx.cluster, facts) {
+        let Some(status) = responses.get(1) else { return Some(binlog_status(primary, facts)) };
+        let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
+        if let Err(obstacle) =
+            opening::check_positions(cx.cluster, (primary, &binlog_end(status, primary)?), read)
+        {
+            return Some(Task::Fail(format!("{} stays read-only: {obstacle}", primary.address)));
+        }
+    }
     let (jobs, description) =
         repair::plan(cx.state, &cx.topology(), Code::ReadOnlyPrimary).unwrap_or_else(|| {
             let cause = match cx.state.failed_promotions(cx.cluster).next() {

@@ -16,6 +16,7 @@ use crate::{
     analysis::observation::Discontinuity,
     plan::rejoin::FATAL_SOURCE_ERRORS,
     replicated::{Change, state::READINESS_LEVEL},
+    step::Coordinates,
     structure::{Member, MemberState, rewinds::Rewind},
 };
 use quorate_model::{
@@ -137,6 +138,13 @@ pub(super) fn binlog_status(server: &Member, facts: &ServerFacts) -> Task {
         false => "SHOW MASTER STATUS",
     };
     query(server, sql.to_owned())
+}
+
+/// Returns the coordinates in the response to [`binlog_status`].
+pub(super) fn binlog_end(response: &Response, server: &Member) -> Option<Coordinates> {
+    let Response::Rows(rows) = response else { return None };
+    let [Some(file), Some(offset), ..] = &rows.get(&server.address)?.as_ref().ok()?[..] else { return None };
+    Some((file.clone(), offset.parse().ok()?))
 }
 
 fn query(server: &Member, sql: String) -> Task {

@@ -252,7 +252,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     )
     .then(repairs::adjust_ackers),
     Rule::repairs(Pacing::repair("make the primary writable").after(GRACE_MS), primary::read_only)
-        .then(primary::reopen),
+        .then_with_all(primary::reopen),
     Rule::repairs(Pacing::repair("resume a promotion that has failed"), repairs::resume_promotion),
     // Differences from the desired state.
     Rule::always(Pacing::record("adopt the observed settings").after(GRACE_MS), semi_sync::adopt),

@@ -6,7 +6,7 @@
 use super::{
     context::Context,
     intent::{Response, Task},
-    rewinds::binlog_status,
+    rewinds::{binlog_end, binlog_status},
 };
 use crate::{
     plan::durability::{self, Progress},
@@ -49,11 +49,8 @@ pub(super) fn then(
             facts => Some(binlog_status(primary, facts)),
         },
         [_, _] => Some(read_again),
-        [first, Response::Rows(rows), last] => {
-            let [Some(file), Some(offset), ..] = &rows.get(&primary.address)?.as_ref().ok()?[..] else {
-                return None;
-            };
-            decide(&Evidence { primary, first, last, binlog_end: Some((file.clone(), offset.parse().ok()?)) })
+        [first, status, last] => {
+            decide(&Evidence { primary, first, last, binlog_end: Some(binlog_end(status, primary)?) })
         }
         _ => None,
     }

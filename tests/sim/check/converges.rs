@@ -149,16 +149,15 @@ pub fn awaits_decision_on_rewind(world: &World) -> bool {
         || has_unrecorded_rewind(world) && world.shows_critical_problem()
 }
 
-/// Returns whether a power failure has cost the primary transactions that a replica has, in a group that is held at a
-/// feature level without a record of rewinds.
+/// Returns whether a power failure has cost the primary transactions that a replica has, without GTIDs or in a group that
+/// is held at a feature level without a record of rewinds.
 pub fn has_unrecorded_rewind(world: &World) -> bool {
     let Some(primary) = world.primary().map(|no| world.fleet.server(no)) else { return false };
     let is_ahead = |server: &SimServer| {
         let written = server.log.executed_as_read().written_by(&primary.spec.identity());
         !primary.log.executed_as_read().contains(&written)
     };
-    world.holds_upgrade
-        && held_level(world.seed) < READINESS_LEVEL
+    (world.holds_upgrade && held_level(world.seed) < READINESS_LEVEL || !primary.spec.has_gtids())
         && primary.spec.sync_binlog == 0
         && primary.power_failed_ms.is_some()
         && world.fleet.servers().iter().any(is_ahead)

@@ -178,8 +178,17 @@ impl Candidate {
         let donor = donor.and_then(|donor| world.server_at(&donor.target.address));
         donor.into_iter().for_each(|donor| gtids.merge(&executed_or_received(world, donor)));
         let gtids = gtids.subtract(&local_by_position(world));
-        self.find_other_replica(world, (record, proposed), decision, |_, other_gtids| {
-            other_gtids.contains(&gtids) && !gtids.contains(other_gtids)
+        // Without GTIDs, nothing relates the replicas of two sources.
+        let source_of = |server: &ServerId| {
+            let (_, member) = world.group.state.find_server(&server.0).ok()?;
+            member.source.clone()
+        };
+        let is_comparable = |server: &ServerId| {
+            world.fleet.server(candidate).spec.has_gtids()
+                || source_of(server) == source_of(&decision.candidate.server)
+        };
+        self.find_other_replica(world, (record, proposed), decision, |server, other_gtids| {
+            is_comparable(server) && other_gtids.contains(&gtids) && !gtids.contains(other_gtids)
         })
     }
 

@@ -118,6 +118,15 @@ impl PromotionMachine {
         cluster.is_some_and(|cluster| !opening::may_unfence(context.state, cluster))
     }
 
+    /// Returns whether only its replicas can show that the old primary has lost nothing. One in `offline_mode` has been
+    /// writable since its restart, and would not let them connect.
+    fn needs_positions(&self, end: &StepEnd, context: &Context<'_>) -> bool {
+        let StepEnd::Done(report) = end else { return false };
+        let facts = report.facts.as_deref().filter(|facts| facts.offline_mode != Some(true));
+        let cluster = context.state.clusters.get(&self.recovery.cluster);
+        cluster.zip(facts).is_some_and(|(cluster, facts)| opening::needs_positions(cluster, facts))
+    }
+
     /// Returns the action that restores the candidate's semi-sync source settings, if they were changed. It
     /// must run first, or the applier would wait for acknowledgements that no replica sends. After a takeover
     /// the earlier settings are unknown, so the source side is switched off.
@@ -167,13 +176,10 @@ impl PromotionMachine {
                 self.undo.is_old_primary_read_only = true;
                 return self.maybe_finish_undo(context);
             }
-            if self.fences.restarted_since_unfence(&end) {
-                // Since it was unfenced it may have accepted and then lost writes that this node knows
-                // nothing about. It is now treated like any other restarted primary.
-                let note = format!(
-                    "{} has restarted since it was unfenced and was left unchanged",
-                    step.target.address
-                );
+            if self.fences.restarted_since_unfence(&end) || self.needs_positions(&end, context) {
+                // It may have lost writes that this node knows nothing about. It is now treated like any other
+                // restarted primary.
+                let note = format!("{} has restarted and was left unchanged", step.target.address);
                 if !self.undo.not_undone.contains(&note) {
                     self.undo.not_undone.push(note);
                 }

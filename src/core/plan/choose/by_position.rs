@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     mutant::{AddedMutant, Mutant, is_injected},
+    plan::opening,
     refusal::{Considered, Refusal},
     replicated::{
         Decision, Recovery, RecoveryKind, State,
@@ -39,11 +40,15 @@ use quorate_model::{
 struct Position<'a> {
     binlogs_of: &'a ServerId,
     at: &'a Coordinates,
+    /// Whether a restart may have shortened a file, unseen. A position in it may then stand for more than one in the next.
+    is_doubtful: bool,
 }
 
 impl PartialOrd for Position<'_> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        (self.binlogs_of == other.binlogs_of).then(|| order(self.at).cmp(&order(other.at)))
+        let is_comparable =
+            self.binlogs_of == other.binlogs_of && (!self.is_doubtful || self.at.0 == other.at.0);
+        is_comparable.then(|| order(self.at).cmp(&order(other.at)))
     }
 }
 
@@ -63,6 +68,8 @@ pub(super) struct Positions<'a> {
     origin: &'a Member,
     /// The replicas of the origin whose transactions count.
     replicas: Vec<Replica<'a>>,
+    /// See [`Position::is_doubtful`].
+    is_doubtful: bool,
 }
 
 /// Returns whether a failover may go on without something that a replica has received.
@@ -141,6 +148,9 @@ impl<'a> Positions<'a> {
             members.filter_map(|member| as_replica(cluster, recovery, inputs, member)).collect();
         let origin = origin(recovery, inputs, &replicas)?;
         replicas.retain(|replica| replica.source.server == origin.server);
+        let is_doubtful = origin.server == recovery.old_primary.server
+            && opening::may_have_shortened_binlog(cluster)
+            && replicas.iter().all(|replica| !inputs.facts[&replica.member.server].gtid_on);
         let any = |by_gtid: bool| replicas.iter().any(|replica| replica.channel.by_gtid == by_gtid);
         (any(false) && (is_allowed || !any(true))).then_some(Self {
             state,
@@ -148,6 +158,7 @@ impl<'a> Positions<'a> {
             inputs,
             origin,
             replicas,
+            is_doubtful,
         })
     }
 
@@ -176,18 +187,50 @@ impl<'a> Positions<'a> {
 
     /// Returns how far a replica gets. One that still receives, in a dry run or a switchover, gets as far as any.
     fn reach(&self, replica: &Replica<'a>) -> Position<'a> {
-        let position =
-            |of: &Replica<'a>| Position { binlogs_of: &of.source.server, at: received(of.channel) };
+        let position = |of: &Replica<'a>| Position {
+            binlogs_of: &of.source.server,
+            at: received(of.channel),
+            is_doubtful: self.is_doubtful,
+        };
         let receives =
             replica.channel.receiver != Receiver::Stopped || self.recovery.kind == RecoveryKind::Switchover;
         let others = self.replicas.iter().take_while(|_| receives).map(position);
         others.fold(position(replica), |furthest, other| if other > furthest { other } else { furthest })
     }
 
+    /// Returns whether GTIDs show that `replica` lacks a write of the origin which `other` has, although it is in a later
+    /// file. The origin has then lost the end of the earlier one.
+    fn has_skipped_lost_writes(&self, replica: &Replica<'a>, other: &Replica<'a>) -> bool {
+        let written = |of: &Replica<'a>| {
+            self.inputs.facts[&of.member.server].executed.written_by(&self.origin.identity)
+        };
+        let (own, theirs) = (received(replica.channel), received(other.channel));
+        replica.channel.receiver == Receiver::Stopped
+            && *own == replica.channel.executed_position
+            && own.0 != theirs.0
+            && order(own) > order(theirs)
+            && !written(replica).is_empty()
+            && !written(replica).contains(&written(other))
+    }
+
+    /// Compares how much two replicas get.
+    fn compare(&self, one: &Replica<'a>, other: &Replica<'a>) -> Option<Ordering> {
+        match (self.has_skipped_lost_writes(one, other), self.has_skipped_lost_writes(other, one)) {
+            (true, _) => Some(Ordering::Less),
+            (_, true) => Some(Ordering::Greater),
+            _ => self.reach(one).partial_cmp(&self.reach(other)),
+        }
+    }
+
+    /// Returns the replicas whose comparison with `member` gives `result`.
+    fn compared(&self, member: &Member, result: Option<Ordering>) -> impl Iterator<Item = &Replica<'a>> {
+        let own = self.replica(member);
+        self.replicas.iter().filter(move |other| own.is_some_and(|own| self.compare(other, own) == result))
+    }
+
     /// Returns the replicas that get further than `member`.
     fn beyond(&self, member: &Member) -> impl Iterator<Item = &Replica<'a>> {
-        let own = self.replica(member).map(|replica| self.reach(replica));
-        self.replicas.iter().filter(move |other| own.is_some_and(|own| self.reach(other) > own))
+        self.compared(member, Some(Ordering::Greater))
     }
 
     /// Keeps the candidates that have received the most, and the one that the operator has named. The candidate of a
@@ -237,7 +280,9 @@ impl<'a> Positions<'a> {
                     continue;
                 };
                 match donor.check_by_position(cluster, self.recovery, inputs, candidate) {
-                    Ok(()) if best.is_none_or(|best| self.reach(ahead) >= self.reach(best)) => {
+                    Ok(())
+                        if best.is_none_or(|best| self.compare(ahead, best).is_some_and(Ordering::is_ge)) =>
+                    {
                         best = Some(ahead)
                     }
                     Ok(()) => {}
@@ -282,6 +327,15 @@ impl<'a> Positions<'a> {
                 member.address,
                 candidate.address,
                 chosen.unusable_donors_text()
+            );
+            return Err(Refusal::PossibleDataLoss { why });
+        }
+        let unordered: Vec<&Member> = self.compared(candidate, None).map(|replica| replica.member).collect();
+        if let Some(member) = unordered.iter().find(matters).filter(|_| !may_lose(state, recovery)) {
+            let why = format!(
+                "{} and {} stand in different binlogs of {}, whose restart may have shortened the earlier one, so either \
+                 may have more",
+                member.address, candidate.address, self.origin.address
             );
             return Err(Refusal::PossibleDataLoss { why });
         }

@@ -39,6 +39,17 @@ fn restarted_read_only(w: &mut World) {
     w.peer_problems.insert((Code::ReadOnlyPrimary, id(1)));
 }
 
+/// Restarts a primary without GTIDs that does not sync its binlog. Replica 2 has reconnected, and 3 stands in `file`.
+fn restarted_unsynced(w: &mut World, file: &str) {
+    w.without_gtids();
+    restarted_read_only(w);
+    w.facts(1).durability = Some((0, 1));
+    for (n, file) in [(2, "binlog.2"), (3, file)] {
+        let channel = &mut w.facts(n).channels[0];
+        (channel.read_position, channel.executed_position) = ((file.into(), 157), (file.into(), 157));
+    }
+}
+
 fn promoted_by_hand(w: &mut World) {
     w.kill(1);
     w.set_read_only(2, false);
@@ -103,6 +114,9 @@ pub(super) const TABLES: &[Table] = &[
         ("it may have been restored unseen", |w| { restarted_read_only(w); w.kill(3) }, "may have lost data"),
         ("it did not before the restart", |w| { restarted_with(w, 10); restarted_read_only(w); w.kill(3); w.start(1).wrote_unsynced = true }, "may have lost data"),
         ("it has lost transactions", |w| { restarted_read_only(w); rewound(w) }, NOTHING),
+        ("without GTIDs, its replicas have reconnected", |w| restarted_unsynced(w, "binlog.2"), "StartOperation"),
+        ("one of them has not", |w| restarted_unsynced(w, "binlog.1"), "has not reconnected"),
+        ("one of them was rejected", |w| { restarted_unsynced(w, "binlog.1"); w.facts(3).channels[0].receiver_error = Some((1236, String::new())) }, "--waive loss"),
     ]),
     ("follow a primary that replaced an unreachable one by hand", &[
         ("the other replica follows", promoted_by_hand, "ReplacePrimary"),

@@ -4,6 +4,7 @@ use super::*;
 use crate::{
     plan::choose::decide,
     samples::{self, id},
+    structure::starts::{PrimaryRun, WriteMode},
 };
 use quorate_model::server::Flavor;
 
@@ -143,4 +144,28 @@ fn an_executed_position_beyond_the_read_position_counts() {
         inputs.facts.get_mut(&id(2)).unwrap().channels[0].executed_position = ("b.1000000".into(), 900);
     });
     assert_eq!(made.unwrap().candidate.server, id(2));
+}
+
+#[test]
+fn a_position_in_a_later_file_is_not_further_if_the_earlier_file_was_shortened() {
+    let made = decision_on(Flavor::MariaDb, |_, _, inputs| {
+        for (n, set) in [(2, "0-1-9"), (3, "0-1-8"), (4, "0-1-8")] {
+            set_executed(inputs, n, set);
+        }
+    });
+    assert_eq!(made.unwrap().candidate.server, id(2));
+
+    let without_gtids = |waived: &[Waiver]| {
+        decision(|state, recovery, _| {
+            state.policy.allow_known_loss = false;
+            (recovery.to, recovery.waived) = (Some(id(2)), waived.to_vec());
+            let cluster = state.clusters.values_mut().next().unwrap();
+            let run =
+                PrimaryRun { epoch: cluster.epoch, started_at_s: 1, mode: WriteMode::RestartedReadOnly };
+            cluster.starts.primary = Some(run);
+            cluster.starts.servers.entry(id(1)).or_default().wrote_unsynced = true;
+        })
+    };
+    assert!(matches!(without_gtids(&[]), Err(Refusal::PossibleDataLoss { .. })));
+    assert_eq!(without_gtids(&[Waiver::Loss]).unwrap().special.by_position.unwrap().donor, None);
 }
