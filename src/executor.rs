@@ -35,7 +35,10 @@ use tokio::{runtime::Handle, time::Instant};
 pub use self::environment::Environment;
 pub(crate) use self::{
     actions::applications::{may_log_temporary_tables, replicated_temporary_tables},
-    binlog::checkpoints::MarkerPolicyLookup,
+    binlog::{
+        checkpoints::MarkerPolicyLookup,
+        heartbeats::{HeartbeatTableLookup, OwnWrites},
+    },
     keepalive::Demand,
 };
 use self::{

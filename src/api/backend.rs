@@ -154,6 +154,8 @@ pub struct SharedLiveServer {
     pub last_attempt: Option<(ProbeResult, u64)>,
     /// The factor by which this node stretches the probe interval of replicas while it is overloaded.
     pub replica_interval_factor: u64,
+    /// The result of the last inspection.
+    pub(crate) access: Option<Arc<crate::model::access::Access>>,
 }
 
 impl SharedLiveServer {
@@ -169,7 +171,7 @@ impl SharedLiveServer {
 impl From<LiveServer> for SharedLiveServer {
     fn from(LiveServer { facts, last_attempt }: LiveServer) -> Self {
         let facts = facts.map(|(facts, age_ms)| (Arc::new(facts), age_ms));
-        Self { facts, last_attempt, replica_interval_factor: 1 }
+        Self { facts, last_attempt, replica_interval_factor: 1, access: None }
     }
 }
 

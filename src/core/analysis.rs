@@ -8,6 +8,8 @@ pub mod checks;
 mod code;
 pub mod commit_stall;
 pub mod derive;
+#[doc(hidden)]
+pub mod heartbeats;
 pub mod lag;
 pub mod members;
 mod messages;

@@ -6,6 +6,7 @@
 
 pub(super) mod checkpoints;
 mod dump;
+pub(super) mod heartbeats;
 pub(super) mod listing;
 pub(super) mod marker;
 pub(super) mod reader;

@@ -6,7 +6,11 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{runtime::Handle, time::Instant};
 
-use super::{ChannelConfig, ExecutorOptions, binlog::checkpoints::Checkpoints, session_lock::SessionLocks};
+use super::{
+    ChannelConfig, ExecutorOptions,
+    binlog::{checkpoints::Checkpoints, heartbeats::HeartbeatTableLookup},
+    session_lock::SessionLocks,
+};
 use crate::{
     model::address::Address,
     session::{
@@ -97,6 +101,7 @@ pub(super) struct ExecutorContext {
     pub(super) channels: ChannelConfig,
     pub(super) nodes: Vec<u64>,
     pub(super) checkpoints: Checkpoints,
+    pub(super) heartbeat_tables: Option<HeartbeatTableLookup>,
     pub(super) environment: Arc<dyn Environment>,
 }
 
@@ -111,7 +116,16 @@ impl ExecutorContext {
         let ExecutorOptions { group, node, account, replication, channels, nodes } = options;
         let (channel_tls, channel_options) = (channels.wish, channels.options.clone());
         let keyring = Keyring::single(Credentials { account, replication, channel_tls, channel_options });
-        Self { group, node, keyring, channels, nodes, checkpoints: Checkpoints::default(), environment }
+        Self {
+            group,
+            node,
+            keyring,
+            channels,
+            nodes,
+            checkpoints: Checkpoints::default(),
+            heartbeat_tables: None,
+            environment,
+        }
     }
 
     pub(super) fn session_locks(&self) -> SessionLocks {

@@ -17,6 +17,10 @@ pub const OLD_SEMI_SYNC_NAMES: &str = "old_semi_sync_names";
 /// The name in [`Access::settings`] that is present if this node has found a Pseudo-GTID marker on the replica.
 #[doc(hidden)]
 pub const MARKER_FOUND: &str = "pseudo_gtid_marker_found";
+/// The name in [`Access::settings`] that is present if this node has seen a replica write heartbeats of its own. The value
+/// is the GTID of the last other transaction that the replica wrote, or empty.
+#[doc(hidden)]
+pub const OWN_WRITES_BESIDE_HEARTBEATS: &str = "own_writes_beside_heartbeats";
 
 /// MySQL's error number for a replication password that a channel cannot store.
 #[doc(hidden)]

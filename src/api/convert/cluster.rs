@@ -9,7 +9,7 @@ use crate::{
         status::as_message,
     },
     core::{
-        analysis::{Class, observation::ProbeResult},
+        analysis::{Class, heartbeats, observation::ProbeResult},
         replicated::{State, state::Cooldown},
         structure::{
             Cluster, Durability, Member, MemberState, Suspension, Switch,
@@ -18,6 +18,7 @@ use crate::{
     },
     model::{
         facts::{Channel, Receiver, ServerFacts},
+        gtid::GtidSet,
         server::{PRIMARY_IN_DOUBT, ServerId},
     },
     proto::v1 as pb,
@@ -338,10 +339,15 @@ impl MemberView<'_> {
             Some((primary_facts, primary_age_ms))
                 if !is_primary && fresh && (*primary_age_ms <= age_ms || is_settled(primary_facts)) =>
             {
+                let inspected = self.cluster.members.values().filter_map(|member| {
+                    Some((&member.identity, self.live.get(&member.server)?.access.as_deref()?))
+                });
                 ahead_of(facts, primary_facts)
+                    .filter(|ahead| !heartbeats::explain(ahead, primary_facts, inspected))
             }
-            _ => String::new(),
+            _ => None,
         };
+        let ahead = ahead.map(|ahead| ahead.to_string()).unwrap_or_default();
         live(facts, health.channel, age_ms, fresh, ahead)
     }
 }
@@ -352,13 +358,10 @@ impl MemberView<'_> {
 /// probe may lack what the old primary wrote. Transactions that the primary itself wrote never count. A
 /// multi-source replica has no result, because transactions from its other sources cannot be told apart from
 /// errant ones.
-fn ahead_of(replica: &ServerFacts, primary: &ServerFacts) -> String {
-    if replica.channels.len() > 1 {
-        return String::new();
-    }
+fn ahead_of(replica: &ServerFacts, primary: &ServerFacts) -> Option<GtidSet> {
     let ahead = replica.executed.subtract(&primary.executed_or_received());
     let ahead = ahead.subtract(&ahead.written_by(&primary.identity));
-    if ahead.is_empty() { String::new() } else { ahead.to_string() }
+    (replica.channels.len() <= 1 && !ahead.is_empty()).then_some(ahead)
 }
 
 fn live(

@@ -71,8 +71,11 @@ pub fn problems(view: &View<'_>, promotion_refusal: Option<&Refusal>) -> Vec<Pro
         view.cluster.members.values().map(|member| ServerView::new(view, promotion_refusal, member));
     servers
         .flat_map(|server| {
-            let found: Vec<Problem> =
-                rows().filter(|row| (row.applies)(&server)).map(|row| problem(row, &server)).collect();
+            let is_explained = |row: &MemberRow| {
+                row.code == Code::ErrantReplica && roles::has_only_heartbeats(view, &server)
+            };
+            let applying = rows().filter(|row| (row.applies)(&server) && !is_explained(row));
+            let found: Vec<Problem> = applying.map(|row| problem(row, &server)).collect();
             found
         })
         .collect()

@@ -13,7 +13,9 @@ use tonic::{service::RoutesBuilder, transport::Server};
 
 use super::{
     credentials, gauges, reload, renewal,
-    settings::{authorization_rules, channels, client_tls, limits, marker_policy, raft_options},
+    settings::{
+        authorization_rules, channels, client_tls, heartbeat_tables, limits, marker_policy, raft_options,
+    },
     systemd,
 };
 use crate::daemon::{
@@ -161,7 +163,8 @@ fn ports(
         nodes: raft.membership().nodes.keys().copied().collect(),
     })
     .with_keyring(keyring.clone())
-    .with_marker_policy(marker_policy(raft));
+    .with_marker_policy(marker_policy(raft))
+    .with_heartbeat_tables(heartbeat_tables(raft));
     let host = SystemHost::new(executor.stall_detector(), sink_endpoints)
         .reporting(report_sources)
         .holding_upgrade(config.hold_upgrade)

@@ -8,8 +8,8 @@ use crate::{
     api, authorization,
     config::{self, Config},
     core::analysis::checks::grants,
-    executor::{ChannelConfig, MarkerPolicyLookup},
-    model::server::ServerId,
+    executor::{ChannelConfig, HeartbeatTableLookup, MarkerPolicyLookup},
+    model::{lag::LagSource, server::ServerId},
     raft::{NodeTls, Options, Profile, Raft},
 };
 
@@ -37,6 +37,21 @@ pub(super) fn marker_policy(raft: &Raft) -> MarkerPolicyLookup {
         raft.read(|state| {
             let policy = state.policy_of_server(server);
             policy.failover_by_position || policy.binlog_marks_ms > 0
+        })
+    })
+}
+
+/// Returns the lookup of the heartbeat table by which a replica's lag is measured.
+pub(super) fn heartbeat_tables(raft: &Raft) -> HeartbeatTableLookup {
+    let raft = raft.clone();
+    Arc::new(move |server| {
+        raft.read(|state| {
+            let cluster =
+                state.cluster_of(server).filter(|cluster| cluster.primary.as_ref() != Some(server))?;
+            match &state.policy_of(&cluster.id).lag_by {
+                Some(LagSource::Table(table)) => Some(table.clone()),
+                _ => None,
+            }
         })
     })
 }

@@ -288,6 +288,7 @@ impl Backend for NodeBackend {
             facts: observation.facts.clone().zip(observation.answered_ms.map(|at| now.saturating_sub(at))),
             last_attempt: observation.last_attempt.clone().map(|(at, end)| (end, now.saturating_sub(at))),
             replica_interval_factor,
+            access: observation.access.clone(),
         };
         let servers = self.views.with_observations(cluster, |observations| {
             observations.iter().map(|(server, observation)| (server.clone(), live(observation))).collect()

@@ -32,7 +32,7 @@ pub(in crate::executor) struct Event<'a> {
     pub position: u64,
     /// The end position in the binlog from which the event came.
     pub end: Option<u64>,
-    server_id: u32,
+    pub server_id: u32,
     pub kind: &'a str,
     pub info: &'a str,
 }
@@ -48,7 +48,7 @@ impl<'a> Event<'a> {
         })
     }
 
-    fn starts_transaction(&self) -> bool {
+    pub fn starts_transaction(&self) -> bool {
         matches!(self.kind, "Gtid" | "Anonymous_Gtid") || self.kind.starts_with("Gtid_tagged")
     }
 }

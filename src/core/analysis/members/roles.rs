@@ -2,7 +2,7 @@
 
 use super::{MemberRow, server::ServerView};
 use crate::{
-    analysis::{Class, Code, Repair, Severity},
+    analysis::{Class, Code, Repair, Severity, heartbeats, problem::View},
     structure::{Member, MemberState, rejoin_tasks::RejoinCause},
 };
 use quorate_model::{gtid::GtidSet, policy::OnWritableReplica};
@@ -159,4 +159,12 @@ fn errant(s: &ServerView<'_>) -> GtidSet {
     let disputed = s.cluster.primary.as_ref().and_then(|id| s.cluster.disputed(&s.member.server, facts, id));
     disputed.iter().for_each(|disputed| errant.merge(disputed));
     errant
+}
+
+/// Returns whether all of the server's errant transactions are heartbeats.
+pub(super) fn has_only_heartbeats(view: &View<'_>, s: &ServerView<'_>) -> bool {
+    let inspected = s.cluster.members.values().filter_map(|member| {
+        Some((&member.identity, view.observations.get(&member.server)?.access.as_deref()?))
+    });
+    s.primary.is_some_and(|primary| heartbeats::explain(&errant(s), primary, inspected))
 }

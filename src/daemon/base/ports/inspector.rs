@@ -2,6 +2,7 @@
 //! inventory interval, or less often in a large fleet. A failed inspection leaves the previous result in place.
 //!
 //! Where Pseudo-GTID is used, it also takes the binlog checkpoints from which a failover starts its searches.
+//! Where lag is measured by a heartbeat table, it examines what each replica writes itself.
 
 use std::{
     sync::{
@@ -19,8 +20,12 @@ use tokio::{
 
 use crate::{
     core::analysis::checks::grants,
-    executor::Executor,
-    model::{access::Access, address::Address},
+    executor::{Executor, OwnWrites},
+    model::{
+        access::{Access, OWN_WRITES_BESIDE_HEARTBEATS},
+        address::Address,
+        gtid::GtidSet,
+    },
     probe::{Outcome, ProbeEvent, ProbeTarget},
     session::{FileUsage, Resource, SessionError},
 };
@@ -35,6 +40,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between binlog checkpoints, and between the checks whether a server needs them.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 const CHECKPOINT_POLICY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between the examinations of a replica's own writes: while it writes, and at most while it does not.
+const WRITER_INTERVAL: Duration = Duration::from_secs(3);
+const NON_WRITER_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// An inspection costs as much as a minute of probes. So the intervals grow by one step for each this many
 /// servers, up to the maximum factor.
@@ -109,6 +117,37 @@ async fn take_checkpoints(
     }
 }
 
+/// Examines what one replica writes itself, and requests an inspection whenever `finding` changes.
+async fn examine_own_writes(
+    executor: Arc<Executor>,
+    inspections: Arc<Inspections>,
+    target: ProbeTarget,
+    (finding, inspect): (watch::Sender<Option<GtidSet>>, Arc<Notify>),
+) {
+    let (mut known, mut interval) = (OwnWrites::default(), CHECKPOINT_POLICY_INTERVAL);
+    loop {
+        interval = match target.server.as_ref().and_then(|server| executor.heartbeat_table(server)) {
+            None => {
+                known = OwnWrites::default();
+                CHECKPOINT_POLICY_INTERVAL
+            }
+            Some(_) if !FileUsage::now().has_room_for_failover() => WRITER_INTERVAL,
+            Some(table) => {
+                let Ok(_permit) = inspections.permits.acquire().await else { return };
+                let examination = executor.examine_own_writes(&target.address, &table, &mut known, TIMEOUT);
+                match Box::pin(examination).await {
+                    true => WRITER_INTERVAL,
+                    false => NON_WRITER_INTERVAL_MAX.min(2 * interval),
+                }
+            }
+        };
+        if finding.send_replace(known.beside_heartbeats().cloned()).as_ref() != known.beside_heartbeats() {
+            inspect.notify_one();
+        }
+        inspections.wait(interval).await;
+    }
+}
+
 /// Inspects one server until it is dropped.
 pub struct Inspector {
     interval: watch::Sender<Duration>,
@@ -136,6 +175,13 @@ impl Inspector {
         let triggered = trigger.clone();
         let checkpoints =
             take_checkpoints(executor.clone(), inspections.clone(), target.clone(), trigger.clone());
+        let (finding, beside_heartbeats) = watch::channel(None);
+        let own_writes = examine_own_writes(
+            executor.clone(),
+            inspections.clone(),
+            target.clone(),
+            (finding, trigger.clone()),
+        );
         let work = async move {
             let (mut is_requested, mut timed_out, mut is_first) = (false, false, true);
             loop {
@@ -146,7 +192,11 @@ impl Inspector {
                 drop(permit);
                 let interval = *interval_updates.borrow_and_update();
                 let next = match found {
-                    Ok(found) => {
+                    Ok(mut found) => {
+                        if let Some(others) = &*beside_heartbeats.borrow() {
+                            let setting = (OWN_WRITES_BESIDE_HEARTBEATS.to_owned(), others.to_string());
+                            Arc::make_mut(&mut found).settings.push(setting);
+                        }
                         // Retry soon, so that an operator's fix shows up quickly.
                         let interval = if grants::missing(&found).is_empty() && !found.rejects_replicas() {
                             interval
@@ -177,7 +227,7 @@ impl Inspector {
         Self {
             interval,
             trigger,
-            task: tokio::spawn(futures::future::join(work, checkpoints)).abort_handle(),
+            task: tokio::spawn(futures::future::join3(work, checkpoints, own_writes)).abort_handle(),
         }
     }
 

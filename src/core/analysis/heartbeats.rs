@@ -1,0 +1,65 @@
+//! Tells a replica's own heartbeats from errant transactions. The primary of a second datacenter often writes a row to the
+//! heartbeat table, so that its replicas can measure their lag. Nobody needs to repair that, so it is not reported.
+//!
+//! This only concerns reports. Every decision about a server still treats the heartbeats as writes of its own.
+
+use quorate_model::{
+    access::{Access, OWN_WRITES_BESIDE_HEARTBEATS},
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::Identity,
+};
+
+/// Returns whether `ahead`, which a replica has and the primary lacks, is known to consist of heartbeats. `members` has the
+/// last inspection of each member.
+pub fn explain<'a>(
+    ahead: &GtidSet,
+    primary: &ServerFacts,
+    members: impl Iterator<Item = (&'a Identity, &'a Access)>,
+) -> bool {
+    let writes_only_heartbeats = |(_, access): &(&Identity, &Access)| {
+        let others = access.setting(OWN_WRITES_BESIDE_HEARTBEATS);
+        let others = others.and_then(|set| GtidSet::parse(ahead.flavor(), set).ok());
+        others.is_some_and(|others| primary.executed.contains(&others))
+    };
+    let writers = members.filter(writes_only_heartbeats);
+    writers.fold(ahead.clone(), |rest, (writer, _)| rest.subtract(&rest.written_by(writer))).is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples;
+    use quorate_model::{access::Login, server::Flavor};
+
+    #[test]
+    fn only_the_verified_heartbeats_of_a_writer_are_explained() {
+        let set = |text| GtidSet::parse(Flavor::MariaDb, text).unwrap();
+        let (mut primary, writer) = (samples::facts(Flavor::MariaDb, 1), samples::facts(Flavor::MariaDb, 4));
+        primary.executed = set("0-1-50,4-4-10");
+        for (ahead, others, is_explained) in [
+            ("4-4-20", Some(""), true),
+            ("4-4-20", Some("4-4-10"), true),
+            ("4-4-20", Some("4-4-11"), false),
+            ("4-4-20", None, false),
+            ("4-4-20,5-5-1", Some(""), false),
+        ] {
+            let access = Access {
+                flavor: Flavor::MariaDb,
+                version: writer.version.clone(),
+                account: String::new(),
+                grants: None,
+                replication: Login::Unknown { why: String::new() },
+                offers_tls: false,
+                demands_tls: false,
+                channels: Vec::new(),
+                has_events: false,
+                movers: Vec::new(),
+                clock_off_ms: None,
+                settings: Vec::from_iter(others.map(|set| (OWN_WRITES_BESIDE_HEARTBEATS.into(), set.into()))),
+            };
+            let members = [(&writer.identity, &access)].into_iter();
+            assert_eq!(explain(&set(ahead), &primary, members), is_explained, "{ahead} {others:?}");
+        }
+    }
+}
