@@ -28,6 +28,13 @@ pub const SCHEMA: &[&str] = &[
 ];
 /// The table that only administrators' local writes fill.
 pub const LOCAL_WRITES_TABLE: &str = "app.notes";
+/// The statements that create the table of pt-heartbeat.
+pub const LAG_TABLE: &[&str] = &[
+    "CREATE DATABASE heartbeat",
+    "CREATE TABLE heartbeat.heartbeat (ts VARBINARY(26), server_id INT UNSIGNED PRIMARY KEY)",
+    "GRANT SELECT ON heartbeat.* TO quorate",
+    "GRANT ALL ON heartbeat.* TO app",
+];
 /// The table from which the fault `drift` deletes.
 pub const DRIFT_TABLE: &str = "app.accounts";
 /// Opens a transaction that keeps [`migration`] waiting.
@@ -58,6 +65,8 @@ pub enum Application {
     Reports(usize),
     /// Runs on the server with this number.
     Backups(usize),
+    /// Writes to [`LAG_TABLE`] on the primary, and as an administrator on the MariaDB replica with this number.
+    LagHeartbeats(usize),
 }
 
 /// The running applications. Dropping this stops them.
@@ -153,6 +162,16 @@ impl Context {
             Application::QueryTimeouts => self.query_timeouts().await,
             Application::Reports(server) => self.hold_locks(server, REPORT, every(2_000), every(1_000)).await,
             Application::Backups(server) => self.hold_locks(server, BACKUP, every(1_500), every(4_000)).await,
+            Application::LagHeartbeats(server) => {
+                let on_primary = async {
+                    loop {
+                        let (server, mut db) = self.connect().await;
+                        let _ = db.exec(&self.heartbeat(server)).await;
+                        sleep(every(500)).await;
+                    }
+                };
+                tokio::join!(on_primary, self.local_heartbeats(server)).1
+            }
         }
     }
 
@@ -173,6 +192,22 @@ impl Context {
                 (server, db) = self.connect().await;
             }
             sleep(interval).await;
+        }
+    }
+
+    fn heartbeat(&self, server: usize) -> String {
+        let server_id = self.servers[server - 1].server_id();
+        format!("REPLACE INTO `heartbeat`.`heartbeat` VALUES (UTC_TIMESTAMP(6), {server_id})")
+    }
+
+    /// Writes heartbeats on one server while that is not the primary.
+    async fn local_heartbeats(&self, server: usize) {
+        let domain = format!("SET gtid_domain_id={server}");
+        loop {
+            if self.client.current_server().await != server {
+                let _ = self.servers[server - 1].admin(&[&domain, &self.heartbeat(server)]).await;
+            }
+            sleep(Duration::from_millis(500)).await;
         }
     }
 

@@ -46,7 +46,8 @@ pub struct Blueprint {
     pub nodes: u64,
     pub channel_name: &'static str,
     pub offers_tls: bool,
-    pub has_datacenters: bool,
+    /// The datacenter of server 1, 2 and so on; empty if the shop has none.
+    pub datacenters: &'static [&'static str],
     pub has_large_transactions: bool,
     /// Statements that every server runs without logging them, before replication starts.
     pub local_statements: Vec<&'static str>,
@@ -110,7 +111,7 @@ impl Blueprint {
             nodes: 3,
             channel_name: "",
             offers_tls: false,
-            has_datacenters: false,
+            datacenters: &[],
             has_large_transactions: false,
             local_statements: Vec::new(),
             logged_statements: Vec::new(),

@@ -52,6 +52,7 @@ pub const AFTER_EACH_STEP: &[Check] = &[
     data::one_writable_server,
     problems::nothing_unnoticed,
     problems::nothing_invented,
+    problems::no_errant_heartbeats,
     problems::no_needless_failover,
     settings::channels,
     settings::roles,

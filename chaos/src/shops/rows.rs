@@ -3,7 +3,7 @@
 //! To add a dimension, add a row. No check needs to know about it, because the checks read the servers.
 
 use super::{
-    applications::Application,
+    applications::{Application, LAG_TABLE},
     blueprint::{Blueprint, Format},
     shop::Servers,
 };
@@ -78,6 +78,9 @@ pub fn named(name: &str) -> Option<&'static Row> {
     all().chain(FLEETS).find(|row| row.name == name)
 }
 
+/// The datacenter of server 1, 2 and so on.
+const THREE_DATACENTERS: &[&str] = &["dc1", "dc1", "dc2", "dc3", "dc2", "dc3", "dc1", "dc2", "dc3"];
+
 use Scope::{Cluster, Replica, Servers as AnyServers};
 
 const REPLICATION: &[Row] = &[
@@ -94,7 +97,7 @@ const REPLICATION: &[Row] = &[
     })
     .in_percent(42),
     row(Cluster, "remote-semi-sync", "semi-sync across datacenters", |shop, _| {
-        shop.has_datacenters = true;
+        shop.datacenters = THREE_DATACENTERS;
         shop.commands.push("semi-sync on shop --across-datacenters".into());
     })
     .in_percent(18)
@@ -135,7 +138,7 @@ const TOPOLOGY: &[Row] = &[
     })
     .without(&["chain", "long-chain"]),
     row(Cluster, "datacenters", "the servers are in three datacenters", |shop, _| {
-        shop.has_datacenters = true
+        shop.datacenters = THREE_DATACENTERS
     }),
     row(Cluster, "five-nodes", "five nodes instead of three", |shop, _| shop.nodes = 5).in_percent(4),
     row(Replica, "delayed", "applies 3 s late", |shop, replica| {
@@ -314,22 +317,58 @@ const APPLICATIONS: &[Row] = &[
         shop.each(replica).for_each(|server| server.has_local_write = true);
     })
     .in_percent(12),
+    row(Replica, "local-heartbeat", "writes its own row to the heartbeat table", local_heartbeat)
+        .only_on(Mariadb),
 ];
 
 /// Published fleets, which are too large to be drawn. Only a shop's file can name them.
-const FLEETS: &[Row] = &[row(Cluster, "github", "GitHub's tree of 2016", |shop, all| {
-    by_position(shop, all);
-    set_format(shop, all, Format::Statement);
-    shop.add_option(all, shop.pick("--gtid-mode=OFF", "--gtid-strict-mode=OFF"));
-    for (replica, source) in [(3, 2), (4, 2), (7, 6), (9, 8)] {
-        shop.servers[replica - 1].source = Some(source);
-    }
-    unlogged(shop, Servers::Only(7));
-    shop.add_option(Servers::Only(7), "--skip-log-bin");
-    shop.add_channel_option(Servers::Only(9), shop.pick("SOURCE_DELAY=3", "MASTER_DELAY=3"));
-    shop.has_datacenters = true;
-})
-.with_servers(9)];
+const FLEETS: &[Row] = &[
+    row(Cluster, "github", "GitHub's tree of 2016", |shop, all| {
+        by_position(shop, all);
+        set_format(shop, all, Format::Statement);
+        shop.add_option(all, shop.pick("--gtid-mode=OFF", "--gtid-strict-mode=OFF"));
+        for (replica, source) in [(3, 2), (4, 2), (7, 6), (9, 8)] {
+            shop.servers[replica - 1].source = Some(source);
+        }
+        unlogged(shop, Servers::Only(7));
+        shop.add_option(Servers::Only(7), "--skip-log-bin");
+        shop.add_channel_option(Servers::Only(9), shop.pick("SOURCE_DELAY=3", "MASTER_DELAY=3"));
+        shop.datacenters = THREE_DATACENTERS;
+    })
+    .with_servers(9),
+    row(
+        Cluster,
+        "wikimedia",
+        "a Wikimedia section: 1 and 4 are the primaries of two datacenters",
+        |shop, all| {
+            shop.each(all)
+                .for_each(|server| server.options.push(format!("--gtid-domain-id={}", server.number)));
+            shop.add_option(all, "--gtid-strict-mode=OFF");
+            set_format(shop, all, Format::Row);
+            for (replica, source) in [(5, 4), (6, 4), (7, 3), (8, 7)] {
+                shop.servers[replica - 1].source = Some(source);
+            }
+            shop.add_option(Servers::Only(7), "--replicate-ignore-table=app.cache");
+            shop.add_option(Servers::Only(8), "--replicate-ignore-table=app.cache");
+            by_position(shop, Servers::Only(4));
+            local_heartbeat(shop, Servers::Only(4));
+            shop.policy.push("allow_other_datacenter=false");
+            shop.datacenters = &["eqiad", "eqiad", "eqiad", "codfw", "codfw", "codfw", "eqiad", "eqiad"];
+        },
+    )
+    .only_on(Mariadb)
+    .with_servers(8),
+    row(Cluster, "circle", "the primary also replicates from server 4, by position", |shop, _| {
+        (shop.servers[0].source, shop.servers[0].by_position) = (Some(4), true);
+    })
+    .with_servers(4),
+];
+
+fn local_heartbeat(shop: &mut Blueprint, replica: Servers) {
+    shop.local_statements.extend(LAG_TABLE);
+    shop.policy.push(r#"lag_by={"table": "heartbeat.heartbeat"}"#);
+    shop.add_application(replica, Application::LagHeartbeats);
+}
 
 /// Lets these servers replicate by file and position, and prepares Quorate as the manual says.
 fn by_position(shop: &mut Blueprint, servers: Servers) {

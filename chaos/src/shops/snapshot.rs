@@ -49,6 +49,8 @@ pub struct Facts {
     pub gtids: Option<String>,
     /// Whether it has GTIDs that the primary lacks; `None` if that is unknown.
     pub has_errant_gtids: Option<bool>,
+    /// Whether those are only the heartbeats of a replica.
+    pub has_only_heartbeats: bool,
     pub channels: Vec<Channel>,
     /// The number of scheduled events that are enabled, if the scheduler runs.
     pub running_events: usize,
@@ -165,6 +167,8 @@ pub struct GivenOptions {
 /// What the harness has done and seen so far.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
+    /// The server that writes heartbeats as a replica.
+    pub heartbeat_writer: Option<usize>,
     /// When the current step began, and the cluster then.
     pub step_began_ms: f64,
     pub before_step: Snapshot,

@@ -67,7 +67,7 @@ pub fn no_errant_transactions(now: &Snapshot, ledger: &Ledger) -> Vec<Violation>
         // A server that does not log has no transaction that it could pass on.
         let has_own_rows = facts.logs_updates && !facts.local_writes_of.is_subset(&primary.local_writes_of);
         let is_multi_source = facts.channels.iter().any(|channel| channel.source.is_none());
-        if is_multi_source || !facts.has_errant_gtids.unwrap_or(has_own_rows) {
+        if is_multi_source || facts.has_only_heartbeats || !facts.has_errant_gtids.unwrap_or(has_own_rows) {
             return None;
         }
         let live = now.member(replica)?.live.as_ref().filter(|live| live.fresh)?;

@@ -49,6 +49,22 @@ pub fn nothing_invented(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         .collect()
 }
 
+/// Forbids that a replica's heartbeats are reported as errant transactions.
+pub fn no_errant_heartbeats(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
+    let reported = |server: &ServerState| {
+        server.facts.as_ref().filter(|facts| facts.has_only_heartbeats)?;
+        let mut problems = now.status.as_ref()?.problems.iter();
+        let problem =
+            problems.find(|it| it.code == "ErrantReplica" && it.server.as_ref() == Some(&server.address))?;
+        Some(Violation::of(
+            server,
+            "invented/errant",
+            format!("has only heartbeats, but Quorate reports: {}", problem.text),
+        ))
+    };
+    now.replicas().filter_map(reported).collect()
+}
+
 /// Forbids that a short pause of the primary costs acknowledged writes, or the server itself, in a cluster that
 /// semi-sync does not protect.
 pub fn no_needless_failover(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {

@@ -23,6 +23,7 @@ fn healthy() -> (Snapshot, Ledger) {
             is_writable: number == 1,
             logs_updates: true,
             has_errant_gtids: Some(false),
+            has_only_heartbeats: false,
             has_every_write: true,
             channels: (number > 1).then_some(channel).into_iter().collect(),
             checksums: [("app.entries".into(), "7".into())].into(),
@@ -244,6 +245,9 @@ fn claims_must_be_true() {
         event(now, 0.0, "rejoined", 2, claims::REPLICATES);
     });
     finds(&["claims/no-errant"], |now, _| facts(now, 2).has_errant_gtids = Some(true));
+    finds(&[], |now, _| {
+        (facts(now, 2).has_errant_gtids, facts(now, 2).has_only_heartbeats) = (Some(true), true)
+    });
     finds(&["claims/no-errant"], |now, _| {
         (facts(now, 2).has_errant_gtids, facts(now, 2).local_writes_of) = (None, [2].into())
     });

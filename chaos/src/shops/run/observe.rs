@@ -79,6 +79,16 @@ impl Run<'_> {
             for facts in states.iter_mut().filter_map(|state| state.facts.as_mut()) {
                 let sets = facts.gtids.as_ref().zip(of_primary.as_ref());
                 facts.has_errant_gtids = sets.map(|(own, primary)| !is_subset(own, primary));
+                // A former primary may hold writes that its successor lacks.
+                let writer = self.ledger.heartbeat_writer.filter(|writer| {
+                    !facts.local_writes_of.contains(writer) && !self.ledger.primaries.contains(writer)
+                });
+                facts.has_only_heartbeats = sets.zip(writer).is_some_and(|((own, primary), writer)| {
+                    let heartbeats = format!("{writer}-{}-", servers[writer - 1].server_id());
+                    let rest: Vec<&str> =
+                        own.split(',').filter(|gtid| !gtid.starts_with(&heartbeats)).collect();
+                    !is_subset(own, primary) && is_subset(&rest.join(","), primary)
+                });
             }
         }
         Snapshot {
@@ -149,6 +159,7 @@ impl Reader<'_> {
             acks_needed: if waits { count.and_then(|(_, value)| value.parse().ok()).unwrap_or(1) } else { 0 },
             gtids: gtids(flavor, db).await?,
             has_errant_gtids: None,
+            has_only_heartbeats: false,
             channels: self.channels(flavor, db).await?,
             running_events: if is_on("event_scheduler") { events.len() } else { 0 },
             local_writes_of: origins.iter().filter_map(|number| number.parse().ok()).collect(),

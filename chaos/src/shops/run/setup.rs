@@ -16,7 +16,7 @@ use crate::{
     run_dir::RunDir,
     server::{Server, options::Tls},
     shops::{
-        applications::{self, Applications},
+        applications::{self, Application, Applications},
         blueprint::{Blueprint, ServerPlan},
         shop::Shop,
         snapshot::GivenOptions,
@@ -36,8 +36,6 @@ pub const NAME: &str = "shop";
 /// How many times slower than in a scenario the clients write, so that several shops can share two cores.
 const SLOWDOWN: u32 = 5;
 const REPLICATE_WITHIN: Duration = Duration::from_secs(30);
-/// The datacenter of server 1, 2 and so on.
-const DATACENTERS: [&str; 9] = ["dc1", "dc1", "dc2", "dc3", "dc2", "dc3", "dc1", "dc2", "dc3"];
 const SECOND_SOURCE: usize = 10;
 const NO_GTIDS: &str = "--gtid-mode=OFF";
 
@@ -152,12 +150,20 @@ impl Run<'_> {
                 .insert(server.number, GivenOptions { variables: facts.variables.clone(), channel });
             self.ledger.given_events += facts.running_events;
         }
+        self.ledger.heartbeat_writer =
+            blueprint.applications.iter().find_map(|application| match application {
+                Application::LagHeartbeats(server) => Some(*server),
+                _ => None,
+            });
         self.ledger.is_paired = first.server(1).channel().is_some();
 
         let servers = self.env.topology.servers.clone();
         let mut policy: Vec<String> = blueprint.policy.iter().map(|&key| key.into()).collect();
-        if blueprint.has_datacenters {
-            let places = servers.iter().map(|server| server.address()).zip(DATACENTERS.map(Into::into));
+        if !blueprint.datacenters.is_empty() {
+            let places = servers
+                .iter()
+                .map(|server| server.address())
+                .zip(blueprint.datacenters.iter().map(|&name| name.into()));
             policy.push(format!("datacenters={}", serde_json::Value::Object(places.collect())));
         }
         if !policy.is_empty() {
