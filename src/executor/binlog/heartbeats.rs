@@ -1,5 +1,5 @@
 //! Finds out whether a replica writes nothing of its own but heartbeats (`core::analysis::heartbeats`). Its binlog is
-//! read only while its own GTIDs advance, from the start of the file in which they were first seen to do so.
+//! read only while its own GTIDs advance. The first time, that includes the latest older files.
 
 use std::{
     ops::ControlFlow,
@@ -27,6 +27,9 @@ use crate::{
     },
 };
 
+/// How much of the older binlogs is examined, so that a restarted node finds an earlier write again.
+const LOOKBACK_BYTES: u64 = 2 << 30;
+
 /// Returns the heartbeat table of a replica's cluster, as `DATABASE.TABLE`.
 pub(crate) type HeartbeatTableLookup = Arc<dyn Fn(&ServerId) -> Option<String> + Send + Sync>;
 
@@ -44,12 +47,14 @@ pub(crate) struct OwnWrites {
     last_other: Option<GtidSet>,
     /// The result of the last examination that reached the end of the binlogs.
     finding: Option<GtidSet>,
+    /// Whether the last attempt has failed, so that `finding` may lack a write.
+    has_failed: bool,
 }
 
 impl OwnWrites {
     /// Returns the replica's last write beside its heartbeats, which may be empty. Returns `None` without heartbeats.
     pub fn beside_heartbeats(&self) -> Option<&GtidSet> {
-        self.finding.as_ref()
+        self.finding.as_ref().filter(|_| !self.has_failed)
     }
 
     /// Examines what is new, and returns whether the replica may be writing.
@@ -83,7 +88,10 @@ impl OwnWrites {
         (own, end): (&GtidSet, &Coordinates),
     ) -> Result<(), LogError> {
         let server_id = reader.facts.identity.server_id;
-        let mut from = self.next.clone().unwrap_or_else(|| (end.0.clone(), FIRST_EVENT));
+        let mut from = match self.next.clone() {
+            Some(next) => next,
+            None => (first_to_examine(&reader.binlogs().await?).unwrap_or(&end.0).clone(), FIRST_EVENT),
+        };
         while order(&from) < order(end) {
             let mut own_transaction = None;
             let _ = listing::read_file(reader, &LogKind::ListedBinlog, (&from.0, from.1), &mut |event| {
@@ -109,6 +117,16 @@ impl OwnWrites {
         }
         Ok(())
     }
+}
+
+/// Returns the oldest of the binlogs, given with their sizes, from which at most [`LOOKBACK_BYTES`] follow.
+fn first_to_examine(binlogs: &[(String, Option<u64>)]) -> Option<&String> {
+    let mut total = 0;
+    let recent = binlogs.iter().rev().take_while(|(_, size)| {
+        total += size.unwrap_or(LOOKBACK_BYTES);
+        total <= LOOKBACK_BYTES
+    });
+    recent.last().map(|(name, _)| name)
 }
 
 /// Reads the GTID from a text such as `BEGIN GTID 0-1-5 cid=7` or `SET @@SESSION.GTID_NEXT= 'UUID:5'`.
@@ -172,10 +190,12 @@ impl Executor {
     ) -> bool {
         let context = self.options();
         let Ok(mut reader) = Reader::open(&context, address, Instant::now() + within).await else {
+            known.has_failed = true;
             return known.finding.is_some();
         };
         let result = known.sample(&mut reader, table).await;
         reader.close().await;
+        known.has_failed = result.is_err();
         result.unwrap_or_else(|error| {
             tracing::debug!(%address, %error, "the replica's own writes were not examined");
             let is_permanent = matches!(error, LogError::Permanent(_));
@@ -210,6 +230,13 @@ mod tests {
             let event = Event { position: 4, end: None, server_id: 4, kind, info };
             assert_eq!(is_heartbeat(&event, "percona.heartbeat"), expected, "{info}");
         }
+    }
+
+    #[test]
+    fn older_binlogs_are_examined_up_to_a_limit() {
+        let binlogs = [("b.1", 1 << 30), ("b.2", 1 << 30), ("b.3", 500), ("b.4", 157)];
+        let binlogs = binlogs.map(|(name, size)| (name.to_owned(), Some(size)));
+        assert_eq!(first_to_examine(&binlogs).unwrap(), "b.2");
     }
 
     #[test]
