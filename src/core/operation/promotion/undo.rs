@@ -52,6 +52,8 @@ pub(super) struct UndoState {
     failed_steps: BTreeMap<ServerId, FailedStep>,
     /// The old primary was read-only before the recovery, and was left so.
     is_old_primary_read_only: bool,
+    /// The old primary has restarted, and was left as it started.
+    has_old_primary_restarted: bool,
     /// Changes that a rollback cannot reverse, for the final reason. Earlier stages add to it too.
     pub(super) not_undone: Vec<String>,
 }
@@ -179,10 +181,7 @@ impl PromotionMachine {
             if self.fences.restarted_since_unfence(&end) || self.needs_positions(&end, context) {
                 // It may have lost writes that this node knows nothing about. It is now treated like any other
                 // restarted primary.
-                let note = format!("{} has restarted and was left unchanged", step.target.address);
-                if !self.undo.not_undone.contains(&note) {
-                    self.undo.not_undone.push(note);
-                }
+                self.undo.has_old_primary_restarted = true;
                 self.fences.on_unfence_ended(&end, context.now_ms);
                 return self.maybe_finish_undo(context);
             }
@@ -416,6 +415,9 @@ impl PromotionMachine {
         let mut reason = self.undo.why.clone().unwrap_or_default();
         if self.undo.is_old_primary_read_only {
             reason += &format!("; {} stays read-only, as it was before", self.recovery.old_primary.address);
+        } else if self.undo.has_old_primary_restarted {
+            reason +=
+                &format!("; {} has restarted and was left unchanged", self.recovery.old_primary.address);
         } else if self.fences.is_unfenced() {
             reason += &format!("; {} is confirmed writable", self.recovery.old_primary.address);
         }
