@@ -155,6 +155,16 @@ impl Servers for SimServers {
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
         async move {
             self.environment.query(address, Statement::Ping).await.map_err(|error| error.to_string())?;
+            if sql == quorate::core::reconcile::LIST_BINLOGS {
+                let sizes = self.environment.sim.with(|world| {
+                    let log =
+                        &world.fleet.server(world.server_at(address).expect("it has just responded")).log;
+                    log.binlogs().map_or_else(Vec::new, |files| files.sizes(log.entries().len()))
+                });
+                let values =
+                    sizes.into_iter().flat_map(|(file, size)| [binlog::file_name(file), size.to_string()]);
+                return Ok(values.map(Some).collect());
+            }
             let ((number, end), at_start) = self.environment.sim.with(|world| {
                 let server = world.fleet.server(world.server_at(address).expect("it has just responded"));
                 match server.log.binlogs() {

@@ -5,7 +5,7 @@
 //! If the failed candidate holds more, its promotion is resumed instead (`succession`), unless no client can have seen
 //! those writes commit.
 
-use super::{guard, rejoin::FATAL_SOURCE_ERRORS, watermarks::Watermarks};
+use super::{guard, watermarks::Watermarks};
 use crate::{
     replicated::{Decision, Recovery, State, state::RESUME_LEVEL},
     step::{
@@ -16,7 +16,7 @@ use crate::{
 };
 use quorate_model::{
     address::Address,
-    facts::{ServerFacts, is_same_start},
+    facts::{Receiver, ServerFacts, is_same_start},
     gtid::GtidSet,
     server::ServerId,
 };
@@ -36,7 +36,9 @@ pub(crate) enum Obstacle {
     UnreadAcker(Address),
     #[error("{0} is writable")]
     OtherWriter(Address),
-    #[error("it lost transactions in its restart ({0}). Promote a replica: quorate failover --waive verdict")]
+    #[error(
+        "it lost transactions in its restart ({0}). Promote a replica: quorate failover CLUSTER --waive verdict"
+    )]
     LostOwnWrites(GtidSet),
     #[error("{holder} has {missing}, which the candidate of a failed recovery wrote")]
     LacksCandidatesWrites { holder: Address, missing: GtidSet },
@@ -46,10 +48,10 @@ pub(crate) enum Obstacle {
     )]
     UnconfirmedPosition(Address),
     #[error(
-        "it cannot serve {0} from where that replica stands, so its restart has probably shortened its binlog. Promote \
-         the replica: quorate failover --to {0} --waive verdict --waive loss"
+        "a restart has shortened its binlog, of which {0} has received more. Unless it has taken writes since, promote \
+         that replica: quorate failover CLUSTER --to {0} --waive verdict --waive loss"
     )]
-    RejectedPosition(Address),
+    ShortenedBinlog(Address),
 }
 
 /// Returns the failed promotions that still count. One does not if the primary has gone on taking writes, and the
@@ -208,7 +210,7 @@ pub(crate) fn may_have_shortened_binlog(cluster: &Cluster) -> bool {
         && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
 }
 
-fn wrote_unsynced(cluster: &Cluster) -> bool {
+pub(super) fn wrote_unsynced(cluster: &Cluster) -> bool {
     let start = cluster.primary.as_ref().and_then(|primary| cluster.starts.servers.get(primary));
     start.is_some_and(|start| start.wrote_unsynced)
 }
@@ -226,35 +228,37 @@ pub(crate) fn needs_positions(cluster: &Cluster, facts: &ServerFacts) -> bool {
         && (wrote_unsynced(cluster) || !facts.syncs_every_commit())
 }
 
-/// Checks that no replica has received more than a restarted primary without GTIDs still has. A source rejects a position
-/// beyond the end of a file, so each replica must have reached the primary's current binlog.
+/// Checks that no replica has received more than a restarted primary without GTIDs still has. `ends` has the end of each
+/// of its binlogs, oldest first.
 pub(crate) fn check_positions<'a>(
     cluster: &Cluster,
-    (primary, (current_file, _)): (&Member, &Coordinates),
+    (primary, ends): (&Member, &[Coordinates]),
     read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
 ) -> Result<(), Obstacle> {
-    // A replica that an operator has stopped does not reconnect.
     let counts = |member: &&Member| {
-        let is_stopped = cluster.desired.stopped.get(&member.server).is_some_and(|threads| threads.receiver);
-        cluster.durability.ackers().contains(&member.server)
-            || member.state == MemberState::Normal && !is_stopped
+        member.state == MemberState::Normal || cluster.durability.ackers().contains(&member.server)
     };
-    let start = (current_file.clone(), 0);
-    let mut behind: Vec<_> = (cluster.members.values().filter(counts))
+    let mut replicas: Vec<_> = (cluster.members.values().filter(counts))
         .filter_map(|member| {
-            Some((
-                member,
-                read(&member.server)?.channel_from(&primary.identity, &primary.address, &member.channel)?,
-            ))
+            let facts = read(&member.server)?;
+            Some((member, facts.channel_from(&primary.identity, &primary.address, &member.channel)?))
         })
-        .filter(|(_, channel)| order(received(channel)) < order(&start))
+        .filter(|(_, channel)| ends.last().is_none_or(|(current, _)| *current != received(channel).0))
         .collect();
-    behind.sort_by_key(|(_, channel)| order(received(channel)));
-    let Some((furthest, channel)) = behind.last() else { return Ok(()) };
-    Err(match channel.receiver_error.as_ref().is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code)) {
-        true => Obstacle::RejectedPosition(furthest.address.clone()),
-        false => Obstacle::UnconfirmedPosition(furthest.address.clone()),
-    })
+    replicas.sort_by_key(|(_, channel)| std::cmp::Reverse(order(received(channel))));
+    let size_of = |file: &String| ends.iter().find(|end| end.0 == *file).map(|end| end.1);
+    for (member, channel) in replicas {
+        let (file, offset) = received(channel);
+        if size_of(file).is_some_and(|size| *offset > size) {
+            return Err(Obstacle::ShortenedBinlog(member.address.clone()));
+        }
+        // The reading of a replica that receives may be older than the restart. And if only the current file is left,
+        // the purged one in which a replica stands may be the one that the restart has ended.
+        if channel.receiver != Receiver::Stopped || ends.len() < 2 {
+            return Err(Obstacle::UnconfirmedPosition(member.address.clone()));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a rollback may undo its fence of the old primary. A primary that was writable when the recovery

@@ -74,7 +74,7 @@ pub fn reason_to_stay_read_only(facts: &ServerFacts, must_hold: &GtidSet) -> Opt
     (!is_fit && !is_injected(Mutant::ShortenedPrimaryOpened)).then(|| {
         format!(
             "it has lost transactions that it committed (missing: {lost}), and would reuse their \
-             GTIDs. Promote another server (quorate failover --waive verdict), or accept the loss and \
+             GTIDs. Promote another server (quorate failover CLUSTER --waive verdict), or accept the loss and \
              make it writable manually (SET GLOBAL read_only=OFF)"
         )
     })

@@ -2,8 +2,7 @@
 
 use super::{
     context::{Context, job},
-    intent::{Response, Task},
-    rewinds::{binlog_end, binlog_status},
+    intent::{LIST_BINLOGS, Response, Task},
     rules::Finding,
 };
 use crate::{
@@ -19,6 +18,7 @@ use crate::{
         command::REPAIR_LEVEL,
         state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
+    step::Coordinates,
     step::ServerCommand,
     structure::{
         Durability, Member, MemberState,
@@ -209,10 +209,12 @@ pub(super) fn reopen(cx: &Context<'_>, _subject: &str, responses: &[Response]) -
     let agreed = cx.agreed(Code::ReadOnlyPrimary, responses.first()?);
     let (primary, facts) = cx.primary().filter(|_| !agreed.is_empty())?;
     if opening::needs_positions(cx.cluster, facts) {
-        let Some(status) = responses.get(1) else { return Some(binlog_status(primary, facts)) };
+        let Some(listing) = responses.get(1) else {
+            return Some(Task::Query { addresses: vec![primary.address.clone()], sql: LIST_BINLOGS.into() });
+        };
         let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
         if let Err(obstacle) =
-            opening::check_positions(cx.cluster, (primary, &binlog_end(status, primary)?), read)
+            opening::check_positions(cx.cluster, (primary, &binlog_ends(listing, primary)?), read)
         {
             return Some(Task::Fail(format!("{} stays read-only: {obstacle}", primary.address)));
         }
@@ -228,6 +230,13 @@ pub(super) fn reopen(cx: &Context<'_>, _subject: &str, responses: &[Response]) -
             (vec![job(&primary.server, ServerCommand::ReadOnly { on: false })], description)
         });
     Some(cx.repair_with(jobs, description, agreed))
+}
+
+/// Returns the end of each binlog in the response to [`LIST_BINLOGS`].
+fn binlog_ends(response: &Response, server: &Member) -> Option<Vec<Coordinates>> {
+    let Response::Rows(rows) = response else { return None };
+    let files = rows.get(&server.address)?.as_ref().ok()?.chunks_exact(2);
+    files.map(|file| Some((file[0].clone()?, file[1].as_ref()?.parse().ok()?))).collect()
 }
 
 pub(super) fn restarted_read_only(cx: &Context<'_>) -> bool {

@@ -322,7 +322,8 @@ pub trait Servers: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<ExportSummary, String>> {
         Box::pin(std::future::ready(Err("reading binlogs is not supported".to_owned())))
     }
-    /// Runs an operator-defined query over a new connection and returns its first row.
+    /// Runs an operator-defined query over a new connection and returns its first row, except for
+    /// `SHOW BINARY LOGS`, which returns the name and the size of each file.
     fn query<'a>(
         &'a self,
         _address: &'a Address,

@@ -159,7 +159,7 @@ impl Binlogs {
     }
 
     /// Returns the end of each file.
-    pub(super) fn sizes(&self, length: usize) -> Vec<Position> {
+    pub fn sizes(&self, length: usize) -> Vec<Position> {
         let size = |number| {
             let (file, end) = self.file(number, length)?;
             Some((number, self.offset(end - file.start) + u64::from(file.is_rotated) * EVENT_BYTES))

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     mutant::{AddedMutant, Mutant, is_injected},
-    plan::opening,
+    plan::{opening, rejoin::FATAL_SOURCE_ERRORS},
     refusal::{Considered, Refusal},
     replicated::{
         Decision, Recovery, RecoveryKind, State,
@@ -24,7 +24,7 @@ use crate::{
     },
     step::{
         Coordinates,
-        position::{order, received},
+        position::{next_binlog_name, order, received},
     },
     structure::{Cluster, Member, MemberState},
 };
@@ -121,6 +121,23 @@ fn origin<'a>(recovery: &Recovery, inputs: &DecisionInputs, replicas: &[Replica<
     best.or(direct.first()).map(|replica| replica.source)
 }
 
+/// Returns whether `other` stands in the file after that of `replica`.
+fn is_followed_by(replica: &Replica<'_>, other: &Replica<'_>) -> bool {
+    next_binlog_name(&received(replica.channel).0).as_ref() == Some(&received(other.channel).0)
+}
+
+/// An offset up to which a MySQL binlog has its header and no transaction.
+const EMPTY_BINLOG_BYTES: u64 = 200;
+
+/// Returns whether a restart that is not on record yet may lie between two replicas: the source has rejected the position
+/// of the one, or the other has received nothing from the next file.
+fn suggests_restart(earlier: &Replica<'_>, later: &Replica<'_>) -> bool {
+    let error = earlier.channel.receiver_error.as_ref();
+    is_followed_by(earlier, later)
+        && (error.is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))
+            || received(later.channel).1 <= EMPTY_BINLOG_BYTES)
+}
+
 impl<'a> Positions<'a> {
     /// Returns the positions if the recovery works by them. Without the policy, only a switchover does that GTIDs
     /// could not carry out.
@@ -149,7 +166,9 @@ impl<'a> Positions<'a> {
         let origin = origin(recovery, inputs, &replicas)?;
         replicas.retain(|replica| replica.source.server == origin.server);
         let is_doubtful = origin.server == recovery.old_primary.server
-            && opening::may_have_shortened_binlog(cluster)
+            && (opening::may_have_shortened_binlog(cluster)
+                || opening::wrote_unsynced(cluster)
+                    && replicas.iter().any(|one| replicas.iter().any(|other| suggests_restart(one, other))))
             && replicas.iter().all(|replica| !inputs.facts[&replica.member.server].gtid_on);
         let any = |by_gtid: bool| replicas.iter().any(|replica| replica.channel.by_gtid == by_gtid);
         (any(false) && (is_allowed || !any(true))).then_some(Self {
@@ -233,6 +252,17 @@ impl<'a> Positions<'a> {
         self.compared(member, Some(Ordering::Greater))
     }
 
+    /// Returns the replicas that cannot be compared with `member`, but are several files further. They can lack only what
+    /// a restart has cut off, whereas `member` may lack any amount.
+    fn far_beyond(&self, member: &Member) -> impl Iterator<Item = &Replica<'a>> {
+        let own = self.replica(member).filter(|_| self.recovery.semi_sync.is_none());
+        self.compared(member, None).filter(move |other| {
+            own.is_some_and(|own| {
+                order(received(other.channel)) > order(received(own.channel)) && !is_followed_by(own, other)
+            })
+        })
+    }
+
     /// Keeps the candidates that have received the most, and the one that the operator has named. The candidate of a
     /// failed promotion, if `resumed` has one, is further than any: no other replica could fetch its writes.
     pub fn keep_furthest(
@@ -246,7 +276,10 @@ impl<'a> Positions<'a> {
             let is_resumed = all.iter().any(|server| resumed.contains_key(server));
             let is_furthest = match is_resumed {
                 true => resumed.contains_key(&member.server),
-                false => self.beyond(member).all(|other| !all.contains(&other.member.server)),
+                false => self
+                    .beyond(member)
+                    .chain(self.far_beyond(member))
+                    .all(|other| !all.contains(&other.member.server)),
             };
             let is_named = self.recovery.to.as_ref() == Some(&member.server);
             let why = match self.replica(member).map(|replica| self.reach(replica).at) {
@@ -355,6 +388,9 @@ impl<'a> Positions<'a> {
                     .extend(donor.map(|donor| format!("; it first catches up from {}", donor.address)));
             } else if ahead.iter().any(|member| member.server == considered.server) {
                 considered.why += "; it has received more than the new primary will have";
+            } else if unordered.iter().any(|member| member.server == considered.server) {
+                considered.why +=
+                    "; it stands in another binlog, and may have more than the new primary will have";
             } else if let Some(why) = self.unmatchable(&considered.server).filter(|_| is_sibling) {
                 considered.why += &format!("; it is left stopped if it is behind, because {why}");
             }

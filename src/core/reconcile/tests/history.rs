@@ -50,6 +50,12 @@ fn restarted_unsynced(w: &mut World, file: &str) {
     }
 }
 
+fn stopped_at(w: &mut World, file: &str, offset: u64) {
+    restarted_unsynced(w, file);
+    let channel = &mut w.facts(3).channels[0];
+    (channel.receiver, channel.read_position.1) = (quorate_model::facts::Receiver::Stopped, offset);
+}
+
 fn promoted_by_hand(w: &mut World) {
     w.kill(1);
     w.set_read_only(2, false);
@@ -116,7 +122,9 @@ pub(super) const TABLES: &[Table] = &[
         ("it has lost transactions", |w| { restarted_read_only(w); rewound(w) }, NOTHING),
         ("without GTIDs, its replicas have reconnected", |w| restarted_unsynced(w, "binlog.2"), "StartOperation"),
         ("one of them has not", |w| restarted_unsynced(w, "binlog.1"), "has not reconnected"),
-        ("one of them was rejected", |w| { restarted_unsynced(w, "binlog.1"); w.facts(3).channels[0].receiver_error = Some((1236, String::new())) }, "--waive loss"),
+        ("a stopped one stands at the end of a file", |w| stopped_at(w, "binlog.1", 500), "StartOperation"),
+        ("it stands beyond the end", |w| stopped_at(w, "binlog.1", 501), "has shortened its binlog"),
+        ("it was rejected because its file is purged", |w| { stopped_at(w, "binlog.0", 501); w.facts(3).channels[0].receiver_error = Some((1236, String::new())) }, "StartOperation"),
     ]),
     ("follow a primary that replaced an unreachable one by hand", &[
         ("the other replica follows", promoted_by_hand, "ReplacePrimary"),

@@ -286,6 +286,9 @@ impl World {
                         let start = self.binlog_start.to_string();
                         let columns = match sql.starts_with("SHOW BINLOG EVENTS") {
                             true => vec!["binlog.2", "126", "Previous_gtids", "1", "197", &start],
+                            false if sql == crate::reconcile::LIST_BINLOGS => {
+                                vec!["binlog.1", "500", "binlog.2", "900"]
+                            }
                             false => vec!["binlog.2", "900", "", "", ""],
                         };
                         return Ok(columns.into_iter().map(|column| Some(column.to_owned())).collect());

@@ -26,6 +26,7 @@ use super::{
     inspector::{Inspections, Inspector},
 };
 use crate::{
+    core::reconcile::LIST_BINLOGS,
     core::{
         plan::sessions::{Listing, Selection},
         refusal::Refusal,
@@ -258,7 +259,13 @@ impl Servers for SqlServers {
             let sets = session.run(sql, READ_TIMEOUT).await;
             session.close().await;
             let sets = sets.map_err(|error| error.to_string())?;
-            Ok(sets.last().and_then(|set| set.first()).map_or_else(Vec::new, |row| row.values().to_vec()))
+            let mut rows = sets.last().into_iter().flat_map(|set| set.rows());
+            Ok(match sql {
+                LIST_BINLOGS => {
+                    rows.flat_map(|row| row.values().iter().take(2).cloned().collect::<Vec<_>>()).collect()
+                }
+                _ => rows.next().map_or_else(Vec::new, |row| row.values().to_vec()),
+            })
         }
         .boxed()
     }

@@ -169,3 +169,38 @@ fn a_position_in_a_later_file_is_not_further_if_the_earlier_file_was_shortened()
     assert!(matches!(without_gtids(&[]), Err(Refusal::PossibleDataLoss { .. })));
     assert_eq!(without_gtids(&[Waiver::Loss]).unwrap().special.by_position.unwrap().donor, None);
 }
+
+#[test]
+fn a_restart_that_is_not_on_record_is_allowed_for() {
+    for (wrote_unsynced, file, error, offset_in_next, is_refused) in [
+        (true, "b.999999", 13_114, 400, true),
+        (true, "b.999999", 2003, 157, true),
+        (true, "b.999999", 2003, 400, false),
+        (false, "b.999999", 13_114, 157, false),
+        (true, "b.999990", 13_114, 157, false),
+    ] {
+        let made = decision(|state, _, inputs| {
+            state.policy.allow_known_loss = false;
+            let cluster = state.clusters.values_mut().next().unwrap();
+            cluster.starts.servers.entry(id(1)).or_default().wrote_unsynced = wrote_unsynced;
+            let channel = &mut inputs.facts.get_mut(&id(2)).unwrap().channels[0];
+            (channel.read_position.0, channel.executed_position.0) = (file.into(), file.into());
+            channel.receiver_error = Some((error, String::new()));
+            inputs.facts.get_mut(&id(3)).unwrap().channels[0].read_position.1 = offset_in_next;
+        });
+        assert_eq!(made.is_err(), is_refused, "{wrote_unsynced} {file} {error} {offset_in_next}: {made:?}");
+    }
+}
+
+#[test]
+fn a_stale_replica_does_not_tie_with_the_others_after_a_restart() {
+    let made = decision(|state, _, inputs| {
+        let cluster = state.clusters.values_mut().next().unwrap();
+        let run = PrimaryRun { epoch: cluster.epoch, started_at_s: 1, mode: WriteMode::RestartedReadOnly };
+        cluster.starts.primary = Some(run);
+        cluster.starts.servers.entry(id(1)).or_default().wrote_unsynced = true;
+        let channel = &mut inputs.facts.get_mut(&id(2)).unwrap().channels[0];
+        (channel.read_position.0, channel.executed_position.0) = ("b.999990".into(), "b.999990".into());
+    });
+    assert_eq!(made.unwrap().candidate.server, id(4));
+}
