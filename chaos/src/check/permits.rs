@@ -160,6 +160,16 @@ mod tests {
     }
 
     #[test]
+    fn only_the_node_that_the_record_names_may_unfence() {
+        for (node, server, violations) in [(2, 1, 0), (3, 1, 1), (2, 2, 1)] {
+            let mut evidence = sent(vec![statement(server, node, 1010.0, "SET GLOBAL read_only=OFF")]);
+            evidence.recoveries.as_mut().unwrap()[0]["steps"] =
+                json!([{"step": "unfence", "server": A, "node": 2, "outcome": "done"}]);
+            assert_eq!(violation_count(&evidence), violations, "{node} {server}");
+        }
+    }
+
+    #[test]
     fn a_session_without_a_lock_may_send_nothing() {
         let unmarked = Statement { node: None, ..statement(2, 1, 1100.0, "STOP REPLICA") };
         assert!(check(&sent(vec![unmarked])).violations[0].contains("without a session lock"));

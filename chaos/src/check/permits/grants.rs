@@ -232,6 +232,13 @@ fn recovery_grants(
         events_of_kind("taken_over").map(|e| (e.time_ms, successor(&e.text))).collect();
     let mut grants = vec![fence];
     grants.extend(unknown_steps(evidence, recovery, id, started));
+    // A rollback may ask another node to unfence the old primary, and then records that node.
+    let unfences =
+        recovery["steps"].as_array().into_iter().flatten().filter(|step| step["step"] == "unfence");
+    grants.extend(unfences.filter_map(|step| step["node"].as_u64()).map(|node| {
+        let name = format!("the unfence of recovery {id}");
+        Grant { server: old_primary, node: Some(node), ..Grant::any(name, started, ended) }
+    }));
     for owner in 0..=takeovers.len() {
         let from = if owner == 0 { started } else { takeovers[owner - 1].0 };
         let node = match owner {

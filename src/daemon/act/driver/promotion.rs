@@ -72,6 +72,7 @@ pub fn drive(
         attempts: BTreeMap::new(),
         old_primary: recovery.old_primary.server.clone(),
         unfencer: context.node_id(),
+        delegated_step: None,
         stalled_ms: context.ports.host.stalled_ms(),
         context,
         term,
@@ -100,6 +101,8 @@ struct RecoveryDriver {
     old_primary: ServerId,
     /// The node through which a rollback unfences the old primary.
     unfencer: u64,
+    /// The step that has ended last, if another node ran it, and that node.
+    delegated_step: Option<(Step, u64)>,
     /// The recovery's id.
     id: u64,
     cluster: ClusterId,
@@ -130,6 +133,8 @@ struct Attempt {
     confirmed: Instant,
     /// Whether an earlier attempt had an unknown outcome.
     may_have_run: bool,
+    /// The node that runs the step, if that is not this one.
+    via: Option<u64>,
 }
 
 impl RecoveryDriver {
@@ -217,6 +222,7 @@ impl RecoveryDriver {
             _ => return None,
         };
         let attempt = self.attempts.remove(&work)?;
+        self.delegated_step = attempt.via.map(|node| (attempt.step.clone(), node));
         if work != Interrupted::Fence {
             self.record_attempt(machine.recovery(), &attempt, end);
         }
@@ -291,7 +297,11 @@ impl RecoveryDriver {
                 Effect::FenceEverywhere { step, deadline_ms } => {
                     self.fence_everywhere(&step, deadline_ms, stage)
                 }
-                Effect::Record(records) => {
+                Effect::Record(mut records) => {
+                    if let Some((step, node)) = self.delegated_step.take() {
+                        let of_step = records.iter_mut().filter(|record| record.step == step.action.name());
+                        of_step.for_each(|record| record.node = node);
+                    }
                     self.records.extend(records);
                     self.oldest_record_at.get_or_insert_with(Instant::now);
                 }
@@ -345,7 +355,7 @@ impl RecoveryDriver {
 
     fn first_attempt(&self, step: Step, deadline_ms: u64, stage: Stage) -> Attempt {
         let (began_ms, until) = (self.context.now_ms(), Instant::now() + Duration::from_millis(deadline_ms));
-        Attempt { step, stage, began_ms, until, confirmed: self.confirmed, may_have_run: false }
+        Attempt { step, stage, began_ms, until, confirmed: self.confirmed, may_have_run: false, via: None }
     }
 
     /// Runs a step on this node under the current confirmation, and reports its result as an event.
@@ -357,7 +367,7 @@ impl RecoveryDriver {
             Some(self.unfencer).filter(|node| *node != self.context.node_id() && self.unfences(&attempt));
         let is_fence = attempt.stage == Stage::Fence && matches!(step.action, Action::MakeReadOnly { .. });
         let (temporary_tables, until) = (self.temporary_tables.clone().filter(|_| is_fence), attempt.until);
-        self.attempts.insert(work, Attempt { confirmed: self.confirmed, ..attempt });
+        self.attempts.insert(work, Attempt { confirmed: self.confirmed, via, ..attempt });
         let (context, events) = (self.context.clone(), self.events.clone());
         let (cluster, recovery) = (self.cluster.clone(), self.id);
         self.work.spawn(self.context.task(async move {
