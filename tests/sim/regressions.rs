@@ -90,6 +90,7 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (1100642, "a rewind that holds up a rollback is recorded before the primary dies again"),
     (
         1000605,
         "a cancelled switchover does not make Quorate forget the receivers that a failed failover stopped",

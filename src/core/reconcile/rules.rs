@@ -137,6 +137,8 @@ type GroupResume = fn(&GroupContext<'_>, &str, Response) -> Option<Task>;
 pub(super) struct Rule {
     pub pacing: Pacing,
     pub gate: Gate,
+    /// Whether the rule also runs while a recovery is being rolled back. Such a rule changes no server.
+    pub runs_in_rollback: bool,
     /// Returns the places where the rule applies now.
     pub find: fn(&Context<'_>) -> Vec<Finding>,
     resume: Resume,
@@ -144,7 +146,7 @@ pub(super) struct Rule {
 
 impl Rule {
     const fn always(pacing: Pacing, find: fn(&Context<'_>) -> Vec<Finding>) -> Self {
-        Self { pacing, gate: Gate::Always, find, resume: Resume::Never }
+        Self { pacing, gate: Gate::Always, runs_in_rollback: false, find, resume: Resume::Never }
     }
 
     const fn repairs(pacing: Pacing, find: fn(&Context<'_>) -> Vec<Finding>) -> Self {
@@ -153,6 +155,10 @@ impl Rule {
 
     const fn restarts(pacing: Pacing, find: fn(&Context<'_>) -> Vec<Finding>) -> Self {
         Self { gate: Gate::Restarts, ..Self::always(pacing, find) }
+    }
+
+    const fn also_in_rollback(self) -> Self {
+        Self { runs_in_rollback: true, ..self }
     }
 
     /// Sets the function that continues with the response to a read task.
@@ -221,13 +227,15 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     )
     .then_with_all(retirement::retire_silent),
     Rule::always(Pacing::record("end the retirement of a replica"), retirement::returned),
-    // Transactions that the primary has lost.
-    Rule::always(Pacing::record("record the primary's lost transactions"), rewinds::shrunk),
+    // Transactions that the primary has lost. Their loss holds up a rollback, and a second crash would erase the evidence.
+    Rule::always(Pacing::record("record the primary's lost transactions"), rewinds::shrunk)
+        .also_in_rollback(),
     Rule::always(
         Pacing { recheck_ms: u64::MAX, ..Pacing::record("check the binlog of a restarted primary") },
         rewinds::restarted,
     )
-    .then(rewinds::compare_binlog_start),
+    .then(rewinds::compare_binlog_start)
+    .also_in_rollback(),
     Rule::always(Pacing::record("compare the primary with a replica that is ahead"), rewinds::replica_ahead)
         .then(rewinds::record_if_ahead),
     Rule::always(Pacing::record("record which replicas hold lost transactions"), rewinds::cleared_holders),
