@@ -62,6 +62,7 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (1101638, "a MariaDB replica by position can be stopped inside a transaction"),
     (
         1003488,
         "a rollback does not unfence a primary without GTIDs whose binlog a power failure has shortened",

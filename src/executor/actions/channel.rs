@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     applier, apply, delay,
     receiver::{self, channel},
-    sessions, source,
+    relay_log, sessions, source,
 };
 use crate::{
     core::{
@@ -76,9 +76,14 @@ pub(super) async fn stop(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, S
     };
     let would_lose = run.flavor() == Flavor::MariaDb && found.applier_running && !is_applied(&facts, found);
     if would_lose && !has_delayed_relay_log(&facts, found) {
+        let by_gtid = found.by_gtid;
         receiver::stop(run, name).await?;
-        let drained = apply::drain(run, name, &GtidSet::empty(run.flavor())).await?;
-        facts = drained.facts().cloned().unwrap_or(facts);
+        let drained = match by_gtid {
+            true => apply::drain(run, name, &GtidSet::empty(run.flavor())).await?.facts().cloned(),
+            // The receiver may have stopped inside a transaction, and the applier then never reaches its position.
+            false => relay_log::apply(run, name, relay_log::Exactness::Required).await?,
+        };
+        facts = drained.unwrap_or(facts);
     }
     applier::prepare_stop(run, name, &facts).await?;
     Ok(done(run.change_all(&[run.syntax()?.control("STOP", "", name)]).await?))
