@@ -1,5 +1,5 @@
 //! Tells a replica's own heartbeats from errant transactions. The primary of a second datacenter often writes a row to the
-//! heartbeat table, so that its replicas can measure their lag. Nobody needs to repair that, so it is not reported.
+//! heartbeat table, so that its replicas can measure their lag. Such writes are intended, so they are not reported.
 //!
 //! This only concerns reports. Every decision about a server still treats the heartbeats as writes of its own.
 

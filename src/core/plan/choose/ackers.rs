@@ -106,7 +106,7 @@ pub(super) fn assign(
     let old_primary = siblings.iter().filter(|member| member.server == recovery.old_primary.server);
     let late = old_primary.filter(|member| {
         is_urgent
-            // Below this level the reconciler would take the read-only primary for an operator's wish.
+            // Below this feature level, the reconciler would assume that an operator had made the primary read-only.
             && state.feature_level >= RESUME_LEVEL
             && policy.on_too_few_ackers == TooFewAckers::Refuse
             && policy.reopen_restarted_primary
