@@ -236,7 +236,7 @@ pub(crate) fn check_positions<'a>(
     read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
 ) -> Result<(), Obstacle> {
     let counts = |member: &&Member| {
-        member.state == MemberState::Normal || cluster.durability.ackers().contains(&member.server)
+        guard::in_service(member).is_ok() || cluster.durability.ackers().contains(&member.server)
     };
     let mut replicas: Vec<_> = (cluster.members.values().filter(counts))
         .filter_map(|member| {
