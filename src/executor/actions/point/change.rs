@@ -156,15 +156,19 @@ impl ChannelSettings {
     }
 
     /// Returns the options for the source's address, the heartbeat and reconnecting.
-    fn connection_options(&self, prefix: &str) -> Vec<String> {
-        let options = &self.source;
+    fn connection_options(&self, profile: &Profile) -> Vec<String> {
+        let (options, prefix) = (&self.source, option_prefix(profile));
         let seconds = options.heartbeat_ms as f64 / 1000.0;
-        vec![
+        let mut parts = vec![
             format!("{prefix}_HOST={}", literal(&options.source.host)),
             format!("{prefix}_PORT={}", options.source.port),
             format!("{prefix}_HEARTBEAT_PERIOD={seconds:.3}"),
             format!("{prefix}_CONNECT_RETRY={}", options.connect_retry_s),
-        ]
+        ];
+        // MariaDB uses `--master-retry-count`. CHANGE MASTER has no such option before version 12.
+        parts
+            .extend((profile.flavor == Flavor::MySql).then(|| format!("{prefix}_RETRY_COUNT={RETRY_COUNT}")));
+        parts
     }
 
     /// Returns the complete statement for replicating from binlog coordinates.
@@ -175,7 +179,7 @@ impl ChannelSettings {
         (file, position): (&str, u64),
     ) -> String {
         let prefix = option_prefix(profile);
-        let mut parts = self.connection_options(prefix);
+        let mut parts = self.connection_options(profile);
         parts
             .extend([format!("{prefix}_LOG_FILE={}", literal(file)), format!("{prefix}_LOG_POS={position}")]);
         parts.push(match profile.flavor {
@@ -189,15 +193,10 @@ impl ChannelSettings {
     /// Returns the complete statement for replicating by GTID.
     pub(super) fn change_by_gtid(&self, profile: &Profile, name: &str, keep_applier: bool) -> String {
         let prefix = option_prefix(profile);
-        let mut parts = self.connection_options(prefix);
+        let mut parts = self.connection_options(profile);
         match profile.flavor {
-            Flavor::MySql => {
-                parts.push(format!("{prefix}_RETRY_COUNT={RETRY_COUNT}"));
-                if !keep_applier {
-                    parts.push(format!("{prefix}_AUTO_POSITION=1"));
-                }
-            }
-            // MariaDB uses `--master-retry-count`. CHANGE MASTER has no such option before version 12.
+            Flavor::MySql if keep_applier => {}
+            Flavor::MySql => parts.push(format!("{prefix}_AUTO_POSITION=1")),
             Flavor::MariaDb => parts.push("MASTER_USE_GTID=slave_pos".to_owned()),
         }
         parts.extend(self.security_options(profile));
