@@ -62,6 +62,7 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (1103393, "a replica that has no marker yet is left stopped and named"),
     (1101638, "a MariaDB replica by position can be stopped inside a transaction"),
     (
         1003488,
@@ -91,6 +92,7 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (1102800, "the only acker is started again although its applier failed during a cancelled failover"),
     (1100642, "a rewind that holds up a rollback is recorded before the primary dies again"),
     (
         1000605,

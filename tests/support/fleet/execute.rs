@@ -267,6 +267,7 @@ impl SimServer {
             Statement::StartUntil(channel, until) => self.start_until(channel, *until, now_ms),
             Statement::ChangePosition(channel, position) => self.change_position(channel, *position),
             Statement::ListLog(query) => self.list(query),
+            Statement::AskBinlogsIntact => Progress::Done(Reply::BinlogsIntact(self.has_intact_binlogs())),
             Statement::Stop(channel, thread) => self.stop_replica(channel, *thread, wait, now_ms),
             Statement::ChangeSource(channel, change) => self.change_source(channel, change),
             Statement::ChangePort(channel, port) => self.change_port(channel, *port),

@@ -22,6 +22,11 @@ pub enum LogQuery {
 }
 
 impl SimServer {
+    /// Returns whether nothing can be missing from the binlogs. Without a model of the files, any loss counts.
+    pub(super) fn has_intact_binlogs(&self) -> bool {
+        self.log.purged().is_empty() && (self.power_failed_ms.is_none() || self.spec.sync_binlog == 1)
+    }
+
     pub(super) fn list(&self, query: &LogQuery) -> Progress {
         let (Some(binlogs), entries) = (self.log.binlogs(), self.log.entries()) else {
             return Progress::Done(Reply::Positions(Vec::new()));

@@ -143,6 +143,8 @@ pub enum Statement {
     AskClone,
     ListAppliers,
     ListLog(LogQuery),
+    /// Asks whether the binlogs still have what a replica has received.
+    AskBinlogsIntact,
     /// The statement of a Pseudo-GTID marker.
     WriteMarker(String),
     /// Lists the committing sessions, as the product's probe does.
@@ -313,6 +315,7 @@ pub enum Reply {
     Clone(Option<CloneReport>),
     Commits(CommitQueue),
     Positions(Vec<Position>),
+    BinlogsIntact(bool),
     Events(Vec<Event>),
     /// To [`Statement::AskProfile`].
     Profile(Profile),
@@ -438,6 +441,7 @@ impl Statement {
                 | Self::ListTableLocks
                 | Self::ListAppliers
                 | Self::ListLog(_)
+                | Self::AskBinlogsIntact
                 | Self::SampleCommits { .. }
                 | Self::WaitForGtids(..)
         )

@@ -19,12 +19,12 @@ type Parsed = Option<(Vec<Statement>, Shape)>;
 /// Parts of statements that find nothing on a simulated server, or that affect only their own session.
 const WITHOUT_EFFECT: &[&str] = &[
     "@@admin_address",
+    "AS place",
     "FROM information_schema.EVENTS",
     "FROM information_schema.TABLES",
     "FROM information_schema.INNODB_TRX",
     "FROM performance_schema.session_connect_attrs",
     "INTO @quorate_",
-    "SELECT BINLOG_GTID_POS(",
     "Variable_name IN ('innodb_page_size'",
     "XA END",
     "XA RECOVER",
@@ -151,6 +151,7 @@ fn query(sql: &str) -> Parsed {
         "SHOW BINARY LOG STATUS" | "SHOW MASTER STATUS" => (Statement::ListLog(LogQuery::End), Shape::Files),
         "SHOW BINARY LOGS" => (Statement::ListLog(LogQuery::Files), Shape::Files),
         "SELECT @@GLOBAL.gtid_binlog_state AS state" => facts(Shape::BinlogState),
+        _ if has("AS at_start, BINLOG_GTID_POS(") => (Statement::AskBinlogsIntact, Shape::BinlogsIntact),
         _ if sql.starts_with("SHOW BINLOG EVENTS") || sql.starts_with("SHOW RELAYLOG") => {
             (Statement::ListLog(events(sql)?), Shape::Events)
         }

@@ -38,6 +38,7 @@ pub(super) enum Shape {
     CloneProgress,
     Settings,
     BinlogState,
+    BinlogsIntact,
     Files,
     RelayPosition,
     Events,
@@ -86,6 +87,9 @@ impl Shape {
                 .collect(),
             (Self::CloneProgress, Reply::Clone(report)) => {
                 report.iter().map(|report| row!["copied": (report.percent), "total": 100]).collect()
+            }
+            (Self::BinlogsIntact, Reply::BinlogsIntact(is_intact)) => {
+                vec![row!["at_start": "", "at_end": [is_intact.then_some("")], "has_room": 1]]
             }
             (Self::Files, Reply::Positions(ends)) => ends.iter().map(|end| file(*end)).collect(),
             (Self::RelayPosition, Reply::Positions(positions)) => match positions[..] {
