@@ -14,7 +14,10 @@ use quorate::{
 
 use super::{Check, account::applied_command, p20_exact::local_by_position};
 use crate::{
-    fleet::{SimServer, log::Payload},
+    fleet::{
+        SimServer,
+        log::{Entry, Payload},
+    },
     trace::Event,
     world::World,
 };
@@ -133,10 +136,11 @@ fn can_detect_own_loss(server: &SimServer, lost: &GtidSet) -> bool {
     !executed.written_by(&server.spec.identity()).is_empty() || !is_past_lost
 }
 
-/// Returns whether a server's last marker is older than the primary's last ten binlogs, which is as far as a match goes.
+/// Returns whether a server by position has no marker within the primary's last ten binlogs, which is as far as a match goes.
 fn is_out_of_reach(server: &SimServer, primary: &SimServer) -> bool {
     let (Some(files), entries) = (primary.log.binlogs(), primary.log.entries()) else { return false };
-    let marker = server.log.entries().iter().rfind(|entry| matches!(entry.txn.payload, Payload::Marker(_)));
-    let index = marker.and_then(|marker| entries.iter().rposition(|entry| entry.txn.id == marker.txn.id));
+    let is_marker = |entry: &&Entry| matches!(entry.txn.payload, Payload::Marker(_));
+    let Some(marker) = server.log.entries().iter().rfind(is_marker) else { return true };
+    let index = entries.iter().rposition(|entry| entry.txn.id == marker.txn.id);
     index.is_some_and(|index| files.start_of(index).0 + 10 <= files.start_of(entries.len()).0)
 }
