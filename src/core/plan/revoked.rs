@@ -16,7 +16,8 @@ use quorate_model::server::ServerId;
 /// them off from the old primary.
 ///
 /// A recorded acker is also read if it has no source or is recorded as replaced, which a failed recovery does to
-/// its candidate. Unread, it would count as unreachable and block every later failover.
+/// its candidate, or if it was left behind below a former primary. Unread, it would count as unreachable and block every
+/// later failover.
 ///
 /// Multi-source replicas are excluded. They are never candidates, the cluster cannot lose what they have from
 /// another source, and they are repointed with the others once there is a new primary.
@@ -29,15 +30,19 @@ pub fn select(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoke
         member.state == MemberState::Normal
             && source.is_some_and(|source| source.is_binlog_server() || gone(&source.server))
     };
-    let is_former_candidate = |m: &Member| {
-        let is_detached = m.state == MemberState::Normal && m.source.is_none();
-        (is_detached || m.state == MemberState::Replaced)
+    let is_stray_acker = |m: &Member| {
+        let has_no_source_in_service = m
+            .source
+            .as_ref()
+            .and_then(|source| cluster.members.get(source))
+            .map_or(m.source.is_none(), |source| !in_service(source));
+        (m.state == MemberState::Normal && has_no_source_in_service || m.state == MemberState::Replaced)
             && m.server != *primary
             && cluster.durability.ackers().contains(&m.server)
     };
     let is_read = |m: &&Member| {
         let is_replica = in_service(m) && (m.source.as_ref() == Some(primary) || is_second_tier_candidate(m));
-        m.channels <= 1 && (is_replica || is_former_candidate(m))
+        m.channels <= 1 && (is_replica || is_stray_acker(m))
     };
     cluster
         .members
@@ -85,6 +90,19 @@ mod tests {
         for (detached, replaced) in [(2, 3), (4, 5)] {
             cluster.members.get_mut(&id(detached)).unwrap().source = None;
             cluster.members.get_mut(&id(replaced)).unwrap().state = MemberState::Replaced;
+        }
+        let read: Vec<ServerId> =
+            select(&cluster, |_| false).into_iter().map(|read| read.target.server).collect();
+        assert_eq!(read, [id(2), id(3)]);
+    }
+
+    #[test]
+    fn an_acker_that_was_left_behind_below_a_former_primary_is_read() {
+        let mut cluster = samples::cluster(Flavor::MariaDb, 5);
+        cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![id(2), id(3)] };
+        cluster.members.get_mut(&id(5)).unwrap().state = MemberState::Replaced;
+        for left_behind in [3, 4] {
+            cluster.members.get_mut(&id(left_behind)).unwrap().source = Some(id(5));
         }
         let read: Vec<ServerId> =
             select(&cluster, |_| false).into_iter().map(|read| read.target.server).collect();
