@@ -8,7 +8,7 @@ use super::{
     pseudo_gtid,
     receiver::channel,
     relay_log::{self, Exactness},
-    sessions, silent_source,
+    sessions, silent_source, source,
 };
 use crate::{
     core::step::{
@@ -118,7 +118,13 @@ async fn match_former_primary(
 ) -> Result<Match, StepEnd> {
     let facts = point::make_read_only(run, facts).await?;
     let Some(own) = request.junction.on(&run.target().address) else {
-        return Ok(Err("its position at the time of the promotion is not known".into()));
+        // The failover compared the binlogs of an intermediate source, so only GTIDs can show that it has nothing more.
+        let address = &request.options.source;
+        let new = source::read(run, address).await.map_err(|why| run.refuse(format!("{address} {why}")))?;
+        return match facts.gtid_on && new.executed.contains(&facts.executed) {
+            true => pseudo_gtid::match_on(run, &facts, (address, &request.junction)).await,
+            false => Ok(Err("its position at the time of the promotion is not known".into())),
+        };
     };
     if !pseudo_gtid::ends_at(run, own).await? {
         return Ok(Err(format!(
