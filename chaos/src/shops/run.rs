@@ -261,6 +261,7 @@ impl<'a> Run<'a> {
         {
             let injected = self.injected.borrow();
             (ledger.outages, ledger.lagging) = (injected.outages.clone(), injected.lagging.clone());
+            ledger.reporting.clone_from(&injected.reporting);
             ledger.changed_locally = &injected.written | &injected.drifted;
             ledger.drifted_tables = injected.drifted.iter().map(|_| DRIFT_TABLE.to_owned()).collect();
         }

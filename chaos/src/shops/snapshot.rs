@@ -182,6 +182,8 @@ pub struct Ledger {
     pub stopped: BTreeSet<usize>,
     /// Replicas that are cut off from their source.
     pub lagging: BTreeSet<usize>,
+    /// Replicas whose applier waits for a report's lock.
+    pub reporting: BTreeSet<usize>,
     /// Since when the operator wants the primary to be read-only.
     pub read_only_since_ms: Option<f64>,
     /// Whether the operator has set up a co-primary pair.

@@ -206,7 +206,9 @@ impl Run<'_> {
             }
             Fault::Report | Fault::Backup => {
                 let session = server.hold(if fault == Fault::Report { REPORT } else { BACKUP }).await?;
-                self.injected.borrow_mut().locks.push(session);
+                let mut injected = self.injected.borrow_mut();
+                injected.locks.push(session);
+                injected.reporting.extend((fault == Fault::Report).then_some(number));
             }
             Fault::Promote => self.promote_by_hand(server).await?,
             Fault::Blind => {}
@@ -341,7 +343,7 @@ impl Run<'_> {
         for number in std::mem::take(&mut injected.cut_off) {
             injected.end_outage(number);
         }
-        (injected.locks, injected.lagging, injected.blind_nodes) = Default::default();
+        (injected.locks, injected.lagging, injected.reporting, injected.blind_nodes) = Default::default();
         self.env.group.nodes.iter().for_each(|node| node.come_back());
         self.note("the network heals, and locks are released".into());
         Ok(true)
@@ -376,6 +378,7 @@ pub struct Injected {
     blind_nodes: BTreeSet<u64>,
     killed_nodes: BTreeSet<u64>,
     pub lagging: BTreeSet<usize>,
+    pub reporting: BTreeSet<usize>,
     pub outages: Vec<Outage>,
     /// Each server whose clock has stepped back, and when.
     pub clock_steps: Vec<(usize, f64)>,
