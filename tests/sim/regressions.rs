@@ -62,6 +62,7 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (1204139, "a former primary is not matched across a write that was made on a replica"),
     (1201660, "a primary that died with its intermediate source rejoins if its GTIDs show nothing more"),
     (1103393, "a replica that has no marker yet is left stopped and named"),
     (1101638, "a MariaDB replica by position can be stopped inside a transaction"),

@@ -88,12 +88,18 @@ impl Check for Rejoined {
                 .iter()
                 .rev()
                 .any(|entry| !entry.txn.is_local && !primary.holds(entry.txn.id));
+        // A write that was made on a replica by position may stand between the server's last transactions.
+        let has_local_write = !local_by_position(world)
+            .intersection(&primary.log.executed_as_read())
+            .subtract(&executed)
+            .is_empty();
         match stage {
             RejoinTaskStage::Quarantined { errant, .. }
                 if errant.is_empty()
                     && lost.is_empty()
                     && !is_refused
                     && !has_more
+                    && !has_local_write
                     && !is_out_of_reach(server, primary) =>
             {
                 return Err(format!(
