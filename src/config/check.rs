@@ -34,7 +34,7 @@ pub fn check(config: &Config, source: &ConfigSource<'_>) -> Checked {
 }
 
 impl Config {
-    /// Returns warnings about who may use the node: missing roles, and keys of an HTTP port that is not opened.
+    /// Returns warnings about access: missing roles, keys of an HTTP port that is not opened, and accounts without TLS.
     pub fn access_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.rights.admins.is_empty() {
@@ -53,6 +53,7 @@ impl Config {
                 warnings.push(format!("`listen.{key}` has no effect, because `listen.http` is not set"));
             }
         }
+        warnings.extend(self.plaintext_sets());
         warnings
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use super::{Config, ConfigError, ConfigSource, ListedServer, Replication, Servers, secret};
+use super::{Config, ConfigError, ConfigSource, ListedServer, Replication, ServerTls, Servers, secret};
 use crate::model::access::DEFAULT_SET;
 
 /// The accounts of some clusters. A cluster gets them with `quorate discover --credentials NAME`.
@@ -41,6 +41,20 @@ impl Config {
         let named = self.credentials.iter_mut();
         let named = named.map(|(name, set)| (name.as_str(), &mut set.servers, &mut set.replication));
         std::iter::once((DEFAULT_SET, &mut self.servers, &mut self.replication)).chain(named)
+    }
+
+    /// Returns a warning for each set that uses no TLS although `[servers]` requires it.
+    pub(super) fn plaintext_sets(&self) -> impl Iterator<Item = String> {
+        let plain = self
+            .credentials
+            .iter()
+            .filter(|(_, set)| set.servers.tls == ServerTls::Off && self.servers.tls == ServerTls::Required);
+        plain.map(|(name, _)| {
+            format!(
+                "`[credentials.{name}.servers]` connects without TLS, because a set inherits nothing from `[servers]`: \
+                 add `tls = \"required\"` and `tls_ca` to it"
+            )
+        })
     }
 
     /// Returns the entries of all `discover` lists, each with the name of its set.

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The sections, with their keys; `""` is the part above the first section.
-const KEYS: [(&str, &[&str]); 11] = [
+const KEYS: [(&str, &[&str]); 12] = [
     (
         "",
         &[
@@ -39,6 +39,7 @@ const KEYS: [(&str, &[&str]); 11] = [
             "tls",
             "servers",
             "replication",
+            "credentials",
             "limits",
             "rights",
             "reseed",
@@ -64,16 +65,37 @@ const KEYS: [(&str, &[&str]); 11] = [
     ("tls", &["plaintext", "node_ca", "node_cert", "node_key", "client_ca", "client_cert", "client_key"]),
     (
         "servers",
-        &["user", "password_file", "password_env", "tls", "tls_ca", "tls_check_names", "tls_cert", "tls_key"],
+        &[
+            "user",
+            "user_file",
+            "password_file",
+            "password_env",
+            "tls",
+            "tls_ca",
+            "tls_check_names",
+            "tls_cert",
+            "tls_key",
+        ],
     ),
     (
         "replication",
-        &["user", "password_file", "password_env", "tls", "tls_ca", "tls_cert", "tls_key", "tls_verify"],
+        &[
+            "user",
+            "user_file",
+            "password_file",
+            "password_env",
+            "tls",
+            "tls_ca",
+            "tls_cert",
+            "tls_key",
+            "tls_verify",
+        ],
     ),
     ("limits", &["client_connections", "client_streams"]),
     ("rights", &["admins", "operators", "viewers", "operators_of", "users_file", "proxy_header", "proxies"]),
     ("reseed", &["command"]),
     // The keys of these sections are names that the user chooses.
+    ("credentials", &[]),
     ("commands", &[]),
     ("webhooks", &[]),
     ("stores", &[]),
@@ -152,14 +174,14 @@ impl ConfigSource<'_> {
         let what = if message.starts_with("unknown field")
             && let Some((key, section)) = path.split_last()
         {
-            let hint = hint(&section.join("."), key, &expected);
+            let hint = hint(section, key, &expected);
             return ConfigError::UnknownKey { file, line, key: path.join("."), hint };
         } else if message.starts_with("missing field")
             && let Some(&key) = quoted_names(message).first()
         {
             path.push(key.to_owned());
             match KEYS.iter().any(|(section, _)| *section == key) {
-                true => format!("is missing: add a section `[{key}]`"),
+                true => format!("is missing: add a section `[{}]`", path.join(".")),
                 false => "is missing".into(),
             }
         } else if path.is_empty() {
@@ -232,14 +254,29 @@ fn describe_type_error(message: &str) -> String {
 }
 
 /// Returns a hint for an unknown key: a likely correction, or the keys that the section allows.
-fn hint(section: &str, key: &str, expected: &[&str]) -> String {
-    if key.contains("password") {
+fn hint(path: &[String], key: &str, expected: &[&str]) -> String {
+    let keys_of = |section: &str| KEYS.iter().find(|(name, _)| *name == section).map(|(_, keys)| *keys);
+    let is_account_key = |section: &str| keys_of(section).is_some_and(|keys| keys.contains(&key));
+    let section = &match path {
+        [first, set]
+            if first == "credentials" && (is_account_key("servers") || is_account_key("replication")) =>
+        {
+            return format!(
+                "it belongs in `[credentials.{set}.servers]` or `[credentials.{set}.replication]`"
+            );
+        }
+        [first, set, _] if first == "credentials" && key == "discover" => {
+            return format!("it belongs in `[credentials.{set}]`");
+        }
+        _ => path.join("."),
+    };
+    if key.contains("password") && !is_account_key("servers") {
         return "passwords cannot be stored in this file: use `password_file` to name a file, or \
              `password_env` to name an environment variable"
             .into();
     }
-    let allowed = KEYS.iter().find(|(name, _)| *name == section).map_or(expected, |(_, keys)| *keys);
-    let elsewhere = KEYS.iter().find(|(name, keys)| *name != section && keys.contains(&key));
+    let allowed = keys_of(section).unwrap_or(expected);
+    let elsewhere = KEYS.iter().find(|(name, keys)| name != section && keys.contains(&key));
     let suggestions = similar_names(key, allowed.iter().map(|k| (*k).to_owned()));
     if !suggestions.is_empty() {
         return format!(

@@ -99,7 +99,7 @@ fn unknown_keys_get_a_suggestion() {
         (
             "plaintext = true",
             "plaintext = true\npassword_file = \"x\"",
-            "quorate.toml:12: unknown key `tls.password_file`; passwords cannot be stored in this file",
+            "quorate.toml:12: unknown key `tls.password_file`; it belongs in `[servers]`",
         ),
         (
             "plaintext = true",
