@@ -2,6 +2,7 @@
 //! `problems` and `plan` show those that have a problem code (`analysis::members::access`). A discovery is
 //! refused if a grant is missing.
 
+mod account_hosts;
 mod advice;
 #[doc(hidden)]
 pub mod features;
@@ -182,6 +183,8 @@ pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
     ];
     let found = found.into_iter().flat_map(|check| check(server)).map(|issue| (Check::Durability, issue));
     let found = found.chain(markers::limits(server).into_iter().map(|issue| (Check::Logging, issue)));
+    let found = found
+        .chain(account_hosts::uncovered(server).into_iter().map(|issue| (Check::ReplicationAccount, issue)));
     found.map(|(check, (what, fix))| Finding { check, what, mend: fix }).collect()
 }
 
