@@ -15,6 +15,7 @@ mod load;
 mod prober;
 mod sampler;
 mod schedule;
+mod server_run;
 mod urgent;
 
 use std::{sync::Arc, time::Duration};

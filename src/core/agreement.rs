@@ -68,6 +68,8 @@ enum NotCounted<'a> {
     OtherSubject,
     #[error("its verdict is {age_ms} ms old")]
     Stale { age_ms: u64 },
+    #[error("only the leader knows the age of its verdict")]
+    Undated,
     #[error("it has sent a newer verdict")]
     Superseded,
     #[error("sees no failure")]
@@ -312,7 +314,10 @@ fn check_verdict(question: &VoteContext<'_>, dated: &DatedVerdict) -> Result<boo
         return Err(NotCounted::OtherSubject);
     }
     if dated.age_ms > question.fresh_for_ms && !is_injected(Mutant::StaleVerdictAccepted) {
-        return Err(NotCounted::Stale { age_ms: dated.age_ms });
+        return Err(match dated.age_ms {
+            u64::MAX => NotCounted::Undated,
+            age_ms => NotCounted::Stale { age_ms },
+        });
     }
     let newest = question.newest.and_then(|all| all.get(&verdict.node));
     if newest.is_some_and(|n| n.incarnation == verdict.incarnation && n.sequence > verdict.sequence) {

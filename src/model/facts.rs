@@ -32,6 +32,7 @@ pub struct ServerFacts {
     /// The server's start time in Unix seconds: its clock minus its uptime. It jitters by a second (see
     /// [`is_same_start`]).
     pub started_at_s: Option<u64>,
+    /// `Uptime`. In a prober's readings it falls only at a restart, and stands still after the clock was set back.
     pub uptime_s: Option<u64>,
     /// The address that the server advertises: `@@report_host`:`@@report_port` if set, otherwise
     /// `@@hostname`:`@@port`.

@@ -41,6 +41,8 @@ pub(super) struct Attempt {
     pub(super) reader: FactsReader,
     pub(super) scope: Scope,
     pub(super) hung: HungProbes,
+    /// The highest connection id that the server had given this prober when the attempt began.
+    pub(super) earlier_connection: Option<u32>,
 }
 
 /// What is needed to open a new connection.

@@ -23,9 +23,10 @@ use super::{
     load::{FastDialer, LoginQueue, ProbeLoad, is_late},
     sampler::CommitSampler,
     schedule::ProbeSchedule,
+    server_run::{Connection, ServerRun},
     urgent::{UrgentWaiter, UrgentWaiters},
 };
-use crate::session::{Deadline, FactsReader, Reading, keyring::Keyring, next_tick};
+use crate::session::{Deadline, FactsReader, Reading, Session, keyring::Keyring, next_tick};
 
 /// Regular probes start on multiples of this interval, so that many share one wakeup of the thread.
 const TICK: Duration = Duration::from_millis(10);
@@ -58,6 +59,7 @@ pub(super) struct Prober {
     urgents: UrgentWaiters,
     hung: HungProbes,
     sampler: CommitSampler,
+    server_run: ServerRun,
 }
 
 impl Prober {
@@ -91,6 +93,7 @@ impl Prober {
             urgents: UrgentWaiters::default(),
             hung: HungProbes::default(),
             sampler: CommitSampler::default(),
+            server_run: ServerRun::default(),
         }
     }
 
@@ -274,6 +277,7 @@ impl Prober {
             reader: self.reader.clone(),
             scope: self.sampler.scope(inventory),
             hung: self.hung.clone(),
+            earlier_connection: self.server_run.highest_connection(),
         }
     }
 
@@ -328,7 +332,12 @@ impl Prober {
                     self.schedule.inventoried(now);
                 }
                 self.sampler.record(&reading);
-                let Reading { facts, lacking, commits } = reading;
+                let Reading { mut facts, lacking, commits } = reading;
+                let (id, earlier) = (session.as_ref().and_then(Session::id), attempt.earlier_connection);
+                self.server_run.follow(
+                    &mut facts,
+                    if fresh { Connection::New { id, earlier } } else { Connection::Unbroken },
+                );
                 Outcome::Answered { facts: Box::new(facts), lacking, commits }
             }
             Err(error) => error.into(),

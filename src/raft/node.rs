@@ -305,6 +305,17 @@ impl Raft {
         store.as_ref().map(|store| store.flusher().stats())
     }
 
+    /// Returns the median duration of the last disk syncs, in microseconds.
+    pub(crate) fn typical_sync_us(&self) -> Option<u64> {
+        let store = self.inner.shared.store.lock().unwrap_or_else(PoisonError::into_inner);
+        store.as_ref().map(|store| store.flusher().typical_us())
+    }
+
+    /// Returns whether this node's disk has the space and the speed for a leader.
+    pub(crate) fn can_lead(&self) -> bool {
+        self.inner.shared.leader_finding.is_electable()
+    }
+
     /// Stops Raft and waits until the data directory is closed and unlocked. Clones of this handle can still
     /// read the applied state.
     pub async fn shutdown(&self) {

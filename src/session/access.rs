@@ -49,6 +49,22 @@ pub async fn check_access(
     node: u64,
     timeout: Duration,
 ) -> Result<Access, SessionError> {
+    // Each statement gets what is left of the time, which may be nothing.
+    read_access(address, account, replication, node, timeout).await.map_err(|error| match error {
+        SessionError::Silent { awaited: awaited @ "answer", .. } => {
+            SessionError::Silent { awaited, after: timeout }
+        }
+        other => other,
+    })
+}
+
+async fn read_access(
+    address: &Address,
+    account: &Account,
+    replication: Option<&Account>,
+    node: u64,
+    timeout: Duration,
+) -> Result<Access, SessionError> {
     let deadline = Instant::now() + timeout;
     let remaining = || deadline.saturating_duration_since(Instant::now());
     let options = SessionOptions { login_within: timeout, ..SessionOptions::new(Purpose::Probe, node) };

@@ -291,7 +291,7 @@ impl Profile {
             names.push(format!("{}_status", semi.replica()));
         }
         format!(
-            "SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value FROM {table} WHERE VARIABLE_NAME IN ('{}')",
+            "SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value, UNIX_TIMESTAMP() AS now_s FROM {table} WHERE VARIABLE_NAME IN ('{}')",
             names.join("','")
         )
     }

@@ -187,7 +187,9 @@ impl From<Error> for SessionError {
             Error::Driver(DriverError::UnknownAuthPlugin { name }) => Self::AccessDenied {
                 code: 2059,
                 message: format!(
-                    "the account uses the authentication plug-in `{}`, which Quorate does not support",
+                    // MySQL names a random plug-in for an unknown account, to hide that it is unknown.
+                    "the account does not exist for this host, or uses an authentication plug-in that Quorate does not \
+                     support (the server asked for `{}`)",
                     sanitize_text(&name, NAME_MAX)
                 ),
             },

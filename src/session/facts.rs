@@ -8,6 +8,7 @@ mod parse;
 mod recorded;
 mod replication_group;
 mod statements;
+mod worker_errors;
 
 use std::{sync::Arc, time::Duration};
 
@@ -170,7 +171,8 @@ impl FactsReader {
             let statements = &batch.parts;
             let response = session.run_all(&batch.sql, remaining()).await?;
             let Some(error) = response.error else {
-                let facts = parse::facts(profile, statements, &response.sets)?;
+                let mut facts = parse::facts(profile, statements, &response.sets)?;
+                Box::pin(worker_errors::add(session, &mut facts, remaining())).await?;
                 let commits =
                     commits::read(&parse::PartResults::new(profile.flavor, statements, &response.sets));
                 return Ok(Reading { facts, lacking: self.lacking.clone(), commits });

@@ -81,9 +81,22 @@ impl Transport {
 pub(super) fn stream_error(error: &io::Error) -> SessionError {
     match error.kind() {
         // rustls reports a failed handshake or an invalid record as invalid data.
-        io::ErrorKind::InvalidData => SessionError::Tls(error.to_string()),
+        io::ErrorKind::InvalidData => SessionError::Tls(describe_tls_error(error)),
         // Many servers close the socket without ending TLS first.
         io::ErrorKind::UnexpectedEof => SessionError::Closed(END_OF_STREAM.to_owned()),
         _ => SessionError::from_open_socket(error),
+    }
+}
+
+/// Describes a failed handshake. A certificate from another CA has a bad signature if the two CAs have the same name.
+fn describe_tls_error(error: &io::Error) -> String {
+    use tokio_rustls::rustls::{self, CertificateError::{BadSignature, UnknownIssuer}};
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(BadSignature | UnknownIssuer)) => {
+            format!(
+                "the server's certificate was not issued by a CA in `tls_ca`; add its CA to that file ({error})"
+            )
+        }
+        _ => error.to_string(),
     }
 }

@@ -160,8 +160,13 @@ fn failover(clusters: &[pb::Cluster], paint: Style) -> String {
         else {
             continue;
         };
+        let is_unknown = readiness.obstacles.iter().all(|obstacle| obstacle.reason == "NOT_PROBED");
         let verdict = match readiness.datacenter.as_str() {
             "" if has_fault(readiness) => paint.bad("not ready"),
+            "" if is_unknown => paint.warn("unknown"),
+            datacenter if is_unknown => {
+                paint.warn(&format!("ready, but unknown for the loss of {datacenter}"))
+            }
             "" => paint.warn("not ready"),
             datacenter => paint.warn(&format!("ready, but not for the loss of {datacenter}")),
         };

@@ -78,6 +78,17 @@ pub fn decide(
     request: &PreviewRequest,
     inputs: &DecisionInputs,
 ) -> Result<Decision, Refusal> {
+    decide_after(state, cluster, request, inputs, &choose::Setbacks::default())
+}
+
+/// Like [`decide`], if steps are expected to fail.
+pub(super) fn decide_after(
+    state: &State,
+    cluster: &Cluster,
+    request: &PreviewRequest,
+    inputs: &DecisionInputs,
+    setbacks: &choose::Setbacks,
+) -> Result<Decision, Refusal> {
     let primary = cluster.primary_member().ok_or_else(|| Refusal::Unknown {
         what: "primary of cluster".into(),
         name: cluster.name().into(),
@@ -118,7 +129,7 @@ pub fn decide(
         passed_over: vec![],
         voters: vec![],
     };
-    choose::decide(state, &recovery, inputs)
+    choose::decide_after(state, &recovery, inputs, setbacks)
 }
 
 /// Returns the named stages that would follow the decision, in order. The steps of one stage run in parallel.

@@ -13,13 +13,17 @@ mod obstacle;
 pub mod outlook;
 #[cfg(test)]
 mod tests;
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::aftermath::Aftermath;
-pub use self::obstacle::{Cause, Nature, Obstacle};
+use self::{aftermath::Aftermath, voters::Survivors};
+pub use self::{
+    obstacle::{Cause, Nature, Obstacle},
+    voters::{Voter, unread_servers},
+};
 use super::{
-    choose::DecisionInputs,
+    choose::{DecisionInputs, Setbacks},
     preview::{self, PreviewRequest},
 };
 use crate::{
@@ -58,6 +62,8 @@ pub struct Probes {
     pub node_datacenters: BTreeMap<u64, String>,
     /// Whether the node runs with `--observe-only`.
     pub only_observes: bool,
+    /// What the voters can see and do. One without an entry is taken to see what this node sees.
+    pub voters: BTreeMap<u64, Voter>,
 }
 
 /// The readiness of one cluster.
@@ -103,6 +109,7 @@ impl Readiness {
     pub fn note_no_leader(&mut self) {
         let of_datacenter = self.datacenter_loss.iter_mut().map(|(_, answer)| answer);
         for answer in of_datacenter.chain([&mut self.primary_loss]) {
+            answer.obstacles.retain(|obstacle| !matches!(obstacle.cause, Cause::NoQuorum { .. }));
             answer.obstacles.push(Obstacle::no_leader());
         }
     }
@@ -155,8 +162,9 @@ pub(crate) fn predicted_decision(
 ) -> Option<Result<Decision, Refusal>> {
     let primary = cluster.primary_member()?;
     let aftermath = Aftermath::predict(state, cluster, primary, probes, None);
-    let start = start_after(state, cluster, primary, &aftermath.finding(), |_| true);
-    Some(decide(state, cluster, start, aftermath))
+    let finding = aftermath.finding();
+    let start = start_after(state, cluster, primary, |_| Some(finding.clone()));
+    Some(decide(state, cluster, start, aftermath, &Setbacks::default()))
 }
 
 /// Returns the answer for the death of the primary, or for the loss of `datacenter` with its servers and nodes.
@@ -169,10 +177,11 @@ fn answer(
 ) -> Answer {
     let aftermath = Aftermath::predict(state, cluster, primary, probes, datacenter);
     let finding = aftermath.finding();
-    let survives = |node: u64| {
-        datacenter.is_none() || probes.node_datacenters.get(&node).map(String::as_str) != datacenter
-    };
-    let start = start_after(state, cluster, primary, &finding, survives);
+    let survivors = Survivors::new(state, probes, datacenter);
+    let start = start_after(state, cluster, primary, |node| {
+        let unread = survivors.unread_by(node)?;
+        Some(if unread.is_empty() { finding.clone() } else { aftermath.finding_without(unread) })
+    });
     let undetected = match finding {
         Finding::Failure { class: Class::Primary, .. } => None,
         Finding::Failure { code: Code::DeadPrimaryWithoutReplicas, .. } => Some(Cause::NoReplica),
@@ -186,7 +195,8 @@ fn answer(
         true => Some(Refusal::OnlyObserves),
         false => state.check_start(&start).err().filter(|refusal| !is_consequence(refusal)),
     };
-    let (of_promotion, unmatchable) = match decide(state, cluster, start, aftermath) {
+    let setbacks = Setbacks { failed_ackers: aftermath.slow_to_repoint(), ..Setbacks::default() };
+    let (of_promotion, unmatchable) = match decide(state, cluster, start, aftermath, &setbacks) {
         Ok(decision) => (missing_grant(&decision, probes), unmatchable(&decision, probes)),
         Err(refusal) => (Some(Cause::Refused(refusal)), Vec::new()),
     };
@@ -200,7 +210,8 @@ fn answer(
     } else if !causes.is_empty() && (probes.is_settling || cluster.members.keys().any(is_unprobed)) {
         causes = vec![Cause::NotProbed];
     }
-    causes.extend(of_start.map(Cause::Refused));
+    causes.extend(of_start.map(|refusal| survivors.explain(cluster, refusal)));
+    causes.extend(survivors.without_electable());
     causes.sort_by_key(Cause::nature);
     let obstacle = |cause| Obstacle::new(cause, state, cluster, probes, datacenter);
     Answer { obstacles: causes.into_iter().map(obstacle).collect(), unmatchable }
@@ -231,24 +242,25 @@ fn unmatchable(decision: &Decision, probes: &Probes) -> Vec<Address> {
     replicas.iter().filter(may_fail).map(|(address, ..)| (*address).clone()).collect()
 }
 
-/// Returns the command that the leader would propose if every voter that `survives` reported `finding`.
+/// Returns the command that the leader would propose if each voter reported what `finding_of` returns for it.
 fn start_after(
     state: &State,
     cluster: &Cluster,
     primary: &Member,
-    finding: &Finding,
-    survives: impl Fn(u64) -> bool,
+    finding_of: impl Fn(u64) -> Option<Finding>,
 ) -> StartRecovery {
-    let verdict = |(node, incarnation): (&u64, &String)| Verdict {
-        node: *node,
-        incarnation: incarnation.clone(),
-        sequence: u64::MAX,
-        cluster: cluster.id.clone(),
-        epoch: cluster.epoch,
-        subject: primary.server.clone(),
-        finding: finding.clone(),
+    let verdict = |(node, incarnation): (&u64, &String)| {
+        Some(Verdict {
+            node: *node,
+            incarnation: incarnation.clone(),
+            sequence: u64::MAX,
+            cluster: cluster.id.clone(),
+            epoch: cluster.epoch,
+            subject: primary.server.clone(),
+            finding: finding_of(*node)?,
+        })
     };
-    let verdicts = state.voters.iter().filter(|(node, _)| survives(**node)).map(verdict);
+    let verdicts = state.voters.iter().filter_map(verdict);
     let evidence = verdicts.map(|verdict| DatedVerdict { verdict, age_ms: 0 }).collect();
     let agreed =
         AgreedFailure { class: Class::Primary, code: Code::DeadPrimary, hard: true, nodes: BTreeSet::new() };
@@ -260,15 +272,17 @@ fn decide(
     cluster: &Cluster,
     start: StartRecovery,
     aftermath: Aftermath<'_>,
+    setbacks: &Setbacks,
 ) -> Result<Decision, Refusal> {
     let StartRecovery { kind, to, waived, kill_writers, mut revoked, semi_sync, .. } = start;
     state.add_unfinished(cluster, &mut revoked);
     let inputs = aftermath.into_inputs(&revoked);
-    preview::decide(
+    preview::decide_after(
         state,
         cluster,
         &PreviewRequest { kind, to, waived, kill_writers, revoked, semi_sync },
         &inputs,
+        setbacks,
     )
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod inherited;
 mod judge;
 mod probes;
 pub(crate) mod problem_cache;
+pub(crate) mod reach;
 pub(crate) mod readiness;
 mod record;
 mod stall;

@@ -6,6 +6,7 @@ mod checking;
 mod discovering;
 mod membership;
 mod problems;
+mod reach;
 mod readiness;
 mod upgrade;
 mod warnings;
@@ -25,7 +26,6 @@ use crate::{
     },
     core::{
         agreement::DatedVerdict,
-        operation::reseed::ReadScope,
         plan::{
             readiness::{Probes, Readiness, outlook::Outlook},
             reseed::Readings,
@@ -244,7 +244,10 @@ impl Backend for NodeBackend {
             return Err(Failure::NotLeader { leader: leadership.leader });
         }
         match raft.read_barrier().await {
-            Ok(_) => Ok(()),
+            Ok(_) => {
+                self.await_level_of_new_group().await;
+                Ok(())
+            }
             Err(ReadError::NoLeader | ReadError::LeaderUnreachable { .. }) => {
                 Err(Failure::NotLeader { leader: raft.leadership().borrow().leader })
             }
@@ -317,7 +320,8 @@ impl Backend for NodeBackend {
     async fn read_for_reseed(&self, cluster: &ClusterId, recipient: &Address) -> Result<Readings, Failure> {
         let (cluster, servers) = (self.cluster(cluster)?, &self.tools.ports.servers);
         let copier = servers.copier().ok_or(Failure::NotYet("a reseed"))?;
-        Ok(readings::read(&**servers, &copier, &cluster, (recipient, None), ReadScope::Cluster).await)
+        let readings = readings::read_for_request(&**servers, &copier, &cluster, recipient).await;
+        readings.map_err(|why| Failure::Refused(Refusal::Invalid(why)))
     }
 
     async fn binlog_position(&self, address: &Address) -> Option<String> {

@@ -56,6 +56,8 @@ struct Counters {
     count: AtomicU64,
     last_us: AtomicU64,
     max_us: AtomicU64,
+    /// The durations of the last syncs, as a ring.
+    recent_us: [AtomicU64; 9],
 }
 
 /// A queued write and the waiter to notify when it is durable.
@@ -172,6 +174,13 @@ impl Flusher {
         }
     }
 
+    /// Returns the median duration of the last syncs, in microseconds. One slow sync does not change it.
+    pub(crate) fn typical_us(&self) -> u64 {
+        let mut recent_us = self.counters.recent_us.each_ref().map(|us| us.load(Ordering::Relaxed));
+        recent_us.sort_unstable();
+        recent_us[recent_us.len() / 2]
+    }
+
     /// Returns the number of completed batches and whether jobs are pending. If jobs are pending and the
     /// number stops growing, the disk has stalled.
     pub fn progress(&self) -> (u64, bool) {
@@ -273,7 +282,9 @@ impl Worker {
         let begun = Instant::now();
         let result = self.backend.sync().and_then(|()| self.raise_high_water_mark(batch));
         let took = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-        self.counters.count.fetch_add(1, Ordering::Relaxed);
+        let (earlier, recent_us) =
+            (self.counters.count.fetch_add(1, Ordering::Relaxed), &self.counters.recent_us);
+        recent_us[(earlier % recent_us.len() as u64) as usize].store(took, Ordering::Relaxed);
         self.counters.last_us.store(took, Ordering::Relaxed);
         self.counters.max_us.fetch_max(took, Ordering::Relaxed);
         self.record_failure(result);

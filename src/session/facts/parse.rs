@@ -78,11 +78,11 @@ pub(super) fn facts(
         }
     };
     let connections = status.number("threads_connected").zip(variables.number("max_connections"));
-    let uptime_s = status.number("uptime");
+    let (started_at_s, uptime_s) = status.start_and_uptime(variables.number("now_s"));
     Ok(ServerFacts {
         identity: identity(profile.flavor, &variables)?,
         version,
-        started_at_s: variables.number::<u64>("now_s").zip(uptime_s).map(|(now, up)| now.saturating_sub(up)),
+        started_at_s,
         uptime_s,
         reports_as: reports_as(&variables),
         read_only: read_only(&variables).ok_or_else(|| missing("read_only"))?,
@@ -137,6 +137,17 @@ impl Status<'_> {
 
     fn number<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
         self.text(name)?.trim().parse().ok()
+    }
+
+    /// Returns the time that the server noted at its start, and its uptime unless its clock is now behind that time.
+    /// The clock comes from the same statement, because it could step between two.
+    fn start_and_uptime(&self, earlier_now_s: Option<u64>) -> (Option<u64>, Option<u64>) {
+        let now_s: Option<u64> = self.0.and_then(|set| set.first()?.number("now_s")).or(earlier_now_s);
+        // Servers print a negative uptime as an unsigned number.
+        let uptime_s = self.number::<i64>("uptime").or_else(|| self.number("uptime").map(u64::cast_signed));
+        let started_at_s =
+            now_s.zip(uptime_s).map(|(now, up)| now.saturating_add_signed(up.saturating_neg()));
+        (started_at_s, uptime_s.and_then(|up| u64::try_from(up).ok()))
     }
 
     /// Returns a semi-sync status variable under its new or its old name.

@@ -14,7 +14,7 @@ import { html, useMemo, useRef, useState } from './preact.js'
 import { useRead } from './reads.js'
 import { ReseedCard } from './reseed.js'
 import { navigate, routeTo } from './routes.js'
-import { assess, describeReadiness, describeRecovery, hasFault, isUnready, LEVEL_LABELS, needsAcknowledgement } from './status.js'
+import { assess, describeReadiness, describeRecovery, hasFault, isUnknown, isUnready, LEVEL_LABELS, needsAcknowledgement } from './status.js'
 import { Topology } from './tree.js'
 import { formatAgo, formatDuration, nameOf, pluralize, withCode } from './words.js'
 
@@ -113,7 +113,7 @@ function Summary({ info, branches }) {
     <div><dt>Primary</dt><dd class=${info.primary ? 'name' : 'bad'}>${info.primary || 'None'}</dd></div>
     <div><dt>${info.flavor === 'mariadb' ? 'MariaDB' : 'MySQL'} servers</dt><dd>${healthy} of ${branches.length} healthy</dd></div>
     <div><dt>Durability</dt><dd class=${mode === 'unprotected' ? 'warn' : ''}>${durability}${may_start_writable.length > 0 && ' (conditionally protected)'}</dd></div>
-    ${info.readiness && html`<div><dt>Failover</dt><dd class=${info.readiness.ready ? '' : hasFault(info.readiness) ? 'bad' : 'warn'}>${info.readiness.ready ? 'Ready' : 'Not ready'}</dd></div>`}
+    ${info.readiness && html`<div><dt>Failover</dt><dd class=${info.readiness.ready ? '' : hasFault(info.readiness) ? 'bad' : 'warn'}>${info.readiness.ready ? 'Ready' : isUnknown(info.readiness) ? 'Unknown' : 'Not ready'}</dd></div>`}
     <div><dt>Worst lag</dt><dd><${ClusterLag} info=${info} /></dd></div>
   </dl>`
 }

@@ -8,7 +8,7 @@ import { html, useMemo, useRef, useState } from './preact.js'
 import { Pending, useRead } from './reads.js'
 import { navigate, routeTo } from './routes.js'
 import { scrollToRow, Rows } from './rows.js'
-import { LEVEL_LABELS, clusterStatuses, describeReadiness, hasFault, headline, lostData, withNodes } from './status.js'
+import { LEVEL_LABELS, clusterStatuses, describeReadiness, hasFault, headline, isUnknown, lostData, withNodes } from './status.js'
 import { Totals } from './totals.js'
 import { formatAgo, formatTime, pluralize, withCode } from './words.js'
 
@@ -31,7 +31,7 @@ function Durability({ mode, figures }) {
 
 /** Shows whether the primary would be replaced now. @param {{ cluster: ClusterSummary }} props */
 function Readiness({ cluster: { readiness, datacenter_readiness: wider } }) {
-  if (!readiness) return html`<span class="quiet">unknown</span>`
+  if (!readiness || isUnknown(readiness)) return html`<span class="quiet">unknown</span>`
   if (!readiness.ready) return html`<span class="toned ${hasFault(readiness) ? 'bad' : 'warn'}" title=${describeReadiness(readiness)}>not ready</span>`
   if (wider && !wider.ready) return html`<span>ready</span> <small class="toned warn" title=${describeReadiness(wider)}>not without ${wider.datacenter}</small>`
   return html`<span>ready</span> ${wider && html`<small>also without ${wider.datacenter}</small>`}`

@@ -52,10 +52,13 @@ export const isUnready = readiness => readiness?.ready === false
 /** Returns whether a fault, and not an operator's choice, prevents a failover. @param {Readiness | undefined} readiness */
 export const hasFault = readiness => Boolean(readiness?.obstacles.some(obstacle => obstacle.severity === 'warning'))
 
+/** Returns whether the node lacks the readings for an answer. @param {Readiness} readiness */
+export const isUnknown = readiness => !readiness.ready && readiness.obstacles.every(obstacle => obstacle.reason === 'NOT_PROBED')
+
 /** Says why a primary would not be replaced, and what to do. @param {Readiness | undefined} readiness */
 export function describeReadiness(readiness) {
   const { text = '', fix = '' } = readiness?.obstacles[0] ?? {}
-  return `Cannot fail over${readiness?.datacenter ? ` if ${readiness.datacenter} is lost` : ''}: ${text}.${fix && ` ${fix}.`}`
+  return `${readiness && isUnknown(readiness) ? 'It is unknown whether it can' : 'Cannot'} fail over${readiness?.datacenter ? ` if ${readiness.datacenter} is lost` : ''}: ${text}.${fix && ` ${fix}.`}`
 }
 
 /**

@@ -8,8 +8,6 @@ use crate::shops::snapshot::{Ledger, ServerState, Snapshot};
 /// The words with which an event says that a recovery lost nothing.
 pub const NOTHING_LOST: [&str; 3] =
     ["no acknowledged writes were lost", "no data was lost", "no confirmed write was lost"];
-pub const REPLICATES: &str = "now replicates from";
-pub const NO_ERRANT: &str = "has no errant transactions";
 
 pub fn nothing_lost(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let claims =
@@ -22,20 +20,7 @@ pub fn nothing_lost(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     refuted.take(1).collect()
 }
 
-/// Returns the event of this step that says `words` about a server, unless the server has failed since.
-fn said_in_step<'a>(
-    now: &'a Snapshot,
-    ledger: &Ledger,
-    server: &ServerState,
-    words: &str,
-) -> Option<&'a str> {
-    let since_ms = ledger.last_outage(server.number).map_or(0.0, |it| it.from_ms).max(ledger.step_began_ms);
-    let about = now.events.iter().filter(|event| event.server.as_ref() == Some(&server.address));
-    let claim = about.filter(|event| event.time_ms >= since_ms).rfind(|event| event.text.contains(words));
-    claim.map(|event| event.text.as_str())
-}
-
-pub fn replicates(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+pub fn replicates(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
     let refuted = |replica: &ServerState| {
         replica.facts.as_ref()?;
         let channel = replica.channel().filter(|channel| channel.runs());
@@ -44,23 +29,18 @@ pub fn replicates(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let live = member.live.as_ref().filter(|live| live.fresh)?;
         let is_shown_running =
             live.receiver.as_deref() == Some("running") && live.applier_running == Some(true);
-        let claim = match is_shown_running && source != member.source.as_ref() {
-            true => format!(
-                "`status` shows it replicating from {}",
-                member.source.as_deref().unwrap_or("nowhere")
-            ),
-            false if channel.is_some() || !now.writes_flow || ledger.stopped.contains(&replica.number) => {
-                return None;
-            }
-            false => format!("Quorate said: {}", said_in_step(now, ledger, replica, REPLICATES)?),
-        };
+        if !is_shown_running || source == member.source.as_ref() {
+            return None;
+        }
+        let claim =
+            format!("`status` shows it replicating from {}", member.source.as_deref().unwrap_or("nowhere"));
         let truth = source.map_or("does not replicate".into(), |source| format!("replicates from {source}"));
         Some(Violation::of(replica, "claims/replicates", format!("{truth}, but {claim}")))
     };
     now.replicas().filter_map(refuted).collect()
 }
 
-pub fn no_errant_transactions(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+pub fn no_errant_transactions(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
     let Some(primary) = now.primary().and_then(|primary| primary.facts.as_ref()) else { return Vec::new() };
     let refuted = |replica: &ServerState| {
         let facts = replica.facts.as_ref()?;
@@ -71,11 +51,8 @@ pub fn no_errant_transactions(now: &Snapshot, ledger: &Ledger) -> Vec<Violation>
             return None;
         }
         let live = now.member(replica)?.live.as_ref().filter(|live| live.fresh)?;
-        let claim = match live.gtid_ahead {
-            None => "`quorate errant` says that it has none".to_owned(),
-            Some(_) => format!("Quorate said: {}", said_in_step(now, ledger, replica, NO_ERRANT)?),
-        };
-        Some(Violation::of(replica, "claims/no-errant", format!("has errant transactions, but {claim}")))
+        let text = "has errant transactions, but `quorate errant` says that it has none";
+        live.gtid_ahead.is_none().then(|| Violation::of(replica, "claims/no-errant", text))
     };
     now.replicas().filter_map(refuted).collect()
 }

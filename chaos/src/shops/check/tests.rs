@@ -239,11 +239,6 @@ fn claims_must_be_true() {
     });
     finds(&[], |_, ledger| ledger.losses = [(9, 1)].into());
     finds(&["claims/replicates"], |now, _| member(now, 3).source = Some(address(2)));
-    finds(&["claims/replicates"], |now, ledger| {
-        stop(now, 2);
-        ledger.changed_locally.insert(2);
-        event(now, 0.0, "rejoined", 2, claims::REPLICATES);
-    });
     finds(&["claims/no-errant"], |now, _| facts(now, 2).has_errant_gtids = Some(true));
     finds(&[], |now, _| {
         (facts(now, 2).has_errant_gtids, facts(now, 2).has_only_heartbeats) = (Some(true), true)
@@ -257,7 +252,7 @@ fn claims_must_be_true() {
 #[test]
 fn the_product_still_makes_each_claim_in_these_words() {
     let core = crate::paths::root().join("src/core").display().to_string();
-    for words in claims::NOTHING_LOST.into_iter().chain([claims::REPLICATES, claims::NO_ERRANT]) {
+    for words in claims::NOTHING_LOST {
         assert!(crate::process::run("grep", &["-rqF", words, &core]).is_ok(), "{words}");
     }
 }

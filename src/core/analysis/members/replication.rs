@@ -97,6 +97,7 @@ fn error_cause(number: u32) -> Option<&'static str> {
         1236 | 13114 => "its source no longer has the binlogs that it needs",
         1032 | 1062 | 1451 | 1452 => "its data differs from the source's",
         1049 | 1050 | 1051 | 1054 | 1060 | 1061 | 1091 | 1146 => "its schema differs from the source's",
+        1594 | 13121 => "its relay log is damaged",
         1950 => "transactions were written directly on it",
         1205 | 1213 => "lock wait timeout or deadlock",
         1021 | 1114 | 1037 | 1038 => "it is out of disk space or memory",

@@ -4,7 +4,10 @@
 //! therefore assumes that a connected replica has received everything. Otherwise readiness would change with
 //! every probe.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::Probes;
 use crate::{
@@ -19,16 +22,18 @@ use crate::{
     structure::{Cluster, Member},
 };
 use quorate_model::{
-    facts::{Receiver, ServerFacts},
+    facts::{Channel, Receiver, ServerFacts},
     gtid::GtidSet,
     policy::Policy,
-    server::ServerId,
+    server::{Flavor, ServerId},
 };
 
 /// The error of an IO thread whose source refuses connections.
 const CANNOT_CONNECT: u32 = 2003;
 /// The highest lag at which a replica counts as having applied what it has received.
 const APPLIED_LAG_S: u64 = 1;
+/// The lag from which a replica may need longer for its relay log than a failover waits for an acker.
+const SLOW_LAG_S: u64 = 10;
 
 /// The predicted probe results.
 pub(super) struct Aftermath<'a> {
@@ -90,11 +95,42 @@ impl<'a> Aftermath<'a> {
         Self { state, cluster, probes, observations, at_ms, written }
     }
 
-    /// Returns the verdict that a node would reach.
+    /// Returns the verdict that this node would reach.
     pub(super) fn finding(&self) -> Finding {
+        self.finding_from(&self.observations)
+    }
+
+    /// Returns the verdict of a node that cannot read some of the servers.
+    pub(super) fn finding_without(&self, unread: &BTreeSet<ServerId>) -> Finding {
+        let mut observations = self.observations.clone();
+        for (_, seen) in observations.iter_mut().filter(|(server, _)| unread.contains(server)) {
+            if seen.facts.take().is_some() {
+                (seen.answered_ms, seen.last_attempt) = (None, Some((self.at_ms, ProbeResult::Refused)));
+            }
+        }
+        self.finding_from(&observations)
+    }
+
+    /// Returns the replicas that may not follow a new primary in time to acknowledge its commits. Only a MySQL replica
+    /// with GTIDs can change its source before it has applied its relay log.
+    pub(super) fn slow_to_repoint(&self) -> BTreeSet<ServerId> {
+        let is_slow = |facts: &ServerFacts, channel: &Channel| {
+            let waits_for_applier = facts.identity.flavor == Flavor::MariaDb || !channel.by_gtid;
+            waits_for_applier
+                && channel.lag_s.is_some_and(|lag_s| lag_s.saturating_sub(channel.delay_s) >= SLOW_LAG_S)
+        };
+        let slow = self.observations.iter().filter(|(_, seen)| {
+            seen.facts
+                .as_deref()
+                .is_some_and(|facts| facts.channels.iter().any(|channel| is_slow(facts, channel)))
+        });
+        slow.map(|(server, _)| server.clone()).collect()
+    }
+
+    fn finding_from(&self, observations: &BTreeMap<ServerId, Observation>) -> Finding {
         problem::finding(&View {
             cluster: self.cluster,
-            observations: &self.observations,
+            observations,
             policy: self.state.policy_of(&self.cluster.id),
             downtimes: &self.state.downtimes,
             orders: &self.state.orders,
@@ -131,6 +167,26 @@ fn catch_up(cluster: &Cluster, member: &Member, facts: &mut ServerFacts, written
     }
 }
 
+/// Returns a server's facts if it responds. One late response does not make it unreachable.
+pub(super) fn current_facts<'a>(
+    seen: &'a Observation,
+    is_primary: bool,
+    policy: &Policy,
+    now_ms: u64,
+) -> Option<&'a ServerFacts> {
+    let interval_ms =
+        if is_primary { policy.primary_probe_interval_ms } else { policy.replica_probe_interval_ms };
+    let age_ms = |at_ms: u64| now_ms.saturating_sub(at_ms);
+    let is_overdue = age_ms(seen.answered_ms?) >= interval_ms.saturating_add(policy.silence_ms);
+    let hangs = seen.waiting_since_ms.is_some_and(|since| age_ms(since) >= policy.silence_ms);
+    let responds = match seen.last_attempt.as_ref().map(|(_, result)| result) {
+        None | Some(ProbeResult::Answered) => !(is_overdue && hangs),
+        Some(ProbeResult::Silent { .. } | ProbeResult::Closed) => !is_overdue,
+        Some(_) => false,
+    };
+    seen.facts.as_deref().filter(|_| responds)
+}
+
 /// A cluster as the probes show it now.
 pub(super) struct Present<'a> {
     pub cluster: &'a Cluster,
@@ -139,22 +195,15 @@ pub(super) struct Present<'a> {
 }
 
 impl<'a> Present<'a> {
-    /// Returns a server's facts if it responds. One late response does not make it unreachable.
+    /// Returns a server's facts if it responds.
     pub(super) fn facts(&self, member: &Member) -> Option<&'a ServerFacts> {
-        let seen = self.probes.observations.get(&member.server)?;
-        let interval_ms = match self.cluster.primary.as_ref() == Some(&member.server) {
-            true => self.policy.primary_probe_interval_ms,
-            false => self.policy.replica_probe_interval_ms,
-        };
-        let age_ms = |at_ms: u64| self.probes.now_ms.saturating_sub(at_ms);
-        let is_overdue = age_ms(seen.answered_ms?) >= interval_ms.saturating_add(self.policy.silence_ms);
-        let hangs = seen.waiting_since_ms.is_some_and(|since| age_ms(since) >= self.policy.silence_ms);
-        let responds = match seen.last_attempt.as_ref().map(|(_, result)| result) {
-            None | Some(ProbeResult::Answered) => !(is_overdue && hangs),
-            Some(ProbeResult::Silent { .. } | ProbeResult::Closed) => !is_overdue,
-            Some(_) => false,
-        };
-        seen.facts.as_deref().filter(|_| responds)
+        let is_primary = self.cluster.primary.as_ref() == Some(&member.server);
+        current_facts(
+            self.probes.observations.get(&member.server)?,
+            is_primary,
+            self.policy,
+            self.probes.now_ms,
+        )
     }
 
     /// Returns the primary's transactions, including those that a replica was seen with after the primary's last

@@ -2,6 +2,7 @@
 
 use super::{Probes, aftermath::Present};
 use crate::{
+    agreement::majority,
     refusal::{Considered, Refusal},
     replicated::State,
     structure::{Cluster, Durability, Member},
@@ -10,6 +11,7 @@ use quorate_model::address::Address;
 
 /// The number of ruled-out candidates that a message lists. `quorate plan` lists all.
 const CANDIDATES_LISTED: usize = 4;
+const QUORUM_FIX: &str = "Start or reconnect a majority of the nodes; `quorate nodes status` lists them";
 
 /// The reason why a primary would not be replaced.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
@@ -34,6 +36,20 @@ pub enum Cause {
     /// The start of the failover, or the choice of its candidate, would be refused.
     #[error("{}", refusal_text(.0))]
     Refused(Refusal),
+    #[error("this node does not know what the other nodes can reach")]
+    VotersNotAsked,
+    #[error("the Quorate nodes have no quorum: no response from {}", node_list(silent))]
+    NoQuorum { silent: Vec<u64> },
+    #[error(
+        "no node could be elected leader: the disk is nearly full or has stalled on {}",
+        node_list(nodes)
+    )]
+    NoElectableNode { nodes: Vec<u64> },
+}
+
+fn node_list(nodes: &[u64]) -> String {
+    let ids: Vec<String> = nodes.iter().map(u64::to_string).collect();
+    format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, ids.join(", "))
 }
 
 /// The origin of an obstacle, which determines whether an operator must act.
@@ -55,8 +71,9 @@ impl Cause {
     pub fn reason(&self) -> &'static str {
         match self {
             Self::NoPrimary => "NO_PRIMARY",
-            Self::NoLeader => "NO_LEADER",
-            Self::NotProbed => "NOT_PROBED",
+            Self::NoLeader | Self::NoQuorum { .. } => "NO_LEADER",
+            Self::NotProbed | Self::VotersNotAsked => "NOT_PROBED",
+            Self::NoElectableNode { .. } => "NO_ELECTABLE_NODE",
             Self::NoReplica => "NO_REPLICA",
             Self::NoReachableReplica => "NO_REACHABLE_REPLICA",
             Self::FailureNotProven => "FAILURE_NOT_PROVEN",
@@ -73,6 +90,8 @@ impl Cause {
                 Refusal::SlotHeld { .. } | Refusal::ClusterBlocked { .. } | Refusal::BackOff { .. },
             )
             | Self::NoLeader
+            | Self::NoQuorum { .. }
+            | Self::VotersNotAsked
             | Self::NotProbed => Nature::Temporary,
             _ => Nature::Fault,
         }
@@ -98,13 +117,12 @@ impl Obstacle {
         datacenter: Option<&str>,
     ) -> Self {
         let present = Present { cluster, policy: state.policy_of(&cluster.id), probes };
-        let of_datacenter = datacenter.and_then(|name| datacenter_fix(&cause, state, cluster, name));
+        let of_datacenter = datacenter.and_then(|name| datacenter_fix(&cause, state, cluster, probes, name));
         Self { fix: of_datacenter.unwrap_or_else(|| fix(&cause, state, &present)), cause }
     }
 
     pub(super) fn no_leader() -> Self {
-        let fix = "Start or reconnect a majority of the nodes; `quorate nodes status` lists them".into();
-        Self { cause: Cause::NoLeader, fix }
+        Self { cause: Cause::NoLeader, fix: QUORUM_FIX.into() }
     }
 
     /// Returns the cause, followed by the fix.
@@ -128,12 +146,20 @@ fn refusal_text(refusal: &Refusal) -> String {
 }
 
 /// Returns the fix of an obstacle that the loss of the datacenter itself causes.
-fn datacenter_fix(cause: &Cause, state: &State, cluster: &Cluster, datacenter: &str) -> Option<String> {
+fn datacenter_fix(
+    cause: &Cause,
+    state: &State,
+    cluster: &Cluster,
+    probes: &Probes,
+    datacenter: &str,
+) -> Option<String> {
     let name = cluster.name();
+    let survives = |node: &&u64| probes.node_datacenters.get(node).is_none_or(|own| own != datacenter);
+    let has_quorum_elsewhere = state.voters.keys().filter(survives).count() >= majority(state.voters.len());
     let is_inside = |member: &Member| state.datacenter_of_member(member).as_deref() == Some(datacenter);
     let mut ackers = cluster.durability.ackers().iter().filter_map(|acker| cluster.members.get(acker));
     Some(match cause {
-        Cause::Refused(Refusal::NoMajority { .. }) => {
+        Cause::Refused(Refusal::NoMajority { .. }) if !has_quorum_elsewhere => {
             "Spread the Quorate nodes over three datacenters, so that a majority of them survives".into()
         }
         Cause::Refused(Refusal::PossibleDataLoss { .. }) if ackers.any(is_inside) => format!(
@@ -159,16 +185,21 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
         Cause::FailureNotProven => {
             return format!("Fix the replication that `quorate problems {name}` names");
         }
-        Cause::NotProbed => return "Ask again in a few seconds".into(),
-        Cause::NoLeader | Cause::MissingGrant { .. } => return String::new(),
+        Cause::NotProbed | Cause::VotersNotAsked => return "Ask again in a few seconds".into(),
+        Cause::NoLeader | Cause::NoQuorum { .. } => return QUORUM_FIX.into(),
+        Cause::NoElectableNode { .. } => return "Free space in their `data_dir`, or repair the disks".into(),
+        Cause::MissingGrant { .. } => return String::new(),
     };
     match refusal {
         Refusal::PossibleDataLoss { .. } => loss_fix(present),
         Refusal::NoSafeCandidate { .. } => {
             format!("Make one replica eligible; `quorate plan {name}` shows what rules each one out")
         }
+        Refusal::NoMajority { .. } => {
+            format!("Let every node reach every server; `quorate check {name}` tests that")
+        }
         Refusal::TooFewAckers { .. } => {
-            "Add a semi-sync replica, or set policy `on_too_few_ackers` to `promote_unprotected`".into()
+            "Add a semi-sync replica or let one catch up, or set policy `on_too_few_ackers` to `promote_unprotected`".into()
         }
         Refusal::RecoveriesDisabled { .. } if !state.recoveries_switch.enabled => {
             "To allow failovers, run `quorate recoveries-enabled on`".into()

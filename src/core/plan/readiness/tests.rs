@@ -158,3 +158,46 @@ fn a_drain_warns_about_the_shutdown_of_an_acker() {
     let warning = Fixture::semi_sync(3).warning(|outlook| outlook.drain([&id(3)]));
     assert!(warning.starts_with("while db3:3306 is shut down, cluster c cannot fail over"), "{warning}");
 }
+
+#[test]
+fn each_voter_counts_with_its_own_view() {
+    let voter = |unread: &[u32], can_lead| Voter::Responding {
+        unread: unread.iter().copied().map(id).collect(),
+        can_lead,
+    };
+    let (fine, blind, full) = (voter(&[], true), voter(&[1, 2, 3], true), voter(&[], false));
+    let without_replicas = voter(&[2, 3], true);
+    let cases: [([&Voter; 3], &[&str], &str); 10] = [
+        ([&fine, &fine, &blind], &[], ""),
+        ([&fine, &fine, &Voter::Silent], &[], ""),
+        ([&fine, &voter(&[1], true), &voter(&[3], true)], &[], ""),
+        ([&fine, &full, &full], &[], ""),
+        ([&fine, &blind, &blind], &["NO_MAJORITY_VERDICT"], "cannot read db1:3306, db2:3306, db3:3306"),
+        ([&fine, &without_replicas, &Voter::Silent], &["NO_MAJORITY_VERDICT"], "does not respond"),
+        ([&fine, &Voter::Silent, &Voter::Silent], &["NO_LEADER"], "no response from nodes 2, 3"),
+        ([&fine, &Voter::Unknown, &Voter::Silent], &["NOT_PROBED"], "does not know"),
+        ([&full, &full, &full], &["NO_ELECTABLE_NODE"], "nodes 1, 2, 3"),
+        ([&full, &full, &Voter::Silent], &["NO_ELECTABLE_NODE"], "nodes 1, 2"),
+    ];
+    for (number, (voters, expected, text)) in cases.into_iter().enumerate() {
+        let mut fixture = Fixture::semi_sync(3);
+        fixture.probes.voters = (1..).zip(voters.map(Voter::clone)).collect();
+        let answer = fixture.readiness().primary_loss;
+        assert_eq!(reasons(&answer), expected, "case {number}");
+        assert!(answer.obstacles.iter().all(|obstacle| obstacle.text().contains(text)), "{answer:?}");
+    }
+}
+
+#[test]
+fn a_blocked_replica_is_not_counted_on_as_the_only_acker() {
+    for (flavor, expected) in [(Flavor::MariaDb, &["TOO_FEW_ACKERS"][..]), (Flavor::MySql, &[])] {
+        let mut fixture = Fixture::new(flavor, 3);
+        fixture.cluster_mut().durability = Durability::SemiSync { acks: 1, ackers: vec![id(2), id(3)] };
+        fixture.state.policy.on_too_few_ackers = quorate_model::policy::TooFewAckers::Refuse;
+        (2..=3).for_each(|n| fixture.facts(n).semi_sync.replica_enabled = Some(true));
+        assert!(fixture.readiness().primary_loss.is_ready());
+        fixture.facts(3).executed = written(flavor, 5);
+        fixture.facts(3).channels[0].lag_s = Some(40);
+        assert_eq!(reasons(&fixture.readiness().primary_loss), expected, "{flavor:?}");
+    }
+}

@@ -144,10 +144,11 @@ impl State {
             self.recoveries.get(&task.recovery).is_some_and(|r| r.ending == Some(Ending::Failed));
         let is_failed_candidate =
             task.cause == RejoinCause::Replaced && has_failed && self.feature_level >= RESUME_LEVEL;
-        let (kind, mut text) = stage_event(task.cause, is_failed_candidate, stage);
+        let (kind, mut text) = stage_event(&task, is_failed_candidate);
         let decision = self.recoveries.get(&task.recovery).and_then(|recovery| recovery.decision.as_ref());
         if *stage == RejoinTaskStage::Rejoining && decision.is_some_and(|d| d.special.by_position.is_some()) {
-            text = "the server rejoins if its position is found in the primary's binlogs".into();
+            text =
+                format!("{} rejoins if its position is found in the primary's binlogs", task.target.address);
         }
         self.update_member_for_stage(&task, stage);
         if *stage == RejoinTaskStage::Rejoining && !is_injected(Mutant::RejoiningAckerNotListed) {
@@ -167,8 +168,8 @@ impl State {
         }
         if let Some(downtime) = self.downtimes.remove(&primary.server) {
             let text = format!(
-                "the downtime (set by {}: {}) ended because the server is now the primary",
-                downtime.by, downtime.why
+                "the downtime (set by {}: {}) ended because {} is now the primary",
+                downtime.by, downtime.why, primary.address
             );
             let address = primary.address.to_string();
             self.audit(context, EventKind::Maintenance, Some(cluster), Some(address), None, text);
@@ -235,40 +236,32 @@ impl State {
     }
 }
 
-/// Returns the kind and the text of the event for a stage.
-fn stage_event(
-    cause: RejoinCause,
-    is_failed_candidate: bool,
-    stage: &RejoinTaskStage,
-) -> (EventKind, String) {
-    let subject = if is_failed_candidate { "the candidate of the failed recovery" } else { cause.subject() };
-    let is_old_primary = cause == RejoinCause::Replaced && !is_failed_candidate;
-    match stage {
+/// Returns the kind and the text of the event for a task's stage. The text says what was done, and not how the server is
+/// now: a replica may rejoin with errant transactions of its own, and its applier may fail a moment later.
+fn stage_event(task: &RejoinTask, is_failed_candidate: bool) -> (EventKind, String) {
+    let role =
+        if is_failed_candidate { "the candidate of the failed recovery" } else { task.cause.subject() };
+    let address = &task.target.address;
+    match &task.stage {
         RejoinTaskStage::Waiting => (
             EventKind::Fenced,
-            "the server could not be pointed at the primary; it will be fenced and compared again".to_owned(),
+            format!("{address} could not be pointed at the primary; it will be fenced and compared again"),
         ),
-        RejoinTaskStage::Fenced => (EventKind::Fenced, format!("{subject} is fenced (read-only)")),
+        RejoinTaskStage::Fenced => (EventKind::Fenced, format!("{address}, {role}, is fenced (read-only)")),
         RejoinTaskStage::Rejoining => (
             EventKind::Fenced,
-            "the server has no errant transactions and is rejoining the cluster".to_owned(),
+            format!("{address} was compared with the primary and is rejoining the cluster"),
         ),
-        RejoinTaskStage::Quarantined { errant, why } => {
-            let subject = if is_old_primary { "the old primary" } else { subject };
-            (EventKind::Quarantined, format!("{subject} is quarantined: it {}", quarantine_text(errant, why)))
+        RejoinTaskStage::Quarantined { errant, why } => (
+            EventKind::Quarantined,
+            format!("{address}, {role}, is quarantined: it {}", quarantine_text(errant, why)),
+        ),
+        RejoinTaskStage::Rejoined if task.cause == RejoinCause::Writable => {
+            (EventKind::Rejoined, format!("{address} is read-only again, and stays in service"))
         }
-        RejoinTaskStage::Rejoined => (
-            EventKind::Rejoined,
-            match cause {
-                _ if is_old_primary => "the old primary now replicates from the new primary".to_owned(),
-                RejoinCause::Writable => {
-                    "the server is read-only again and has no errant transactions".to_owned()
-                }
-                RejoinCause::Replaced | RejoinCause::LeftBehind => {
-                    format!("{subject} now replicates from the primary")
-                }
-            },
-        ),
+        RejoinTaskStage::Rejoined => {
+            (EventKind::Rejoined, format!("{address}, {role}, was pointed at the primary"))
+        }
     }
 }
 

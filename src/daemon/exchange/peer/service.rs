@@ -162,6 +162,15 @@ impl PeerService for PeerApi {
         Ok(Response::new(response))
     }
 
+    async fn reach(
+        &self,
+        _request: Request<v1::ReachRequest>,
+    ) -> Result<Response<v1::ReachResponse>, Status> {
+        let unread = self.answers.observer.views().reaches().unread_by(self.raft.node_id());
+        let unread_servers = unread.into_iter().map(|ServerId(server)| server).collect();
+        Ok(Response::new(v1::ReachResponse { unread_servers, can_lead: self.raft.can_lead() }))
+    }
+
     async fn confirm(&self, _request: Request<ConfirmRequest>) -> Result<Response<ConfirmResponse>, Status> {
         let read = self.raft.read_barrier().await;
         let read_index = read.map_err(|error| Status::unavailable(error.to_string()))?;

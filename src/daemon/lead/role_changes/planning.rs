@@ -29,6 +29,10 @@ use crate::{
 const LIST_BLOCKERS_TIMEOUT: Duration = Duration::from_millis(1_100);
 /// Timeout for reading one member for a plan. Two reads in a row stay below the two seconds within which a refusal must be reported.
 const READ_TIMEOUT: Duration = Duration::from_millis(700);
+/// The time after which a read is accompanied by a probe, which tells a slow server from a silent one.
+const PROBE_AFTER: Duration = Duration::from_millis(350);
+/// The further time for reading a member that answers that probe.
+const SLOW_READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a switchover waits for a lock on a replica to be released before it treats the replica as
 /// blocked. Most locks are brief: a dump is starting, or the replica is applying DDL to Quorate's write-test
 /// table just after the cluster was adopted.
@@ -51,7 +55,7 @@ impl RoleChanges {
         let old_primary = cluster.primary.clone().ok_or_else(|| no_primary(&cluster))?;
         let snapshot = self.observer.views().get(&request.cluster).unwrap_or_default();
         // These run concurrently because a switchover waits for all of them.
-        let (mut inputs, lock_checks, all_blockers) = futures::future::join3(
+        let ((mut inputs, mut warnings), lock_checks, all_blockers) = futures::future::join3(
             self.read_decision_inputs(&cluster, &snapshot.seen),
             self.check_replica_locks(&cluster, request.kind),
             self.blockers(&cluster, request),
@@ -89,7 +93,6 @@ impl RoleChanges {
         } else if let Ok(decision) = &decision {
             refused_by.extend(self.missing_grant_refusal(&decision.candidate, &snapshot.seen).await);
         }
-        let mut warnings = Vec::new();
         let (not_stopped_by_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
             all_blockers.into_iter().partition(|b| b.kind == PREPARED_XA || b.kind == UNSEEN_EVENTS);
         let refuses_xa =
@@ -130,20 +133,32 @@ impl RoleChanges {
     ///
     /// The primary is read first, because between two probes a busy primary gets hundreds of transactions
     /// ahead of what its replicas last reported. A replica that does not respond now is not a candidate,
-    /// whatever it reported before.
-    async fn read_decision_inputs(&self, cluster: &Cluster, snapshot: &ProbeSnapshot) -> DecisionInputs {
+    /// whatever it reported before, and gets one of the returned warnings.
+    async fn read_decision_inputs(
+        &self,
+        cluster: &Cluster,
+        snapshot: &ProbeSnapshot,
+    ) -> (DecisionInputs, Vec<String>) {
         let mut inputs = DecisionInputs { facts: BTreeMap::new(), ..snapshot.sets.clone() };
         // A watermark that is newer than a reading would look like lost transactions.
         for watermarks in watermarks::fetch_from_peers(&self.node, &cluster.id).await {
             inputs.merge_watermarks(watermarks);
         }
         let primary = match cluster.primary_member() {
-            Some(primary) => self.read_now(primary).await,
+            Some(primary) => self.read_now(cluster, primary).await.ok(),
             None => None,
         };
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
-        let read = replicas.map(async |member| Some((member.server.clone(), self.read_now(member).await?)));
-        for (server, mut facts) in futures::future::join_all(read).await.into_iter().flatten() {
+        let reads = replicas.map(async |member| (member, self.read_now(cluster, member).await));
+        let mut warnings = Vec::new();
+        for (member, read) in futures::future::join_all(reads).await {
+            let (server, mut facts) = match read {
+                Ok(facts) => (member.server.clone(), facts),
+                Err(why) => {
+                    warnings.push(format!("{} could not be read: {why}", member.address));
+                    continue;
+                }
+            };
             if let Some(primary) = &primary {
                 truncate_to_primary_reading(
                     primary,
@@ -154,7 +169,7 @@ impl RoleChanges {
             inputs.facts.insert(server, facts);
         }
         inputs.old_primary = primary.map(|facts| facts.executed).or(inputs.old_primary);
-        inputs
+        (inputs, warnings)
     }
 
     /// Checks for each replica whether a lock would block making it writable. A replica that does not respond
@@ -197,9 +212,28 @@ impl RoleChanges {
         Some(Refusal::Invalid(format!("{} could not be promoted: {why}", candidate.address)))
     }
 
-    async fn read_now(&self, member: &Member) -> Option<ServerFacts> {
-        let read = self.node.within(READ_TIMEOUT, self.node.ports.servers.read(&member.address));
-        read.await?.ok().filter(|facts| member.identity.matches(&facts.identity))
+    /// Returns a member's facts, or why they could not be read.
+    async fn read_now(&self, cluster: &Cluster, member: &Member) -> Result<ServerFacts, String> {
+        let (mut read, began_ms) = (self.node.ports.servers.read(&member.address), self.node.now_ms());
+        let mut result = self.node.within(PROBE_AFTER, &mut read).await;
+        if result.is_none() {
+            self.observer.reprobe(cluster.id.clone()).await;
+            result = self.node.within(READ_TIMEOUT - PROBE_AFTER, &mut read).await;
+        }
+        let answers_probes = || {
+            let asked_ms =
+                self.observer.views().with_observations(&cluster.id, |all| all.get(&member.server)?.asked_ms);
+            asked_ms.flatten() > Some(began_ms)
+        };
+        if result.is_none() && answers_probes() {
+            result = self.node.within(SLOW_READ_TIMEOUT, &mut read).await;
+        }
+        match result {
+            Some(Ok(facts)) if member.identity.matches(&facts.identity) => Ok(facts),
+            Some(Ok(_)) => Err("another server responds at its address".into()),
+            Some(Err(error)) => Err(error.to_string()),
+            None => Err(format!("no response within {} ms", self.node.now_ms().saturating_sub(began_ms))),
+        }
     }
 
     fn preview_request(

@@ -21,13 +21,16 @@ use crate::{
             problem::{self, Problem},
             repairable::RepairableProblems,
         },
-        plan::{choose::DecisionInputs, write_probe},
+        plan::{choose::DecisionInputs, readiness, write_probe},
         replicated::State,
         structure::Cluster,
     },
     daemon::{
         base::context::NodeContext,
-        observe::observer::problem_cache::{Fingerprint, ProblemCache},
+        observe::observer::{
+            problem_cache::{Fingerprint, ProblemCache},
+            reach::Reaches,
+        },
     },
     model::{
         facts::ServerFacts,
@@ -172,6 +175,7 @@ struct Published {
     /// The receiver of [`ObserverHandle::subscribe_to_changes`].
     subscriber: Mutex<Option<mpsc::UnboundedSender<ClusterId>>>,
     problem_cache: ProblemCache,
+    reaches: Reaches,
 }
 
 impl Snapshots {
@@ -222,6 +226,16 @@ impl Snapshots {
     /// Returns the cache of the problems that readers have derived from the snapshots.
     pub fn problem_cache(&self) -> &ProblemCache {
         &self.0.problem_cache
+    }
+
+    /// Returns what each node can reach.
+    pub(crate) fn reaches(&self) -> &Reaches {
+        &self.0.reaches
+    }
+
+    /// Returns the members of a cluster that this node has tried to read and cannot.
+    pub(crate) fn unread_servers(&self, cluster: &ClusterId) -> Vec<ServerId> {
+        self.read(cluster, |watch, now_ms| readiness::unread_servers(&watch.view(now_ms))).unwrap_or_default()
     }
 
     fn read<T>(&self, cluster: &ClusterId, reader: impl FnOnce(&ClusterWatch, u64) -> T) -> Option<T> {

@@ -40,6 +40,8 @@ struct Attempt {
     facts: Option<Box<ServerFacts>>,
     commits: Option<CommitQueue>,
 }
+/// The least time between two requests for a primary's scheduled events.
+const EVENTS_RETRY_MS: u64 = 2_000;
 
 impl Observer {
     pub(super) fn on_probe_result(&mut self, mut event: ProbeEvent) {
@@ -195,7 +197,11 @@ impl Observer {
         if let Some(facts) = facts.filter(|_| has_answered(observation)) {
             let asked_before_ms = watched.watch.asked_ms;
             (watched.watch.asked_ms, observation.asked_ms) = (Some(began_ms), Some(began_ms));
-            if is_primary && events::needs_inventory(&facts) {
+            // After the server's clock was set back, even a new inventory looks old.
+            let is_too_soon =
+                watched.watch.events_requested_ms.is_some_and(|last_ms| at_ms < last_ms + EVENTS_RETRY_MS);
+            if is_primary && !is_too_soon && events::needs_inventory(&facts) {
+                watched.watch.events_requested_ms = Some(at_ms);
                 watched.probe.inventory_without_inspection();
             }
             let was_primary_in =

@@ -94,6 +94,8 @@ pub struct Watch {
     pub(super) primary_in: Option<u64>,
     /// When a probe first ended after the server had been replaced as the primary.
     pub(super) replaced_ms: Option<u64>,
+    /// When the server's scheduled events were last requested ahead of the regular inventory.
+    pub(super) events_requested_ms: Option<u64>,
     /// When the server's last stall (a long gap between two responses) was observed.
     stall_seen_ms: Option<u64>,
     /// When the probe interval last changed.

@@ -190,6 +190,24 @@ impl NodeBackend {
         }
     }
 
+    /// Returns the finding for a server that answers probes, but could not be inspected over a new session.
+    async fn failed_inspection(&self, member: &Member, why: String) -> CheckFinding {
+        let read = self.tools.within(INVENTORY_TIMEOUT, self.tools.ports.servers.read(&member.address)).await;
+        let (check, text, fix) = match read {
+            Some(Err(ReadError::Session(SessionError::AccessDenied { .. } | SessionError::Tls(_)))) => (
+                CREDENTIALS_CHECK,
+                format!("Quorate's open sessions work, but a new one fails: {why}"),
+                "if the account or the certificates have changed, update the node's files",
+            ),
+            _ => (
+                Check::Ports.name(),
+                format!("the server answers probes, but its checks did not complete: {why}"),
+                "look for an overloaded server, node or network, and run the check again",
+            ),
+        };
+        CheckFinding { server: member.address.to_string(), ..self.finding(check, text, fix.to_owned()) }
+    }
+
     /// Runs the checks from this node.
     async fn check_locally(&self, cluster: &Cluster, selected: &[&Member]) -> Vec<CheckFinding> {
         let me = self.raft.node_id();
@@ -216,13 +234,7 @@ impl NodeBackend {
                 }
                 // Open sessions outlive a change of the password.
                 Err(why) if matches!(observation.last_attempt, Some((_, ProbeResult::Answered))) => {
-                    let text = format!("Quorate's open sessions work, but a new one fails: {why}");
-                    let fix =
-                        "if the account or the certificates have changed, update the node's files".to_owned();
-                    failed_logins.push(CheckFinding {
-                        server: member.address.to_string(),
-                        ..self.finding(CREDENTIALS_CHECK, text, fix)
-                    });
+                    failed_logins.push(self.failed_inspection(member, why).await);
                 }
                 _ => {}
             }
@@ -329,12 +341,12 @@ impl NodeBackend {
 
     /// Returns a finding if this node's disk is slow. Every commit waits for the disks of a quorum.
     fn check_disk(&self) -> Option<CheckFinding> {
-        let stats = self.raft.sync_stats().filter(|stats| stats.last_us > SYNC_MAX_US)?;
-        let me = self.raft.node_id();
+        let typical_us = self.raft.typical_sync_us().filter(|us| *us > SYNC_MAX_US)?;
+        let (me, slowest_us) = (self.raft.node_id(), self.raft.sync_stats()?.max_us);
         let what = format!(
-            "node {me}: the last disk sync took {} ms (slowest: {} ms)",
-            stats.last_us / 1_000,
-            stats.max_us / 1_000
+            "node {me}: a disk sync typically takes {} ms (slowest: {} ms)",
+            typical_us / 1_000,
+            slowest_us / 1_000
         );
         Some(self.finding(Check::Disks.name(), what, "put the node's data_dir on a dedicated SSD".into()))
     }

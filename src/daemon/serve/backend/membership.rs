@@ -17,6 +17,8 @@ use crate::{
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `nodes init` waits for the first leader to raise the feature level.
 const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long any other request waits for that.
+const NEW_GROUP_WAIT: Duration = Duration::from_secs(3);
 
 impl NodeBackend {
     /// Waits until a new group has agreed on its feature level. Until then it refuses most commands as too
@@ -33,6 +35,14 @@ impl NodeBackend {
                 "the new group has not agreed on a feature level yet; check that all of its nodes \
                  are running"
             );
+        }
+    }
+
+    /// Holds a request back for a moment while a group that is seconds old agrees on its feature level. An empty group
+    /// of the first release looks the same, so the wait is short.
+    pub(super) async fn await_level_of_new_group(&self) {
+        if self.raft.read(|state| state.feature_level == FIRST_FEATURE_LEVEL && state.clusters.is_empty()) {
+            let _ = timeout(NEW_GROUP_WAIT, self.await_feature_level()).await;
         }
     }
 

@@ -6,10 +6,7 @@ use futures::future::{BoxFuture, FutureExt as _};
 use tokio::time::MissedTickBehavior;
 
 use super::{NodeBackend, readiness::readiness_problem};
-use crate::daemon::observe::observer::{
-    problem_cache::{Evaluation, Fingerprint, ProblemCache},
-    readiness::probes_from,
-};
+use crate::daemon::observe::observer::problem_cache::{Evaluation, Fingerprint, ProblemCache};
 use crate::{
     api::backend::ProblemView,
     core::{
@@ -46,8 +43,7 @@ impl NodeBackend {
     /// Returns the problems that this node sees, evaluated now from the observer's latest probe results.
     pub(super) fn local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
         let published = self.views.get(id).unwrap_or_default();
-        let (me, probes) =
-            (self.raft.node_id(), probes_from(&self.tools, &self.views, id, published.seen.clone()));
+        let (me, probes) = (self.raft.node_id(), self.probes_from(id, published.seen.clone()));
         self.raft.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
             let (policy, snapshot) = (state.policy_of(id), &published.seen);

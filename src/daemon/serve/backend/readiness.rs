@@ -8,7 +8,7 @@ use crate::{
         plan::readiness::{self, Answer, Nature, Probes, Readiness},
         structure::Cluster,
     },
-    daemon::observe::observer::readiness::current_probes,
+    daemon::observe::observer::{ProbeSnapshot, readiness::probes_from},
     model::server::ClusterId,
 };
 
@@ -30,7 +30,14 @@ impl NodeBackend {
     }
 
     pub(super) fn local_probes(&self, id: &ClusterId) -> Probes {
-        current_probes(&self.tools, &self.views, id)
+        self.probes_from(id, self.views.probes(id).unwrap_or_default())
+    }
+
+    /// Returns the inputs of readiness for a snapshot of the observer.
+    pub(super) fn probes_from(&self, id: &ClusterId, snapshot: ProbeSnapshot) -> Probes {
+        let mut probes = probes_from(&self.tools, &self.views, id, snapshot);
+        probes.voters = self.voters_for(id);
+        probes
     }
 }
 

@@ -23,6 +23,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "FROM information_schema.EVENTS",
     "FROM information_schema.TABLES",
     "FROM information_schema.INNODB_TRX",
+    "FROM performance_schema.replication_applier_status_by_worker",
     "FROM performance_schema.session_connect_attrs",
     "INTO @quorate_",
     "Variable_name IN ('innodb_page_size'",

@@ -1,5 +1,7 @@
 //! Reads the servers for the plan of a reseed, and for each turn of its state machine.
 
+use std::collections::BTreeMap;
+
 use futures::future::join_all;
 
 use crate::{
@@ -25,9 +27,39 @@ pub async fn read(
     servers: &dyn Servers,
     copier: &Copier,
     cluster: &Cluster,
-    (recipient, donor): (&Address, Option<&Address>),
+    addresses: (&Address, Option<&Address>),
     scope: ReadScope,
 ) -> Readings {
+    let (readings, uninspected) = read_with_errors(servers, copier, cluster, addresses, scope).await;
+    uninspected.iter().for_each(|(_, why)| tracing::info!(cluster = cluster.name(), "{why}"));
+    readings
+}
+
+/// Reads the servers for an operator's request. Fails with the cause if the recipient or every other server responds
+/// but cannot be inspected.
+pub(crate) async fn read_for_request(
+    servers: &dyn Servers,
+    copier: &Copier,
+    cluster: &Cluster,
+    recipient: &Address,
+) -> Result<Readings, String> {
+    let (readings, mut uninspected) =
+        read_with_errors(servers, copier, cluster, (recipient, None), ReadScope::Cluster).await;
+    if readings.access.keys().any(|address| address != recipient) {
+        uninspected.retain(|(address, _)| address == recipient);
+    }
+    let causes: Vec<String> = uninspected.into_iter().map(|(_, why)| why).collect();
+    if causes.is_empty() || cluster.flavor != Flavor::MySql { Ok(readings) } else { Err(causes.join("; ")) }
+}
+
+/// Also returns the servers that responded but could not be inspected, each with a sentence that says why.
+async fn read_with_errors(
+    servers: &dyn Servers,
+    copier: &Copier,
+    cluster: &Cluster,
+    (recipient, donor): (&Address, Option<&Address>),
+    scope: ReadScope,
+) -> (Readings, Vec<(Address, String)>) {
     let credentials = cluster.credentials.as_deref();
     let is_mysql = cluster.flavor == Flavor::MySql;
     let is_primary = |member: &Member| cluster.primary.as_ref() == Some(&member.server);
@@ -50,17 +82,14 @@ pub async fn read(
     }
     for address in inspected {
         inspections.push(async move {
-            Some((
-                address.clone(),
-                keyring::on_behalf_of(credentials, copier.executor.copy_access(address)).await.ok()?,
-            ))
+            (address.clone(), keyring::on_behalf_of(credentials, copier.executor.copy_access(address)).await)
         });
     }
     let (members, access) = tokio::join!(join_all(member_reads), join_all(inspections));
     let mut readings = Readings {
         recipient: Err("it was not read".into()),
         members: members.into_iter().flatten().collect(),
-        access: access.into_iter().flatten().collect(),
+        access: BTreeMap::new(),
         clone: None,
         has_command: !copier.settings.command.is_empty(),
     };
@@ -77,7 +106,24 @@ pub async fn read(
             readings.members.extend(read_member(servers, primary).await);
         }
     }
-    readings
+    let mut uninspected = Vec::new();
+    for (address, access) in access {
+        let has_responded = match address == *recipient {
+            true => readings.recipient.is_ok(),
+            false => cluster
+                .member_at(&address)
+                .is_some_and(|member| readings.members.contains_key(&member.server)),
+        };
+        match access {
+            Ok(access) => drop(readings.access.insert(address, access)),
+            Err(why) if has_responded => {
+                let why = format!("the plugins, grants and tables of {address} could not be read: {why}");
+                uninspected.push((address, why));
+            }
+            Err(_) => {}
+        }
+    }
+    (readings, uninspected)
 }
 
 async fn read_member(servers: &dyn Servers, member: &Member) -> Option<(ServerId, ServerFacts)> {

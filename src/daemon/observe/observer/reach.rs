@@ -1,0 +1,108 @@
+//! What each node can reach, as this node last heard. Only readiness reads it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use crate::{
+    core::{plan::readiness::Voter, structure::Cluster},
+    model::server::ServerId,
+};
+
+/// The age from which a node's entry says nothing, because this node has not got round to asking.
+const AGE_MAX_MS: u64 = 10_000;
+
+/// What keeps a node from taking part in a failover.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Reach {
+    /// The servers of all clusters that the node has tried to read and cannot.
+    pub unread: BTreeSet<ServerId>,
+    pub can_lead: bool,
+}
+
+/// The result of asking a node.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Reply {
+    Reach(Reach),
+    /// The node runs a release that cannot say.
+    Unsupported,
+    None,
+}
+
+struct Entry {
+    reply: Reply,
+    /// Whether a later request has failed. One lost response does not make a node silent.
+    has_missed: bool,
+    asked_ms: u64,
+}
+
+/// The latest reply of each node, including this one.
+#[derive(Default)]
+pub(crate) struct Reaches(Mutex<BTreeMap<u64, Entry>>);
+
+impl Reaches {
+    pub(crate) fn record(&self, node: u64, reply: Reply, now_ms: u64) {
+        let mut entries = self.lock();
+        match entries.get_mut(&node) {
+            Some(entry) if reply == Reply::None && !entry.has_missed => {
+                (entry.has_missed, entry.asked_ms) = (true, now_ms);
+            }
+            _ => drop(
+                entries.insert(node, Entry { has_missed: reply == Reply::None, reply, asked_ms: now_ms }),
+            ),
+        }
+    }
+
+    /// Returns the servers that a node could not read when it last replied.
+    pub(crate) fn unread_by(&self, node: u64) -> Vec<ServerId> {
+        match self.lock().get(&node).map(|entry| &entry.reply) {
+            Some(Reply::Reach(reach)) => reach.unread.iter().cloned().collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns what a node can do for a cluster, or `None` if its release cannot say.
+    pub(crate) fn voter(&self, node: u64, cluster: &Cluster, now_ms: u64) -> Option<Voter> {
+        let entries = self.lock();
+        let entry = entries.get(&node).filter(|entry| now_ms.saturating_sub(entry.asked_ms) < AGE_MAX_MS);
+        Some(match entry.map(|entry| &entry.reply) {
+            None => Voter::Unknown,
+            Some(Reply::None) => Voter::Silent,
+            Some(Reply::Unsupported) => return None,
+            Some(Reply::Reach(Reach { unread, can_lead })) => Voter::Responding {
+                unread: cluster.members.keys().filter(|server| unread.contains(server)).cloned().collect(),
+                can_lead: *can_lead,
+            },
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Entry>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::samples::{self, id},
+        model::server::Flavor,
+    };
+
+    #[test]
+    fn a_node_is_silent_after_two_failed_requests_and_unknown_without_recent_ones() {
+        let (reaches, cluster) = (Reaches::default(), samples::cluster(Flavor::MySql, 2));
+        let voter = |now_ms| reaches.voter(2, &cluster, now_ms);
+        let responding = Some(Voter::Responding { unread: [id(2)].into(), can_lead: true });
+        assert_eq!(voter(0), Some(Voter::Unknown));
+        reaches.record(2, Reply::Reach(Reach { unread: [id(2), id(9)].into(), can_lead: true }), 0);
+        assert_eq!((voter(0), voter(AGE_MAX_MS)), (responding.clone(), Some(Voter::Unknown)));
+        reaches.record(2, Reply::None, 1_000);
+        assert_eq!(voter(1_000), responding);
+        reaches.record(2, Reply::None, 2_000);
+        assert_eq!(voter(2_000), Some(Voter::Silent));
+        reaches.record(2, Reply::Unsupported, 3_000);
+        assert_eq!(voter(3_000), None);
+    }
+}
