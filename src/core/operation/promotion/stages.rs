@@ -242,12 +242,13 @@ impl PromotionMachine {
     }
 
     /// Returns whether a replica that is still being stopped may have transactions that `decision` would
-    /// lose.
+    /// lose. Watermarks do not show what a replica by position has received.
     fn may_lose_unread_transactions(&self, decision: &Decision) -> bool {
         let mut stopping = self.running.values().filter(|r| r.purpose == StepPurpose::Revoke);
         stopping.any(|r| {
             let watermark = self.inputs.marks.get(&r.step.target.server);
             !decision.lost.is_empty()
+                || decision.special.by_position.is_some()
                 || watermark.is_some_and(|watermark| !decision.must_hold.contains(&watermark.held))
         })
     }
