@@ -32,8 +32,8 @@ use quorate_model::{
 const CANNOT_CONNECT: u32 = 2003;
 /// The highest lag at which a replica counts as having applied what it has received.
 const APPLIED_LAG_S: u64 = 1;
-/// The lag from which a replica may need longer for its relay log than a failover waits for an acker.
-const SLOW_LAG_S: u64 = 10;
+/// How long a replica must have applied nothing, with that much lag, to count as blocked.
+const BLOCKED_S: u64 = 10;
 
 /// The predicted probe results.
 pub(super) struct Aftermath<'a> {
@@ -111,20 +111,25 @@ impl<'a> Aftermath<'a> {
         self.finding_from(&observations)
     }
 
-    /// Returns the replicas that may not follow a new primary in time to acknowledge its commits. Only a MySQL replica
-    /// with GTIDs can change its source before it has applied its relay log.
+    /// Returns the blocked replicas, which would not follow a new primary in time to acknowledge its commits. Only a MySQL
+    /// replica with GTIDs can change its source before it has applied its relay log.
     pub(super) fn slow_to_repoint(&self) -> BTreeSet<ServerId> {
-        let is_slow = |facts: &ServerFacts, channel: &Channel| {
-            let waits_for_applier = facts.identity.flavor == Flavor::MariaDb || !channel.by_gtid;
-            waits_for_applier
-                && channel.lag_s.is_some_and(|lag_s| lag_s.saturating_sub(channel.delay_s) >= SLOW_LAG_S)
+        let is_blocked = |seen: &Observation| {
+            let since_ms =
+                seen.last_advance.as_ref().map(|advance| advance.at_ms).or(seen.watched_since_ms)?;
+            let facts = seen.facts.as_deref()?;
+            let lags = |channel: &Channel| {
+                (facts.identity.flavor == Flavor::MariaDb || !channel.by_gtid)
+                    && channel.delay_s == 0
+                    && channel.lag_s >= Some(BLOCKED_S)
+            };
+            Some(
+                seen.answered_ms?.saturating_sub(since_ms) >= BLOCKED_S * 1_000
+                    && facts.channels.iter().any(lags),
+            )
         };
-        let slow = self.observations.iter().filter(|(_, seen)| {
-            seen.facts
-                .as_deref()
-                .is_some_and(|facts| facts.channels.iter().any(|channel| is_slow(facts, channel)))
-        });
-        slow.map(|(server, _)| server.clone()).collect()
+        let blocked = self.probes.observations.iter().filter(|(_, seen)| is_blocked(seen) == Some(true));
+        blocked.map(|(server, _)| server.clone()).collect()
     }
 
     fn finding_from(&self, observations: &BTreeMap<ServerId, Observation>) -> Finding {

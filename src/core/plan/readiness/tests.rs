@@ -198,6 +198,10 @@ fn a_blocked_replica_is_not_counted_on_as_the_only_acker() {
         assert!(fixture.readiness().primary_loss.is_ready());
         fixture.facts(3).executed = written(flavor, 5);
         fixture.facts(3).channels[0].lag_s = Some(40);
+        fixture.probes.now_ms += 20_000;
+        for seen in fixture.probes.observations.values_mut() {
+            (seen.watched_since_ms, seen.answered_ms) = (Some(0), Some(fixture.probes.now_ms));
+        }
         assert_eq!(reasons(&fixture.readiness().primary_loss), expected, "{flavor:?}");
     }
 }
