@@ -73,6 +73,7 @@ struct Inner {
     leadership: watch::Receiver<Leadership>,
     stopped: Arc<watch::Sender<Option<String>>>,
     background_tasks: Mutex<Option<JoinSet<()>>>,
+    eligibility: Arc<background::LeaderEligibility>,
     closed: tokio::sync::Mutex<Option<oneshot::Receiver<()>>>,
     /// The last log index at which the state was hashed, and that hash. Locked while a hash is computed.
     state_hash: tokio::sync::Mutex<Option<(u64, String)>>,
@@ -166,7 +167,7 @@ impl Raft {
 
         let stopped = Arc::new(watch::channel(None).0);
         let leader_finding = Arc::new(LeaderFinding::new(options.profile.heartbeat_interval()));
-        let (leadership, mut tasks) = {
+        let (leadership, mut tasks, eligibility) = {
             let disk = (disk.clone(), Arc::downgrade(&store));
             background::start(&raft, peers.clone(), leader_finding.clone(), &options, disk, stopped.clone())
         };
@@ -195,6 +196,7 @@ impl Raft {
             leadership,
             stopped,
             background_tasks: tasks,
+            eligibility,
             closed,
             state_hash: Default::default(),
             started_at: Instant::now(),
@@ -311,9 +313,19 @@ impl Raft {
         store.as_ref().map(|store| store.flusher().typical_us())
     }
 
-    /// Returns whether this node's disk has the space and the speed for a leader.
+    /// Returns whether this node's disk has the space and the speed that a leader should have.
+    pub(crate) fn is_fit_to_lead(&self) -> bool {
+        self.inner.eligibility.is_fit()
+    }
+
+    /// Returns whether this node's disk lets it lead, if only because no other node is fit.
     pub(crate) fn can_lead(&self) -> bool {
-        self.inner.shared.leader_finding.is_electable()
+        self.inner.eligibility.can_lead()
+    }
+
+    /// Records which other voters are fit to lead, and whether the group has long been without a leader.
+    pub(crate) fn set_alternatives(&self, fit_voters: Vec<u64>, is_leaderless: bool) {
+        self.inner.eligibility.set_alternatives(fit_voters, is_leaderless);
     }
 
     /// Stops Raft and waits until the data directory is closed and unlocked. Clones of this handle can still

@@ -55,10 +55,6 @@ impl LeaderFinding {
         }
     }
 
-    pub fn is_electable(&self) -> bool {
-        self.electable.load(Ordering::Relaxed)
-    }
-
     /// Records whether this node's disk allows it to lead.
     pub fn set_electable(&self, electable: bool) {
         self.electable.store(electable, Ordering::Relaxed);
@@ -93,7 +89,7 @@ impl LeaderFinding {
 
     fn standing(&self, last_log: Option<LogId>) -> Standing {
         let last_log = last_log.map_or((0, 0), |id| (id.committed_leader_id().term, id.index()));
-        Standing { last_log, electable: self.is_electable() }
+        Standing { last_log, electable: self.electable.load(Ordering::Relaxed) }
     }
 
     /// Records a failure that does not show whether the leader's process is alive.

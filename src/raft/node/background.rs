@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -27,6 +27,8 @@ const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of consecutive checks without a completed write after which the disk counts as stalled. By then,
 /// proposals on this leader have timed out.
 const STALL_CHECKS: u32 = 8;
+/// If no other node is fit to lead, this fraction of the usual minimum of free space is enough.
+const RESERVE_DIVISOR: u64 = 8;
 
 pub(super) type Openraft = openraft::Raft<Types, StateMachine>;
 
@@ -38,7 +40,7 @@ pub fn start(
     options: &Options,
     (disk, store): (Arc<dyn Disk>, Weak<Store>),
     stopped: Arc<watch::Sender<Option<String>>>,
-) -> (watch::Receiver<Leadership>, JoinSet<()>) {
+) -> (watch::Receiver<Leadership>, JoinSet<()>, Arc<LeaderEligibility>) {
     let (tx, rx) = watch::channel(Leadership::default());
     let mut tasks = JoinSet::new();
     let grace = options.profile.election_timeout_max() * 2;
@@ -58,6 +60,9 @@ pub fn start(
         finding,
         raft: raft.clone(),
         has_free_space: true.into(),
+        has_reserve: true.into(),
+        is_last_resort: false.into(),
+        fit_voters: Mutex::default(),
         disk_responsive: true.into(),
     });
     tasks.spawn(runtime::task(watch_free_space(
@@ -66,8 +71,13 @@ pub fn start(
         options.free_bytes_min / 2,
         grace,
     )));
-    tasks.spawn(runtime::task(watch_stalls(eligibility, store, options.profile.response_timeout(), grace)));
-    (rx, tasks)
+    tasks.spawn(runtime::task(watch_stalls(
+        eligibility.clone(),
+        store,
+        options.profile.response_timeout(),
+        grace,
+    )));
+    (rx, tasks, eligibility)
 }
 
 /// Copies leadership changes into a separate watch, so that no openraft type leaves this module, and passes
@@ -157,17 +167,46 @@ async fn finish_changes(raft: Openraft, grace: Duration) {
 }
 
 /// The disk conditions that this node must meet to be the leader.
-struct LeaderEligibility {
+pub struct LeaderEligibility {
     finding: Arc<LeaderFinding>,
     raft: Openraft,
     has_free_space: AtomicBool,
+    /// Whether there is enough space to lead if no other node has more.
+    has_reserve: AtomicBool,
+    is_last_resort: AtomicBool,
+    /// The other voters that were last known to be fit.
+    fit_voters: Mutex<Vec<u64>>,
     disk_responsive: AtomicBool,
 }
 
 impl LeaderEligibility {
+    /// Returns whether the disk has the space and the speed that a leader should have.
+    pub fn is_fit(&self) -> bool {
+        self.disk_responsive.load(Ordering::Relaxed) && self.has_free_space.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this node would lead if no other were fit.
+    pub fn can_lead(&self) -> bool {
+        self.is_fit()
+            || self.disk_responsive.load(Ordering::Relaxed) && self.has_reserve.load(Ordering::Relaxed)
+    }
+
+    /// Records which other voters are fit to lead, and whether the group has long been without a leader. A safeguard for one
+    /// node must not stop the whole group.
+    pub fn set_alternatives(&self, fit_voters: Vec<u64>, is_leaderless: bool) {
+        let is_last_resort = fit_voters.is_empty() || is_leaderless;
+        *self.fit_voters.lock().unwrap_or_else(PoisonError::into_inner) = fit_voters;
+        if self.is_last_resort.swap(is_last_resort, Ordering::Relaxed) != is_last_resort {
+            self.apply();
+        }
+    }
+
+    fn is_electable(&self) -> bool {
+        self.is_fit() || self.can_lead() && self.is_last_resort.load(Ordering::Relaxed)
+    }
+
     fn apply(&self) {
-        let responsive = self.disk_responsive.load(Ordering::Relaxed);
-        let electable = responsive && self.has_free_space.load(Ordering::Relaxed);
+        let (responsive, electable) = (self.disk_responsive.load(Ordering::Relaxed), self.is_electable());
         self.raft.runtime_config().elect(electable);
         self.finding.set_electable(electable);
         // If leadership cannot be transferred, stopping the heartbeats makes the other nodes hold an
@@ -197,10 +236,11 @@ async fn watch_free_space(
                 );
                 electable = now;
                 eligibility.has_free_space.store(now, Ordering::Relaxed);
-                eligibility.apply();
             }
-            if !electable && eligibility.raft.is_leader() {
-                hand_over(&eligibility.raft, grace).await;
+            eligibility.has_reserve.store(free >= low / RESERVE_DIVISOR, Ordering::Relaxed);
+            eligibility.apply();
+            if !electable && !eligibility.is_electable() && eligibility.raft.is_leader() {
+                hand_over(&eligibility, grace).await;
             }
         }
         tokio::time::sleep(FREE_SPACE_INTERVAL).await;
@@ -235,7 +275,7 @@ async fn watch_stalls(
             }
         }
         if !responsive && eligibility.raft.is_leader() {
-            hand_over(&eligibility.raft, grace).await;
+            hand_over(&eligibility, grace).await;
         }
         eligibility.disk_responsive.store(responsive, Ordering::Relaxed);
         eligibility.apply();
@@ -248,15 +288,19 @@ fn may_lead(electable: bool, free: u64, low: u64) -> bool {
     if electable { free >= low } else { free >= low.saturating_mul(2) }
 }
 
-/// Transfers leadership to the voter with the most complete log.
-async fn hand_over(raft: &Openraft, grace: Duration) {
+/// Transfers leadership to the voter with the most complete log, among the fit ones if there are any.
+async fn hand_over(eligibility: &LeaderEligibility, grace: Duration) {
+    let raft = &eligibility.raft;
+    let fit = eligibility.fit_voters.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let me = *raft.node_id();
     let best = {
         let metrics = raft.metrics();
         let current = metrics.borrow_watched();
         let voters: Vec<u64> = current.membership_config.voter_ids().collect();
         let peers = current.replication.iter().flatten().filter(|(id, _)| **id != me && voters.contains(id));
-        peers.max_by_key(|(_, matched)| matched.map(|log| log.index())).map(|(id, _)| *id)
+        peers
+            .max_by_key(|(id, matched)| (fit.contains(id), matched.map(|log| log.index())))
+            .map(|(id, _)| *id)
     };
     let Some(best) = best else { return };
     match handover::hand_over(raft, best, grace).await {

@@ -168,7 +168,11 @@ impl PeerService for PeerApi {
     ) -> Result<Response<v1::ReachResponse>, Status> {
         let unread = self.answers.observer.views().reaches().unread_by(self.raft.node_id());
         let unread_servers = unread.into_iter().map(|ServerId(server)| server).collect();
-        Ok(Response::new(v1::ReachResponse { unread_servers, can_lead: self.raft.can_lead() }))
+        Ok(Response::new(v1::ReachResponse {
+            unread_servers,
+            can_lead: self.raft.can_lead(),
+            is_fit_to_lead: self.raft.is_fit_to_lead(),
+        }))
     }
 
     async fn confirm(&self, _request: Request<ConfirmRequest>) -> Result<Response<ConfirmResponse>, Status> {

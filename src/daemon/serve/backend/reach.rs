@@ -21,6 +21,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while a voter is new to this node or does not respond, so that its return shows soon.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// After this long without a leader, the fit nodes evidently cannot be elected, for example because their logs are behind.
+const LEADERLESS_MS: u64 = 5_000;
 
 impl NodeBackend {
     /// Keeps this node's own entry current. Never returns.
@@ -40,30 +42,41 @@ impl NodeBackend {
 
     /// Keeps the other voters' entries current. Never returns.
     pub(crate) async fn track_reach_of_voters(self: Arc<Self>) {
+        let mut led_ms = self.tools.now_ms();
         loop {
             let others =
                 self.raft.membership().voters.into_iter().filter(|node| *node != self.raft.node_id());
             let ask = async |node: u64| {
-                let reply = time::timeout(TIMEOUT, self.ask_for_reach(node)).await.unwrap_or(Reply::None);
+                let (reply, is_fit) =
+                    time::timeout(TIMEOUT, self.ask_for_reach(node)).await.unwrap_or((Reply::None, false));
                 let has_replied = reply != Reply::None;
                 self.views.reaches().record(node, reply, self.tools.now_ms());
-                has_replied
+                ((node, has_replied), is_fit.then_some(node))
             };
-            let replied = join_all(others.map(ask)).await;
-            let is_complete = !replied.is_empty() && !replied.contains(&false);
+            let (replied, fit): (BTreeMap<u64, bool>, Vec<Option<u64>>) =
+                join_all(others.map(ask)).await.into_iter().unzip();
+            let now_ms = self.tools.now_ms();
+            // A node that does not stand for election goes on naming a dead leader.
+            if self.leads.borrow().is_some_and(|leader| replied.get(&leader) != Some(&false)) {
+                led_ms = now_ms;
+            }
+            self.raft.set_alternatives(fit.into_iter().flatten().collect(), now_ms - led_ms >= LEADERLESS_MS);
+            let is_complete = !replied.is_empty() && replied.values().all(|has_replied| *has_replied);
             time::sleep(if is_complete { INTERVAL } else { RETRY_INTERVAL }).await;
         }
     }
 
-    async fn ask_for_reach(&self, node: u64) -> Reply {
-        let Ok(channel) = self.raft.peer_channel(node) else { return Reply::None };
+    /// Returns a node's reply, and whether it is fit to lead.
+    async fn ask_for_reach(&self, node: u64) -> (Reply, bool) {
+        let Ok(channel) = self.raft.peer_channel(node) else { return (Reply::None, false) };
         let mut peer = PeerClient::new(channel).max_decoding_message_size(crate::api::RESPONSE_BYTES_MAX);
         match peer.reach(ReachRequest {}).await.map(tonic::Response::into_inner) {
-            Ok(ReachResponse { unread_servers, can_lead }) => {
-                Reply::Reach(Reach { unread: unread_servers.into_iter().map(ServerId).collect(), can_lead })
+            Ok(ReachResponse { unread_servers, can_lead, is_fit_to_lead }) => {
+                let unread = unread_servers.into_iter().map(ServerId).collect();
+                (Reply::Reach(Reach { unread, can_lead }), is_fit_to_lead)
             }
-            Err(status) if status.code() == tonic::Code::Unimplemented => Reply::Unsupported,
-            Err(_) => Reply::None,
+            Err(status) if status.code() == tonic::Code::Unimplemented => (Reply::Unsupported, true),
+            Err(_) => (Reply::None, false),
         }
     }
 
