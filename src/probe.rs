@@ -18,7 +18,10 @@ mod schedule;
 mod server_run;
 mod urgent;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -49,12 +52,18 @@ enum Command {
 #[derive(Debug)]
 pub struct ProbeHandle {
     commands: mpsc::Sender<Command>,
+    unacknowledged_commits: Arc<Mutex<Option<u64>>>,
 }
 
 /// The capacity of a prober's command queue. The prober takes one command per iteration of its loop.
 const COMMANDS_MAX: usize = 64;
 
 impl ProbeHandle {
+    /// Returns MariaDB's count of the commits that have ended without an acknowledgement, as of the last response.
+    pub(crate) fn unacknowledged_commits(&self) -> Option<u64> {
+        *self.unacknowledged_commits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Probes at once, over both a new connection and the persistent one. Resolves with the first response or
     /// refusal, or after `timeout` with what was seen until then ([`Outcome::Silent`] if nothing). Every
     /// event also goes to the prober's event channel.
@@ -131,10 +140,10 @@ pub(crate) fn spawn_sharing(
     events: mpsc::Sender<ProbeEvent>,
 ) -> ProbeHandle {
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
-    tokio::spawn(
-        Box::new(prober::Prober::new(target, keyring, node, load, settings, events, receiver)).run(),
-    );
-    ProbeHandle { commands }
+    let prober = Box::new(prober::Prober::new(target, keyring, node, load, settings, events, receiver));
+    let unacknowledged_commits = prober.unacknowledged_commits.clone();
+    tokio::spawn(prober.run());
+    ProbeHandle { commands, unacknowledged_commits }
 }
 
 /// Reads a server's facts over a one-off connection, for discovery.

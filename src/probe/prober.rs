@@ -5,7 +5,7 @@ use std::{
     future::poll_fn,
     hash::{DefaultHasher, Hash, Hasher},
     pin::{Pin, pin},
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
     time::Duration,
 };
@@ -60,6 +60,8 @@ pub(super) struct Prober {
     hung: HungProbes,
     sampler: CommitSampler,
     server_run: ServerRun,
+    /// Shared with the handle, because an event has no place for it.
+    pub(super) unacknowledged_commits: Arc<Mutex<Option<u64>>>,
 }
 
 impl Prober {
@@ -77,6 +79,7 @@ impl Prober {
         Self {
             schedule: ProbeSchedule::new(settings, spread.finish(), Instant::now()).spreading_inventories(),
             reader: FactsReader::default(),
+            unacknowledged_commits: Arc::default(),
             target,
             keyring,
             node,
@@ -328,6 +331,8 @@ impl Prober {
         let outcome = match result {
             Ok(reading) => {
                 self.reader = attempt.reader;
+                *self.unacknowledged_commits.lock().unwrap_or_else(PoisonError::into_inner) =
+                    self.reader.unacknowledged_commits();
                 if attempt.scope.inventory {
                     self.schedule.inventoried(now);
                 }

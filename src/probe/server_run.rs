@@ -58,7 +58,8 @@ impl ServerRun {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{core::samples, model::server::Flavor};
+    use crate::model::server::Flavor;
+    use quorate_core::samples;
 
     #[test]
     fn the_uptime_falls_at_a_restart_and_not_with_the_clock() {

@@ -286,6 +286,9 @@ impl Profile {
             for suffix in ["status", "clients", "wait_sessions"] {
                 names.push(format!("{}_{suffix}", semi.source()));
             }
+            if self.flavor == Flavor::MariaDb {
+                names.push(format!("{}_no_tx", semi.source()));
+            }
         }
         if let Some(semi) = self.semi_replica {
             names.push(format!("{}_status", semi.replica()));

@@ -71,6 +71,7 @@ pub struct FactsReader {
     statements: Option<Arc<Statements>>,
     lacking: Vec<MissingGrant>,
     user: Arc<str>,
+    unacknowledged_commits: Option<u64>,
 }
 
 /// Returns whether the error (an unknown system variable or table) shows that the cached profile is outdated.
@@ -86,6 +87,11 @@ impl FactsReader {
 
     pub(crate) fn set_user(&mut self, user: &str) {
         self.user = user.into();
+    }
+
+    /// Returns MariaDB's count of the commits that have ended without an acknowledgement, as of the last reading.
+    pub(crate) fn unacknowledged_commits(&self) -> Option<u64> {
+        self.unacknowledged_commits
     }
 
     /// Returns the server's profile, if it has been read.
@@ -173,8 +179,9 @@ impl FactsReader {
             let Some(error) = response.error else {
                 let mut facts = parse::facts(profile, statements, &response.sets)?;
                 Box::pin(worker_errors::add(session, &mut facts, remaining())).await?;
-                let commits =
-                    commits::read(&parse::PartResults::new(profile.flavor, statements, &response.sets));
+                let results = parse::PartResults::new(profile.flavor, statements, &response.sets);
+                let commits = commits::read(&results);
+                self.unacknowledged_commits = parse::unacknowledged_commits(&results);
                 return Ok(Reading { facts, lacking: self.lacking.clone(), commits });
             };
             let Some((part, sql)) = statements.get(response.sets.len()) else { return Err(error.into()) };

@@ -90,7 +90,10 @@ pub(super) fn stream_error(error: &io::Error) -> SessionError {
 
 /// Describes a failed handshake. A certificate from another CA has a bad signature if the two CAs have the same name.
 fn describe_tls_error(error: &io::Error) -> String {
-    use tokio_rustls::rustls::{self, CertificateError::{BadSignature, UnknownIssuer}};
+    use tokio_rustls::rustls::{
+        self,
+        CertificateError::{BadSignature, UnknownIssuer},
+    };
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(BadSignature | UnknownIssuer)) => {
             format!(

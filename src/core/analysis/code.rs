@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Defines the enum and the list of all codes together, so that they cannot differ.
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A problem code. The codes in `rows::ROWS` and those that start a repair are stored in the log, so
-        /// adding one of them needs a feature level.
+        /// A problem code. Codes are stored in the log, so adding one needs a feature level.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Code {
             $($(#[$doc])* $name,)*

@@ -32,6 +32,10 @@ pub struct PendingCommits {
     moved_ms: u64,
     /// The last reading of the bytes written to the binlogs.
     binlog_bytes: Option<u64>,
+    /// The server's last count of the commits that have ended without an acknowledgement.
+    unacknowledged_total: Option<u64>,
+    /// By how much that count has last risen, and when.
+    unacknowledged: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +81,21 @@ impl PendingCommits {
             (session.id, PendingCommit::from_session(queue, session, before.get(&session.id), at_ms))
         };
         self.sessions = queue.sessions.iter().map(pending).collect();
+    }
+
+    /// Records the server's count of the commits that have ended without an acknowledgement. `None` starts over.
+    #[doc(hidden)]
+    pub fn record_unacknowledged(&mut self, total: Option<u64>, at_ms: u64) {
+        match (std::mem::replace(&mut self.unacknowledged_total, total), total) {
+            (Some(before), Some(now)) if now > before => self.unacknowledged = Some((now - before, at_ms)),
+            (_, None) => self.unacknowledged = None,
+            _ => {}
+        }
+    }
+
+    /// Returns how many commits have last ended without an acknowledgement, and when that was seen.
+    pub(crate) fn unacknowledged(&self) -> Option<(u64, u64)> {
+        self.unacknowledged
     }
 
     /// Returns whether the last sample showed no commit.

@@ -11,6 +11,7 @@
 
 mod access;
 mod compatibility;
+mod context;
 mod events;
 mod identity;
 mod out_of_service;
@@ -75,14 +76,21 @@ pub fn problems(view: &View<'_>, promotion_refusal: Option<&Refusal>) -> Vec<Pro
                 row.code == Code::ErrantReplica && roles::has_only_heartbeats(view, &server)
             };
             let applying = rows().filter(|row| (row.applies)(&server) && !is_explained(row));
-            let found: Vec<Problem> = applying.map(|row| problem(row, &server)).collect();
+            let mut found: Vec<Problem> =
+                applying.map(|row| problem(row, &server, (row.says)(&server))).collect();
+            for (code, text) in context::problems(view, &server) {
+                let row =
+                    rows().find(|row| row.code == code).filter(|_| found.iter().all(|it| it.code != code));
+                found.extend(
+                    row.map(|row| Problem { repair: Repair::Nothing, ..problem(row, &server, text) }),
+                );
+            }
             found
         })
         .collect()
 }
 
-fn problem(row: &MemberRow, server: &ServerView<'_>) -> Problem {
-    let text = (row.says)(server);
+fn problem(row: &MemberRow, server: &ServerView<'_>, text: String) -> Problem {
     // A downtime announces that a server will be away, not that it may lose data.
     let (severity, text) = match server.downtime.filter(|_| row.code != Code::HistoryRewritten) {
         Some(downtime) => (Severity::Info, format!("{text} (in downtime: {})", downtime.why)),

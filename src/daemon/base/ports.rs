@@ -255,6 +255,11 @@ pub trait Probe: Send + Sync + 'static {
     /// Replaces the connection, so that the probes use the current account.
     #[doc(hidden)]
     fn log_in_again(&self) {}
+    /// Returns MariaDB's count of the commits that have ended without an acknowledgement, as of the last response.
+    #[doc(hidden)]
+    fn unacknowledged_commits(&self) -> Option<u64> {
+        None
+    }
     /// Sets the heartbeat table or query from which lag is measured. `None` stops the measurement.
     fn measure(&mut self, _source: Option<&LagSource>) {}
 }

@@ -88,7 +88,8 @@ fn channel(
         receiver: receiver(row),
         receiver_error: error(row, "last_io_errno", "last_io_error"),
         applier_running: row.switch("replica_sql_running").unwrap_or(false),
-        applier_error: error(row, "last_sql_errno", "last_sql_error"),
+        applier_error: error(row, "last_sql_errno", "last_sql_error")
+            .map(super::worker_errors::without_referral),
         received: results.gtids(received)?,
         by_gtid,
         read_position: position(row, "source_log_file", "read_source_log_pos"),

@@ -126,6 +126,11 @@ fn before_the_oldest_binlog(results: &PartResults<'_>) -> Option<GtidSet> {
     results.gtids(list.get("info")?.strip_prefix('[')?.strip_suffix(']')?).ok()
 }
 
+/// Returns how many commits have ended on MariaDB without a semi-sync acknowledgement.
+pub(super) fn unacknowledged_commits(results: &PartResults<'_>) -> Option<u64> {
+    Status(results.get(Part::Status)).number("rpl_semi_sync_master_no_tx")
+}
+
 /// Status variables, looked up by name in any case.
 struct Status<'a>(Option<&'a ResultSet>);
 

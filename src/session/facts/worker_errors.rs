@@ -31,6 +31,12 @@ pub(super) async fn add(
     Ok(())
 }
 
+/// Removes the advice to read the table of the workers. A step does not read it, and the probes do.
+pub(super) fn without_referral((number, mut text): (u32, String)) -> (u32, String) {
+    text.truncate(text.find(" See error log and/or performance_schema").unwrap_or(text.len()));
+    (number, text)
+}
+
 fn replace_texts(facts: &mut ServerFacts, workers: &ResultSet) {
     for channel in &mut facts.channels {
         let Some((number, text)) = &mut channel.applier_error else { continue };
@@ -45,7 +51,7 @@ fn replace_texts(facts: &mut ServerFacts, workers: &ResultSet) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::samples;
+    use quorate_core::samples;
 
     #[test]
     fn the_worker_with_the_channels_error_gives_the_text() {

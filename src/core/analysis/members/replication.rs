@@ -57,7 +57,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "a replica reports that replication runs, but receives nothing from a reachable source",
+        describes: "a replica reports no error, but gets no new writes",
         applies: |s| {
             let is_replica = !s.is_primary && !s.recovery_runs && s.source.is_some();
             is_replica && s.source_answers && s.receiver_silent_ms >= Some(STALLED_AFTER_MS)
@@ -72,6 +72,11 @@ pub(super) const ROWS: &[MemberRow] = &[
         },
     },
 ];
+
+/// Returns whether the server has one of the problems `BrokenReplica` and `StoppedReplica`.
+pub(super) fn is_halted(s: &ServerView<'_>) -> bool {
+    !s.recovery_runs && (!errors(s).is_empty() || stopped(s).is_some())
+}
 
 /// Returns the errors of the replication threads. A connection error is omitted if the source is unreachable,
 /// because that is reported for the source.

@@ -162,7 +162,10 @@ fn replica_drift(s: &ServerView<'_>) -> Option<bool> {
     let acknowledges = semi.replica_enabled == Some(true) && semi.replica_status != Some(false);
     // A replica is also off on purpose if policy chooses the ackers, or because of its downtime or its location.
     let is_recorded = s.cluster.durability.ackers().contains(&s.member.server);
-    let may_be_off = s.policy.semi_sync_ackers == Ackers::Exact
+    // Quorate switches off a replica whose applier has failed or is stuck, which has a problem of its own.
+    let is_stuck = s.channel.is_some_and(|it| it.applier_error.is_some() || it.lag_s > Some(s.policy.lag_s));
+    let may_be_off = is_stuck && !is_recorded
+        || s.policy.semi_sync_ackers == Ackers::Exact
         || s.downtime.is_some()
         || desired.across_datacenters && !is_recorded;
     let differs = acknowledges != wanted && !(wanted && may_be_off);

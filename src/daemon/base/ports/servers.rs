@@ -373,6 +373,10 @@ impl Probe for ServerProbe {
         }
     }
 
+    fn unacknowledged_commits(&self) -> Option<u64> {
+        self.probe.unacknowledged_commits()
+    }
+
     fn log_in_again(&self) {
         self.probe.log_in_again();
     }

@@ -218,6 +218,9 @@ impl Observer {
                 observation.note_discontinuity(&last, (epoch, watched.confirmed));
             }
             observation.pending_commits.record(commits.as_ref(), position_moved, at_ms);
+            let is_protected = is_primary && cluster.desired.semi_sync.acks().is_some();
+            let count = watched.probe.unacknowledged_commits().filter(|_| is_protected);
+            observation.pending_commits.record_unacknowledged(count, at_ms);
             if let Some(replaced_ms) = was_primary_in.and(watched.watch.replaced_ms) {
                 watch.note_inherited_transactions(server, at_ms.saturating_sub(replaced_ms));
             }
