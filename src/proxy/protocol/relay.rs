@@ -207,7 +207,7 @@ impl Relay {
             || code == command::EXECUTE && head.get(5).is_some_and(|flags| flags & 7 != 0);
         let is_long_query = code == command::QUERY && !upload.is_complete();
         let kill_refusal = is_long_query.then(|| (admission.translate_kill)(None).err()).flatten();
-        self.exchange = Some(Exchange { kind, text, upload, response, kill_refusal });
+        self.exchange = Some(Exchange { kind, text, upload, response, kill_refusal, is_interrupted: false });
         self.commands += 1;
         client.inbox.advance(used);
         Step::Begun
@@ -320,11 +320,24 @@ impl Relay {
         Ok(())
     }
 
+    /// Notes that a `KILL` has been sent for the current command, if there is one.
+    pub(crate) fn on_interruption(&mut self) {
+        if let Some(exchange) = &mut self.exchange {
+            exchange.is_interrupted = self.login.dialect.is_mariadb;
+        }
+    }
+
     /// Passes on what has arrived of the current command and its response.
     pub fn advance(&mut self, client: &mut Buffers, server: &mut Buffers) -> Result<(), Reason> {
         let Some(exchange) = &mut self.exchange else { return Ok(()) };
+        let relayed = client.outbox.len();
         let used = exchange.response.scan(&server.inbox, &mut client.outbox).map_err(|_| Reason::Protocol)?;
         server.inbox.advance(used);
+        // A lost connection tells the client the truth: the outcome is unknown.
+        if exchange.confirms_interrupted_commit() {
+            client.outbox.truncate(relayed);
+            return Err(Reason::RunningStatement);
+        }
         exchange.upload.is_file |= exchange.response.take_file_request();
         if !exchange.upload.is_complete() {
             let used = exchange.scan_upload(&mut client.inbox, self.login.is_compressed);

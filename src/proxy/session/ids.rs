@@ -7,7 +7,10 @@
 use std::{
     collections::{HashMap, VecDeque},
     ops::Range,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -43,6 +46,7 @@ struct History {
     current: Option<Place>,
     /// The oldest comes first.
     former: VecDeque<Place>,
+    is_interrupted: Arc<AtomicBool>,
 }
 
 impl Ids {
@@ -55,8 +59,8 @@ impl Ids {
         let mut inner = self.lock();
         let mut drawn = std::iter::repeat_with(|| rand::random_range(OWN_IDS));
         let value = drawn.find(|id| !inner.sessions.contains_key(id)).unwrap_or_default();
-        inner.sessions.insert(value, History::default());
-        SessionId { ids: self.clone(), value }
+        let is_interrupted = inner.sessions.entry(value).or_default().is_interrupted.clone();
+        SessionId { ids: self.clone(), value, is_interrupted }
     }
 
     /// Returns the id on `server` of the session that a `KILL` means, or why the `KILL` is refused. `None` stands
@@ -73,14 +77,30 @@ impl Ids {
             };
         };
         match u32::try_from(id).ok().and_then(|id| inner.sessions.get(&id)) {
-            Some(History { current: Some((address, id)), .. }) if address == server => Ok((*id).into()),
+            Some(History { current: Some((address, id)), is_interrupted, .. }) if address == server => {
+                is_interrupted.store(true, Ordering::SeqCst);
+                Ok((*id).into())
+            }
             Some(_) => Err(format!("session {id} is being moved")),
             None if was_held || inner.ids_elsewhere(server).any(|other| u64::from(other) == id) => {
                 Err(format!(
                     "thread id {id} may be from an earlier primary; to kill this id on {server}, connect directly"
                 ))
             }
-            None => Ok(id),
+            None => {
+                let is_target = |history: &&History| {
+                    history
+                        .current
+                        .as_ref()
+                        .is_some_and(|(address, own)| address == server && u64::from(*own) == id)
+                };
+                inner
+                    .sessions
+                    .values()
+                    .filter(is_target)
+                    .for_each(|it| it.is_interrupted.store(true, Ordering::SeqCst));
+                Ok(id)
+            }
         }
     }
 }
@@ -108,11 +128,17 @@ impl Inner {
 pub struct SessionId {
     ids: Arc<Ids>,
     value: u32,
+    is_interrupted: Arc<AtomicBool>,
 }
 
 impl SessionId {
     pub fn value(&self) -> u32 {
         self.value
+    }
+
+    /// Returns whether a `KILL` of this session has been passed on since the last call.
+    pub fn take_interruption(&self) -> bool {
+        self.is_interrupted.swap(false, Ordering::SeqCst)
     }
 
     /// Records the session's id on its server.
@@ -136,7 +162,7 @@ impl SessionId {
 impl Drop for SessionId {
     fn drop(&mut self) {
         let mut inner = self.ids.lock();
-        let History { current, former } = inner.sessions.remove(&self.value).unwrap_or_default();
+        let History { current, former, .. } = inner.sessions.remove(&self.value).unwrap_or_default();
         former.into_iter().chain(current).for_each(|place| inner.record_end(place));
     }
 }

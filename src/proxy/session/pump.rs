@@ -145,6 +145,9 @@ impl Session {
             traffic.up.fetch_add(bytes as u64, Relaxed);
             has_progressed = true;
         }
+        if self.id.take_interruption() {
+            self.relay.on_interruption();
+        }
         self.relay.advance(&mut client.buffers, &mut link.buffers).map_err(Departure::Close)?;
         if !client.buffers.outbox.is_empty() {
             has_progressed |= client.poll_send(context).map_err(|_| Departure::ClientLeft)?.is_ready();

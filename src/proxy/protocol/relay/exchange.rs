@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use mysql_common::constants::StatusFlags;
+
 use crate::proxy::protocol::{
     HEADER, PAYLOAD_MAX,
-    effects::{Analyzer, Effects},
+    effects::{Access, Analyzer, Effects},
     header,
     response::Response,
     snapshot::Request,
@@ -78,9 +80,23 @@ pub struct Exchange {
     pub response: Response,
     /// Why a `KILL` in the part of the text that has yet to arrive would be refused.
     pub kill_refusal: Option<String>,
+    /// Whether a `KILL` has been sent for this command to a MariaDB server.
+    pub is_interrupted: bool,
 }
 
 impl Exchange {
+    /// Returns whether the response may report a commit whose wait for a semi-sync acknowledgement a `KILL QUERY` has ended.
+    pub fn confirms_interrupted_commit(&self) -> bool {
+        let summary = &self.response.summary;
+        let may_commit = |effects: &Effects| !matches!(effects.access, Access::Expressions | Access::Reads);
+        self.is_interrupted
+            && self.response.is_complete()
+            && matches!(self.kind, Kind::Statement(_) | Kind::Execute(_))
+            && self.text.effects().is_some_and(may_commit)
+            && summary.error.is_none()
+            && summary.status.is_some_and(|status| !status.contains(StatusFlags::SERVER_STATUS_IN_TRANS))
+    }
+
     /// Follows the client's packets, and returns how much of `input` belongs to this exchange.
     ///
     /// A client with compression numbers its packets loosely, whereas the server checks them without compression.

@@ -90,6 +90,30 @@ fn a_result_set_is_passed_on_unchanged() {
 }
 
 #[test]
+fn mariadb_does_not_confirm_a_commit_that_a_kill_may_have_released() {
+    for (is_mariadb, text, response, is_passed_on) in [
+        (true, "INSERT INTO t VALUES (1)", ok(1, 0, AUTOCOMMIT), false),
+        (true, "COMMIT", ok(0, 0, AUTOCOMMIT), false),
+        (true, "INSERT INTO t VALUES (1)", ERROR.to_vec(), true),
+        (true, "INSERT INTO t VALUES (1)", ok(1, 0, IN_TRANSACTION), true),
+        (true, "DO SLEEP(9)", ok(0, 0, AUTOCOMMIT), true),
+        (false, "COMMIT", ok(0, 0, AUTOCOMMIT), true),
+    ] {
+        let mut session = Session::new();
+        session.relay.login.dialect.is_mariadb = is_mariadb;
+        session.begin(&[&[command::QUERY], text.as_bytes()].concat());
+        session.relay.on_interruption();
+        session.server.inbox.extend_from_slice(&packets(1, &[&response]));
+        let result = session.relay.advance(&mut session.client, &mut session.server);
+        assert_eq!(
+            (result.is_ok(), !session.client.outbox.is_empty()),
+            (is_passed_on, is_passed_on),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn only_the_end_of_a_transaction_is_a_boundary() {
     let mut session = Session::new();
     session.query("BEGIN", &ok(0, 0, AUTOCOMMIT | IN_TRANSACTION));
