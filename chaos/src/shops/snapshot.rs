@@ -115,6 +115,7 @@ pub struct Live {
     pub receiver: Option<String>,
     pub applier_running: Option<bool>,
     pub gtid_ahead: Option<String>,
+    pub gtid_on: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

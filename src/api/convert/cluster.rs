@@ -347,6 +347,12 @@ impl MemberView<'_> {
             }
             _ => None,
         };
+        // After a rewind, the primary may have given the same GTIDs to other transactions.
+        let disputed = primary.and_then(|primary| self.cluster.disputed(&member.server, facts, primary));
+        let ahead = ahead.into_iter().chain(disputed).reduce(|mut all, more| {
+            all.merge(&more);
+            all
+        });
         let ahead = ahead.map(|ahead| ahead.to_string()).unwrap_or_default();
         live(facts, health.channel, age_ms, fresh, ahead)
     }

@@ -50,7 +50,8 @@ pub fn no_errant_transactions(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
         if is_multi_source || facts.has_only_heartbeats || !facts.has_errant_gtids.unwrap_or(has_own_rows) {
             return None;
         }
-        let live = now.member(replica)?.live.as_ref().filter(|live| live.fresh)?;
+        // Without GTIDs, the command's answer is "unknown".
+        let live = now.member(replica)?.live.as_ref().filter(|live| live.fresh && live.gtid_on)?;
         let text = "has errant transactions, but `quorate errant` says that it has none";
         live.gtid_ahead.is_none().then(|| Violation::of(replica, "claims/no-errant", text))
     };

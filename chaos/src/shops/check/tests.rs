@@ -41,6 +41,7 @@ fn healthy() -> (Snapshot, Ledger) {
             receiver: Some("running".into()),
             applier_running: Some(true),
             gtid_ahead: None,
+            gtid_on: true,
         }),
         ..Member::default()
     };

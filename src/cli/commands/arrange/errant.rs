@@ -25,13 +25,13 @@ pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result
     let members = if is_named { named } else { cluster.members.iter().collect() };
     let mut results = Vec::new();
     for member in members {
-        let ahead = member.live.as_ref().map(|live| live.gtid_ahead.clone());
+        let ahead = last_probed(&cluster, member, is_named);
         let details = match ahead.as_deref() {
-            None => None,
+            Err(_) => None,
             // When listing a whole cluster, trust the last probe. A server that was named is always read
             // again.
-            Some("") if !is_named => None,
-            Some(_) => {
+            Ok("") if !is_named => None,
+            Ok(_) => {
                 let request = pb::ListErrantRequest { server: member.address.clone(), stale: session.stale };
                 Some(ask!(session, client, list_errant, request)?)
             }
@@ -40,25 +40,47 @@ pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result
     }
     out.print(
         || {
-            let server_json =
-                |(member, ahead, details): &(&pb::Member, Option<String>, Option<pb::ListErrantResponse>)| {
-                    let errant =
-                        details.as_ref().map(|details| details.set.clone()).or_else(|| ahead.clone());
-                    let mut details = json::derive(&details.clone().unwrap_or_default());
-                    json!({
-                        "server": member.server, "address": member.address, "errant": errant,
-                        "transactions": details["transactions"].take(), "unread": details["unread"].take(),
-                    })
-                };
+            let server_json = |(member, ahead, details): &(
+                &pb::Member,
+                Result<String, &str>,
+                Option<pb::ListErrantResponse>,
+            )| {
+                let errant =
+                    details.as_ref().map(|details| details.set.clone()).or_else(|| ahead.clone().ok());
+                let mut details = json::derive(&details.clone().unwrap_or_default());
+                json!({
+                    "server": member.server, "address": member.address, "errant": errant,
+                    "transactions": details["transactions"].take(), "unread": details["unread"].take(),
+                })
+            };
             results.iter().map(server_json).collect::<Vec<_>>().into()
         },
         |paint| {
             results
                 .iter()
-                .map(|(member, ahead, details)| text(member, ahead.as_deref(), details.as_ref(), paint))
+                .map(|(member, ahead, details)| text(member, ahead, details.as_ref(), paint))
                 .collect()
         },
     )
+}
+
+/// Returns the errant transactions that the last probes show, or why they cannot show any. A server that `is_named` is read
+/// again, so its probes need not be fresh.
+fn last_probed(cluster: &pb::Cluster, member: &pb::Member, is_named: bool) -> Result<String, &'static str> {
+    let live =
+        member.live.as_ref().filter(|live| live.fresh || is_named).ok_or("the server is not responding")?;
+    let primary = cluster.members.iter().find(|member| member.role() == pb::Role::Primary);
+    if !live.gtid_on && live.gtid_executed.is_empty() {
+        Err("it has no GTIDs")
+    } else if is_named || !live.gtid_ahead.is_empty() {
+        Ok(live.gtid_ahead.clone())
+    } else if member.channels > 1 {
+        Err("it has several sources")
+    } else if primary.and_then(|primary| primary.live.as_ref()).is_some_and(|live| live.fresh) {
+        Ok(String::new())
+    } else {
+        Err("the primary is not responding")
+    }
 }
 
 /// Returns the members that `target` names by address. The result is empty if it is the cluster's alias or id.
@@ -76,15 +98,15 @@ fn named_members<'a>(cluster: &'a pb::Cluster, target: &str) -> Vec<&'a pb::Memb
 
 fn text(
     member: &pb::Member,
-    ahead: Option<&str>,
+    ahead: &Result<String, &str>,
     details: Option<&pb::ListErrantResponse>,
     paint: Style,
 ) -> String {
     let name = &member.address;
     let Some(details) = details.filter(|details| !details.set.is_empty()) else {
         return match ahead {
-            None => format!("{name}: unknown, the server is not responding\n"),
-            Some(_) => format!("{name}: no errant transactions\n"),
+            Err(why) => format!("{name}: unknown, {why}\n"),
+            Ok(_) => format!("{name}: no errant transactions\n"),
         };
     };
     let mut text = format!("{name}: {}\n", paint.bad(&details.set));
