@@ -59,6 +59,15 @@ fn mark_changed(cx: &Context<'_>, member: &Member, seen: &str) -> Option<Member>
 
 /// Finds members whose source, version or identity differs from the record.
 pub(super) fn changed(cx: &Context<'_>) -> Vec<Finding> {
+    differences(cx, false)
+}
+
+/// Finds replicas that have no channel. The last probe of a server that has just rejoined shows none either.
+pub(super) fn detached(cx: &Context<'_>) -> Vec<Finding> {
+    differences(cx, true)
+}
+
+fn differences(cx: &Context<'_>, of_detached: bool) -> Vec<Finding> {
     let cluster = cx.cluster;
     let differs = |member: &Member| {
         let observed = match (cx.fresh.get(&member.server), other_identity_seen(cx, member)) {
@@ -67,7 +76,9 @@ pub(super) fn changed(cx: &Context<'_>) -> Vec<Finding> {
             (None, Some(seen)) if cluster.flavor == Flavor::MySql => mark_changed(cx, member, seen)?,
             (None, _) => return None,
         };
-        (observed != *member).then(|| (describe(cluster, member, &observed), observed))
+        let is_detached = member.channels > 0 && observed.channels == 0 && !cx.is_primary(&member.server);
+        (observed != *member && is_detached == of_detached)
+            .then(|| (describe(cluster, member, &observed), observed))
     };
     let (why, members): (Vec<String>, Vec<Member>) = cluster.members.values().filter_map(differs).unzip();
     if members.is_empty() {

@@ -306,6 +306,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     ),
     Rule::always(Pacing::record("report an unclear primary").after(FRESH_MS).once(), primary::unclear),
     Rule::always(Pacing::record("record changed members"), members::changed),
+    Rule::always(Pacing::record("record replicas without a source").after(2_000), members::detached),
     Rule::always(Pacing::record("recognise a server").backoff(60_000, 60_000), members::other_identity)
         .then(members::recognise),
     Rule::always(

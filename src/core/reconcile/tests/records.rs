@@ -57,6 +57,7 @@ pub const TABLES: &[Table] = &[
         ("another server answers", |w| report_other_identity(w, "mysql server_id 77".into()), "Changed"),
         ("that same server was confirmed since", |w| report_other_identity(w, samples::identity(Flavor::MySql, 2).to_string()), NOTHING),
     ]),
+    ("record replicas without a source", &[("its channel was removed", |w| w.facts(3).channels.clear(), "db3:3306 replicates from no member")]),
     ("recognise a server", &[("another MariaDB server answers", |w| {
         w.cluster().flavor = Flavor::MariaDb;
         report_other_identity(w, "mariadb server_id 77".into());
