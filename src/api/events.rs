@@ -16,7 +16,11 @@ use super::{
     forward::service,
     status::{bad_field, status},
 };
-use crate::core::replicated::audit::EventSubject;
+use crate::core::replicated::{
+    SYSTEM_USER,
+    audit::EventSubject,
+    problems::{EVENT_KINDS, ProblemEvent},
+};
 use crate::{
     core::replicated::{AuditEntry, EventKind, State},
     model::{server::ClusterId, suggest::similar_names, text::sanitize_text},
@@ -99,11 +103,73 @@ async fn list_events(dispatcher: Dispatcher, input: pb::ListEventsRequest) -> Re
         if !input.newest {
             return batch(state, &filter, input.from_index, applied, limit);
         }
-        let newest = state.audit.iter().rev().take_while(|e| e.index >= input.from_index);
+        let (audit, problems) = since(state, input.from_index);
+        let newest = merge(audit.rev(), problems.rev(), |one, other| one.id() > other.id());
         let mut events: Vec<pb::Event> =
-            newest.filter(|e| filter.matches(e)).take(limit).map(|e| event(state, e)).collect();
+            newest.filter(|e| filter.matches(*e)).take(limit).map(|e| e.convert(state)).collect();
         events.reverse();
         Ok(pb::EventBatch { events, next_index: applied.saturating_add(1) })
+    })
+}
+
+/// An event of either history.
+#[derive(Clone, Copy)]
+enum Entry<'a> {
+    Audit(&'a AuditEntry),
+    Problem(&'a ProblemEvent),
+}
+
+impl Entry<'_> {
+    /// Returns the log index, and the position among the events of that index.
+    fn id(self) -> (u64, u32) {
+        match self {
+            Self::Audit(entry) => (entry.index, entry.part),
+            Self::Problem(entry) => (entry.index, entry.part),
+        }
+    }
+
+    fn convert(self, state: &State) -> pb::Event {
+        match self {
+            Self::Audit(entry) => event(state, entry),
+            Self::Problem(entry) => pb::Event {
+                index: entry.index,
+                part: entry.part,
+                time_unix_ms: entry.wall_ms,
+                log_ms: entry.at_ms,
+                kind: entry.kind().to_owned(),
+                cluster: entry.cluster.0.clone(),
+                alias: alias_of(state, &entry.cluster),
+                server: entry.address.to_string(),
+                by: SYSTEM_USER.to_owned(),
+                text: sanitize_text(&entry.text(), usize::MAX),
+                ..pb::Event::default()
+            },
+        }
+    }
+}
+
+/// Returns the events of the audit log and those of the problems, from log index `from` on.
+fn since(
+    state: &State,
+    from: u64,
+) -> (impl DoubleEndedIterator<Item = Entry<'_>>, impl DoubleEndedIterator<Item = Entry<'_>>) {
+    let (audit, problems) = (&state.audit, state.problem_events());
+    (
+        audit.range(audit.partition_point(|entry| entry.index < from)..).map(Entry::Audit),
+        problems.range(problems.partition_point(|entry| entry.index < from)..).map(Entry::Problem),
+    )
+}
+
+/// Merges two sequences that are sorted by `precedes`.
+fn merge<'a>(
+    one: impl Iterator<Item = Entry<'a>>,
+    other: impl Iterator<Item = Entry<'a>>,
+    precedes: fn(Entry<'a>, Entry<'a>) -> bool,
+) -> impl Iterator<Item = Entry<'a>> {
+    let (mut one, mut other) = (one.peekable(), other.peekable());
+    std::iter::from_fn(move || {
+        one.next_if(|first| other.peek().is_none_or(|second| precedes(*first, *second)))
+            .or_else(|| other.next())
     })
 }
 
@@ -122,9 +188,15 @@ impl Filter {
                 format!("at most {KINDS_MAX} kinds of at most {KIND_MAX} characters each"),
             ));
         }
-        let is_unknown = |kind: &&String| serde_json::from_value::<EventKind>(kind.as_str().into()).is_err();
+        let is_unknown = |kind: &&String| {
+            !EVENT_KINDS.contains(&kind.as_str())
+                && serde_json::from_value::<EventKind>(kind.as_str().into()).is_err()
+        };
         if let Some(kind) = filter.kinds.iter().find(is_unknown) {
-            let near = similar_names(kind, EventKind::ALL.iter().map(|kind| kind.name()));
+            let near = similar_names(
+                kind,
+                EventKind::all().map(EventKind::name).chain(EVENT_KINDS.map(String::from)),
+            );
             let hint =
                 if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
             return Err(bad_field("filter.kinds", format!("unknown event kind {kind:?}{hint}")));
@@ -136,9 +208,14 @@ impl Filter {
         Ok(Self { cluster, kinds: filter.kinds.clone() })
     }
 
-    fn matches(&self, entry: &AuditEntry) -> bool {
-        let cluster = self.cluster.is_none() || entry.cluster == self.cluster;
-        cluster && (self.kinds.is_empty() || self.kinds.contains(&entry.kind.name()))
+    fn matches(&self, entry: Entry<'_>) -> bool {
+        let (cluster, kind) = match entry {
+            Entry::Audit(entry) => (entry.cluster.as_ref(), Ok(entry.kind)),
+            Entry::Problem(entry) => (Some(&entry.cluster), Err(entry.kind())),
+        };
+        (self.cluster.is_none() || cluster == self.cluster.as_ref())
+            && (self.kinds.is_empty()
+                || self.kinds.contains(&kind.map_or_else(String::from, EventKind::name)))
     }
 }
 
@@ -152,42 +229,45 @@ fn batch(
     limit: usize,
 ) -> Result<pb::EventBatch, Status> {
     check_kept(state, from)?;
-    let start = state.audit.partition_point(|entry| entry.index < from);
+    // Older problems would leave a cursor that counts as compacted.
+    let from = from.max(oldest_kept(state).unwrap_or(0));
+    let (audit, problems) = since(state, from);
     let mut events = Vec::new();
     let mut next_index = applied.saturating_add(1).max(from);
-    for entry in state.audit.range(start..) {
-        if events.len() >= limit && events.last().is_some_and(|last: &pb::Event| last.index < entry.index) {
-            next_index = entry.index;
+    for entry in merge(audit, problems, |one, other| one.id() < other.id()) {
+        let (index, _) = entry.id();
+        if events.len() >= limit && events.last().is_some_and(|last: &pb::Event| last.index < index) {
+            next_index = index;
             break;
         }
-        next_index = next_index.max(entry.index.saturating_add(1));
+        next_index = next_index.max(index.saturating_add(1));
         if filter.matches(entry) {
-            events.push(event(state, entry));
+            events.push(entry.convert(state));
         }
     }
     Ok(pb::EventBatch { events, next_index })
 }
 
+/// Returns the index of the oldest event in the audit log, if earlier ones may have been discarded.
+fn oldest_kept(state: &State) -> Option<u64> {
+    state
+        .audit
+        .front()
+        .map(|oldest| oldest.index)
+        .filter(|_| state.audit.len() as u64 >= state.policy.audit_keep)
+}
+
 /// Fails if events after the cursor may have been discarded. A cursor of 0 means the oldest event that is
 /// still kept.
 fn check_kept(state: &State, from: u64) -> Result<(), Status> {
-    let Some(oldest) = state.audit.front() else { return Ok(()) };
-    let trimmed = state.audit.len() as u64 >= state.policy.audit_keep;
-    if from == 0 || from >= oldest.index || !trimmed {
+    let Some(oldest) = oldest_kept(state).filter(|oldest| (1..*oldest).contains(&from)) else {
         return Ok(());
-    }
+    };
     let text = format!(
-        "events from index {from} have been discarded, and the oldest remaining index is {}; read \
-         the current state again and watch from there",
-        oldest.index
+        "events from index {from} have been discarded, and the oldest remaining index is {oldest}; read \
+         the current state again and watch from there"
     );
-    Err(status(
-        Code::OutOfRange,
-        "EVENTS_COMPACTED",
-        text,
-        vec![("oldest_index", oldest.index.to_string())],
-        None,
-    ))
+    Err(status(Code::OutOfRange, "EVENTS_COMPACTED", text, vec![("oldest_index", oldest.to_string())], None))
 }
 
 /// Converts an entry. Control characters are escaped, so that an event is one line wherever it is shown.

@@ -43,6 +43,7 @@ service!(Recovery: recovery_server::Recovery, RecoveryClient<crate::api::backend
     list_recoveries(ListRecoveriesRequest) -> ListRecoveriesResponse;
     list_observations(ListObservationsRequest) -> ListObservationsResponse;
     get_recovery(GetRecoveryRequest) -> RecoveryRecord;
+    get_recovery_context(GetRecoveryContextRequest) -> RecoveryContext;
     wait_recovery(WaitRecoveryRequest) -> RecoveryRecord;
     acknowledge(AcknowledgeRequest) -> AcknowledgeResponse;
     failover(FailoverRequest) -> OperationResponse;
@@ -94,6 +95,25 @@ async fn get_recovery(
     input: pb::GetRecoveryRequest,
 ) -> Result<pb::RecoveryRecord, Status> {
     find_record(&dispatcher, input.recovery)
+}
+
+async fn get_recovery_context(
+    dispatcher: Dispatcher,
+    input: pb::GetRecoveryContextRequest,
+) -> Result<pb::RecoveryContext, Status> {
+    let id = input.recovery;
+    let cluster = dispatcher.read_state(|state| {
+        let cluster = state.recoveries.get(&id).map(|recovery| recovery.cluster.clone());
+        cluster.ok_or_else(|| refused(&unknown_recovery(state, id)))
+    })?;
+    let shown = dispatcher.backend.problems(&cluster);
+    Ok(dispatcher.read_state(|state| {
+        state
+            .recoveries
+            .get(&id)
+            .map(|recovery| super::convert::recovery::context(state, recovery, &shown))
+            .unwrap_or_default()
+    }))
 }
 
 pub fn find_record(dispatcher: &Dispatcher, id: u64) -> Result<pb::RecoveryRecord, Status> {

@@ -348,5 +348,19 @@ async fn observations(
 async fn one_recovery(session: &mut Session, out: &Printer, id: u64) -> Result<(), CliError> {
     let request = pb::GetRecoveryRequest { recovery: id, stale: session.stale };
     let record = ask!(session, recovery, get_recovery, request)?;
-    out.print(|| json::derive(&record), |paint| show::recovery::details(&record, paint))
+    let request = pb::GetRecoveryContextRequest { recovery: id, stale: session.stale };
+    let context = match ask!(session, recovery, get_recovery_context, request) {
+        Ok(context) => context,
+        // A node of an earlier release keeps no history.
+        Err(error) if error.text.starts_with(tonic::Code::Unimplemented.description()) => {
+            pb::RecoveryContext::default()
+        }
+        Err(error) => return Err(error),
+    };
+    let json = || {
+        let mut json = json::derive(&record);
+        json["context"] = json::derive(&context);
+        json
+    };
+    out.print(json, |paint| show::recovery::details_in(&record, &context, paint))
 }

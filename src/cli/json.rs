@@ -94,7 +94,7 @@ macro_rules! json_messages {
 
 json_messages! {
     AcknowledgeResponse, Changed, CheckResponse, Cluster, ClusterCredentials, ClusterSummary, DiscoverResponse, Drill, Event, ExplainResponse, GroupStatus,
-    InitResponse, ListErrantResponse, NodesChanged, Observation, Operation, Plan, PolicyDocument, Problem, RecoveryRecord,
+    InitResponse, ListErrantResponse, NodesChanged, Observation, Operation, Plan, PolicyDocument, Problem, RecoveryContext, RecoveryRecord,
     Reseed, Settings, Switch
 }
 

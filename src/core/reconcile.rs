@@ -18,6 +18,8 @@ mod intent;
 mod members;
 mod memory;
 mod primary;
+#[doc(hidden)]
+pub mod problem_history;
 mod repairs;
 mod retirement;
 mod rewinds;

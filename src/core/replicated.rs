@@ -11,8 +11,12 @@ pub mod drill;
 #[doc(hidden)]
 pub mod extension;
 pub mod index;
+#[doc(hidden)]
+pub mod loss;
 pub mod observation;
 pub mod operation;
+#[doc(hidden)]
+pub mod problems;
 pub mod query;
 pub mod recovery;
 pub mod reseed;

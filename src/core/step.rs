@@ -344,7 +344,7 @@ pub struct StepReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stand: Option<CoordinatePair>,
     /// The transaction that a MySQL applier has received only in part, if it has nothing else left to apply. Set
-    /// by `StopReceiver` and `Drain`.
+    /// by `StopReceiver` and `Drain`. For a `Fence`, see [`StepEnd::committed_before_fence`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incomplete_transaction: Option<Box<GtidSet>>,
     /// Absent in the reports of earlier releases. Read it through [`Self::fence_findings`].
@@ -397,6 +397,13 @@ impl StepEnd {
     /// Returns whether the step is confirmed to have succeeded.
     pub fn is_done(&self) -> bool {
         matches!(self, Self::Done(_))
+    }
+
+    /// Returns what a MariaDB server had committed when a `Fence` began to kill the commits that waited for an
+    /// acknowledgement. No client has seen a later transaction succeed.
+    #[doc(hidden)]
+    pub fn committed_before_fence(&self) -> Option<&GtidSet> {
+        self.incomplete_transaction()
     }
 
     /// Returns the transaction that the step found to be received only in part.

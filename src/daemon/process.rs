@@ -4,6 +4,7 @@ pub(crate) mod credentials;
 pub mod disaster_recovery;
 pub(crate) mod file_limit;
 pub(crate) mod gauges;
+mod log_aliases;
 pub mod log_writer;
 pub(crate) mod node;
 pub(crate) mod reload;

@@ -11,6 +11,7 @@ pub(super) mod applier;
 mod apply;
 mod binlog_server;
 mod channel;
+mod committed;
 mod coordinates;
 mod delay;
 mod errant;

@@ -56,6 +56,8 @@ pub(super) struct StepRun<'a> {
     /// The incomplete transaction inside which the last reading found a MySQL applier.
     incomplete_transaction: Option<Box<GtidSet>>,
     pub(super) fence: FenceFindings,
+    /// Whether the write barrier was seen to be in place.
+    pub(super) has_blocked_writes: bool,
 }
 
 /// The reason why a batch ended early.
@@ -108,6 +110,7 @@ impl<'a> StepRun<'a> {
             open_transactions: None,
             incomplete_transaction: None,
             fence: FenceFindings::default(),
+            has_blocked_writes: false,
         }
     }
 
@@ -500,7 +503,7 @@ impl<'a> StepRun<'a> {
                 StepEnd::Done(StepReport {
                     note,
                     held_off,
-                    incomplete_transaction,
+                    incomplete_transaction: incomplete_transaction.or(report.incomplete_transaction),
                     fence: Some(self.fence),
                     ..report
                 })

@@ -75,11 +75,20 @@ pub const ALL: &[Scenario] = &[
     .with_reseeds()
     .with_workload(Workload::SingleRows, DDL_STALLS_CLONE)
     .losing_nothing()
+    .only_on(Flavor::Mysql)
+    .with_topology(automatic::shape),
+    Scenario::new("self-healing-frozen", "Like `self-healing`, on a MariaDB primary that freezes and resumes", |env| Box::pin(automatic::crashes(env, 2)))
+    .with_reseeds()
+    .with_workload(Workload::SingleRows, DDL_STALLS_CLONE)
+    .losing_nothing()
+    .with_two_writers()
+    .only_on(Flavor::Mariadb)
     .with_topology(automatic::shape),
     Scenario::new("self-healing-20", "Like `self-healing`, with 20 crashes", |env| Box::pin(automatic::crashes(env, 20)))
     .with_reseeds()
     .with_workload(Workload::SingleRows, DDL_STALLS_CLONE)
     .losing_nothing()
+    .only_on(Flavor::Mysql)
     .with_topology(automatic::shape),
 ];
 

@@ -2,22 +2,55 @@
 
 use super::{Addresses, alias_of, explain::node_verdict};
 use crate::{
+    api::backend::ProblemView,
     core::{
+        analysis::Severity,
         refusal::Considered,
         replicated::{
             Ending, Phase, Recovery, RecoveryKind, State,
             observation::Observation,
+            problems::RecordedProblem,
             recovery::{StepRecord, StepResult, Waiver},
         },
     },
+    model::text::sanitize_text,
     proto::v1 as pb,
 };
+
+/// Returns what was wrong before a recovery and what is wrong now. `shown` holds the current problems of its cluster.
+pub(crate) fn context(state: &State, recovery: &Recovery, shown: &[ProblemView]) -> pb::RecoveryContext {
+    let addresses = Addresses::from_cluster(state.clusters.get(&recovery.cluster));
+    let before = |problem: &RecordedProblem| pb::RecordedProblem {
+        code: problem.code.to_string(),
+        server: problem.address.to_string(),
+        text: problem.text.clone(),
+        began_unix_ms: problem.began_wall_ms,
+    };
+    let now = |problem: &ProblemView| {
+        let server = problem.server.as_ref().filter(|_| problem.severity != Severity::Info)?;
+        let mut open = state.open_problems(&recovery.cluster).iter();
+        let recorded = open.find(|open| (&open.server, open.code) == (server, problem.code));
+        Some(pb::RecordedProblem {
+            code: problem.code.to_string(),
+            server: addresses.name(server),
+            text: sanitize_text(&problem.text, usize::MAX),
+            began_unix_ms: recorded.map_or(0, |recorded| recorded.began_wall_ms),
+        })
+    };
+    let mut problems_now: Vec<pb::RecordedProblem> = shown.iter().filter_map(now).collect();
+    problems_now.sort_by_key(|problem| (problem.began_unix_ms == 0, problem.began_unix_ms));
+    pb::RecoveryContext {
+        outage_began_unix_ms: state.outage_began_wall_ms(recovery).unwrap_or_default(),
+        problems_before: state.problems_before(recovery).iter().map(before).collect(),
+        problems_now,
+    }
+}
 
 pub fn record(state: &State, recovery: &Recovery, now_ms: u64) -> pb::RecoveryRecord {
     let cluster = state.clusters.get(&recovery.cluster);
     let addresses = Addresses::from_cluster(cluster);
     let decision = recovery.decision.as_ref();
-    let lost = decision.filter(|d| !d.lost.is_empty()).map(|d| d.lost.to_string());
+    let lost = state.lost_by(recovery).map(|lost| lost.to_string());
     pb::RecoveryRecord {
         id: recovery.id,
         cluster: recovery.cluster.0.clone(),
@@ -50,6 +83,7 @@ pub fn record(state: &State, recovery: &Recovery, now_ms: u64) -> pb::RecoveryRe
             .steps
             .iter()
             .filter(|step| !crate::core::plan::events::found_none(step))
+            .chain(&recovery.pending_comparison())
             .map(step)
             .collect(),
         left_behind: recovery

@@ -73,8 +73,12 @@ pub fn problems(list: &[pb::Problem], paint: Style) -> String {
 pub fn event(event: &pb::Event, paint: Style) -> String {
     let kind = match event.kind.as_str() {
         "alert" | "quarantined" => paint.bad(&event.kind),
-        "recovery_started" | "recovery_refused" | "blocked" | "fenced" => paint.warn(&event.kind),
-        "published" | "recovery_ended" | "rejoined" | "unblocked" => paint.good(&event.kind),
+        "recovery_started" | "recovery_refused" | "blocked" | "fenced" | "problem_began" => {
+            paint.warn(&event.kind)
+        }
+        "published" | "recovery_ended" | "rejoined" | "unblocked" | "problem_ended" => {
+            paint.good(&event.kind)
+        }
         _ => event.kind.clone(),
     };
     let pad = " ".repeat(17usize.saturating_sub(event.kind.len()));

@@ -41,7 +41,7 @@ enum DataLoss {
     Pending,
     /// The recovery was rolled back before it promoted a server.
     NotPromoted,
-    /// A switchover, or a failover that semi-sync protected.
+    /// A switchover, a failover that semi-sync protected, or one whose old primary has shown that.
     None,
     /// No loss was seen, but the old primary may have committed transactions that no replica received.
     Unknown,
@@ -56,7 +56,11 @@ impl DataLoss {
                 pb::Kind::Switchover => record.lost.is_empty(),
                 _ => record.semi_sync_acks > 0 && !record.waived().any(|waiver| waiver == pb::Waiver::Loss),
             };
+        let comparison =
+            record.steps.iter().rfind(|step| step.step == "compare").map(|step| step.result.as_str());
         match record.state() {
+            pb::RecoveryState::Succeeded if comparison == Some("done") => Self::None,
+            pb::RecoveryState::Succeeded if comparison == Some("unknown") => Self::Unknown,
             pb::RecoveryState::Running => Self::Pending,
             pb::RecoveryState::Cancelled => Self::NotPromoted,
             pb::RecoveryState::Succeeded if is_protected && !record.unread_retired.is_empty() => {
@@ -137,6 +141,11 @@ pub fn list(records: &[pb::RecoveryRecord], paint: Style) -> String {
 
 /// Formats one recovery in full.
 pub fn details(record: &pb::RecoveryRecord, paint: Style) -> String {
+    details_in(record, &pb::RecoveryContext::default(), paint)
+}
+
+/// Like [`details`], with what was wrong before and what is wrong now.
+pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryContext, paint: Style) -> String {
     let mut text = format!(
         "{} {} of {}: {} after {}{}\n",
         kind_name(record.kind()),
@@ -157,6 +166,19 @@ pub fn details(record: &pb::RecoveryRecord, paint: Style) -> String {
             text.push_str(&format!("  {label:<13}{value}\n"));
         }
     };
+    for problem in &context.problems_before {
+        line(
+            "before",
+            &format!("since {}, {}: {}", format_utc(problem.began_unix_ms), problem.code, problem.text),
+        );
+    }
+    if context.outage_began_unix_ms > 0 {
+        let earlier = format_duration(record.started_unix_ms.saturating_sub(context.outage_began_unix_ms));
+        line(
+            "outage",
+            &format!("first seen {}, {earlier} before the start", format_utc(context.outage_began_unix_ms)),
+        );
+    }
     line("primary", &format!("{} -> {}", record.old_primary, or_dash(&record.new_primary)));
     line("code", &record.code);
     line("started", &format_utc(record.started_unix_ms));
@@ -174,6 +196,7 @@ pub fn details(record: &pb::RecoveryRecord, paint: Style) -> String {
     }
     match DataLoss::of(record) {
         DataLoss::Known => line("lost", &record.lost),
+        DataLoss::Unknown if !record.lost.is_empty() => line("at risk", &record.lost),
         DataLoss::Unknown
             if record.state() == pb::RecoveryState::Succeeded && !record.loss_doubt.is_empty() =>
         {
@@ -193,6 +216,9 @@ pub fn details(record: &pb::RecoveryRecord, paint: Style) -> String {
     }
     for left in &record.left_behind {
         line("left behind", &format!("{}: {}", left.address, left.why));
+    }
+    for problem in &context.problems_now {
+        line("wrong now", &format!("{}: {}", problem.code, problem.text));
     }
     for witness in &record.evidence {
         line("evidence", &verdict_line(witness));

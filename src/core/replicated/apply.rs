@@ -16,11 +16,13 @@ mod drains;
 mod drills;
 mod invariants;
 mod locks;
+mod loss;
 mod members;
 mod observations;
 mod operations;
 mod operators;
 mod outages;
+mod problems;
 mod publish;
 mod recoveries;
 mod rejoin_tasks;
@@ -143,6 +145,7 @@ impl State {
             Change::StartRecovery(start) => {
                 let done = self.start_recovery(context, start)?;
                 self.interrupt_operations(context, &start.cluster, context.index);
+                self.note_problems_at_start(&start.cluster, context.index);
                 self.read_unfinished(context.index);
                 self.fence_unfinished_again(context, context.index);
                 Ok(done)

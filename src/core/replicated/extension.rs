@@ -10,12 +10,18 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Decision, State, state::RESUME_LEVEL};
+use super::{
+    Change, Decision, State,
+    loss::{FenceReading, Finding},
+    problems::{ProblemChange, ProblemHistory, RecordedProblem},
+    state::RESUME_LEVEL,
+};
 use crate::{
     mutant::AddedMutant,
     structure::{Cluster, Durability},
 };
 use quorate_model::{
+    gtid::GtidSet,
     policy::{AddedPolicy, Policy, WholePolicy},
     server::{ClusterId, ServerId},
 };
@@ -37,6 +43,22 @@ pub(super) struct Extension {
     /// The failed recoveries whose ackers had received no write of the candidate when they were pointed back.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unconfirmed: BTreeSet<u64>,
+    #[serde(skip_serializing_if = "ProblemHistory::is_empty")]
+    pub problems: ProblemHistory,
+    /// By the id of the recovery.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub notes: BTreeMap<u64, RecoveryNotes>,
+}
+
+/// The added part of a recovery's record.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct RecoveryNotes {
+    /// The problems that the cluster had when the recovery started.
+    pub problems: Vec<RecordedProblem>,
+    pub fence: Option<FenceReading>,
+    /// The transactions of the old primary that its comparison has found missing.
+    pub missing: Option<GtidSet>,
 }
 
 /// An added command. Its stored names never change.
@@ -61,15 +83,17 @@ pub enum AddedChange {
         /// The text of the audit event; empty if there is to be none.
         text: String,
     },
+    /// Records that problems have begun or ended.
+    RecordProblems { changes: Vec<ProblemChange> },
+    /// Records what a fence has measured on the old primary of a recovery.
+    RecordFence { recovery: u64, reading: FenceReading },
+    /// Records the result of comparing the old primary of a recovery with the current one.
+    RecordComparison { recovery: u64, finding: Finding },
 }
 
 impl AddedChange {
     pub(super) fn level(&self) -> u32 {
-        match self {
-            Self::SetPolicy { .. } | Self::DeclarePrimary { .. } | Self::SettleSessions { .. } => {
-                RESUME_LEVEL
-            }
-        }
+        RESUME_LEVEL
     }
 
     pub(super) fn name(&self) -> &'static str {
@@ -77,6 +101,9 @@ impl AddedChange {
             Self::SetPolicy { .. } => "set_policy",
             Self::DeclarePrimary { .. } => "declare_primary",
             Self::SettleSessions { .. } => "settle_sessions",
+            Self::RecordProblems { .. } => "record_problems",
+            Self::RecordFence { .. } => "record_fence",
+            Self::RecordComparison { .. } => "record_comparison",
         }
     }
 }

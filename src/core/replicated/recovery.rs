@@ -360,6 +360,9 @@ impl Recovery {
         if self.decision.as_ref()?.special.is_history_rewritten {
             return Some("a primary had lost transactions, and may have reused their GTIDs");
         }
+        if self.comparison() == Some(StepResult::Done) {
+            return None;
+        }
         match &self.decision.as_ref()?.special.by_position {
             Some(found) if found.loses_received => {
                 return Some("a replica had received more than the new primary");
@@ -368,6 +371,11 @@ impl Recovery {
                 return Some("binlog positions cannot prove that");
             }
             _ => {}
+        }
+        if self.awaits_comparison() {
+            return Some(super::loss::MAY_HAVE_BEEN_RELEASED);
+        } else if self.comparison() == Some(StepResult::Unknown) {
+            return Some("the old primary does not show what its clients saw commit");
         }
         let old = &self.old_primary;
         let is_unread = self.running() || self.left_behind.iter().any(|(server, _)| *server == old.server);
@@ -378,11 +386,8 @@ impl Recovery {
     /// Returns a short statement of whether the promotion loses data, or `None` before a candidate is chosen.
     pub fn loss_summary(&self) -> Option<String> {
         let Decision { lost, special, .. } = self.decision.as_ref()?;
-        let is_protected = self.semi_sync.is_some()
-            && !self.waived.contains(&Waiver::Loss)
-            && self.kind != RecoveryKind::Switchover
-            && special.by_position.is_none()
-            && !special.is_history_rewritten;
+        let is_protected =
+            self.relies_on_semi_sync() && special.by_position.is_none() && !special.is_history_rewritten;
         if let Some(doubt) = self.loss_doubt().filter(|_| lost.is_empty()) {
             return Some(format!("no data loss is known, but {doubt}"));
         }
@@ -395,6 +400,9 @@ impl Recovery {
                      missing",
                     retired.join(", ")
                 )
+            }
+            (false, true) if self.awaits_comparison() => {
+                format!("data loss is unknown: {} had no acknowledgement ({lost})", count_transactions(lost))
             }
             (true, true) => "no acknowledged writes were lost".to_owned(),
             (true, false) => {

@@ -12,6 +12,17 @@ pub use self::{
     promotion::{RecoveryHandle, drive},
     sequence::{Driver, StepError},
 };
+use crate::{
+    core::replicated::Change,
+    daemon::base::{context::NodeContext, group::SYSTEM_USER},
+};
+
+/// Commits what a fence has measured on an old primary. Without it, the data loss stays unknown.
+pub(super) async fn record_reading(context: &NodeContext, change: Change) {
+    if let Err(error) = context.group.submit(change, SYSTEM_USER, None).await {
+        tracing::warn!(%error, "could not record which commits of the old primary were still waiting");
+    }
+}
 
 // Released names, kept for compatibility.
 #[doc(hidden)]

@@ -21,7 +21,7 @@ use crate::{
         structure::rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
     daemon::{
-        act::driver::Driver,
+        act::driver::{Driver, record_reading},
         base::{context::NodeContext, group::SYSTEM_USER},
     },
     model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
@@ -193,6 +193,9 @@ impl Fencer {
         };
         tracing::warn!(cluster = %order.cluster, server = %order.target.address, task = order.id, step = %step, end = %end, "fence attempt on {} finished", order.cause.subject());
         self.record_attempt(&order.target.server, began_ms, end.failure());
+        if let Some(change) = self.context.read(|state| state.fence_record(order.recovery, &end)) {
+            record_reading(&self.context, change).await;
+        }
         if end.is_done() && order.stage == RejoinTaskStage::Waiting {
             self.record_fenced(&order).await;
             self.record(&order, &step, &end, began_ms).await;

@@ -70,7 +70,9 @@ fn write(messages: &Receiver<Message>, lost: &AtomicU64, mut to: impl Write) {
     while let Ok(message) = messages.recv() {
         is_json |= matches!(&message, Message::Line(line) if line.starts_with(b"{"));
         match message {
-            Message::Line(line) => drop(to.write_all(&line)),
+            Message::Line(line) => {
+                drop(to.write_all(&super::log_aliases::with_alias(&line).map_or(line, String::into_bytes)))
+            }
             Message::Done(done) => drop(done.send(())),
         }
         match lost.swap(0, Ordering::Relaxed) {

@@ -89,6 +89,8 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
         leads: follow_leader(&raft),
     });
     actors.tools.start_on_fleet_thread(backend.clone().refresh_problems());
+    actors.tools.start_on_fleet_thread(backend.clone().record_problems());
+    actors.tools.start_on_fleet_thread(super::log_aliases::follow(actors.tools.clone()));
     actors.tools.start_on_fleet_thread(backend.clone().track_own_reach());
     actors.tools.start_on_fleet_thread(backend.clone().track_reach_of_voters());
     systemd::start_notifications(&raft, &actors);

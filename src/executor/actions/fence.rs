@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    events,
+    committed, events,
     semi_sync::{
         check_acks, enable_statements, guard_against_waiting, profile_with_source_plugin, release_applier,
         source_names,
@@ -210,7 +210,14 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
         Flavor::MariaDb => {
             let (after, results, killed) = write_barrier::around(run, force_fence_mariadb).await?;
             handle_remaining_writers(run, &after, &results, false).await?;
-            kill_clients_on_mariadb(run, after, killed).await
+            let mut end = kill_clients_on_mariadb(run, after, killed).await?;
+            // Without the barrier, the kills can confirm a commit that has just arrived.
+            if let StepEnd::Done(report) = &mut end
+                && run.has_blocked_writes
+            {
+                report.incomplete_transaction = committed::read(run).await.map(Box::new);
+            }
+            Ok(end)
         }
     }
 }
@@ -267,10 +274,13 @@ async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
 ///
 /// Returns the facts, the results of [`follow_up_queries`] and the number of sessions killed.
 async fn force_fence_mariadb(run: &mut StepRun<'_>) -> Result<(ServerFacts, Vec<ResultSet>, u32), StepEnd> {
-    let (mut killed, queries) = (0, follow_up_queries(run));
+    let (mut killed, queries, mut is_first) = (0, follow_up_queries(run), true);
     loop {
-        let clients = sessions::clients(run).await?;
-        killed += sessions::kill(run, &sessions::ids(&clients, |client| !client.is_killed())).await?.count;
+        let clients = sessions::ids(&sessions::clients(run).await?, |client| !client.is_killed());
+        killed += match std::mem::take(&mut is_first) {
+            true => committed::note_and_kill(run, &clients).await?,
+            false => sessions::kill(run, &clients).await?.count,
+        };
         write_probe::kill_hung(run).await?;
         release_applier(run).await?;
         match run.change_and_query_all(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S), &queries).await {

@@ -79,9 +79,10 @@ async fn wait_until_blocking(run: &mut StepRun<'_>, id: u64, is_granted: &Atomic
         }
         if Instant::now() >= until {
             run.note("new writes could not be confirmed to be blocked first");
-            break;
+            return Ok(());
         }
         run.sleep(KILL_POLL_INTERVAL).await;
     }
+    run.has_blocked_writes = true;
     Ok(())
 }

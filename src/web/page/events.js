@@ -9,6 +9,7 @@ import { pluralize, Time, withCode } from './words.js'
 /** The CSS class of each event kind that is highlighted. @type {Record<string, string>} */
 const TONES = {
   recovery_started: 'busy', decided: 'busy', intent: 'busy', undoing: 'warn', published: 'good', recovery_refused: 'warn', quarantined: 'bad', alert: 'bad', rejoined: 'good',
+  problem_began: 'warn', problem_ended: 'good',
 }
 
 /** The number of events that a list shows until it is expanded. */

@@ -1,7 +1,7 @@
 // The three questions about a recovery: was anything lost, how long were writes down, and what is left to do.
 
 import { isHeldByReseed, isReseeding } from './health.js'
-import { leftBehindBySwitchover, lostData, needsAcknowledgement, wasProtected } from './status.js'
+import { comparisonOf, leftBehindBySwitchover, lostData, needsAcknowledgement, wasProtected } from './status.js'
 import { formatDuration, pluralize } from './words.js'
 
 /** @import { Cluster, RecoveryRecord, StepRecord } from 'api' */
@@ -15,6 +15,9 @@ function countTransactions(gtids) {
   return ranges.length ? pluralize(ranges.reduce((sum, [, first, last = first]) => sum + Number(last) - Number(first) + 1, 0), 'transaction') : 'some transactions'
 }
 
+/** @param {RecoveryRecord} record @returns {Answer} */
+const protectedAnswer = record => ({ level: 'good', answer: 'No acknowledged write was lost', detail: `With semi-sync, each commit had reached at least ${pluralize(record.semi_sync_acks, 'replica')} before the client saw it succeed.` })
+
 /**
  * Says whether writes were lost, by the same rules as `quorate recovery`.
  * @param {RecoveryRecord} record @param {Cluster} [cluster] The cluster as it is now. @returns {Answer}
@@ -25,14 +28,16 @@ export function dataLoss(record, cluster) {
   if (state === 'RECOVERY_STATE_CANCELLED') return { level: 'good', answer: 'No', detail: 'No server was promoted.' }
   if (state !== 'RECOVERY_STATE_SUCCEEDED') return { level: 'warn', answer: 'Unknown', detail: `The recovery did not complete.${lost && ` At risk: \`${lost}\``}` }
   if (lostData(record)) return { level: 'bad', answer: `Yes, ${countTransactions(lost)}`, detail: `Clients may have seen commits that the new primary lacks: \`${lost}\`` }
+  if (comparisonOf(record)?.result === 'done') {
+    return { level: 'good', answer: 'No acknowledged write was lost', detail: `${old} was compared with the new primary, and has ${lost ? 'only transactions that no client saw commit' : 'nothing more'}.` }
+  }
+  if (lost) return wasProtected(record) && !record.unread_retired.length ? protectedAnswer(record) : { level: 'warn', answer: 'Unknown', detail: `Clients may have seen commits that the new primary lacks: \`${lost}\`` }
   if (record.loss_doubt) return { level: 'warn', answer: 'Unknown', detail: `No loss was seen, but ${record.loss_doubt}.` }
   if (record.kind === 'KIND_SWITCHOVER') return { level: 'good', answer: 'No', detail: 'The new primary applied every transaction before it accepted writes.' }
   if (wasProtected(record) && record.unread_retired.length) {
     return { level: 'warn', answer: 'Unknown', detail: `No loss was seen, but the retired replica ${record.unread_retired.join(', ')} could not be read. It may have acknowledged writes that the new primary lacks.` }
   }
-  if (wasProtected(record)) {
-    return { level: 'good', answer: 'No acknowledged write was lost', detail: `With semi-sync, each commit had reached at least ${pluralize(record.semi_sync_acks, 'replica')} before the client saw it succeed.` }
-  }
+  if (wasProtected(record)) return protectedAnswer(record)
   // After a later change of the primary, a quarantine may have another cause.
   const returned = cluster?.primary_epoch === record.epoch + 1 ? cluster.members.find(member => member.address === old) : undefined
   if (returned?.state === 'MEMBER_STATE_QUARANTINED' && !isHeldByReseed(returned)) return { level: 'bad', answer: 'Probably', detail: `${old} came back with transactions that the new primary lacks.` }
@@ -40,9 +45,10 @@ export function dataLoss(record, cluster) {
   return { level: 'warn', answer: 'Unknown', detail: `No loss was seen. ${cause}, so ${old} may have committed transactions that no replica received.` }
 }
 
-/** Says for how long the cluster accepted no writes. @param {RecoveryRecord} record @returns {Answer} */
-export function writeDowntime(record) {
-  const { state, steps, old_primary: old, new_primary: promoted } = record
+/** Says for how long the cluster accepted no writes. @param {RecoveryRecord} record @param {number} [outageMs] When the outage began. @returns {Answer} */
+export function writeDowntime(record, outageMs) {
+  const { state, old_primary: old, new_primary: promoted } = record
+  const steps = record.steps.filter(step => step.step !== 'compare')
   const isSwitchover = record.kind === 'KIND_SWITCHOVER'
   if (record.fence_unknown) return { level: 'bad', answer: 'Possibly still down', detail: `${old} may be read-only, or may become so when it responds again.` }
   if (state === 'RECOVERY_STATE_RUNNING' && record.phase !== 'PHASE_PUBLISHED') return { level: 'busy', answer: 'Not known yet', detail: `The recovery has been running for ${formatDuration(record.took_ms)}.` }
@@ -62,6 +68,10 @@ export function writeDowntime(record) {
     return { level: 'good', answer, detail: `From making ${old} read-only until ${promoted} accepted writes.` }
   }
   const time = formatDuration(until)
+  if (outageMs) {
+    const before = Math.max(0, record.started_unix_ms - outageMs)
+    return { level: 'note', answer: `About ${formatDuration(before + until)}`, detail: `The nodes first missed ${old} ${formatDuration(before)} before this recovery started, and ${promoted} accepted writes ${time} after that.` }
+  }
   if (record.kind === 'KIND_FORCED') return { level: 'note', answer: `${time} plus the earlier outage`, detail: `${promoted} accepted writes ${time} after the failover was forced.` }
   return { level: 'note', answer: `${time} plus detection`, detail: `${promoted} accepted writes ${time} after the nodes had confirmed the failure. The time until then is not recorded.` }
 }

@@ -9,10 +9,10 @@ import { Candidates } from './plan.js'
 import { html, useRef } from './preact.js'
 import { Pending, useRead } from './reads.js'
 import { routeTo } from './routes.js'
-import { describeRecovery, leftBehindBySwitchover, lostData, needsAcknowledgement } from './status.js'
+import { comparisonOf, describeRecovery, leftBehindBySwitchover, lostData, needsAcknowledgement } from './status.js'
 import { capitalize, enumLabel, formatAgo, formatDuration, nameOf, pluralize, Time, withCode } from './words.js'
 
-/** @import { RecoveryRecord, StepRecord, Witness } from 'api' */
+/** @import { RecoveryContext, RecoveryRecord, StepRecord, Witness } from 'api' */
 /** @import { Answer } from './outcome.js' */
 
 /** @param {RecoveryRecord} record */
@@ -86,10 +86,14 @@ const AnswerCard = ({ question, level, answer, detail, children }) => html`<sect
   <h2>${question}</h2><p class="outcome-answer">${answer}</p>${detail && html`<p>${withCode(detail)}</p>`}${children}
 </section>`
 
-/** Answers the three questions. Two of the answers depend on the present state of the cluster. @param {{ record: RecoveryRecord }} props */
-function Outcome({ record }) {
+/** Answers the three questions. Two of the answers depend on the present state of the cluster. @param {{ record: RecoveryRecord, context?: RecoveryContext }} props */
+function Outcome({ record, context }) {
   const { value: cluster, error } = useRead('Topology', 'GetCluster', { cluster: record.cluster }, { every: 2000, on: event => event.cluster === record.cluster })
   const tasks = remainingTasks(record, cluster)
+  const named = new Set(tasks.map(task => task.server))
+  for (const { server, text } of record.state === 'RECOVERY_STATE_RUNNING' ? [] : context?.problems_now ?? []) {
+    if (!named.has(server)) tasks.push({ level: 'warn', server, text: capitalize(text) })
+  }
   const unchecked = cluster ? '' : error ? `The servers could not be checked: ${error.message}` : 'Checking the servers …'
   /** @type {Omit<Answer, 'detail'>} */
   const summary = tasks.length ? { level: tasks.some(task => task.level === 'bad') ? 'bad' : 'warn', answer: pluralize(tasks.length, 'task') }
@@ -97,7 +101,7 @@ function Outcome({ record }) {
     : cluster ? { level: 'good', answer: 'Nothing' } : { level: 'note', answer: 'Unknown' }
   return html`<div class="outcomes">
     <${AnswerCard} question="Was anything lost?" ...${dataLoss(record, cluster)} />
-    <${AnswerCard} question="How long were writes down?" ...${writeDowntime(record)} />
+    <${AnswerCard} question="How long were writes down?" ...${writeDowntime(record, context?.outage_began_unix_ms)} />
     <${AnswerCard} question="What is left to do?" ...${summary} detail=${unchecked}>
       ${tasks.length > 0 && html`<ul>${tasks.map(({ text, server }) => html`<li>${withCode(text)} ${server && html`<a class="task-link" href=${routeTo('server', nameOf(record), server)}>View server</a>`}</li>`)}</ul>`}
       ${needsAcknowledgement(record) && mayOperate(cluster ?? record) && html`<button class="main" onClick=${() => openDialog(operations.acknowledge({ recovery: record.id }))}>Acknowledge</button>`}
@@ -105,17 +109,21 @@ function Outcome({ record }) {
   </div>`
 }
 
-/** @param {{ record: RecoveryRecord }} props */
-const Timeline = ({ record }) => html`<ol class="timeline">
+/** @param {{ record: RecoveryRecord, context?: RecoveryContext }} props */
+const Timeline = ({ record, context }) => html`<ol class="timeline">
+  ${context && context.problems_before.length > 0 && html`<li><h3>Already wrong</h3>
+    <ul>${context.problems_before.map(problem => html`<li class="warn">Since <${Time} ms=${problem.began_unix_ms} />: ${withCode(problem.text)}</li>`)}</ul></li>`}
+  ${context && context.outage_began_unix_ms > 0 && html`<li><h3>Outage first seen <${Time} ms=${context.outage_began_unix_ms} /></h3></li>`}
   ${record.requested_by && html`<li><h3>Requested by ${record.requested_by}</h3>${record.waived.length > 0 && html`<p>Waived checks: ${record.waived.map(enumLabel).join(', ')}</p>`}</li>`}
   ${record.evidence.length > 0 && html`<li><h3>Node verdicts</h3><ul>${record.evidence.map(verdict => html`<${NodeVerdict} verdict=${verdict} />`)}</ul></li>`}
   <li><h3>${record.new_primary ? html`Chosen candidate: <span class="name">${record.new_primary}</span>` : 'No candidate has been chosen'}</h3><${Candidates} considered=${record.considered} /></li>
-  <li><h3>Steps</h3>${record.steps.length ? html`<${Steps} steps=${record.steps} />` : html`<p class="quiet">No steps have been recorded.</p>`}</li>
+  <li><h3>Steps</h3>${record.steps.length ? html`<${Steps} steps=${record.steps.filter(step => step !== comparisonOf(record))} />` : html`<p class="quiet">No steps have been recorded.</p>`}</li>
   ${record.left_behind.length > 0 && html`<li><h3>Servers that were not moved to the new primary</h3>
     <ul>${record.left_behind.map(({ address, why }) => html`<li><span class="name">${address}</span> ${withCode(why)}</li>`)}</ul></li>`}
   ${record.state !== 'RECOVERY_STATE_RUNNING' && html`<li class=${tone(record)}><h3>${capitalize(enumLabel(record.state))} after ${formatDuration(record.took_ms)}</h3>
     ${record.state === 'RECOVERY_STATE_SUCCEEDED' && html`<p><strong>Result:</strong> ${withCode(record.reason)}</p>`}
     ${record.unprotected && html`<p class="loss">${withCode(record.unprotected)}</p>`}</li>`}
+  ${comparisonOf(record) && html`<li><h3>Comparison of <span class="name">${record.old_primary}</span> with the new primary</h3><p>${withCode(comparisonOf(record)?.outcome ?? '')}</p></li>`}
   ${record.acknowledged && html`<li><h3>Acknowledged by ${record.acknowledged.by}</h3><p>${record.acknowledged.comment}</p></li>`}
 </ol>`
 
@@ -126,6 +134,7 @@ export function Recovery({ id }) {
     every: hasEnded.current ? undefined : 1000,
     on: event => event.recovery === Number(id) || event.kind === 'acknowledged',
   })
+  const { value: context } = useRead('Recovery', 'GetRecoveryContext', { recovery: id }, { every: 2000 })
   if (!record) return html`<${Pending} error=${error} />`
   hasEnded.current = record.state !== 'RECOVERY_STATE_RUNNING'
   const name = nameOf(record)
@@ -133,6 +142,6 @@ export function Recovery({ id }) {
     <a class="crumb" href=${routeTo('cluster', name)}>← ${name}</a>
     <section class="verdict ${tone(record)}"><h1 aria-live="polite">${withCode(describeRecovery(record))}</h1>
       <p>${kindLabel(record)} ${record.id} of ${name}, started <${Time} ms=${record.started_unix_ms} /> (${formatAgo(record.started_unix_ms)})</p></section>
-    <${Outcome} record=${record} />
-    <section><h2>Timeline</h2><${Timeline} record=${record} /></section>`
+    <${Outcome} record=${record} context=${context} />
+    <section><h2>Timeline</h2><${Timeline} record=${record} context=${context} /></section>`
 }

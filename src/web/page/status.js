@@ -173,4 +173,7 @@ export const nodeLevel = node => node.role === 'NODE_ROLE_UNREACHABLE' ? 'bad' :
 export const wasProtected = record => record.semi_sync_acks > 0 && !record.waived.includes('WAIVER_LOSS') && !record.loss_doubt && !(record.kind === 'KIND_SWITCHOVER' && record.lost)
 
 /** Returns whether a recovery is known to have lost writes that clients may have seen commit. @param {RecoveryRecord} record */
-export const lostData = record => Boolean(record.lost) && !wasProtected(record)
+export const lostData = record => comparisonOf(record) ? comparisonOf(record)?.result === 'failed' : Boolean(record.lost) && !wasProtected(record)
+
+/** Returns the step that has compared the old primary with the new one, or that is awaited. @param {RecoveryRecord} record */
+export const comparisonOf = record => record.steps.findLast(step => step.step === 'compare')

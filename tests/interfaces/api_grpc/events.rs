@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use quorate::{
     api::Limits,
-    core::replicated::{Change, EventKind},
+    core::replicated::{Change, EventKind, extension::AddedChange},
     proto::v1::{self as pb, events_client::EventsClient},
 };
+use serde_json::json;
 use tokio::time::timeout;
 use tonic::Streaming;
 
 use crate::api_grpc::{
     fake::{Fake, connect},
     metadata_value, reason,
-    world::Log,
+    world::{Log, cluster_id, server},
 };
 
 /// A generous timeout for responses that should be immediate.
@@ -106,6 +107,37 @@ async fn only_new_skips_stored_events() {
     assert_eq!(next_events(&mut stream).await.events[0].text, "new");
     let wrong = pb::WatchEventsRequest { only_new: true, from_index: 5, ..Default::default() };
     assert_eq!(metadata_value(&events.watch_events(wrong).await.unwrap_err(), "field"), "from_index");
+}
+
+#[tokio::test]
+async fn problems_are_merged_into_the_events_and_push_out_none() {
+    let mut log = Log::with_orders();
+    log.state.policy.audit_keep = 100;
+    let problem = |transition| {
+        let change = json!({
+            "cluster": cluster_id(), "server": server(2), "code": "BrokenReplica", "ago_ms": 0, "transition": transition
+        });
+        Change::from(AddedChange::RecordProblems { changes: vec![serde_json::from_value(change).unwrap()] })
+    };
+    log.apply(note("first"));
+    for _ in 0..200 {
+        log.apply(problem(json!({"began": {"text": "why"}})));
+        log.apply(problem(json!({"ended": {"returns": 0, "is_unread": false}})));
+    }
+    log.apply(note("last"));
+    log.apply(problem(json!({"began": {"text": "why"}})));
+    assert_eq!(log.state.problem_events().len(), 100);
+    let fake = Fake::leading(log);
+    let mut events = EventsClient::new(connect(fake.serve().await).await);
+    let all = events.list_events(pb::ListEventsRequest::default()).await.unwrap().into_inner().events;
+    assert!(keys(&all).is_sorted() && all.iter().any(|event| event.text == "first"));
+    let request = pb::ListEventsRequest { newest: true, limit: 3, ..Default::default() };
+    let newest = events.list_events(request).await.unwrap().into_inner().events;
+    assert_eq!(
+        newest.iter().map(|e| e.kind.as_str()).collect::<Vec<_>>(),
+        ["problem_ended", "alert", "problem_began"]
+    );
+    assert_eq!(newest, all[all.len() - 3..]);
 }
 
 #[tokio::test]

@@ -267,6 +267,13 @@ impl SimServer {
             Statement::StartUntil(channel, until) => self.start_until(channel, *until, now_ms),
             Statement::ChangePosition(channel, position) => self.change_position(channel, *position),
             Statement::ListLog(query) => self.list(query),
+            Statement::NoteCommitted => {
+                let committed = self.log.committed().position();
+                self.set_session(id, |session| session.committed = Some(committed))
+            }
+            Statement::AskCommitted => {
+                Progress::Done(Reply::Committed(self.sessions.get(&id).and_then(|it| it.committed.clone())))
+            }
             Statement::AskBinlogsIntact => Progress::Done(Reply::BinlogsIntact(self.has_intact_binlogs())),
             Statement::Stop(channel, thread) => self.stop_replica(channel, *thread, wait, now_ms),
             Statement::ChangeSource(channel, change) => self.change_source(channel, change),

@@ -197,6 +197,13 @@ impl Log {
         all
     }
 
+    /// Returns the transactions that the storage engine has committed.
+    pub fn committed(&self) -> GtidSet {
+        let mut all = self.purged().clone();
+        self.entries.iter().filter(|entry| entry.committed).for_each(|entry| all.merge(&entry.txn.gtid));
+        all
+    }
+
     /// `gtid_slave_pos` (MariaDB).
     pub fn slave_pos(&self) -> &GtidSet {
         &self.slave_pos

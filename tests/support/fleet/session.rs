@@ -40,6 +40,8 @@ pub struct Session {
     pub table_lock: bool,
     /// The backup lock that the session holds.
     pub backup: Option<super::statement::BackupLock>,
+    /// What [`Statement::NoteCommitted`] has stored.
+    pub committed: Option<quorate::model::gtid::GtidSet>,
     /// The open transaction.
     pub transaction: Option<Transaction>,
     /// When it last became idle or busy.
@@ -127,6 +129,7 @@ impl Session {
             lock_wait_ms: 86_400_000,
             statement_ms: 0,
             idle_limit_ms: None,
+            committed: None,
             table_lock: false,
             backup: None,
             transaction: None,

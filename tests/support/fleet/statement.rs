@@ -145,6 +145,9 @@ pub enum Statement {
     ListLog(LogQuery),
     /// Asks whether the binlogs still have what a replica has received.
     AskBinlogsIntact,
+    /// Stores the position of the last commit in the session.
+    NoteCommitted,
+    AskCommitted,
     /// The statement of a Pseudo-GTID marker.
     WriteMarker(String),
     /// Lists the committing sessions, as the product's probe does.
@@ -316,6 +319,7 @@ pub enum Reply {
     Commits(CommitQueue),
     Positions(Vec<Position>),
     BinlogsIntact(bool),
+    Committed(Option<GtidSet>),
     Events(Vec<Event>),
     /// To [`Statement::AskProfile`].
     Profile(Profile),
@@ -442,6 +446,8 @@ impl Statement {
                 | Self::ListAppliers
                 | Self::ListLog(_)
                 | Self::AskBinlogsIntact
+                | Self::NoteCommitted
+                | Self::AskCommitted
                 | Self::SampleCommits { .. }
                 | Self::WaitForGtids(..)
         )

@@ -1,10 +1,11 @@
-//! A cluster that reseeds its crashed primaries without an operator.
+//! A cluster that reseeds its failed primaries without an operator.
 
 use super::{
     POLL_INTERVAL, QUERY_TIMEOUT,
     steps::{ensure_restored, hosts, member, prepare},
 };
 use crate::{
+    flavor::Flavor,
     record::Outcome,
     scenario::desired_state::acknowledges,
     server::Server,
@@ -13,6 +14,7 @@ use crate::{
     wait,
 };
 use anyhow::{Context, Result, ensure};
+use rustix::process::Signal;
 use std::time::Duration;
 
 const HEAL_WITHIN: Duration = Duration::from_secs(120);
@@ -29,17 +31,28 @@ pub async fn crashes(env: &mut TestEnv<'_>, count: usize) -> Result<()> {
     env.group.json_with_retry(&POLICY).await?;
     for crash in 0..count {
         let old = env.primary();
+        // Only a MariaDB server that has kept running, and that waits before it commits, shows what its clients did not see.
+        let freezes = old.flavor() == Flavor::Mariadb;
+        if freezes {
+            old.exec_unlogged(&["SET GLOBAL rpl_semi_sync_master_wait_point=AFTER_SYNC"]).await?;
+        }
         // Every other crash leaves it to chance whether a commit is waiting.
         if crash % 2 == 0 {
             strand_commit(&old).await?;
         }
         let since = env.mark_fault();
-        old.kill().await?;
+        match freezes {
+            true => old.signal(Signal::STOP)?,
+            false => old.kill().await?,
+        }
         env.confirm_fault();
         env.await_recovery(&[old.number], since).await?;
         ensure!(env.record.outcome == Outcome::Recovered, "crash {crash}: {}", env.record.reason);
         old.preserve_binlogs()?;
-        old.boot(env.run_dir).await?;
+        match freezes {
+            true => old.signal(Signal::CONT)?,
+            false => old.boot(env.run_dir).await.map(drop)?,
+        }
         let healed =
             wait::every(POLL_INTERVAL, "the old primary to acknowledge commits", HEAL_WITHIN, async || {
                 (member(env, &old).await.ok()?["state"] == "normal" && acknowledges(&old).await?)

@@ -22,7 +22,10 @@ use crate::{
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
 };
-use quorate_model::facts::{Channel, ServerFacts};
+use quorate_model::{
+    facts::{Channel, ServerFacts},
+    gtid::GtidSet,
+};
 
 /// The timeout for matching a server by position, which may read whole binlogs on it and on the primary.
 const MATCH_TIMEOUT_MS: u64 = 300_000;
@@ -32,6 +35,8 @@ pub struct Rejoin {
     order: RejoinTask,
     primary: Target,
     phase: Phase,
+    /// The command that records the comparison once the server has rejoined, which by position is its last part.
+    comparison: Option<Change>,
 }
 
 /// The action that was requested last.
@@ -48,11 +53,8 @@ enum Phase {
     Joining(VecDeque<NextAction>),
     /// The server was read again after pointing it had failed for this reason.
     NotPointed(String),
-    /// The evidence for this quarantine is being committed.
-    Proven {
-        errant: String,
-        why: String,
-    },
+    /// The result is being committed. Holds the remaining commands, the last of which ends the task.
+    Recording(VecDeque<Change>),
     Aborted(String),
     Recorded,
 }
@@ -85,7 +87,7 @@ impl Sequence for Rejoin {
                 Some(why) => self.quarantine(String::new(), why),
                 None => (Phase::Aborted(why), self.advance(RejoinTaskStage::Waiting)),
             },
-            Phase::Proven { errant, why } => last.map(|_| self.quarantine(errant, why))?,
+            Phase::Recording(changes) => last.map(|_| record(changes))?,
             // The commit's result does not matter: a refusal means that the task was already reset or is
             // gone.
             Phase::Aborted(why) => return Err(why),
@@ -99,7 +101,7 @@ impl Sequence for Rejoin {
 impl Rejoin {
     /// Creates an attempt for the server that `order` names.
     pub fn new(order: RejoinTask, primary: Target) -> Self {
-        Self { order, primary, phase: Phase::Start }
+        Self { order, primary, phase: Phase::Start, comparison: None }
     }
 
     /// Returns whether the server is a replica that was merely found writable. It keeps its current source.
@@ -180,7 +182,12 @@ impl Rejoin {
         )
     }
 
-    fn decide(&self, state: &State, returned: &ServerFacts, primary: &ServerFacts) -> (Phase, NextAction) {
+    fn decide(
+        &mut self,
+        state: &State,
+        returned: &ServerFacts,
+        primary: &ServerFacts,
+    ) -> (Phase, NextAction) {
         let (server, cluster) = (&self.order.target.server, state.clusters.get(&self.order.cluster));
         let history =
             cluster.map(|c| guard::shares_history(c, (server, Some(returned)), &self.primary.server));
@@ -202,19 +209,25 @@ impl Rejoin {
             // The server skips these transactions when it rejoins.
             primary.purged = primary.purged.map(|purged| purged.subtract(errant));
         }
-        let quarantine =
-            |errant, why| match origin::evidence(state, (&self.order, &known), returned, &primary) {
-                Some(evidence) => (
-                    Phase::Proven { errant, why },
-                    NextAction::Commit(Change::RecordUnconfirmed(Box::new(evidence))),
-                ),
-                None => self.quarantine(errant, why),
+        let task = (&self.order, &known);
+        let quarantine = |errant: Option<&GtidSet>, why| {
+            let evidence = origin::evidence(state, task, returned, &primary).map(Box::new);
+            let comparison = errant.and_then(|_| origin::comparison(state, task, returned, errant));
+            let stage = RejoinTaskStage::Quarantined {
+                errant: errant.map(GtidSet::to_string).unwrap_or_default(),
+                why,
             };
+            let end = Change::AdvanceOrder { order: self.order.id, stage };
+            record(
+                evidence.map(Change::RecordUnconfirmed).into_iter().chain(comparison).chain([end]).collect(),
+            )
+        };
+        self.comparison = origin::comparison(state, task, returned, None);
         match rejoin::compare(&self.order, known.missed_an_acker, returned, &primary) {
             Comparison::Errant { errant, .. } => {
-                quarantine(errant.to_string(), origin::explain(&self.order, &known, returned).into())
+                quarantine(Some(&errant), origin::explain(&self.order, &known, returned).into())
             }
-            Comparison::Lost { why } | Comparison::Purged { why } => quarantine(String::new(), why),
+            Comparison::Lost { why } | Comparison::Purged { why } => quarantine(None, why),
             Comparison::Contained { .. } if self.keeps_its_source() => self.join(VecDeque::new()),
             Comparison::Contained { gtid_slave_pos } => {
                 self.join(self.rejoin_actions(state, returned, gtid_slave_pos))
@@ -289,7 +302,10 @@ impl Rejoin {
     fn join(&self, mut actions: VecDeque<NextAction>) -> (Phase, NextAction) {
         match actions.pop_front() {
             Some(next) => (Phase::Joining(actions), next),
-            None => (Phase::Recorded, self.advance(RejoinTaskStage::Rejoined)),
+            None => {
+                let end = Change::AdvanceOrder { order: self.order.id, stage: RejoinTaskStage::Rejoined };
+                record(self.comparison.iter().cloned().chain([end]).collect())
+            }
         }
     }
 
@@ -300,5 +316,12 @@ impl Rejoin {
 
     fn advance(&self, stage: RejoinTaskStage) -> NextAction {
         NextAction::Commit(Change::AdvanceOrder { order: self.order.id, stage })
+    }
+}
+
+fn record(mut changes: VecDeque<Change>) -> (Phase, NextAction) {
+    match changes.pop_front() {
+        Some(next) => (Phase::Recording(changes), NextAction::Commit(next)),
+        None => (Phase::Recorded, NextAction::Done(String::new())),
     }
 }

@@ -5,7 +5,13 @@
 
 use crate::{
     plan::{arrange::rules, durability},
-    replicated::{Recovery, State, recovery::Waiver, state::READINESS_LEVEL},
+    replicated::{
+        Change, Recovery, RecoveryKind, State,
+        extension::AddedChange,
+        loss::Finding,
+        recovery::Waiver,
+        state::{READINESS_LEVEL, RESUME_LEVEL},
+    },
     structure::{
         Member, Target,
         rejoin_tasks::{RejoinCause, RejoinTask, Unconfirmed},
@@ -15,6 +21,8 @@ use crate::{
 use quorate_model::{
     binlog_export::ExportSelection,
     facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
 };
 
 /// What the log shows about a replaced server.
@@ -31,6 +39,9 @@ pub(crate) struct Circumstances {
     pub is_off_harmlessly: bool,
     /// The primary lacks transactions that the server's recovery had kept, so a later one lost them.
     pub was_lost_later: bool,
+    /// Nothing shows that its waiting commits were still waiting when it was fenced. On MariaDB, an ordinary account can
+    /// end that wait with a success, and a restart leaves no trace of it.
+    pub may_have_released: bool,
 }
 
 impl Circumstances {
@@ -54,6 +65,8 @@ impl Circumstances {
             missed_an_acker: unread_retired.count() > 0
                 || missed_a_replica(recovery, &task.target, &harmless),
             is_off_harmlessly: is_off_harmlessly(state, recovery, start, returned),
+            may_have_released: returned.identity.flavor == Flavor::MariaDb
+                && !state.has_all_committed(recovery.id, returned, primary),
             was_lost_later: recovery.decision.as_ref().is_some_and(|decision| {
                 cluster.epoch > recovery.epoch + 1 && !primary.executed.contains(&decision.must_hold)
             }),
@@ -102,6 +115,7 @@ fn were_unconfirmed(task: &RejoinTask, known: &Circumstances, returned: &ServerF
     task.cause == RejoinCause::Replaced
         && task.semi_sync
         && !(known.is_loss_waived || known.was_candidate || known.was_lost_later || known.missed_an_acker)
+        && !known.may_have_released
         && (known.is_off_harmlessly || durability::weakness(&returned.semi_sync).is_none())
 }
 
@@ -124,6 +138,36 @@ pub(crate) fn evidence(
         shared,
         last_binlog,
     })
+}
+
+/// Returns the command that completes the record of a failover, once its old primary has been compared. `errant` holds what
+/// the primary lacks.
+pub(crate) fn comparison(
+    state: &State,
+    (task, known): (&RejoinTask, &Circumstances),
+    returned: &ServerFacts,
+    errant: Option<&GtidSet>,
+) -> Option<Change> {
+    let recovery = state.recoveries.get(&task.recovery).filter(|_| state.feature_level >= RESUME_LEVEL)?;
+    let is_old_primary = task.cause == RejoinCause::Replaced && !known.was_candidate && !known.was_lost_later;
+    let start = state.clusters.get(&task.cluster)?.starts.servers.get(&task.target.server);
+    // A server that has been restored from a backup has more or less than the failover knew it to have.
+    let is_as_it_was = recovery.decision.as_ref().is_some_and(|decision| {
+        let known = decision.must_hold.written_by(&returned.identity);
+        let successor = returned.executed.written_by(&decision.candidate.identity);
+        returned.executed.contains(&decision.lost)
+            && returned.executed.contains(&known)
+            && decision.must_hold.contains(&successor)
+            && returned.channels.iter().all(|channel| !channel.replicates())
+    });
+    let finding = match errant.cloned() {
+        _ if !is_old_primary || recovery.kind == RecoveryKind::Switchover => return None,
+        Some(errant) if were_unconfirmed(task, known, returned) => Finding::Unconfirmed(errant),
+        Some(errant) => Finding::MayBeConfirmed(errant),
+        None if start.is_some_and(|start| !start.wrote_unsynced) && is_as_it_was => Finding::Nothing,
+        None => Finding::NothingProven,
+    };
+    Some(AddedChange::RecordComparison { recovery: recovery.id, finding }.into())
 }
 
 /// Returns the sentence that says whether clients may have seen the errant transactions commit, and why.
@@ -157,6 +201,10 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
         RejoinCause::Replaced if were_unconfirmed(task, known, returned) => {
             "no confirmed write was lost: they were never acknowledged to a client under semi-sync"
         }
+        RejoinCause::Replaced if known.may_have_released => {
+            "client writes may be lost: MariaDB confirms a waiting commit that KILL QUERY interrupts, and nothing \
+             shows that these were still waiting"
+        }
         RejoinCause::Replaced => {
             "client writes may be lost: semi-sync is not in effect on this server, so writes that it took \
              before it was fenced may have been acknowledged"
@@ -171,7 +219,7 @@ mod tests {
         replicated::{Decision, recovery::SpecialCases},
         samples::{self, id},
     };
-    use quorate_model::{facts::SemiSync, gtid::GtidSet, server::Flavor};
+    use quorate_model::facts::SemiSync;
 
     /// Server 1 was replaced by a failover that ran from 100 s to 101 s, and is compared at 200 s. It has run for
     /// a day, and its commits still wait for an acknowledgement.
@@ -256,6 +304,56 @@ mod tests {
             case.leave_behind(4);
             case.start(4).replica_side = Some(false);
         }));
+    }
+
+    #[test]
+    fn on_mariadb_only_the_first_fence_shows_that_the_commits_were_waiting() {
+        use crate::{
+            replicated::Command,
+            step::{StepEnd, StepReport},
+        };
+        let position = |n: u32| GtidSet::parse(Flavor::MariaDb, &format!("0-1-{n}")).unwrap();
+        let facts = |n, last| ServerFacts { executed: position(last), ..samples::facts(Flavor::MariaDb, n) };
+        // The primary has 10 transactions and the old one 12. Each fence gives the last committed and the last written.
+        for (fences, expected) in [
+            (&[][..], false),
+            (&[(10, 12)], true),
+            (&[(11, 12)], false),
+            (&[(12, 12), (10, 12), (11, 12)], true),
+            (&[(10, 11)], false),
+            (&[(10, 11), (12, 12)], false),
+        ] {
+            let cluster = samples::cluster(Flavor::MariaDb, 3);
+            let mut state = State {
+                clusters: [(cluster.id.clone(), cluster.clone())].into(),
+                recoveries: [(0, samples::recovery(Flavor::MariaDb))].into(),
+                ..samples::state()
+            };
+            for (committed, written) in fences {
+                let end = StepEnd::Done(StepReport {
+                    facts: Some(Box::new(facts(1, *written))),
+                    incomplete_transaction: Some(Box::new(position(*committed))),
+                    ..StepReport::default()
+                });
+                let change = state.fence_record(0, &end).unwrap();
+                state.apply(
+                    1,
+                    &Command {
+                        at_ms: 1,
+                        wall_ms: 0,
+                        node: 1,
+                        term: 1,
+                        by: "t".into(),
+                        request_id: None,
+                        change,
+                    },
+                );
+            }
+            let task = RejoinTask { semi_sync: true, cluster: cluster.id, ..samples::order(1) };
+            let returned = ServerFacts { semi_sync: samples::lossless_source(), ..facts(1, 12) };
+            let known = Circumstances::of(&state, &task, &returned, &facts(2, 10));
+            assert_eq!(were_unconfirmed(&task, &known, &returned), expected, "{fences:?}");
+        }
     }
 
     #[test]

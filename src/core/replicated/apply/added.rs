@@ -29,6 +29,14 @@ impl State {
                 self.settle_sessions(context, server, *demoted_ms, text);
                 Ok(Applied::default())
             }
+            AddedChange::RecordProblems { changes } => {
+                changes.iter().for_each(|change| self.record_problem(context, change));
+                Ok(Applied::default())
+            }
+            AddedChange::RecordFence { recovery, reading } => self.record_fence(*recovery, reading),
+            AddedChange::RecordComparison { recovery, finding } => {
+                self.record_comparison(context, *recovery, finding)
+            }
         }
     }
 

@@ -297,6 +297,7 @@ impl State {
         self.cluster_tags.remove(id);
         self.cluster_policies.remove(id);
         self.drills.forget(id);
+        self.indexes.extension_mut().problems.open.remove(id);
         for server in servers {
             self.downtimes.remove(&server);
             self.rules.remove(&server);

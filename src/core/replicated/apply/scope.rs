@@ -16,7 +16,12 @@ impl State {
                     self.indexes.touch_all();
                     None
                 }
-                Some(AddedChange::SettleSessions { .. }) | None => None,
+                Some(
+                    AddedChange::RecordFence { recovery, .. }
+                    | AddedChange::RecordComparison { recovery, .. },
+                ) => self.recoveries.get(recovery).map(|recovery| &recovery.cluster),
+                // No decision depends on the history of problems.
+                Some(AddedChange::SettleSessions { .. } | AddedChange::RecordProblems { .. }) | None => None,
             },
             Change::AdoptCluster { cluster, .. }
             | Change::UpdateMembers { cluster, .. }

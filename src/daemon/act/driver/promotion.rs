@@ -154,6 +154,12 @@ impl RecoveryDriver {
         loop {
             let stage = machine.stage();
             self.extend_deadlines_after_stall(&mut machine);
+            if let Event::FenceEnded { end, .. } = &event
+                && let Some(change) = self.context.read(|state| state.fence_record(self.id, end))
+            {
+                let context = self.context.clone();
+                self.context.start(async move { super::record_reading(&context, change).await });
+            }
             let effects = match self.take_interrupted(&mut machine, &mut event) {
                 Some((work, attempt)) => {
                     if !self.confirm().await {

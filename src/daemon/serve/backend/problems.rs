@@ -11,13 +11,14 @@ use crate::{
     api::backend::ProblemView,
     core::{
         analysis::{
-            Repair, members,
+            Class, Repair, Severity, members,
             problem::{Problem, View},
             repairable,
         },
         plan::readiness::{self, Answer, Cause},
+        reconcile::problem_history,
         refusal::Refusal,
-        replicated::State,
+        replicated::{State, problems::RecordedProblem},
         structure::Cluster,
     },
     daemon::observe::observer::{ProbeSnapshot, SETTLED_MS},
@@ -160,17 +161,7 @@ fn member_problems(
     answer: Option<&Answer>,
 ) -> Vec<ProblemView> {
     let policy = state.policy_of(&cluster.id);
-    let view = View {
-        cluster,
-        observations: &snapshot.observations,
-        policy,
-        downtimes: &state.downtimes,
-        orders: &state.orders,
-        now_ms: snapshot.now_ms,
-        urgent_round_done_ms: None,
-        recoveries_running: cluster.slot.is_some() || snapshot.settles,
-        moving: &snapshot.moving,
-    };
+    let view = analysis_view(state, cluster, snapshot);
     let mut obstacles = answer.into_iter().flat_map(|answer| &answer.obstacles);
     let no_candidate = obstacles.find_map(|obstacle| match &obstacle.cause {
         Cause::Refused(refusal @ (Refusal::NoSafeCandidate { .. } | Refusal::TooFewAckers { .. })) => {
@@ -179,7 +170,42 @@ fn member_problems(
         _ => None,
     });
     let problems = members::problems(&view, no_candidate);
-    problems.iter().map(|problem| problem_view(node, policy, problem)).collect()
+    let unverifiable = problem_history::unverifiable(state, &view).filter(|recorded| {
+        problems.iter().all(|problem| (&problem.subject, problem.code) != (&recorded.server, recorded.code))
+    });
+    let as_recorded = |recorded: &RecordedProblem| ProblemView {
+        code: recorded.code,
+        orchestrator: None,
+        class: Class::None,
+        severity: Severity::Warning,
+        repair: "nothing",
+        server: Some(recorded.server.clone()),
+        text: format!("{} (seen earlier; it cannot be checked now)", recorded.text),
+        nodes: vec![node],
+    };
+    problems
+        .iter()
+        .map(|problem| problem_view(node, policy, problem))
+        .chain(unverifiable.map(as_recorded))
+        .collect()
+}
+
+pub(super) fn analysis_view<'a>(
+    state: &'a State,
+    cluster: &'a Cluster,
+    snapshot: &'a ProbeSnapshot,
+) -> View<'a> {
+    View {
+        cluster,
+        observations: &snapshot.observations,
+        policy: state.policy_of(&cluster.id),
+        downtimes: &state.downtimes,
+        orders: &state.orders,
+        now_ms: snapshot.now_ms,
+        urgent_round_done_ms: None,
+        recoveries_running: cluster.slot.is_some() || snapshot.settles,
+        moving: &snapshot.moving,
+    }
 }
 
 fn problem_view(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {

@@ -152,6 +152,8 @@ fn query(sql: &str) -> Parsed {
         "SHOW BINARY LOG STATUS" | "SHOW MASTER STATUS" => (Statement::ListLog(LogQuery::End), Shape::Files),
         "SHOW BINARY LOGS" => (Statement::ListLog(LogQuery::Files), Shape::Files),
         "SELECT @@GLOBAL.gtid_binlog_state AS state" => facts(Shape::BinlogState),
+        _ if has("'BINLOG_SNAPSHOT_FILE'") => (Statement::NoteCommitted, Shape::Empty),
+        _ if has("@quorate_offset) AS committed") => (Statement::AskCommitted, Shape::Committed),
         _ if has("AS at_start, BINLOG_GTID_POS(") => (Statement::AskBinlogsIntact, Shape::BinlogsIntact),
         _ if sql.starts_with("SHOW BINLOG EVENTS") || sql.starts_with("SHOW RELAYLOG") => {
             (Statement::ListLog(events(sql)?), Shape::Events)

@@ -39,6 +39,7 @@ pub(super) enum Shape {
     Settings,
     BinlogState,
     BinlogsIntact,
+    Committed,
     Files,
     RelayPosition,
     Events,
@@ -88,6 +89,7 @@ impl Shape {
             (Self::CloneProgress, Reply::Clone(report)) => {
                 report.iter().map(|report| row!["copied": (report.percent), "total": 100]).collect()
             }
+            (Self::Committed, Reply::Committed(set)) => vec![row!["committed": [set]]],
             (Self::BinlogsIntact, Reply::BinlogsIntact(is_intact)) => {
                 vec![row!["at_start": "", "at_end": [is_intact.then_some("")], "has_room": 1]]
             }

@@ -1,0 +1,80 @@
+//! Applies the commands of `replicated::loss`.
+
+use super::{Applied, Context, members::unknown};
+use crate::{
+    refusal::Refusal,
+    replicated::{
+        State, StepRecord,
+        loss::{COMPARE_STEP, FenceReading, Finding},
+        recovery::StepResult,
+    },
+};
+
+impl State {
+    /// Keeps the earliest reading, because the kills of one node's fence commit transactions that another then sees.
+    pub(super) fn record_fence(&mut self, id: u64, reading: &FenceReading) -> Result<Applied, Refusal> {
+        self.recoveries.get(&id).ok_or_else(|| unknown("recovery", &id.to_string()))?;
+        let kept = &mut self.indexes.extension_mut().notes.entry(id).or_default().fence;
+        let is_later = |kept: &FenceReading| {
+            kept.written == reading.written && reading.committed.contains(&kept.committed)
+        };
+        if !kept.as_ref().is_some_and(is_later) {
+            *kept = Some(reading.clone());
+        }
+        Ok(Applied::default())
+    }
+
+    /// Adds the comparison to the recovery's steps. The first one stands, because a later one may follow a rebuild.
+    pub(super) fn record_comparison(
+        &mut self,
+        context: &Context<'_>,
+        id: u64,
+        finding: &Finding,
+    ) -> Result<Applied, Refusal> {
+        let recovery = self.recoveries.get_mut(&id).ok_or_else(|| unknown("recovery", &id.to_string()))?;
+        let Some(decision) = recovery.decision.as_ref().filter(|_| recovery.comparison().is_none()) else {
+            return Ok(Applied::default());
+        };
+        let is_known = !decision.lost.is_empty() && !recovery.relies_on_semi_sync();
+        let (result, outcome, missing) = match finding {
+            // The old primary no longer shows all that it has had.
+            _ if decision.special.is_history_rewritten => return Ok(Applied::default()),
+            Finding::Nothing | Finding::NothingProven if is_known => return Ok(Applied::default()),
+            Finding::Nothing => {
+                (StepResult::Done, "done: the new primary has all its transactions".to_owned(), None)
+            }
+            Finding::NothingProven if recovery.loss_doubt().is_none() && recovery.relies_on_semi_sync() => {
+                return Ok(Applied::default());
+            }
+            Finding::NothingProven => {
+                let outcome = "unknown: it has nothing more, but it does not sync every commit, or it has been restored";
+                (StepResult::Unknown, outcome.to_owned(), None)
+            }
+            Finding::Unconfirmed(set) => {
+                (StepResult::Done, format!("done: it alone has {set}, which no client saw commit"), Some(set))
+            }
+            Finding::MayBeConfirmed(set) if recovery.relies_on_semi_sync() => (
+                StepResult::Unknown,
+                format!("unknown: it alone has {set}, which clients may have seen commit"),
+                Some(set),
+            ),
+            Finding::MayBeConfirmed(set) => {
+                (StepResult::Failed, format!("failed: it alone has {set}"), Some(set))
+            }
+        };
+        recovery.steps.push(StepRecord {
+            step: COMPARE_STEP.to_owned(),
+            server: recovery.old_primary.address.to_string(),
+            node: context.command.node,
+            outcome,
+            // Log time stands still while the group is down.
+            at_ms: context.command.wall_ms.saturating_sub(recovery.started_wall_ms),
+            took_ms: 0,
+            result: Some(result),
+        });
+        if missing.is_some_and(|set| set.flavor() == recovery.old_primary.identity.flavor) {
+            self.indexes.extension_mut().notes.entry(id).or_default().missing = missing.cloned();
+        }
+        Ok(Applied::default())
+    }
+}

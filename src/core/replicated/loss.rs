@@ -1,0 +1,111 @@
+//! What is learnt about a failover's data loss afterwards, from the old primary itself.
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Change, Recovery, RecoveryKind, State, StepRecord,
+    extension::AddedChange,
+    recovery::{StepResult, Waiver},
+    state::RESUME_LEVEL,
+};
+use crate::step::StepEnd;
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
+
+/// The name of the step that says whether writes were lost. Its result is `done` if none was that a client saw commit,
+/// `failed` if one was, and otherwise `unknown`.
+pub const COMPARE_STEP: &str = "compare";
+pub(super) const MAY_HAVE_BEEN_RELEASED: &str =
+    "MariaDB confirms a waiting commit that KILL QUERY interrupts, which only the old primary can rule out";
+
+/// What a fence has measured on a MariaDB primary whose commits were waiting for an acknowledgement.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct FenceReading {
+    /// The position of the last transaction that a client can have seen commit.
+    pub(super) committed: GtidSet,
+    /// All its transactions once it was read-only.
+    pub(super) written: GtidSet,
+}
+
+/// What the old primary has that the current one lacks.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Finding {
+    Nothing,
+    /// Nothing now, but it may have lost commits in a crash or a restore.
+    NothingProven,
+    /// Transactions that no client saw commit.
+    Unconfirmed(GtidSet),
+    MayBeConfirmed(GtidSet),
+}
+
+impl State {
+    /// Returns the command that records what a fence of a recovery's old primary has measured, if anything.
+    pub fn fence_record(&self, recovery: u64, end: &StepEnd) -> Option<Change> {
+        let committed = end.committed_before_fence().filter(|_| self.feature_level >= RESUME_LEVEL)?.clone();
+        let facts = end.facts()?;
+        let is_old_primary = self.recoveries.get(&recovery)?.old_primary.identity.matches(&facts.identity);
+        let reading = FenceReading { committed, written: facts.executed.clone() };
+        is_old_primary.then(|| AddedChange::RecordFence { recovery, reading }.into())
+    }
+
+    /// Returns whether a fence has shown that `primary` has every transaction that clients saw commit on `returned`.
+    pub(crate) fn has_all_committed(
+        &self,
+        recovery: u64,
+        returned: &ServerFacts,
+        primary: &ServerFacts,
+    ) -> bool {
+        let reading = self.indexes.extension().notes.get(&recovery).and_then(|notes| notes.fence.as_ref());
+        reading.is_some_and(|it| it.written == returned.executed && primary.executed.contains(&it.committed))
+    }
+
+    /// Returns the transactions of the old primary that the new one is known to lack.
+    pub fn lost_by(&self, recovery: &Recovery) -> Option<GtidSet> {
+        let mut lost = recovery.decision.as_ref()?.lost.clone();
+        let notes = self.indexes.extension().notes.get(&recovery.id);
+        notes.iter().flat_map(|notes| &notes.missing).for_each(|missing| lost.merge(missing));
+        Some(lost).filter(|lost| !lost.is_empty())
+    }
+}
+
+impl Recovery {
+    /// Returns whether commits had to wait for an acknowledgement, and the failover was bound to keep them.
+    pub(super) fn relies_on_semi_sync(&self) -> bool {
+        self.semi_sync.is_some()
+            && !self.waived.contains(&Waiver::Loss)
+            && self.kind != RecoveryKind::Switchover
+    }
+
+    pub(super) fn comparison(&self) -> Option<StepResult> {
+        self.steps.iter().rfind(|step| step.step == COMPARE_STEP).map(StepRecord::result)
+    }
+
+    /// Returns whether settings alone suggest that no confirmed write was lost.
+    pub(super) fn awaits_comparison(&self) -> bool {
+        self.relies_on_semi_sync()
+            && self.old_primary.identity.flavor == Flavor::MariaDb
+            && self.comparison().is_none()
+    }
+
+    /// Returns the step that stands for the comparison while nothing but its result is missing.
+    #[doc(hidden)]
+    pub fn pending_comparison(&self) -> Option<StepRecord> {
+        let special = &self.decision.as_ref().filter(|_| self.awaits_comparison())?.special;
+        if special.is_history_rewritten || special.by_position.is_some() {
+            return None;
+        }
+        Some(StepRecord {
+            step: COMPARE_STEP.to_owned(),
+            server: self.old_primary.address.to_string(),
+            node: self.owner.0,
+            outcome: "unknown: it has not been compared yet".to_owned(),
+            at_ms: self
+                .ended_ms
+                .filter(|_| self.ending == Some(super::Ending::Succeeded))?
+                .saturating_sub(self.started_ms),
+            took_ms: 0,
+            result: Some(StepResult::Unknown),
+        })
+    }
+}

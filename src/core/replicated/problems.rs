@@ -1,0 +1,162 @@
+//! The history of the clusters' problems. Its events are kept apart from the audit log, so that no number of them can push
+//! out a recovery or an operator's action, and no sink receives them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use super::{EventKind, Recovery, RecoveryKind, State, audit::EventSubject};
+use crate::analysis::{Code, PrimaryEvidence, members::server::format_duration};
+use quorate_model::{
+    address::Address,
+    server::{ClusterId, ServerId},
+};
+
+/// The kinds of the events, as clients name them.
+pub const EVENT_KINDS: [&str; 2] = ["problem_began", "problem_ended"];
+/// How long after its real beginning the leader may first see a problem.
+const RECORDED_WITHIN_MS: u64 = 2_000;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ProblemHistory {
+    /// The problems that have not ended, oldest first.
+    pub open: BTreeMap<ClusterId, Vec<RecordedProblem>>,
+    /// The newest events, as many as policy `audit_keep` allows.
+    pub events: VecDeque<ProblemEvent>,
+}
+
+impl ProblemHistory {
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty() && self.events.is_empty()
+    }
+}
+
+/// A problem as the leader first saw it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RecordedProblem {
+    pub code: Code,
+    pub server: ServerId,
+    pub address: Address,
+    pub text: String,
+    /// The log time of its beginning.
+    pub began_ms: u64,
+    /// The wall time of its beginning, in Unix milliseconds.
+    pub began_wall_ms: u64,
+}
+
+/// The beginning or the end of a problem, as the leader proposes it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ProblemChange {
+    pub cluster: ClusterId,
+    pub server: ServerId,
+    pub code: Code,
+    /// How long ago it happened.
+    pub ago_ms: u64,
+    pub transition: Transition,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Transition {
+    Began {
+        text: String,
+    },
+    Ended {
+        /// How often the problem was gone and came back before that.
+        returns: u32,
+        /// Whether the server does not respond, so that the problem has only ceased to apply.
+        is_unread: bool,
+    },
+}
+
+/// The beginning or the end of a problem, as it is kept. The position and the times are as in an `AuditEntry`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ProblemEvent {
+    pub index: u64,
+    pub part: u32,
+    pub at_ms: u64,
+    pub wall_ms: u64,
+    /// The node that saw it.
+    pub node: u64,
+    pub cluster: ClusterId,
+    pub address: Address,
+    pub(super) code: Code,
+    pub(super) ago_ms: u64,
+    pub(super) lasted_ms: u64,
+    pub(super) transition: Transition,
+}
+
+impl ProblemEvent {
+    pub fn kind(&self) -> &'static str {
+        EVENT_KINDS[usize::from(matches!(self.transition, Transition::Ended { .. }))]
+    }
+
+    pub fn text(&self) -> String {
+        let Self { code, address, .. } = self;
+        let (returns, is_unread) = match &self.transition {
+            Transition::Began { text } => return format!("{code}: {text}"),
+            Transition::Ended { returns, is_unread } => (*returns, *is_unread),
+        };
+        let (ago, lasted) = (format_duration(self.ago_ms), format_duration(self.lasted_ms));
+        let mut text = format!("{code} of {address} ended {ago} ago, after {lasted}");
+        text.extend(
+            (returns > 0).then(|| format!(", in which it was present {} times", returns.saturating_add(1))),
+        );
+        text.extend(is_unread.then_some("; it no longer applies, but that server still does not respond"));
+        text
+    }
+}
+
+/// Returns whether a problem of the primary shows that clients cannot write, whichever node has seen it.
+pub(crate) fn is_outage(code: Code) -> bool {
+    matches!(code, Code::DeadPrimary | Code::DeadPrimaryAndSomeReplicas | Code::ReadOnlyPrimary)
+}
+
+impl State {
+    /// Returns the recorded problems of a cluster that have not ended, oldest first.
+    pub fn open_problems(&self, cluster: &ClusterId) -> &[RecordedProblem] {
+        self.indexes.extension().problems.open.get(cluster).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn problem_events(&self) -> &VecDeque<ProblemEvent> {
+        &self.indexes.extension().problems.events
+    }
+
+    /// Returns the problems that a cluster had when a recovery started.
+    pub fn problems_before(&self, recovery: &Recovery) -> &[RecordedProblem] {
+        self.indexes.extension().notes.get(&recovery.id).map_or(&[], |notes| &notes.problems)
+    }
+
+    /// Returns the wall time at which a node first missed the primary that a failover was to replace.
+    pub fn outage_began_wall_ms(&self, recovery: &Recovery) -> Option<u64> {
+        let of_primary =
+            self.problems_before(recovery).iter().filter(|it| it.server == recovery.old_primary.server);
+        let recorded =
+            of_primary.filter(|problem| is_outage(problem.code)).map(|problem| problem.began_wall_ms);
+        let recorded = recorded.min();
+        // The verdicts come before the problem is recorded.
+        let verdicts = self.audit.iter().filter(|event| {
+            event.kind == EventKind::Verdict
+                && event.cluster.as_ref() == Some(&recovery.cluster)
+                && recorded.is_some_and(|began_ms| event.wall_ms.abs_diff(began_ms) <= RECORDED_WITHIN_MS)
+                && event.subject() != Some(EventSubject::HealthyVerdict)
+        });
+        let reported = recovery.evidence.iter().filter_map(|dated| {
+            let for_ms = match dated.verdict.failure()?.2.primary {
+                PrimaryEvidence::Gone { .. } => 0,
+                PrimaryEvidence::Silent { for_ms } | PrimaryEvidence::CannotCommit { for_ms } => for_ms,
+            };
+            recovery.started_wall_ms.checked_sub(dated.age_ms.checked_add(for_ms)?)
+        });
+        reported
+            .chain(recorded)
+            .chain(verdicts.map(|event| event.wall_ms))
+            .min()
+            .filter(|_| recovery.kind != RecoveryKind::Switchover)
+    }
+}
