@@ -359,7 +359,13 @@ impl World {
                 if self.fleet.server(no).holds_commits_indefinitely() {
                     return None;
                 }
-                self.fleet.write_errant(no, 1_000_000 + now, now);
+                // A server that has been compared, and is about to get its channel, counts as a replica.
+                let is_rejoining = self.group.state.orders.values().any(|task| {
+                    task.stage == quorate::core::structure::rejoin_tasks::RejoinTaskStage::Rejoining
+                        && self.server_at(&task.target.address) == Some(no)
+                });
+                let is_local = is_rejoining || !self.fleet.server(no).channels.is_empty();
+                self.fleet.write_errant_as(no, 1_000_000 + now, is_local, now);
                 self.errant.entry(no).or_insert(now);
                 Some(Box::new(|_| true))
             }

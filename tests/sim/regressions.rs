@@ -62,6 +62,10 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (1207653, "a failover by position waits for the canary replica, which may have received the most"),
+    (1206264, "a replica below a broken one has a problem of its own"),
+    (1206771, "a write between the comparison and the rejoin counts as one on a replica"),
+    (1206816, "a primary without GTIDs that died with its intermediate source is quarantined"),
     (1204139, "a former primary is not matched across a write that was made on a replica"),
     (1201660, "a primary that died with its intermediate source rejoins if its GTIDs show nothing more"),
     (1103393, "a replica that has no marker yet is left stopped and named"),

@@ -93,6 +93,15 @@ impl Check for Rejoined {
             .intersection(&primary.log.executed_as_read())
             .subtract(&executed)
             .is_empty();
+        // A failover that has compared the binlogs of an intermediate source knows no position of the old primary.
+        let state = &world.group.state;
+        let recovery = state.orders.get(&id).and_then(|task| state.recoveries.get(&task.recovery));
+        let has_no_position = !server.spec.has_gtids()
+            && recovery.is_some_and(|recovery| {
+                let found = recovery.decision.as_ref().and_then(|made| made.special.by_position.as_ref());
+                world.server_at(&recovery.old_primary.address) == Some(target)
+                    && found.is_some_and(|found| found.junction.on(&recovery.old_primary.address).is_none())
+            });
         match stage {
             RejoinTaskStage::Quarantined { errant, .. }
                 if errant.is_empty()
@@ -100,6 +109,7 @@ impl Check for Rejoined {
                     && !is_refused
                     && !has_more
                     && !has_local_write
+                    && !has_no_position
                     && !is_out_of_reach(server, primary) =>
             {
                 return Err(format!(

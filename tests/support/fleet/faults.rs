@@ -174,9 +174,13 @@ impl Fleet {
 
     /// Writes an errant transaction despite `read_only`, under the server's own GTID.
     pub fn write_errant(&mut self, no: ServerNo, row: u64, now_ms: u64) {
+        self.write_errant_as(no, row, !self.server(no).channels.is_empty(), now_ms);
+    }
+
+    /// Like [`Self::write_errant`]. `is_local` says whether the write counts as one that was made on a replica.
+    pub fn write_errant_as(&mut self, no: ServerNo, row: u64, is_local: bool, now_ms: u64) {
         self.alter(no, now_ms, |server| {
-            let index =
-                server.log.write(super::log::Payload::Rows(vec![row]), !server.channels.is_empty(), now_ms);
+            let index = server.log.write(super::log::Payload::Rows(vec![row]), is_local, now_ms);
             server.log.commit(index);
         });
     }
