@@ -48,8 +48,10 @@ fn on_purpose(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Stopped
             || cx.state.left_behind_by(&cx.cluster.id, cx.cluster.epoch, server).is_some()
             || cx.state.stopped_by_failed_failover(cx.cluster, (server, facts)).is_some()
     };
+    // An applier that had failed before the operator's stop keeps its error.
+    let is_still_stopped = recorded.applier && facts.channels.iter().any(|channel| !channel.applier_running);
     StoppedThreads {
-        applier: now.applier && (recorded.applier || is_by_hand),
+        applier: is_still_stopped || now.applier && (recorded.applier || is_by_hand),
         receiver: now.receiver && (recorded.receiver || is_by_hand && !may_be_ours()),
     }
 }

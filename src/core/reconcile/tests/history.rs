@@ -142,6 +142,7 @@ pub(super) const TABLES: &[Table] = &[
         ("it runs until a position", |w| { w.downtime(3); w.facts(3).channels[0].has_until_condition = true }, "applier: true"),
         ("it is stopped outside downtime", stop_applier, NOTHING),
         ("the downtime has ended", |w| { stop_applier(w); w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: false, applier: true }); }, NOTHING),
+        ("it had failed before", |w| { stop_applier(w); w.facts(3).channels[0].applier_error = Some((1062, String::new())); w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: false, applier: true }); }, NOTHING),
         ("it runs again", |w| { w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: false, applier: true }); }, "SetDesired"),
     ]),
 ];
