@@ -62,7 +62,8 @@ pub(super) fn changed(cx: &Context<'_>) -> Vec<Finding> {
     differences(cx, false)
 }
 
-/// Finds replicas that have no channel. The last probe of a server that has just rejoined shows none either.
+/// Finds replicas that have no channel, or one from a former primary. The last probe of a server that has just rejoined shows
+/// the same.
 pub(super) fn detached(cx: &Context<'_>) -> Vec<Finding> {
     differences(cx, true)
 }
@@ -76,7 +77,12 @@ fn differences(cx: &Context<'_>, of_detached: bool) -> Vec<Finding> {
             (None, Some(seen)) if cluster.flavor == Flavor::MySql => mark_changed(cx, member, seen)?,
             (None, _) => return None,
         };
-        let is_detached = member.channels > 0 && observed.channels == 0 && !cx.is_primary(&member.server);
+        let is_former = |source: &ServerId| {
+            cluster.members.get(source).is_some_and(|it| it.state == MemberState::Replaced)
+        };
+        let is_detached = !cx.is_primary(&member.server)
+            && (member.channels > 0 && observed.channels == 0
+                || observed.source != member.source && observed.source.as_ref().is_some_and(is_former));
         (observed != *member && is_detached == of_detached)
             .then(|| (describe(cluster, member, &observed), observed))
     };
