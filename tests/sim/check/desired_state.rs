@@ -65,7 +65,12 @@ pub fn check_semi_sync_restored(world: &World) -> Result<(), String> {
         replicas.iter().filter(is_connected).partition(|no| world.may_acknowledge(**no));
     let can_apply =
         |no: &&ServerNo| world.fleet.server(**no).channels.iter().all(|c| c.applier_error.is_none());
-    if allowed.iter().filter(can_apply).count() < acks as usize {
+    let is_drained = |no: &&ServerNo| {
+        let (server, downtimes) = (world.fleet.server(**no), &state.downtimes);
+        let member = cluster.member_at(&server.spec.address);
+        !server.semi.replica_on && member.is_some_and(|member| downtimes.contains_key(&member.server))
+    };
+    if allowed.iter().filter(can_apply).filter(|no| !is_drained(no)).count() < acks as usize {
         return Ok(());
     }
     if let Some(no) = too_close.iter().find(|no| world.fleet.server(**no).semi.replica_on) {
