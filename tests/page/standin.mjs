@@ -79,7 +79,7 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
       'Topology/GetCluster': facts,
       'Topology/ListProblems': () => ({ problems: state.problems }),
       'Recovery/ListRecoveries': ({ cluster }) => ({ recoveries: state.recoveries.filter(record => !cluster || [record.cluster, record.alias].includes(cluster)) }),
-      'Recovery/GetRecoveryContext': () => state.context ?? { outage_began_unix_ms: 0, problems_before: [], problems_now: [] },
+      'Recovery/GetRecoveryContext': () => ({ outage_began_unix_ms: 0, problems_before: [], problems_now: [] }),
       'Recovery/GetRecovery': ({ recovery: id }) => {
         const found = state.recoveries.find(record => record.id === Number(id))
         if (!found) throw { status: 404, reason: 'NOT_FOUND', text: `no recovery \`${id}\`` }
