@@ -121,8 +121,7 @@ async fn stop_once(
             run.note("the IO thread was already stopped");
             return Ok((facts, sessions));
         }
-        let stays_stopped = run.keeps_manual_state && channel.applier_error.is_none();
-        if !channel.applier_running && !is_applied(&facts, channel) && !stays_stopped {
+        if !channel.applier_running && !is_applied(&facts, channel) && !run.keeps_manual_state {
             // Starting the applier while the receiver runs keeps the relay log. Starting it after the
             // receiver was stopped would delete the relay log.
             run.change_all(&[syntax.control("START", "SQL_THREAD", name)]).await?;
