@@ -9,6 +9,7 @@ use super::{
     sessions,
 };
 use crate::{
+    core::step::position::order,
     core::step::{CoordinatePair, StepEnd},
     executor::batch::{StepRun, done},
     model::{facts::ServerFacts, server::Flavor},
@@ -84,7 +85,9 @@ pub(super) async fn apply_until(
                 run.unknown(format!("the SQL thread stopped before the target position: {text} ({code})"))
             );
         }
-        if !found.applier_running || run.time_left() <= POLL_INTERVAL * 3 {
+        // An applier that was already running, as after a restart, ignores the target.
+        let is_past = order(&found.executed_position) > order(&(coordinates.0.to_owned(), coordinates.1));
+        if is_past || !found.applier_running || run.time_left() <= POLL_INTERVAL * 3 {
             let (file, position) = &found.executed_position;
             return Err(run.unknown(format!(
                 "it has applied up to {file}:{position} instead of {}:{}",
