@@ -57,7 +57,10 @@ impl Positions {
     /// Passes rotations and dropped transactions up to the next transaction, and returns whether that changed anything.
     pub(super) fn skip_to_next(&mut self) -> bool {
         let next = self.received.get(self.applied).map_or(self.read, |next| next.start);
-        let to = next.min(self.until.unwrap_or(next)).max(self.executed);
+        // A rotation leads to the next file, past any offset that a crash has cut off the current one.
+        let is_cut_off =
+            |until: &Position| until.0 == self.executed.0 && until.0 < next.0 && *until > self.executed;
+        let to = next.min(self.until.filter(|until| !is_cut_off(until)).unwrap_or(next)).max(self.executed);
         std::mem::replace(&mut self.executed, to) != to
     }
 
