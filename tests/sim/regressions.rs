@@ -65,6 +65,7 @@ const BY_POSITION: &[(u64, &str)] = &[
     (1301410, "an operator's stop holds for an applier that had failed before"),
     (1302488, "a move by position gives up at once if its replica has passed the target"),
     (1302814, "a replica cannot stop at a position that a crash has cut off its source's binlog"),
+    (1304027, "a replica by position whose relay log held more than the primary has is quarantined"),
     (1207653, "a failover by position waits for the canary replica, which may have received the most"),
     (1206264, "a replica below a broken one has a problem of its own"),
     (1206771, "a write between the comparison and the rejoin counts as one on a replica"),

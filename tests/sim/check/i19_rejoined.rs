@@ -80,8 +80,8 @@ impl Check for Rejoined {
             server.channels.iter().any(|channel| matches!(channel.receiver_error, Some((1236 | 13_114, _))));
         // A primary that was reseeded has no binlogs from before its copy.
         let is_refused = is_refused || !executed.contains(primary.log.purged());
-        // Without GTIDs, a quarantine cannot name the transactions that the primary lacks.
-        let has_more = !server.spec.has_gtids()
+        // By position, a quarantine cannot name the transactions that were in the relay log or that have no GTIDs.
+        let has_more = server.spec.by_position.is_some()
             && server
                 .log
                 .entries()
