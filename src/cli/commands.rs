@@ -349,14 +349,17 @@ async fn one_recovery(session: &mut Session, out: &Printer, id: u64) -> Result<(
     let request = pb::GetRecoveryRequest { recovery: id, stale: session.stale };
     let record = ask!(session, recovery, get_recovery, request)?;
     let request = pb::GetRecoveryContextRequest { recovery: id, stale: session.stale };
-    let context = match ask!(session, recovery, get_recovery_context, request) {
-        Ok(context) => context,
-        // A node of an earlier release keeps no history.
-        Err(error) if error.text.starts_with(tonic::Code::Unimplemented.description()) => {
-            pb::RecoveryContext::default()
-        }
-        Err(error) => return Err(error),
-    };
+    let context = session
+        .call(request, |channel, request| async move {
+            match recovery(channel).get_recovery_context(request).await {
+                // A node of an earlier release keeps no history.
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    Ok(tonic::Response::new(pb::RecoveryContext::default()))
+                }
+                response => response,
+            }
+        })
+        .await?;
     let json = || {
         let mut json = json::derive(&record);
         json["context"] = json::derive(&context);
