@@ -53,7 +53,7 @@ pub struct ProblemChange {
     pub cluster: ClusterId,
     pub server: ServerId,
     pub code: Code,
-    /// How long ago it happened.
+    /// The time since the problem began or ended.
     pub ago_ms: u64,
     pub transition: Transition,
 }

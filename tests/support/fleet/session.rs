@@ -40,7 +40,7 @@ pub struct Session {
     pub table_lock: bool,
     /// The backup lock that the session holds.
     pub backup: Option<super::statement::BackupLock>,
-    /// What [`Statement::NoteCommitted`] has stored.
+    /// The GTID position of the last commit, as of [`Statement::NoteCommitted`].
     pub committed: Option<quorate::model::gtid::GtidSet>,
     /// The open transaction.
     pub transaction: Option<Transaction>,
