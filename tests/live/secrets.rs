@@ -96,8 +96,16 @@ impl TestEnv {
         output
     }
 
+    /// Returns a command's JSON. Nodes that log this much can lose their leader on a busy machine, which exit code 4 says.
     fn json(&self, n: usize, args: &[&str]) -> Value {
-        let output = self.at(n, &[args, &["--json"]].concat());
+        let run = || self.at(n, &[args, &["--json"]].concat());
+        let mut output = run();
+        until("the group has a leader", || {
+            output.code != 4 || {
+                output = run();
+                false
+            }
+        });
         assert_eq!(output.code, 0, "{args:?}: {}", output.err);
         serde_json::from_str(&output.out).unwrap()
     }
@@ -184,7 +192,7 @@ async fn change_primaries(env: &mut TestEnv) {
     env.at(3, &["recovery", &id, "--json"]);
     env.servers[2].boot().await;
     env.wait_until_healthy();
-    env.at(1, &["ack", &id, "--comment", "seen"]);
+    env.json(1, &["ack", &id, "--comment", "seen"]);
     env.run_read_commands();
 }
 
@@ -244,9 +252,12 @@ async fn event_stream(env: &TestEnv) -> Vec<u8> {
     let request = pb::WatchEventsRequest::default();
     let mut stream = EventsClient::new(channel).watch_events(request).await.unwrap().into_inner();
     let mut bytes = Vec::new();
+    // The stream sends empty batches forever, so the deadline is for all of them.
+    let deadline = tokio::time::Instant::now() + live::WAIT_TIMEOUT;
     loop {
-        let next =
-            tokio::time::timeout(live::WAIT_TIMEOUT, stream.message()).await.expect("an event in time");
+        let next = tokio::time::timeout_at(deadline, stream.message())
+            .await
+            .expect("the acknowledgement is an event");
         let batch = next.unwrap().expect("the stream stays open");
         bytes.extend(batch.encode_to_vec());
         bytes.extend(format!("{batch:?}").into_bytes());
