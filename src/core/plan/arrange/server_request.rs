@@ -69,6 +69,9 @@ pub fn plan(
         let why = format!("{name} is a binlog server, which can only be moved, stopped, started and purged");
         return Err(Refusal::Invalid(why));
     }
+    if entry.facts.is_none() && matches!(request, ServerRequest::ReadOnly(_) | ServerRequest::FlushLogs) {
+        return Err(Refusal::Invalid(format!("{name} is unreachable")));
+    }
     let reattaches = matches!(
         request,
         ServerRequest::Start

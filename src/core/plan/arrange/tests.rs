@@ -274,6 +274,18 @@ fn only_a_replica_with_gtids_fetches_its_relay_log_again() {
     }
 }
 
+#[test]
+fn no_change_is_planned_for_an_unreachable_server() {
+    let (cluster, mut facts) = random_topology(&mut 1, 2);
+    facts.remove(&samples::id(1));
+    let topology = ClusterTopology::new(&cluster, &facts);
+    for request in [ServerRequest::ReadOnly(false), ServerRequest::ReadOnly(true), ServerRequest::FlushLogs] {
+        let refusal =
+            server_request::plan(&samples::state(), &topology, &samples::id(1), &request).unwrap_err();
+        assert!(refusal.to_string().contains("is unreachable"), "{refusal}");
+    }
+}
+
 /// A single `FLUSH` on a source must not tie its replicas to it, especially when that source is dead.
 #[test]
 fn writes_of_an_intermediate_source_do_not_prevent_a_move() {
