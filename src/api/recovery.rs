@@ -373,7 +373,7 @@ fn orders(state: &State, cluster: &ClusterId) -> Vec<pb::StandingOrder> {
                     "was not repointed at the last change of primary, and has not responded since".into()
                 }
                 RejoinTaskStage::Fenced if order.cause == RejoinCause::LeftBehind => {
-                    "was not repointed at the last change of primary; it will be as soon as possible".into()
+                    "was not repointed at the last change of primary; it will be once it can replicate".into()
                 }
                 RejoinTaskStage::Waiting => "will be fenced by the first node that reaches it".into(),
                 RejoinTaskStage::Fenced => {

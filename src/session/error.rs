@@ -25,7 +25,7 @@ pub enum SessionError {
     #[error("unreachable: {0}")]
     Unreachable(String),
     /// A timeout expired. A statement that was sent may still take effect on the server.
-    #[error("no {awaited} within {} ms", after.as_millis())]
+    #[error("{}", timeout_text(awaited, after.as_millis()))]
     Silent {
         /// What did not arrive: `connection`, `greeting`, `login`, `answer` or `binlog`.
         awaited: &'static str,
@@ -70,6 +70,13 @@ pub enum SessionError {
     /// This node could not connect for lack of its own resources, which says nothing about the server.
     #[error("this node has run out of {0}")]
     Exhausted(Resource),
+}
+
+fn timeout_text(awaited: &impl std::fmt::Display, after_ms: u128) -> String {
+    match after_ms {
+        0 => format!("the deadline had passed before the {awaited} could be awaited"),
+        _ => format!("no {awaited} within {after_ms} ms"),
+    }
 }
 
 impl SessionError {

@@ -164,7 +164,7 @@ pub fn left_behind_in(state: &State, cluster: &ClusterId) -> Vec<Change> {
             epoch: cluster.epoch,
             server: member.server.clone(),
             cause: RejoinCause::LeftBehind,
-            why: format!("left behind ({why}); it will be repointed to the primary as soon as possible"),
+            why: format!("left behind ({why}); it will be repointed to the primary once it can replicate"),
         })
     };
     cluster.members.values().filter_map(order).collect()

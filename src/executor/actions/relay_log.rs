@@ -158,7 +158,8 @@ pub(super) async fn apply(
         let is_idle =
             last.replace(found.executed_position.clone()).as_ref() == Some(&found.executed_position);
         idle_polls = if is_idle { idle_polls + 1 } else { 0 };
-        if idle_polls == POLLS_BEFORE_READING || !found.applier_running {
+        // A read that the deadline cuts off would hide why the step did not end.
+        if idle_polls == POLLS_BEFORE_READING && run.time_left() > RESERVE * 2 || !found.applier_running {
             let mut tables = BTreeSet::new();
             match read_rest(run, &found, &mut tables).await? {
                 Rest::Complete => {}

@@ -24,7 +24,7 @@ pub(super) fn problems<'a>(view: &View<'a>, server: &ServerView<'a>) -> impl Ite
 fn cut_off<'a>(view: &View<'a>, server: &ServerView<'a>) -> Option<String> {
     let is_replica =
         !server.is_primary && server.member.state == MemberState::Normal && server.order.is_none();
-    if !is_replica || server.recovery_runs || replication::is_halted(server) {
+    if !is_replica || view.recoveries_running || replication::is_halted(server) {
         return None;
     }
     let link = |below: &ServerView<'a>| {
@@ -37,7 +37,8 @@ fn cut_off<'a>(view: &View<'a>, server: &ServerView<'a>) -> Option<String> {
         let above = source.filter(|source| view.cluster.primary.as_ref() != Some(&source.server))?;
         let above = ServerView::new(view, None, above);
         let is_lost = !receives && matches!(above.presence, ServerReachability::Away { .. });
-        if is_lost || replication::is_halted(&above) {
+        // A move stops replication on purpose, but may fail to get the replica away from a lost source.
+        if is_lost || !server.recovery_runs && replication::is_halted(&above) {
             // A downtime announces that the replicas below it fall behind.
             return above.downtime.is_none().then(|| {
                 let state = if is_lost { "unreachable" } else { "not replicating" };

@@ -65,9 +65,16 @@ pub(super) const ROWS: &[MemberRow] = &[
             let order = s.order.map(|order| order.id).unwrap_or_default();
             format!(
                 "{} was left behind by the last failover or switchover; rejoin task {order} will \
-                 point it at {} as soon as possible",
+                 point it at {} {}",
                 s.title(),
-                primary(s)
+                primary(s),
+                match s
+                    .channel
+                    .is_some_and(|channel| channel.applier_error.is_some() && !channel.applier_running)
+                {
+                    true => "once its SQL thread is repaired",
+                    false => "as soon as possible",
+                }
             )
         },
     },

@@ -272,6 +272,7 @@ impl State {
         recovery.phase = Phase::Decided;
         recovery.side_effects = true;
         recovery.decision = Some(decision.clone());
+        let waives_semi_sync = recovery.semi_sync.is_some() && recovery.waived.contains(&Waiver::Loss);
         let cluster = recovery.cluster.clone();
         if let Some(cluster) =
             self.clusters.get_mut(&cluster).filter(|_| self.feature_level >= DESIRED_STATE_LEVEL)
@@ -287,6 +288,8 @@ impl State {
             "GTIDs may have been reused, so the loss is unknown".into()
         } else if decision.special.by_position.as_ref().is_some_and(|found| found.loses_received) {
             "a replica has received more, which will be lost".into()
+        } else if decision.lost.is_empty() && waives_semi_sync {
+            "the check for lost writes was waived, so the loss is unknown".into()
         } else if decision.lost.is_empty() {
             "no known data loss".into()
         } else {
