@@ -196,8 +196,12 @@ fn answer(
         false => state.check_start(&start).err().filter(|refusal| !is_consequence(refusal)),
     };
     let setbacks = Setbacks { failed_ackers: aftermath.slow_to_repoint(), ..Setbacks::default() };
+    let paused = aftermath.paused();
     let (of_promotion, unmatchable) = match decide(state, cluster, start, aftermath, &setbacks) {
-        Ok(decision) => (missing_grant(&decision, probes), unmatchable(&decision, probes)),
+        Ok(decision) => (
+            missing_grant(&decision, probes).or_else(|| all_paused(&decision, &paused)),
+            unmatchable(&decision, probes),
+        ),
         Err(refusal) => (Some(Cause::Refused(refusal)), Vec::new()),
     };
     let mut causes: Vec<Cause> = undetected.into_iter().chain(of_promotion).collect();
@@ -284,6 +288,14 @@ fn decide(
         &inputs,
         setbacks,
     )
+}
+
+/// Returns the obstacle if neither the candidate nor a replica that could take its place is applying its relay log.
+fn all_paused(decision: &Decision, paused: &BTreeSet<ServerId>) -> Option<Cause> {
+    let mut replicas =
+        [&decision.candidate].into_iter().chain(decision.siblings.iter().map(|sibling| &sibling.target));
+    let candidate = decision.candidate.address.clone();
+    replicas.all(|replica| paused.contains(&replica.server)).then_some(Cause::AppliersBlocked { candidate })
 }
 
 fn missing_grant(decision: &Decision, probes: &Probes) -> Option<Cause> {

@@ -34,6 +34,8 @@ const CANNOT_CONNECT: u32 = 2003;
 const APPLIED_LAG_S: u64 = 1;
 /// How long a replica must have applied nothing, with that much lag, to count as blocked.
 const BLOCKED_S: u64 = 10;
+/// The same time for a candidate, whose pause delays the failover itself.
+const PAUSED_S: u64 = 2;
 
 /// The predicted probe results.
 pub(super) struct Aftermath<'a> {
@@ -114,17 +116,26 @@ impl<'a> Aftermath<'a> {
     /// Returns the blocked replicas, which would not follow a new primary in time to acknowledge its commits. Only a MySQL
     /// replica with GTIDs can change its source before it has applied its relay log.
     pub(super) fn slow_to_repoint(&self) -> BTreeSet<ServerId> {
+        self.applying_nothing(BLOCKED_S, |facts, channel| {
+            facts.identity.flavor == Flavor::MariaDb || !channel.by_gtid
+        })
+    }
+
+    /// Returns the replicas that have a backlog and apply nothing, so that a failover would have to wait for them.
+    pub(super) fn paused(&self) -> BTreeSet<ServerId> {
+        self.applying_nothing(PAUSED_S, |_, _| true)
+    }
+
+    fn applying_nothing(&self, for_s: u64, counts: fn(&ServerFacts, &Channel) -> bool) -> BTreeSet<ServerId> {
         let is_blocked = |seen: &Observation| {
             let since_ms =
                 seen.last_advance.as_ref().map(|advance| advance.at_ms).or(seen.watched_since_ms)?;
             let facts = seen.facts.as_deref()?;
             let lags = |channel: &Channel| {
-                (facts.identity.flavor == Flavor::MariaDb || !channel.by_gtid)
-                    && channel.delay_s == 0
-                    && channel.lag_s >= Some(BLOCKED_S)
+                counts(facts, channel) && channel.delay_s == 0 && channel.lag_s >= Some(for_s)
             };
             Some(
-                seen.answered_ms?.saturating_sub(since_ms) >= BLOCKED_S * 1_000
+                seen.answered_ms?.saturating_sub(since_ms) >= for_s * 1_000
                     && facts.channels.iter().any(lags),
             )
         };

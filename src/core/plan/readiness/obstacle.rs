@@ -45,6 +45,10 @@ pub enum Cause {
         node_list(nodes)
     )]
     NoElectableNode { nodes: Vec<u64> },
+    #[error(
+        "the failover would wait for {candidate}, which like every other replica has a backlog and applies nothing"
+    )]
+    AppliersBlocked { candidate: Address },
 }
 
 fn node_list(nodes: &[u64]) -> String {
@@ -74,6 +78,7 @@ impl Cause {
             Self::NoLeader | Self::NoQuorum { .. } => "NO_LEADER",
             Self::NotProbed | Self::VotersNotAsked => "NOT_PROBED",
             Self::NoElectableNode { .. } => "NO_ELECTABLE_NODE",
+            Self::AppliersBlocked { .. } => "APPLIERS_BLOCKED",
             Self::NoReplica => "NO_REPLICA",
             Self::NoReachableReplica => "NO_REACHABLE_REPLICA",
             Self::FailureNotProven => "FAILURE_NOT_PROVEN",
@@ -92,6 +97,7 @@ impl Cause {
             | Self::NoLeader
             | Self::NoQuorum { .. }
             | Self::VotersNotAsked
+            | Self::AppliersBlocked { .. }
             | Self::NotProbed => Nature::Temporary,
             _ => Nature::Fault,
         }
@@ -187,6 +193,10 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
         }
         Cause::NotProbed | Cause::VotersNotAsked => return "Ask again in a few seconds".into(),
         Cause::NoLeader | Cause::NoQuorum { .. } => return QUORUM_FIX.into(),
+        Cause::AppliersBlocked { .. } => {
+            return "Wait for the long transaction, or end the session whose lock blocks the SQL thread"
+                .into();
+        }
         Cause::NoElectableNode { .. } => return "Free space in their `data_dir`, or repair the disks".into(),
         Cause::MissingGrant { .. } => return String::new(),
     };

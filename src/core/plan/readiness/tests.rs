@@ -205,3 +205,13 @@ fn a_blocked_replica_is_not_counted_on_as_the_only_acker() {
         assert_eq!(reasons(&fixture.readiness().primary_loss), expected, "{flavor:?}");
     }
 }
+
+#[test]
+fn a_cluster_is_not_ready_while_no_replica_applies_anything() {
+    let mut fixture = Fixture::new(Flavor::MariaDb, 3);
+    for (n, expected) in [(2, &[][..]), (3, &["APPLIERS_BLOCKED"])] {
+        fixture.facts(n).channels[0].lag_s = Some(3);
+        fixture.probes.observations.get_mut(&id(n)).unwrap().watched_since_ms = Some(NOW_MS - 3_000);
+        assert_eq!(reasons(&fixture.readiness().primary_loss), expected);
+    }
+}

@@ -65,6 +65,11 @@ pub fn role(facts: &ServerFacts) -> (bool, Vec<(&Address, Receiver, bool)>) {
     (facts.writable(), channels.collect())
 }
 
+fn has_advanced_without_gtids(before: &ServerFacts, after: &ServerFacts) -> bool {
+    let mut channels = before.channels.iter().zip(&after.channels);
+    channels.any(|(before, after)| !after.by_gtid && before.executed_position != after.executed_position)
+}
+
 /// Returns whether two readings show the same executed and received transactions.
 fn has_same_transactions(one: &ServerFacts, other: &ServerFacts) -> bool {
     one.executed == other.executed
@@ -210,6 +215,13 @@ impl Watch {
             let is_comparable = before.executed.flavor() == facts.executed.flavor();
             let added = is_comparable.then(|| facts.executed.position().subtract(&before.executed));
             observation.last_advance = added.map(|added| Advance { at_ms, added });
+        } else if observation
+            .facts
+            .as_deref()
+            .is_some_and(|before| has_advanced_without_gtids(before, &facts))
+        {
+            observation.last_advance =
+                Some(Advance { at_ms, added: GtidSet::empty(facts.executed.flavor()) });
         }
         let awaits_ack = facts.semi_sync.source_waiting > Some(0);
         observation.ack_wait_since_ms = awaits_ack.then(|| observation.ack_wait_since_ms.unwrap_or(at_ms));
