@@ -30,6 +30,8 @@ use tokio::time::sleep;
 
 /// The bound within which every check must hold after an action.
 const SETTLE_WITHIN: Duration = Duration::from_secs(25);
+/// The servers' default of `replica_net_timeout`.
+const NET_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the cluster is watched after an action even if every check holds.
 const WATCH_AT_LEAST: Duration = Duration::from_secs(2);
 /// How long it is watched while no writes flow, although no check requires them.
@@ -117,6 +119,8 @@ impl<'a> Run<'a> {
     }
 
     async fn execute(&mut self, shop: &Shop, blueprint: &Blueprint) -> Result<()> {
+        self.ledger.has_slow_heartbeats =
+            shop.settings.iter().any(|setting| setting.to_string().starts_with("stock-heartbeats"));
         if !self.adopt(blueprint).await? {
             (self.result.ended_in_refusal, self.result.is_setup_refused) = (true, true);
             return Ok(());
@@ -302,6 +306,12 @@ impl<'a> Run<'a> {
                 }
             };
             let watch_for = match depth {
+                _ if !violations.is_empty()
+                    && self.ledger.has_slow_heartbeats
+                    && now.primary().is_some_and(|it| it.is_down) =>
+                {
+                    NET_TIMEOUT + SETTLE_WITHIN
+                }
                 _ if !violations.is_empty() || unread.is_some() => SETTLE_WITHIN,
                 Depth::AtRest => Duration::ZERO,
                 Depth::UnderLoad if is_busy => WATCH_OUTAGE,

@@ -170,6 +170,8 @@ pub struct GivenOptions {
 pub struct Ledger {
     /// The server that writes heartbeats as a replica.
     pub heartbeat_writer: Option<usize>,
+    /// Whether a replica may notice a silent source only when its connection times out.
+    pub has_slow_heartbeats: bool,
     /// When the current step began, and the cluster then.
     pub step_began_ms: f64,
     pub before_step: Snapshot,
