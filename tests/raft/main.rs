@@ -10,5 +10,6 @@ mod latency;
 mod links;
 mod members;
 mod pipeline;
+mod power_cuts;
 mod stalls;
 mod support;

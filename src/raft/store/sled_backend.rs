@@ -31,8 +31,7 @@ struct SledBackend {
     snap: sled::Tree,
     db: sled::Db,
     folder: PathBuf,
-    /// A second handle to sled's file, for syncing it: sled passes its buffers to the kernel but does not
-    /// flush the disk's cache.
+    /// A second handle to sled's file, for [`DurableSync`].
     file: File,
     disk: Arc<dyn DurableSync>,
 }
@@ -68,7 +67,13 @@ pub fn open_existing(
         io::ErrorKind::NotFound => StoreError::Corrupt("its high-water mark is missing".to_owned()),
         _ => error.into(),
     })?;
+    let file = File::open(folder.join("db"))?;
+    // sled records how far it has read the file, so a killed process's last writes must not vanish afterwards.
+    file.sync_data()?;
+    remove_unfinished_index(folder)?;
     let db = open_sled(folder)?;
+    // sled has replaced its index file.
+    File::open(folder)?.sync_all()?;
     if !db.was_recovered() {
         return Err(StoreError::Corrupt(
             "the database is empty, though this directory was in use".to_owned(),
@@ -77,7 +82,6 @@ pub fn open_existing(
     let open = |tree: Tree| db.open_tree(tree.name()).map_err(to_io_error);
     let (log, meta, snap) =
         catch_sled_panic(|| Ok((open(Tree::Log)?, open(Tree::Meta)?, open(Tree::Snap)?)))?;
-    let file = File::open(folder.join("db"))?;
     let folder = folder.to_owned();
     Ok(UnverifiedDatabase {
         base: Arc::new(SledBackend { log, meta, snap, db, folder: folder.clone(), file, disk }),
@@ -86,6 +90,18 @@ pub fn open_existing(
         folder,
         guard,
     })
+}
+
+/// Removes an index file that sled had not finished writing, which it would read in place of the finished one. The index
+/// only shortens the replay of sled's log.
+fn remove_unfinished_index(folder: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "generating") {
+            std::fs::remove_file(path)?;
+        }
+    }
+    Ok(())
 }
 
 impl SledBackend {
@@ -133,7 +149,10 @@ impl StorageBackend for SledBackend {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.db.flush().map_err(to_io_error)?;
+        let bytes = self.db.flush().map_err(to_io_error)?;
+        if cfg!(target_os = "linux") && bytes > 0 && !quorate_sled_sync::was_called() {
+            return Err(io::Error::other("this program was linked without durable syncs"));
+        }
         self.disk.sync(&self.folder, &self.file)
     }
 
