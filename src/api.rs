@@ -38,7 +38,7 @@ pub use self::{
     listener::{ExtraServer, Limits, ListenError, bind, log_bound_address, serve, serve_reloadable},
     status::{DOMAIN, ErrorInfo, error_info},
 };
-pub(crate) use self::{call::authentication::Admitted, worker_thread::WorkerThread};
+pub(crate) use self::{call::authentication::Admitted, limit::DeferredBudget, worker_thread::WorkerThread};
 /// The PEM files of the client port.
 pub use crate::wire::CertificateFiles as ClientTls;
 

@@ -6,7 +6,7 @@ use std::{
     convert::Infallible,
     net::SocketAddr,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -41,6 +41,10 @@ const CLIENT_CONNECTION_SHARE: [(usize, usize); 3] = [(128, 64), (64, 8), (0, 1)
 const NODE_CONNECTION_SHARE: [(usize, usize); 1] = [(0, MAX_CONCURRENT_REQUESTS)];
 /// The maximum number of concurrent backups. Each holds a copy of the whole state.
 const MAX_CONCURRENT_BACKUPS: usize = 2;
+/// The sum of the sizes of the requests in progress, in bytes.
+const REQUEST_BYTES_IN_ALL: usize = 16 << 20;
+/// The first bytes of a request do not count towards that sum, so that large requests cannot lock out ordinary ones.
+const UNCOUNTED_BYTES: usize = 16 << 10;
 /// The time within which a request must have arrived completely.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time within which the client must have read a response or a backup.
@@ -95,6 +99,7 @@ pub struct Permits {
     short: Arc<Semaphore>,
     long_running: Arc<Semaphore>,
     backups: Arc<Semaphore>,
+    request_bytes: Arc<Semaphore>,
     max_long_running: usize,
     connection_share: &'static [(usize, usize)],
     /// The number of running short requests of each connection.
@@ -106,6 +111,31 @@ struct Permit {
     _permit: OwnedSemaphorePermit,
     counted_for: Option<(Permits, SocketAddr)>,
     stream: Option<StreamPermit>,
+    bytes: ByteBudget,
+}
+
+/// The share of [`REQUEST_BYTES_IN_ALL`] that one request has used. It is released when the last clone is dropped.
+#[derive(Clone)]
+pub struct ByteBudget {
+    all: Arc<Semaphore>,
+    used: Arc<Mutex<(usize, Option<OwnedSemaphorePermit>)>>,
+}
+
+impl ByteBudget {
+    /// Counts bytes that have arrived, or refuses the request.
+    pub fn take(&self, bytes: usize) -> Result<(), Status> {
+        let (received, permits) = &mut *self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        *received = received.saturating_add(bytes);
+        let counted = u32::try_from(bytes.min(received.saturating_sub(UNCOUNTED_BYTES))).unwrap_or(u32::MAX);
+        let permit = self.all.clone().try_acquire_many_owned(counted);
+        let permit =
+            permit.map_err(|_| overloaded(REQUEST_BYTES_IN_ALL, "bytes of requests", "on this node"))?;
+        match permits {
+            Some(permits) => permits.merge(permit),
+            None => *permits = Some(permit),
+        }
+        Ok(())
+    }
 }
 
 impl Drop for Permit {
@@ -137,6 +167,7 @@ impl Permits {
             short: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
             long_running: Arc::new(Semaphore::new(most_lasting)),
             backups: Arc::new(Semaphore::new(MAX_CONCURRENT_BACKUPS)),
+            request_bytes: Arc::new(Semaphore::new(REQUEST_BYTES_IN_ALL)),
             max_long_running: most_lasting,
             connection_share: of_one,
             by_connection: Arc::default(),
@@ -166,7 +197,13 @@ impl Permits {
             }
             *count += 1;
         }
-        Ok(Permit { _permit: permit, counted_for: from.map(|from| (self.clone(), from)), stream: None })
+        let bytes = ByteBudget { all: self.request_bytes.clone(), used: Arc::default() };
+        Ok(Permit {
+            _permit: permit,
+            counted_for: from.map(|from| (self.clone(), from)),
+            stream: None,
+            bytes,
+        })
     }
 }
 
@@ -229,11 +266,14 @@ impl Service<http::Request<AxumBody>> for Limited {
             Ok(request_permit) => request_permit,
             Err(status) => return std::future::ready(Ok(status.into_http())).boxed(),
         };
+        if let Some(DeferredBudget(deferred)) = request.extensions().get() {
+            let _ = deferred.set(request_permit.bytes.clone());
+        }
         let request = match kind {
             // Reflection is the only method whose requests are a stream.
             CallClass::LongRunning if request.uri().path().starts_with("/grpc.reflection.") => request,
             CallClass::Short | CallClass::LongRunning | CallClass::Backup => {
-                request.map(with_request_timeout)
+                request.map(|body| bounded(body, request_permit.bytes.clone()))
             }
         };
         let (mut request, mut inner) = (request, self.inner.clone());
@@ -265,19 +305,30 @@ impl Service<http::Request<AxumBody>> for Limited {
     }
 }
 
-/// Wraps a request body so that it fails unless it arrives within [`REQUEST_TIMEOUT`].
-fn with_request_timeout(body: AxumBody) -> AxumBody {
+/// A request extension through which the HTTP port gets the request's budget, for the JSON that it reads.
+#[derive(Clone, Default)]
+pub struct DeferredBudget(pub Arc<OnceLock<ByteBudget>>);
+
+/// Wraps a request body so that it fails unless it fits the budget and arrives within [`REQUEST_TIMEOUT`].
+fn bounded(body: AxumBody, budget: ByteBudget) -> AxumBody {
     let until = tokio::time::Instant::now() + REQUEST_TIMEOUT;
-    let parts = futures::stream::try_unfold(body.into_data_stream(), move |mut parts| async move {
-        match timeout_at(until, parts.try_next()).await {
-            Ok(part) => Ok(part?.map(|part| (part, parts))),
-            Err(_) => {
-                let text = format!("the request did not arrive within {} s", REQUEST_TIMEOUT.as_secs());
-                let late = status(Code::DeadlineExceeded, "REQUEST_TOO_SLOW", text, vec![], None);
-                Err(Box::<dyn std::error::Error + Send + Sync>::from(late))
+    let parts = futures::stream::try_unfold(
+        (body.into_data_stream(), budget),
+        move |(mut parts, budget)| async move {
+            match timeout_at(until, parts.try_next()).await {
+                Ok(part) => {
+                    let Some(part) = part? else { return Ok(None) };
+                    budget.take(part.len())?;
+                    Ok(Some((part, (parts, budget))))
+                }
+                Err(_) => {
+                    let text = format!("the request did not arrive within {} s", REQUEST_TIMEOUT.as_secs());
+                    let late = status(Code::DeadlineExceeded, "REQUEST_TOO_SLOW", text, vec![], None);
+                    Err(Box::<dyn std::error::Error + Send + Sync>::from(late))
+                }
             }
-        }
-    });
+        },
+    );
     AxumBody::from_stream(parts)
 }
 

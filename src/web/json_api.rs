@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use axum::{
-    body::{Body, HttpBody as _, to_bytes},
+    body::{Body, HttpBody as _},
     extract::{Path, Query, State},
     http::{Extensions, HeaderValue, Method, Request, header, request::Parts},
     response::{IntoResponse, Response},
@@ -24,7 +24,7 @@ use tonic::{
 };
 
 use super::{HttpState, csrf, error::HttpError, json};
-use crate::api::{Admitted, AuthenticationRequired, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
+use crate::api::{Admitted, AuthenticationRequired, DeferredBudget, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 
 /// Handles one API request.
 pub async fn handle(
@@ -88,11 +88,14 @@ async fn post(
 ) -> Result<DynamicMessage, HttpError> {
     let (report, mut bad_body) = oneshot::channel();
     let descriptor = method.input();
+    let budget = DeferredBudget::default();
+    let own_budget = budget.clone();
     let input = stream::once(async move {
-        let read = read_message(descriptor, body).await;
+        let read = read_message(descriptor, body, own_budget).await;
         read.map_err(|refused| report.send(refused)).ok()
     });
-    let request = grpc_request(parts, input.filter_map(std::future::ready).boxed());
+    let mut request = grpc_request(parts, input.filter_map(std::future::ready).boxed());
+    request.extensions_mut().insert(budget);
     let (mut client, path) = client(api, &json::path(method)).await?;
     match client.client_streaming(request, path, DynamicCodec(method.output())).await {
         Ok(response) => Ok(response.into_inner()),
@@ -100,11 +103,21 @@ async fn post(
     }
 }
 
-async fn read_message(descriptor: MessageDescriptor, body: Body) -> Result<DynamicMessage, HttpError> {
-    let unreadable = |_| {
+async fn read_message(
+    descriptor: MessageDescriptor,
+    body: Body,
+    budget: DeferredBudget,
+) -> Result<DynamicMessage, HttpError> {
+    let unreadable = || {
         HttpError::invalid(format!("the request body is incomplete or longer than {REQUEST_BYTES_MAX} bytes"))
     };
-    let bytes = to_bytes(body, REQUEST_BYTES_MAX).await.map_err(unreadable)?;
+    let (mut parts, mut bytes) = (body.into_data_stream(), Vec::new());
+    while let Some(part) = parts.next().await {
+        let part =
+            part.ok().filter(|part| bytes.len() + part.len() <= REQUEST_BYTES_MAX).ok_or_else(unreadable)?;
+        budget.0.get().map_or(Ok(()), |budget| budget.take(part.len()))?;
+        bytes.extend_from_slice(&part);
+    }
     json::read(descriptor, &bytes).map_err(HttpError::invalid)
 }
 

@@ -210,6 +210,27 @@ async fn requests_that_never_end_take_no_room_from_others() {
 }
 
 #[tokio::test]
+async fn unfinished_requests_share_a_limit_of_bytes_that_spares_small_ones() {
+    let fake = Fake::leading(Log::with_orders());
+    let channel = connect(fake.serve().await).await;
+    let unfinished = (0..32).map(|_| {
+        let mut grpc = Grpc::new(channel.clone());
+        Box::pin(async move {
+            grpc.ready().await.unwrap();
+            // A request with an unknown field of 896 KiB.
+            let message = [vec![0xfa, 0x7f, 0x80, 0x80, 0x38], vec![0; 0x38 << 14]].concat();
+            let endless =
+                futures::StreamExt::chain(futures::stream::iter([message]), futures::stream::pending());
+            let path = PathAndQuery::from_static("/quorate.v1.Topology/ListClusters");
+            grpc.streaming(Request::new(endless), path, Raw).await.map(drop).unwrap_err()
+        })
+    });
+    let (first, _, _others) = timeout(TIMEOUT, futures::future::select_all(unfinished)).await.unwrap();
+    assert_eq!(reason(&first), "OVERLOADED", "{first}");
+    TopologyClient::new(channel).list_clusters(pb::ListClustersRequest::default()).await.unwrap();
+}
+
+#[tokio::test]
 async fn streams_and_connections_have_a_most() {
     let fake = Fake::leading(Log::with_orders());
     let address = fake.serve_limited(Limits { connections: 8, streams: 10 }).await;
