@@ -30,6 +30,7 @@ use crate::{
     server::options::{Settings, Tls},
     shops::{self, RunShopArgs, ShopsArgs},
     sim::{self, SimArgs},
+    soak::Soak,
     suite::{self, SuiteArgs},
     topology::TopologySpec,
     versions::{self, VersionsArgs},
@@ -112,6 +113,13 @@ enum ChaosCommand {
         /// Duration of the measurement
         #[arg(long, default_value_t = 45)]
         seconds: u64,
+    },
+    /// Keep nodes busy for hours, and measure whether their memory, files, disk or restart time grow
+    Soak {
+        #[command(flatten)]
+        stage: EnvArgs,
+        #[arg(long, default_value_t = 120)]
+        minutes: u64,
     },
     /// Measure nodes that manage a large fleet of simulated servers (docs/reference/benchmarks.md)
     Fleet(FleetArgs),
@@ -258,6 +266,11 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
             let (Demo { flavor, nodes, shape, product }, run) = prepare_demo(&env_args)?;
             let cost = Cost { flavor, nodes, clusters, shape, seconds, product };
             run_interruptible(&run, cost.measure(&run)).map(|()| 0)
+        }
+        ChaosCommand::Soak { stage: env_args, minutes } => {
+            let (Demo { flavor, shape, product, .. }, run) = prepare_demo(&env_args)?;
+            let soak = Soak { flavor, shape, during: Duration::from_mins(minutes), product };
+            run_interruptible(&run, soak.run(&run)).map(|()| 0)
         }
         ChaosCommand::Load { stage: env_args, watchers, seconds } => {
             let (Demo { flavor, nodes, shape, product }, run) = prepare_demo(&env_args)?;

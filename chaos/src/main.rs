@@ -44,6 +44,7 @@ mod selftest;
 mod server;
 mod shops;
 mod sim;
+mod soak;
 mod sql;
 mod suite;
 mod targets;
