@@ -13,9 +13,11 @@ const PUBLIC_PACKAGE: &str = "quorate.v1";
 /// without them.
 const ADDED_METHODS: &[(&str, &str)] = &[
     ("quorate.node.v1", "hold_clients"),
+    ("quorate.node.v1", "log_time"),
     ("quorate.node.v1", "reach"),
     ("quorate.node.v1", "report_batch"),
     ("quorate.raft.v1", "poll_leader"),
+    ("quorate.raft.v1", "share_addresses"),
     ("quorate.raft.v1", "watch_leader"),
     (PUBLIC_PACKAGE, "confirm_hold"),
     (PUBLIC_PACKAGE, "drain_servers"),

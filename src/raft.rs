@@ -6,8 +6,10 @@
 //! Reading order: [`Options`] and [`Raft`], `types` (the content of the log), `store` (durability), `machine`
 //! (the applied state), `gate` (the identity check of callers), `network` and `service` (the client and
 //! server of peer RPCs), `read_index` (read barriers), `election` (replacing a dead leader at once),
-//! `ports` (the traits for disk, network and process).
+//! `pace` (timeouts that adapt), `ports` (the traits for disk, network and process).
 
+mod addresses;
+mod catch_up;
 mod disaster_recovery;
 mod election;
 mod error;
@@ -17,6 +19,7 @@ mod messages;
 mod network;
 mod node;
 mod options;
+mod pace;
 mod peers;
 pub mod ports;
 mod quorum;

@@ -126,6 +126,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has run out of open files or ports, and cannot probe all servers"
           runbook: docs/deploy/monitoring.md#alerts-of-nodes
+      - alert: QuorateNodeLacksLog
+        expr: quorate_raft_followers_without_log > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "a follower of {{ $labels.instance }} responds, but does not hold the Raft log"
+          runbook: quorate explain NodeLacksLog
       - alert: QuorateDiskFull
         expr: quorate_data_free_bytes < 1e9
         for: 5m

@@ -332,6 +332,21 @@ pub struct RequestState {
     pub(crate) planning: tokio::sync::Mutex<()>,
 }
 
+/// What a node knows about the replication of the log.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct LogHealth {
+    /// The leader, if it is heard and has a quorum.
+    pub leader: Option<u64>,
+    /// Whether this node hears no such leader. A backend that cannot tell sets neither field.
+    pub is_leader_silent: bool,
+    /// Why this node is not known to hold the log.
+    pub doubt: Option<&'static str>,
+    /// On the leader, the followers that do not hold the log, each with the evidence.
+    pub followers_without_log: BTreeMap<u64, String>,
+}
+
 /// The node's functions that the API uses. The implementation must put a timeout on every call.
 #[tonic::async_trait]
 pub trait Backend: Send + Sync + 'static {
@@ -449,6 +464,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns this node's inputs for evaluating a cluster's readiness after a planned change.
     fn probes(&self, _cluster: &ClusterId) -> Option<Probes> {
         None
+    }
+
+    /// Returns whether this node and its followers hold the log.
+    #[doc(hidden)]
+    fn log_health(&self) -> LogHealth {
+        LogHealth::default()
     }
 
     /// Returns the problems of this node itself, which belong to no cluster.

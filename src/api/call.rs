@@ -38,6 +38,8 @@ pub trait Input: Rpc {
             // There is no leader before the first membership.
             _ if Self::PATH == pb::InitRequest::PATH => Route::Here,
             _ if Self::PATH == pb::BackupRequest::PATH => Route::Leader,
+            // The nodes cannot elect a leader while they lack each other's new addresses.
+            _ if Self::PATH == pb::ReplaceNodeRequest::PATH => Route::Preferred,
             (Effect::Read, Some(false)) if Self::PATH == pb::StatusRequest::PATH => Route::Preferred,
             // Checks and waits have no field `stale`. They need no leader, and a change of the leader does
             // not end a wait.

@@ -17,7 +17,7 @@ use super::{
     backend::{Backend, Failure, GroupErrorKind, LeaderChannel, RequestState, read_state},
     call::{Caller, Input, Port, Route},
     readiness,
-    status::{bad_field, error_info, no_leader, refused, status},
+    status::{bad_field, error_info, leader_unreachable, no_leader, refused, status},
 };
 use crate::{
     authorization::SharedRules,
@@ -141,8 +141,18 @@ impl Dispatcher {
                 },
                 _ if caller.forwarded() => return Err(Failure::NotLeader { leader }.into()),
                 None => no_leader(),
+                // The outcome of a call to a leader that is gone would be unknown.
+                Some(_) if !input.repeatable() && self.backend.log_health().is_leader_silent => no_leader(),
                 Some(channel) => {
                     let call = remote(channel, forwarded(input.clone(), caller));
+                    let call = async {
+                        tokio::select! {
+                            response = call => response,
+                            () = self.leader_falls_silent(), if I::EFFECT == crate::proto::Effect::Read => {
+                                Err(Failure::NotLeader { leader: None }.into())
+                            }
+                        }
+                    };
                     let grace = if input.repeatable() { Duration::ZERO } else { LEADER_WAIT };
                     match self.while_leading(leader, grace, call).await {
                         // Once there is a new leader, stop waiting for the unresponsive old one.
@@ -184,12 +194,15 @@ impl Dispatcher {
     }
 
     /// Returns the error that the client gets after the last attempt has failed with `status`.
-    async fn final_error(&self, status: Status) -> Status {
+    pub(super) async fn final_error(&self, status: Status) -> Status {
         let leaderless = is_transport(&status)
             || error_info(&status)
                 .is_some_and(|info| matches!(info.reason.as_str(), "NOT_LEADER" | "NO_LEADER"));
         if !leaderless {
             return status;
+        }
+        if let Some(leader) = self.backend.log_health().leader.filter(|_| is_transport(&status)) {
+            return leader_unreachable(self.backend.node_id(), leader);
         }
         let group = self.backend.group_without_hashes().await;
         if group.initialised {
@@ -221,6 +234,17 @@ impl Dispatcher {
         tokio::select! {
             response = call => Some(response),
             () = replaced => None,
+        }
+    }
+
+    /// Returns once this node has heard no leader for as long as a client waits for one.
+    async fn leader_falls_silent(&self) {
+        let mut heard_at = Instant::now();
+        while heard_at.elapsed() < LEADER_WAIT {
+            sleep(RETRY_INTERVAL).await;
+            if !self.backend.log_health().is_leader_silent {
+                heard_at = Instant::now();
+            }
         }
     }
 

@@ -198,6 +198,10 @@ impl Backend for NodeClient {
         self.node.probes(cluster)
     }
 
+    fn log_health(&self) -> super::backend::LogHealth {
+        self.node.log_health()
+    }
+
     fn node_problems(&self) -> Vec<ProblemView> {
         self.node.node_problems()
     }

@@ -10,7 +10,7 @@ use super::{
     backend::{GroupChange, GroupView, NodeRole, NodeView},
     dispatcher::Dispatcher,
     forward::service,
-    status::bad_field,
+    status::{bad_field, no_leader},
 };
 use crate::{
     core::replicated::{Change, EventKind},
@@ -133,8 +133,10 @@ async fn remove(dispatcher: Dispatcher, input: pb::RemoveNodeRequest) -> Result<
 async fn replace(dispatcher: Dispatcher, input: pb::ReplaceNodeRequest) -> Result<pb::NodesChanged, Status> {
     let (id, address) = checked_node(input.node.as_ref().ok_or_else(|| bad_field("node", "is missing"))?)?;
     let old = checked_id("old_id", input.old_id)?;
-    if old == id {
-        return Err(bad_field("node.id", format!("{id} is the old node's id, and ids are never reused")));
+    // Only a change of address works without a leader.
+    let leads = *dispatcher.backend.leader().borrow() == Some(dispatcher.backend.node_id());
+    if old != id && !leads {
+        return Err(dispatcher.final_error(no_leader()).await);
     }
     change(dispatcher, GroupChange::Replace { old, id, address }, &input.by).await
 }

@@ -89,6 +89,15 @@ pub fn no_leader() -> Status {
     status(Code::Unavailable, "NO_LEADER", text, vec![], Some(500))
 }
 
+/// Returns the error of a node that hears the leader, but cannot forward a call to it.
+pub(super) fn leader_unreachable(node: u64, leader: u64) -> Status {
+    let text = format!(
+        "node {leader} is the leader, but node {node} cannot call its node port; use another node, and check the network \
+         between the two"
+    );
+    status(Code::Unavailable, "NOT_LEADER", text, vec![("leader", leader.to_string())], Some(500))
+}
+
 impl From<Failure> for Status {
     fn from(failure: Failure) -> Status {
         let text = failure.to_string();

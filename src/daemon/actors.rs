@@ -41,6 +41,7 @@ pub struct Actors {
 /// Starts all tasks of a node.
 pub fn start(ports: Ports) -> Actors {
     let context = NodeContext::new(ports.clone());
+    context.start(context.group.clone().follow_log());
     let discovery = Arc::new(Discovery::new(ports));
     let (event_sender, event_receiver) = mpsc::channel(OBSERVER_EVENT_CAPACITY);
     let observer = observer::observe(context.clone(), event_sender);

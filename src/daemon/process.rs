@@ -5,6 +5,7 @@ pub mod disaster_recovery;
 pub(crate) mod file_limit;
 pub(crate) mod gauges;
 mod log_aliases;
+mod log_time;
 pub mod log_writer;
 pub(crate) mod node;
 pub(crate) mod reload;

@@ -129,7 +129,7 @@ impl LeaderWatcher {
         loop {
             sleep(SILENT_AFTER / SILENCE_STEPS).await;
             steps = if self.finding.take_message() { 0 } else { steps.saturating_add(1) };
-            if steps >= SILENCE_STEPS {
+            if steps >= SILENCE_STEPS && self.peers.pace.election_hold().is_zero() {
                 let last_log = self.raft.data_metrics().borrow_watched().last_log;
                 self.finding.record_silence(vote, last_log);
             }
@@ -161,8 +161,9 @@ impl LeaderWatcher {
                 Some(rank) if rank <= turn => return self.campaign(vote, &standings).await,
                 Some(_) => {
                     turn += 1;
-                    // An election needs about two round trips more, and the poll took at least one.
-                    sleep(began.elapsed() * 2 + self.profile.heartbeat_interval()).await;
+                    // An election needs two syncs and about two round trips more, and the poll took at least one.
+                    let election = (began.elapsed() + self.peers.pace.sync_time()) * 2;
+                    sleep(election + self.profile.heartbeat_interval()).await;
                 }
                 None => {
                     sleep(delay).await;

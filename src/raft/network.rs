@@ -1,5 +1,6 @@
 //! openraft's calls to other nodes, over gRPC.
 
+mod heartbeat;
 mod pipeline;
 
 use std::future::Future;
@@ -18,11 +19,13 @@ use openraft::raft::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
-pub use self::pipeline::{ORDERS_APPENDS, PIPELINED};
+pub use self::pipeline::{NO_QUORUM, ORDERS_APPENDS, PIPELINED};
 use super::gate;
 use super::messages::{AppendResponse, VoteMessage};
+use super::pace::Call;
 use super::peers::{PeerChannel, Peers, TrafficClass};
 use super::types::{LogId, NodeInfo, Snapshot, Types, Vote};
 use super::validate::{self, InvalidMessage};
@@ -44,6 +47,7 @@ pub struct Factory {
 }
 
 /// openraft's client for one peer and one kind of traffic.
+#[derive(Clone)]
 pub struct Client {
     target: u64,
     node: NodeInfo,
@@ -97,12 +101,13 @@ impl Client {
         if self.lane == TrafficClass::Heartbeat { option.soft_ttl() } else { self.append_timeout }
     }
 
-    /// Makes one call with a timeout that both ends enforce, and records its result in the peer's status.
+    /// Makes one call with a timeout that both ends enforce, and records its result in the peer's status. `usual` is the
+    /// timeout in a healthy group.
     async fn call<Q, A, F>(
         &self,
         action: RPCTypes,
         message: &Q,
-        limit: Duration,
+        usual: Duration,
         send: impl FnOnce(RaftClient<PeerChannel>, Request<Frame>) -> F,
     ) -> Result<A, RPCError<Types>>
     where
@@ -111,19 +116,23 @@ impl Client {
         F: Future<Output = Result<tonic::Response<Frame>, Status>>,
     {
         let body = rmp_serde::to_vec_named(message).map_err(|error| NetworkError::new(&error))?;
+        let kind = match action {
+            RPCTypes::Vote => Call::Vote,
+            RPCTypes::AppendEntries if self.lane != TrafficClass::Heartbeat => Call::Append,
+            _ => Call::Heartbeat,
+        };
+        let (pace, began) = (&self.peers.pace, Instant::now());
+        let limit = pace.call_timeout(self.target, kind, usual);
         let mut request = Request::new(Frame { body });
         request.set_timeout(limit);
-        let response = match tokio::time::timeout(limit, send(self.connect()?, request)).await {
-            Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return Err(self.rpc_error(action, limit, &status)),
-            Err(_) => {
-                return Err(self.rpc_error(
-                    action,
-                    limit,
-                    &Status::deadline_exceeded("no response within the timeout"),
-                ));
-            }
-        };
+        let response = tokio::time::timeout(limit, send(self.connect()?, request)).await;
+        let response = response
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("no response within the timeout")))
+            .map_err(|status| self.rpc_error(action, limit, &status));
+        if let Ok(_) | Err(RPCError::Timeout(_)) = response {
+            pace.record_call(self.target, kind, response.is_ok().then(|| began.elapsed()));
+        }
+        let response = response?.into_inner();
         self.decode_response(&response)
     }
 
@@ -198,13 +207,15 @@ impl Client {
             AppendResponse::Conflict => {
                 let lost = rpc.prev_log_id.filter(|at| self.peers.has_acknowledged(self.target, term, at));
                 let Some(lost) = lost else { return Ok(()) };
-                let message = format!(
-                    "the peer no longer has log entry {}, which it acknowledged: its data directory \
-                     was restored from an older copy; replace it under a new id (quorate nodes \
-                     replace)",
-                    lost.index()
-                );
-                self.peers.record_failure(self.target, message.clone());
+                let message =
+                    format!("the peer no longer has log entry {}, which it acknowledged", lost.index());
+                if self
+                    .peers
+                    .update_contact(self.target, |contact| contact.lost.replace((term, lost)))
+                    .is_none()
+                {
+                    tracing::error!(node = self.target, "{message}; see `quorate explain NodeLacksLog`");
+                }
                 return Err(RPCError::Unreachable(Unreachable::from_string(message)));
             }
         };
@@ -264,7 +275,11 @@ impl RaftNetworkV2<Types> for Client {
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         let timeout = self.timeout_of_append(&option);
-        ready(Ok(pipeline::run(self, requests, timeout))).boxed()
+        let outcomes = match self.lane {
+            TrafficClass::Heartbeat => heartbeat::run(self, requests, timeout),
+            _ => pipeline::run(self, requests, timeout),
+        };
+        ready(Ok(outcomes)).boxed()
     }
 
     async fn vote(
@@ -272,7 +287,8 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let limit = option.soft_ttl();
+        // openraft counts a vote until the next election starts, however late it is.
+        let limit = self.peers.pace.profile().response_timeout().max(option.soft_ttl());
         let response = self
             .request_vote(&rpc, limit, |mut client, request| async move { client.vote(request).await })
             .await?;
@@ -288,7 +304,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let limit = option.soft_ttl();
+        let limit = self.append_timeout.max(option.soft_ttl());
         self.request_vote(&rpc, limit, |mut client, request| async move { client.pre_vote(request).await })
             .await
     }

@@ -9,7 +9,10 @@ mod durability_tests;
 #[cfg(test)]
 mod edge_case_tests;
 mod handover;
+mod health;
 mod init;
+mod moves;
+mod pacing;
 #[cfg(test)]
 mod pipeline_tests;
 mod propose;
@@ -29,7 +32,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-pub use self::init::IdentifiedNode;
+pub use self::init::{IdentifiedNode, identify};
 pub use self::propose::Committed;
 pub use self::status::{PeerStatus, Status};
 use super::election::LeaderFinding;
@@ -38,6 +41,7 @@ use super::gate::{Gate, LocalIdentity, Wiped};
 use super::machine::{Applied, AppliedState, Pinned, StateMachine};
 use super::network::Factory;
 use super::options::{Options, raft_config};
+use super::pace::Pace;
 use super::peers::{PeerChannel, Peers, TrafficClass};
 use super::ports::{Directory, Disk, Ports, Process};
 use super::read_index::ReadIndex;
@@ -77,6 +81,8 @@ struct Inner {
     closed: tokio::sync::Mutex<Option<oneshot::Receiver<()>>>,
     /// The last log index at which the state was hashed, and that hash. Locked while a hash is computed.
     state_hash: tokio::sync::Mutex<Option<(u64, String)>>,
+    /// Held from the check of a change of voters until its end.
+    changing: tokio::sync::Mutex<()>,
     /// The time from which peers could call this node.
     started_at: Instant,
 }
@@ -145,7 +151,8 @@ impl Raft {
             tls: tls.is_some(),
             wiped: OnceLock::new(),
         });
-        let peers = Peers::new(me.clone(), net);
+        let pace = Arc::new(Pace::new(options.profile));
+        let peers = Peers::new(me.clone(), net, pace.clone());
         let applied = AppliedState::new();
         let machine = StateMachine::restore(store.clone(), applied.clone()).map_err(start_error)?;
         let log = {
@@ -154,6 +161,7 @@ impl Raft {
                 .await
                 .map_err(start_error)?
                 .map_err(damaged)?
+                .reporting_to(pace.clone())
         };
         let factory = Factory::new(peers.clone(), options.profile.election_timeout_max());
         let raft = openraft::Raft::<Types, StateMachine>::new(
@@ -171,7 +179,7 @@ impl Raft {
             let disk = (disk.clone(), Arc::downgrade(&store));
             background::start(&raft, peers.clone(), leader_finding.clone(), &options, disk, stopped.clone())
         };
-        let (read_index, confirmer) = ReadIndex::new(raft.clone(), factory, options.profile);
+        let (read_index, confirmer) = ReadIndex::new(raft.clone(), factory, pace);
         tasks.spawn(runtime::task(confirmer));
         let shared = Arc::new(Shared {
             gate: Gate::new(me.clone(), applied.clone(), raft.clone()),
@@ -180,6 +188,10 @@ impl Raft {
             store: Mutex::new(Some(store)),
             options: options.clone(),
             read_index,
+            peers: peers.clone(),
+            applied: applied.clone(),
+            catch_up: Mutex::default(),
+            acknowledged: AtomicU64::new(0),
             leader_finding,
             refusing: Mutex::default(),
             receiving: Default::default(),
@@ -199,6 +211,7 @@ impl Raft {
             eligibility,
             closed,
             state_hash: Default::default(),
+            changing: Default::default(),
             started_at: Instant::now(),
         };
         Ok(Raft { inner: Arc::new(inner) })
@@ -305,6 +318,12 @@ impl Raft {
     pub fn sync_stats(&self) -> Option<SyncStats> {
         let store = self.inner.shared.store.lock().unwrap_or_else(PoisonError::into_inner);
         store.as_ref().map(|store| store.flusher().stats())
+    }
+
+    /// Returns the directory of the database, which a disaster recovery replaces, or `None` after shutdown.
+    pub(crate) fn database_folder(&self) -> Option<std::path::PathBuf> {
+        let store = self.inner.shared.store.lock().unwrap_or_else(PoisonError::into_inner);
+        store.as_ref().map(|store| store.folder().to_owned())
     }
 
     /// Returns the median duration of the last disk syncs, in microseconds.

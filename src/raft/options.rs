@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::{Config, SnapshotPolicy};
 
 use super::error::OpenError;
-use super::store::sync::{DurableSync, Fdatasync};
+use super::store::sync::{DurableSync, SyncedByFlush};
 
 /// Raft timings. All nodes of a group must use the same profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -59,7 +59,7 @@ pub struct Options {
     /// Number of log entries kept although the snapshot covers them, so that a node that was briefly down can
     /// catch up without a snapshot transfer.
     pub keep_behind_snapshot: u64,
-    /// Free disk space, in bytes, that is required to open the directory.
+    /// Free disk space, in bytes, that is required to create the directory. A leader should have half of it.
     pub free_bytes_min: u64,
     /// The implementation of disk syncs. Only tests replace it.
     #[doc(hidden)]
@@ -82,8 +82,13 @@ impl Options {
             snapshot_every: 5_000,
             keep_behind_snapshot: 2_000,
             free_bytes_min: 64 * 1024 * 1024,
-            sync: Arc::new(Fdatasync),
+            sync: Arc::new(SyncedByFlush),
         }
+    }
+
+    /// Returns the free space with which a node still starts, and leads if no other has more.
+    pub(super) fn reserve_bytes(&self) -> u64 {
+        self.free_bytes_min / 16
     }
 
     pub(super) fn check(&self) -> Result<(), OpenError> {
@@ -131,11 +136,6 @@ impl Profile {
             Profile::Lan => 100,
             Profile::Wan => 250,
         })
-    }
-
-    /// Returns the timeout for connecting to a peer.
-    pub(super) fn connect_timeout(self) -> Duration {
-        self.election_timeout_max() / 2
     }
 }
 

@@ -4,15 +4,17 @@
 //! Each kind of traffic has its own connection, so that a snapshot cannot delay heartbeats, for example. Host
 //! names are resolved on every connection attempt.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
 
+use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 
+use super::catch_up::CatchUp;
 use super::error::PeerError;
 use super::gate::{IdentityInterceptor, LocalIdentity};
+use super::pace::Pace;
 use super::ports::{Net, PeerConnection};
 use super::types::{LogId, NodeInfo};
 
@@ -37,12 +39,27 @@ pub struct Contact {
     pub answered: Option<Instant>,
     /// The error of the last call, if that call failed.
     pub trouble: Option<String>,
+    /// This node's term as leader, and an entry that the peer acknowledged in that term and no longer has.
+    pub lost: Option<(u64, LogId)>,
+    /// The peer's progress, while it responds to this node as the leader.
+    pub catch_up: CatchUp,
+    /// The term and the time of the last heartbeat, if the peer accepted it.
+    pub accepted: Option<(u64, Instant)>,
+}
+
+/// A member that was found at another address than the membership has.
+#[derive(Debug, Clone)]
+pub struct Moved {
+    pub from: String,
+    pub to: NodeInfo,
 }
 
 /// All connections of this node.
 pub struct Peers {
     me: Arc<LocalIdentity>,
     net: Arc<dyn Net>,
+    pub pace: Arc<Pace>,
+    moved: Mutex<BTreeMap<u64, Moved>>,
     connections: Mutex<HashMap<(u64, TrafficClass), (String, PeerConnection)>>,
     contacts: Mutex<HashMap<u64, Contact>>,
     /// For each peer, this node's term as leader and the last entry that the peer acknowledged in that term.
@@ -57,10 +74,12 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub fn new(me: Arc<LocalIdentity>, net: Arc<dyn Net>) -> Arc<Self> {
+    pub fn new(me: Arc<LocalIdentity>, net: Arc<dyn Net>, pace: Arc<Pace>) -> Arc<Self> {
         Arc::new(Peers {
             me,
             net,
+            pace,
+            moved: Mutex::default(),
             connections: Mutex::default(),
             contacts: Mutex::default(),
             members: Mutex::default(),
@@ -76,7 +95,24 @@ impl Peers {
 
     /// Records the latest membership.
     pub fn set_members(&self, nodes: HashMap<u64, NodeInfo>) {
+        let is_pending =
+            |id: &u64, moved: &mut Moved| nodes.get(id).is_some_and(|node| node.node_addr == moved.from);
+        self.moved.lock().unwrap_or_else(PoisonError::into_inner).retain(is_pending);
+        self.connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|(id, _), _| nodes.contains_key(id));
         *self.members.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
+    }
+
+    /// Calls a member at its new address, until the membership has another than the old one.
+    pub fn record_move(&self, node_id: u64, moved: Moved) {
+        self.moved.lock().unwrap_or_else(PoisonError::into_inner).insert(node_id, moved);
+    }
+
+    /// Returns the moves that are not in the membership yet.
+    pub fn moves(&self) -> BTreeMap<u64, Moved> {
+        self.moved.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Returns the latest membership entry of `node_id` if it has the same incarnation as `node`, and
@@ -123,14 +159,16 @@ impl Peers {
         let bad = |what: String| address_error(node_id, node, what);
         let stamp = IdentityInterceptor::new(self.me.clone(), node_id, &node.incarnation)
             .ok_or_else(|| bad("the node's incarnation is not printable ASCII".to_owned()))?;
+        let moved = self.moves().remove(&node_id).filter(|moved| moved.from == node.node_addr);
+        let wanted = moved.as_ref().map_or(&node.node_addr, |moved| &moved.to.node_addr);
         let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((address, connection)) = connections.get(&(node_id, lane))
-            && *address == node.node_addr
+            && address == wanted
         {
             return Ok((connection.clone(), stamp));
         }
-        let connection = self.dial_lazily(node_id, &node.node_addr).map_err(bad)?;
-        connections.insert((node_id, lane), (node.node_addr.clone(), connection.clone()));
+        let connection = self.dial_lazily(node_id, wanted).map_err(bad)?;
+        connections.insert((node_id, lane), (wanted.clone(), connection.clone()));
         Ok((connection, stamp))
     }
 
@@ -150,8 +188,13 @@ impl Peers {
         contacts.get(&node_id).cloned().unwrap_or_default()
     }
 
+    pub(super) fn update_contact<T>(&self, node_id: u64, update: impl FnOnce(&mut Contact) -> T) -> T {
+        update(self.contacts.lock().unwrap_or_else(PoisonError::into_inner).entry(node_id).or_default())
+    }
+
     /// Records that `node_id` has acknowledged the log up to `upto` to this node as the leader of `term`.
     pub(super) fn record_acknowledged(&self, node_id: u64, term: u64, upto: LogId) {
+        self.update_contact(node_id, |contact| contact.lost.take_if(|(_, lost)| upto >= *lost));
         let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = acknowledged.entry(node_id).or_insert((term, upto));
         if newest.0 != term || newest.1 < upto {

@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::machine::StateMachine;
 use super::network::Factory;
-use super::options::Profile;
+use super::pace::{Call, Pace};
 use super::peers::TrafficClass;
 use super::quorum::is_quorum;
 use super::runtime;
@@ -53,10 +53,10 @@ impl ReadIndex {
     pub fn new(
         raft: openraft::Raft<Types, StateMachine>,
         clients: Factory,
-        profile: Profile,
+        pace: Arc<Pace>,
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (readers, queue) = mpsc::channel(QUEUE_LENGTH);
-        let confirmer = Confirmer { raft, clients, profile, permits: Mutex::default() };
+        let confirmer = Confirmer { raft, clients, pace, permits: Mutex::default() };
         (ReadIndex { readers }, confirmer.run(queue))
     }
 
@@ -72,7 +72,7 @@ impl ReadIndex {
 struct Confirmer {
     raft: openraft::Raft<Types, StateMachine>,
     clients: Factory,
-    profile: Profile,
+    pace: Arc<Pace>,
     /// The calls that may still be started to each follower.
     permits: Mutex<BTreeMap<u64, Arc<Semaphore>>>,
 }
@@ -113,7 +113,8 @@ impl Confirmer {
         })?;
         // The read index is always an entry of the leader's own term.
         let vote = Vote::new_committed(read.log_id().committed_leader_id().term, *self.raft.node_id());
-        let confirmed = tokio::time::timeout(self.profile.election_timeout_max(), self.confirm(vote)).await;
+        let limit = self.pace.profile().election_timeout_max() + self.pace.slowest(Call::Heartbeat) * 2;
+        let confirmed = tokio::time::timeout(limit, self.confirm(vote)).await;
         confirmed.unwrap_or(Err(Unconfirmed::NoQuorum)).map(|()| read.index())
     }
 
@@ -139,7 +140,7 @@ impl Confirmer {
     /// Returns the follower's id and whether it accepts `vote`. Retries until the follower responds.
     async fn accepts(&self, id: u64, node: &NodeInfo, vote: Vote) -> (u64, bool) {
         let permits = self.permits_of(id);
-        let timeout = self.profile.election_timeout_max();
+        let timeout = self.pace.profile().election_timeout_max();
         loop {
             let permit = permits.clone().acquire_owned().await;
             let client = self.clients.client(id, node, TrafficClass::Heartbeat);
@@ -153,7 +154,7 @@ impl Confirmer {
             });
             match call.await {
                 Ok(Ok(response)) => return (id, !matches!(response, AppendResponse::HigherVote(_))),
-                _ => tokio::time::sleep(self.profile.heartbeat_interval() / 2).await,
+                _ => tokio::time::sleep(self.pace.profile().heartbeat_interval() / 2).await,
             }
         }
     }

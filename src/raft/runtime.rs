@@ -83,7 +83,7 @@ pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
     }
 }
 
-fn random_u64() -> u64 {
+pub fn random_u64() -> u64 {
     PROCESS.try_with(|process| process.chance()).unwrap_or_else(|_| rand::random())
 }
 

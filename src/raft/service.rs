@@ -1,7 +1,7 @@
 //! The server for peer calls on the node port. It checks each caller with the gate, validates the message,
 //! and passes it to openraft.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -14,12 +14,15 @@ use serde::de::DeserializeOwned;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::addresses;
+use super::catch_up::CatchUp;
 use super::election::{LeaderFinding, WATCH_DURATION};
 use super::gate::{CallKind, Gate, Peer};
-use super::machine::{SnapshotImage, StateMachine};
+use super::machine::{AppliedState, SnapshotImage, StateMachine};
 use super::messages::{AppendResponse, VoteMessage};
-use super::network::{MESSAGE_BYTES_MAX, ORDERS_APPENDS, PIPELINED, last_log_id};
+use super::network::{MESSAGE_BYTES_MAX, NO_QUORUM, ORDERS_APPENDS, PIPELINED, last_log_id};
 use super::options::Options;
+use super::peers::Peers;
 use super::read_index::{ReadIndex, Unconfirmed};
 use super::runtime;
 use super::store::Store;
@@ -29,7 +32,8 @@ use super::validate::{self, InvalidMessage};
 use crate::proto::raft::v1::raft_server::{self, RaftServer};
 use crate::proto::raft::v1::{
     Frame, IdentifyRequest, IdentifyResponse, PollLeaderRequest, PollLeaderResponse, ReadIndexRequest,
-    ReadIndexResponse, SnapshotPart, WatchLeaderRequest, WatchLeaderResponse, snapshot_part,
+    ReadIndexResponse, ShareAddressesRequest, ShareAddressesResponse, SnapshotPart, WatchLeaderRequest,
+    WatchLeaderResponse, snapshot_part,
 };
 
 /// Largest snapshot that is accepted, in bytes.
@@ -54,6 +58,12 @@ pub struct Shared {
     pub store: Mutex<Option<Arc<Store>>>,
     pub options: Options,
     pub read_index: ReadIndex,
+    pub peers: Arc<Peers>,
+    pub applied: Arc<AppliedState>,
+    /// This node's progress as a follower.
+    pub catch_up: Mutex<CatchUp>,
+    /// The highest index that this process has acknowledged. Entries are applied before they are on the disk.
+    pub acknowledged: AtomicU64,
     pub leader_finding: Arc<LeaderFinding>,
     /// The reason for the last rejected call, kept so that a repeated rejection is logged only once.
     pub refusing: Mutex<Option<String>>,
@@ -102,6 +112,18 @@ impl Shared {
                 peer.node_id
             )))
         })
+    }
+
+    /// Records that a leader is at work, and how far this node has followed it. A deposed leader does not count.
+    fn record_progress(&self, rpc: &AppendEntriesRequest<Types>, has_quorum: bool) {
+        if rpc.vote.leader_id.term < self.term() {
+            return;
+        }
+        self.peers.pace.record_message(rpc.vote, has_quorum);
+        if let Some(committed) = rpc.leader_commit.filter(|_| has_quorum) {
+            let held = self.acknowledged.load(Ordering::Relaxed).min(*self.applied.index().borrow());
+            self.catch_up.lock().unwrap_or_else(PoisonError::into_inner).record(committed.index(), held);
+        }
     }
 
     /// Checks that the leader does not send a different entry in place of one that is committed on this node.
@@ -195,9 +217,11 @@ impl raft_server::Raft for Service {
     async fn append(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(CallKind::Leading, &request).await?;
         let pipelined = request.metadata().contains_key(PIPELINED);
+        let has_quorum = !request.metadata().contains_key(NO_QUORUM);
         let rpc: AppendEntriesRequest<Types> = decode(&request.into_inner().body)?;
         self.shared.require_valid(&peer, validate::append_request(&rpc, peer.node_id, self.shared.term()))?;
         self.shared.leader_finding.record_message(rpc.vote);
+        self.shared.record_progress(&rpc, has_quorum);
         if pipelined {
             self.shared.wait_for_log(rpc.prev_log_id).await;
         }
@@ -205,13 +229,17 @@ impl raft_server::Raft for Service {
         let has_entries = !rpc.entries.is_empty();
         let is_membership = |entry: &&Entry| matches!(entry.payload, openraft::EntryPayload::Membership(_));
         let membership = rpc.entries.iter().filter(is_membership).map(|entry| entry.log_id).next_back();
-        let last = last_log_id(&rpc);
+        let (last, began) = (last_log_id(&rpc), tokio::time::Instant::now());
         let response =
             AppendResponse::new(self.shared.raft.append_entries(rpc).await.map_err(stopped)?, last);
         if let (Some(membership), AppendResponse::Success) = (membership, &response) {
             self.shared.wait_for_gate_membership(membership).await?;
         }
+        if let (Some(last), AppendResponse::Success) = (last, &response) {
+            self.shared.acknowledged.fetch_max(last.index(), Ordering::Relaxed);
+        }
         if has_entries {
+            self.shared.peers.pace.record_sync(began.elapsed());
             self.shared.disk().promised("append reply");
         }
         let mut response = encode(&response)?;
@@ -266,7 +294,7 @@ impl raft_server::Raft for Service {
         request: Request<ReadIndexRequest>,
     ) -> Result<Response<ReadIndexResponse>, Status> {
         self.shared.admit(CallKind::Member, &request).await?;
-        let limit = self.shared.options.profile.response_timeout();
+        let limit = self.shared.peers.pace.response_timeout();
         let result = tokio::time::timeout(limit, self.shared.read_index.get()).await;
         let index = result
             .unwrap_or(Err(Unconfirmed::NoQuorum))
@@ -300,6 +328,17 @@ impl raft_server::Raft for Service {
         let refused = self.shared.leader_finding.wait_for_loss(Vote::new_committed(term, leader));
         let standing = tokio::time::timeout(self.shared.options.profile.heartbeat_interval(), refused).await;
         Ok(Response::new(standing.map(|standing| standing.to_response()).unwrap_or_default()))
+    }
+
+    async fn share_addresses(
+        &self,
+        request: Request<ShareAddressesRequest>,
+    ) -> Result<Response<ShareAddressesResponse>, Status> {
+        self.shared.admit(CallKind::Member, &request).await?;
+        let members = self.shared.raft.server_metrics().borrow_watched().membership_config.clone();
+        let offered = request.into_inner().nodes.into_iter().map(|node| (node.id, node.address)).collect();
+        addresses::look_for(&self.shared.peers, &members, offered).await;
+        Ok(Response::new(ShareAddressesResponse {}))
     }
 
     async fn identify(

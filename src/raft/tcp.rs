@@ -12,6 +12,9 @@ use crate::wire::dial::{self, ConnectTimeouts};
 
 /// Timeout for resolving a peer's host name. Calls that wait for the connection time out sooner.
 const DNS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for connecting to a peer. The kernel would repeat its first packet after that time.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The real network.
 pub struct Tcp {
@@ -34,16 +37,16 @@ impl Net for Tcp {
     fn dial_lazily(&self, node_id: u64, address: &str) -> Result<PeerConnection, String> {
         let bounds = ConnectTimeouts {
             name: DNS_TIMEOUT,
-            connection: self.profile.connect_timeout(),
+            connection: CONNECT_TIMEOUT,
             handshake: self.profile.response_timeout(),
         };
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| error.to_string())?
             .tcp_nodelay(true)
-            // A peer that disappears silently is detected within two intervals, whatever calls are in flight.
+            // This detects a peer that disappears silently, and spares one that is only short of CPU time.
             .http2_keep_alive_interval(self.keep_alive())
-            .keep_alive_timeout(self.keep_alive())
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
         if endpoint.uri().port().is_none() {
             return Err("the address must have the form HOST:PORT".to_owned());

@@ -247,11 +247,13 @@ pub async fn live() -> CheckResponse {
     pass("alive")
 }
 
-/// Handles `/health/ready`, which succeeds if this node knows a leader and can therefore serve every request.
+/// Handles `/health/ready`, which succeeds if this node knows a leader and holds the log.
 pub async fn ready(Extracted(state): Extracted<Arc<HttpState>>) -> CheckResponse {
-    match *state.node.leader().borrow() {
-        Some(leader) => pass(format!("node {leader} is the leader")),
-        None => fail("this node knows no leader"),
+    let leader = *state.node.leader().borrow();
+    match (leader, state.node.log_health().doubt) {
+        (Some(leader), None) => pass(format!("node {leader} is the leader")),
+        (Some(_), Some(doubt)) => fail(doubt),
+        (None, _) => fail("this node knows no leader"),
     }
 }
 

@@ -134,6 +134,11 @@ fn write_node_metrics(text: &mut Scrape, node: &dyn Backend, gauges: &Gauges) {
         "Whether this node has run out of open files, local ports or socket memory.",
         has(Code::NodeOutOfResources),
     );
+    gauge(
+        "quorate_raft_followers_without_log",
+        "Number of nodes that respond to this leader but do not hold the Raft log.",
+        node.log_health().followers_without_log.len() as f64,
+    );
     if let Some(free) = gauges.disk_free {
         gauge("quorate_data_free_bytes", "Free space on the file system of the data directory.", free as f64);
     }

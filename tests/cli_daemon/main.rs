@@ -12,6 +12,7 @@ mod renewal;
 mod startup;
 mod systemd;
 mod tls;
+mod unattended;
 mod upgrade;
 mod wan;
 

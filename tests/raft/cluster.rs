@@ -176,24 +176,22 @@ async fn the_leaders_office_is_handed_over_on_request() {
     group.stop_all().await;
 }
 
-/// The target of the transfer lacks an entry and cannot win an election, and the third node is down. Only the
-/// node that tried to transfer its leadership can be the leader. Simulation tier B, seed 2634, covers this
-/// case.
+/// The target of a transfer does not hear of it, and no other node gets a vote. Only the node that tried to transfer its
+/// leadership can be the leader. Simulation tier B, seed 2634, covers this case.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_office_that_nobody_takes_is_given_up() {
     let mut group = Group::running(3, |_| {}).await;
-    group.commit(10).await;
-    let behind = group.leader().await % 3 + 1;
-    group.stop(behind).await;
-    group.commit(11).await;
+    let before = group.commit(10).await;
     let leader = group.leader().await;
-    let third = (1..=3).find(|id| ![leader, behind].contains(id)).expect("three nodes");
-    group.stop(third).await;
-    let end = group.raft(leader).transfer_leader(behind).await;
+    group.links.block("TransferLeader");
+    for (from, to) in
+        [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)].into_iter().filter(|(from, _)| *from != leader)
+    {
+        group.links.block_between(from, to, "PreVote");
+    }
+    let end = group.raft(leader).transfer_leader(leader % 3 + 1).await;
     assert!(matches!(end, Err(ChangeError::Refused { .. })), "{end:?}");
-    group.start(behind).await;
-    group.commit(12).await;
-    group.start(third).await;
+    assert!(group.commit(12).await.term > before.term);
     group.stop_all().await;
 }
 

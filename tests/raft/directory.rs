@@ -132,6 +132,26 @@ async fn a_directory_whose_making_was_interrupted_is_made_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kill_while_sled_writes_its_index_is_harmless() {
+    let mut group = used_group().await;
+    fs::write(database(&group.options(1).data_dir).join("snap.7FFFFFFFFFFFFFFF.generating"), "")
+        .expect("write");
+    group.start(1).await;
+    assert_eq!(group.raft(group.leader().await).read(|state| state.log_time_ms), 100);
+    group.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_restarts_on_its_reserve_of_space() {
+    let mut short = used_group().await;
+    let mut options = short.options(1);
+    let space = rustix::fs::statvfs(&options.data_dir).expect("the free space");
+    options.free_bytes_min = space.f_bavail * space.f_frsize * 3;
+    Raft::open(options).await.expect("opened").shutdown().await;
+    short.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_room_and_no_right_to_write_are_told_apart() {
     let folder = tempfile::tempdir().expect("tempdir");
     let mut full = options(folder.path());

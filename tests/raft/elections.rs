@@ -93,3 +93,13 @@ async fn a_leader_that_is_silent_to_a_majority_is_replaced_without_a_timeout() {
     .await;
     group.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_round_trip_longer_than_the_lease_still_allows_elections_and_commits() {
+    let mut group = Group::running(3, |_| {}).await;
+    group.links.delay(std::time::Duration::from_millis(350));
+    group.stop(group.leader().await).await;
+    let first = group.commit(10).await;
+    assert!(group.commit(20).await.index > first.index);
+    group.stop_all().await;
+}

@@ -6,6 +6,7 @@ use std::future::{Future, pending};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use quorate::raft::GrpcService;
 use tokio::sync::watch;
@@ -27,6 +28,8 @@ struct Rules {
     /// The methods that never get a response, on one link or on all.
     blocked: BTreeSet<(Option<(u64, u64)>, String)>,
     earlier_release: bool,
+    /// The time that each direction takes.
+    delay: Duration,
     /// The number of calls, by label and caller.
     calls: BTreeMap<(String, u64), usize>,
 }
@@ -35,6 +38,10 @@ impl Links {
     /// Cuts both directions between `node` and each of `others`.
     pub fn isolate(&self, node: u64, others: impl IntoIterator<Item = u64>) {
         self.rules().cut.extend(others.into_iter().flat_map(|other| [(node, other), (other, node)]));
+    }
+
+    pub fn delay(&self, each_way: Duration) {
+        self.rules().delay = each_way;
     }
 
     pub fn heal(&self) {
@@ -126,7 +133,10 @@ impl Service<http::Request<Body>> for LinkedService {
             if earlier_release && ["WatchLeader", "PollLeader"].contains(&method.as_str()) {
                 return Ok(Status::unimplemented(method).into_http());
             }
+            let delay = links.rules().delay;
+            travel(delay).await;
             let mut response = response.await?;
+            travel(delay).await;
             if earlier_release {
                 response.headers_mut().remove("quorate-orders-appends");
             }
@@ -137,5 +147,11 @@ impl Service<http::Request<Body>> for LinkedService {
             links.count(&format!("{method} ended"), from);
             Ok(response)
         })
+    }
+}
+
+async fn travel(delay: Duration) {
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
     }
 }

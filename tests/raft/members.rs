@@ -136,6 +136,38 @@ async fn a_learner_follows_then_votes_then_goes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_change_gives_the_quorum_or_the_leadership_to_dead_nodes() {
+    let mut group = Group::running(3, |_| {}).await;
+    group.start(4).await;
+    let info = group.raft(4).own_info();
+    group.raft(group.leader().await).add_learner(4, info).await.expect("added");
+    let added = group.commit(10).await;
+    group.applied(4, added.index).await;
+    let dead = group.leader().await % 3 + 1;
+    group.stop(dead).await;
+    group.stop(4).await;
+    for change in 0..4 {
+        eventually("the change is refused", || async {
+            let raft = group.raft(group.leader().await);
+            let result = match change {
+                0 => raft.remove(6 - dead - raft.node_id()).await,
+                1 => raft.remove(raft.node_id()).await,
+                2 => raft.make_voter(4).await,
+                _ => raft.transfer_leader(dead).await,
+            };
+            matches!(result.expect_err("the change is unsafe"), ChangeError::Refused { .. }).then_some(())
+        })
+        .await;
+    }
+    eventually("the dead node is removed", || async {
+        group.raft(group.leader().await).remove(dead).await.ok()
+    })
+    .await;
+    group.commit(20).await;
+    group.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_moved_is_found_at_its_new_address() {
     let mut group = Group::running(3, |_| {}).await;
     group.commit(10).await;

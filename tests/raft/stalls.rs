@@ -4,7 +4,10 @@ use std::{
     fs::File,
     io,
     path::Path,
-    sync::{Arc, Condvar, Mutex},
+    sync::{
+        Arc, Condvar, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -72,5 +75,30 @@ async fn a_leader_whose_disk_stalls_for_good_gives_its_office_up() {
     let index = group.commit(60).await.index;
     group.applied(leader, index).await;
     assert!(group.raft(next).leadership().borrow().term > term);
+    group.stop_all().await;
+}
+
+/// The milliseconds that each sync takes.
+#[derive(Default)]
+struct SlowDisk(AtomicU64);
+
+impl DurableSync for SlowDisk {
+    fn sync(&self, _folder: &Path, _file: &File) -> io::Result<()> {
+        std::thread::sleep(Duration::from_millis(self.0.load(Ordering::Relaxed)));
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_whose_disks_are_all_slow_elect_a_leader_in_a_few_terms() {
+    let disk = Arc::<SlowDisk>::default();
+    let shared = disk.clone();
+    let mut group = Group::running(3, move |options| options.sync = shared.clone()).await;
+    let before = group.commit(10).await;
+    disk.0.store(600, Ordering::Relaxed);
+    group.stop(group.leader().await).await;
+    let after = group.commit(20).await;
+    assert!(after.term <= before.term + 6, "from term {} to {}", before.term, after.term);
+    disk.0.store(0, Ordering::Relaxed);
     group.stop_all().await;
 }

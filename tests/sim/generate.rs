@@ -107,7 +107,8 @@ fn vary_servers(seed: u64, scenario: &mut Scenario) {
 fn raft_fault(rng: &mut Rng) -> PlannedFault {
     use RaftFault::{
         AddLearner, AddVoter, Bridge, CutBoth, Deaf, DiskErrors, DiskFull, DiskLow, HandOver,
-        KillThenPowerOff, Mute, PowerOff, PowerOffAll, PowerOffInSync, PowerOffInVote, Replace, Wipe,
+        KillThenPowerOff, Mute, PowerOff, PowerOffAll, PowerOffInSync, PowerOffInVote, Replace, SlowDisks,
+        Wipe,
     };
     let node = match rng.chance(50) {
         true => NodeSelector::Leader,
@@ -127,7 +128,8 @@ fn raft_fault(rng: &mut Rng) -> PlannedFault {
         11..=12 => Bridge(other),
         13 => Mute(node),
         14 => Deaf(node),
-        15..=17 => HandOver(other),
+        15..=16 => HandOver(other),
+        17 => SlowDisks(other, rng.range(100, 600)),
         18 => AddLearner,
         19..=20 => AddVoter,
         21..=22 => Replace(node),

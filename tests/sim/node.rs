@@ -36,6 +36,8 @@ pub struct Node {
     pub apply_lag_ms: u64,
     /// Maximum time to sync an entry to disk.
     pub sync_ms: u64,
+    /// The time that a fault adds to each sync.
+    pub extra_sync_ms: u64,
     /// A fault that delays recovery starts before they reach Raft.
     pub start_delay: Option<StartDelay>,
     /// Parts per million by which its clock is fast.
@@ -81,6 +83,7 @@ impl Node {
             apply_lag_ms: 0,
             start_delay: None,
             sync_ms: 0,
+            extra_sync_ms: 0,
             drift: 0,
         }
     }

@@ -7,10 +7,17 @@ use tokio::task::coop::consume_budget;
 
 use crate::{
     api::{
-        convert::cluster::{node_problem, problem},
+        convert::{
+            cluster::{node_problem, problem},
+            severity_name,
+        },
         dispatcher::Dispatcher,
     },
-    core::{plan::outage, replicated::State},
+    core::{
+        analysis::{Class, node::AddedCode},
+        plan::outage,
+        replicated::State,
+    },
     model::server::ClusterId,
     proto::v1 as pb,
 };
@@ -57,7 +64,9 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
     let of_nodes: Vec<pb::Problem> = match scope {
         Scope::Cluster(_) => Vec::new(),
         Scope::List(_) => {
-            dispatcher.backend.node_problems().iter().map(node_problem).chain(of_other_nodes).collect()
+            let followers = dispatcher.backend.log_health().followers_without_log.into_iter().map(lacks_log);
+            let own = dispatcher.backend.node_problems();
+            followers.chain(own.iter().map(node_problem)).chain(of_other_nodes).collect()
         }
     };
     all.extend((!of_nodes.is_empty()).then(|| (String::new(), of_nodes)));
@@ -79,6 +88,19 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
         }
     }
     all
+}
+
+fn lacks_log((node, evidence): (u64, String)) -> pb::Problem {
+    let code = AddedCode::NodeLacksLog;
+    pb::Problem {
+        code: code.name().to_owned(),
+        class: Class::None.name().to_owned(),
+        severity: severity_name(code.severity()).to_owned(),
+        text: format!("node {node} {evidence}"),
+        nodes: vec![node],
+        repair: "nothing".to_owned(),
+        ..pb::Problem::default()
+    }
 }
 
 async fn local_problems(dispatcher: &Dispatcher, ids: &[ClusterId], accepts_recent: bool) -> ByCluster {

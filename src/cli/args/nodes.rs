@@ -34,11 +34,12 @@ pub enum NodesCommand {
         /// Id of the node to remove.
         id: u64,
     },
-    /// Replace a lost node with a new one.
+    /// Replace a lost node with a new one, or change a node's address.
     Replace {
-        /// Id of the lost node.
+        /// Id of the lost or moved node.
         old: u64,
-        /// Id and Raft address of the new node; the id must never have been used.
+        /// Id and Raft address of the new node: an id that was never used, or the same id for a node that has moved with its
+        /// data directory.
         #[arg(value_name = "ID=HOST:PORT")]
         node: String,
     },

@@ -19,3 +19,32 @@ pub const CODES: [CodeInfo; 2] = [
         describes: "a node has run out of open files, local ports or socket memory",
     },
 ];
+
+/// The codes that were added after [`Code`] was released. They are never stored in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AddedCode {
+    NodeLacksLog,
+}
+
+impl AddedCode {
+    pub const ALL: &[Self] = &[Self::NodeLacksLog];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NodeLacksLog => "NodeLacksLog",
+        }
+    }
+
+    pub fn severity(self) -> Severity {
+        match self {
+            Self::NodeLacksLog => Severity::Critical,
+        }
+    }
+
+    pub fn describes(self) -> &'static str {
+        match self {
+            Self::NodeLacksLog => "a node responds, but does not hold the Raft log",
+        }
+    }
+}

@@ -2,12 +2,17 @@
 //! proposer and term.
 
 mod confirmation;
+mod log_clock;
 
-use std::sync::{Mutex, PoisonError, atomic::AtomicUsize};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicUsize},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
-use self::confirmation::Confirmations;
+pub(crate) use self::log_clock::Reading;
+use self::{confirmation::Confirmations, log_clock::LogClock};
 use crate::{
     core::{
         refusal::Refusal,
@@ -21,13 +26,9 @@ use crate::{
 /// The user name recorded for changes that Quorate makes automatically.
 pub const SYSTEM_USER: &str = crate::core::replicated::SYSTEM_USER;
 
-/// A leader's log time: the state's last time when the term began, plus its own CLOCK_BOOTTIME progress (P10).
-#[derive(Debug, Default)]
-struct LogClock {
-    term: u64,
-    base_ms: u64,
-    began_ms: u64,
-}
+/// How long a leader that has just started waits for the other nodes' log times, and how often it looks.
+const LOG_TIME_WAIT: Duration = Duration::from_millis(2_500);
+const LOG_TIME_POLL: Duration = Duration::from_millis(10);
 
 /// This node's interface for proposing changes to the group.
 pub struct Group {
@@ -124,17 +125,59 @@ impl Group {
     /// Starts the log clock of a term, unless it is running. That takes a round trip, so a new leader does it
     /// while it waits for the nodes' verdicts.
     pub(crate) async fn start_log_clock(&self, term: u64) -> Result<(), ProposeError> {
-        let known = self.clock.lock().unwrap_or_else(PoisonError::into_inner).term == term;
-        if !known {
-            // The last log time is known only after all entries of earlier terms are applied.
-            self.ports.log.read_barrier().await.map_err(|_| ProposeError::NoQuorum)?;
-            let base_ms = self.ports.log.read(|state| state.log_time_ms);
-            let mut clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
-            if clock.term != term {
-                *clock = LogClock { term, base_ms, began_ms: self.ports.host.boottime_ms() };
-            }
+        if self.log_now_ms(term).is_some() {
+            return Ok(());
         }
+        // The last log time is known only after all entries of earlier terms are applied.
+        self.ports.log.read_barrier().await.map_err(|_| ProposeError::NoQuorum)?;
+        self.record_last_entry();
+        let (voters, began) = (self.voters(), Instant::now());
+        while !self.knows_log_time() && began.elapsed() < LOG_TIME_WAIT {
+            self.ports.host.sleep(LOG_TIME_POLL).await;
+        }
+        self.clock().start(term, &voters, self.ports.host.boottime_ms());
         Ok(())
+    }
+
+    /// Measures the time since the last entry, for the day that this node leads. Returns when the log stops.
+    pub(crate) async fn follow_log(self: Arc<Self>) {
+        let mut applied = self.ports.log.applied();
+        self.record_last_entry();
+        while applied.changed().await.is_ok() {
+            self.record_last_entry();
+        }
+    }
+
+    fn record_last_entry(&self) {
+        let entry_ms = self.ports.log.read(|state| state.log_time_ms);
+        self.clock().record_entry(entry_ms, self.ports.host.boottime_ms());
+    }
+
+    pub(crate) fn log_time_reading(&self) -> Reading {
+        self.clock().reading(self.ports.host.boottime_ms())
+    }
+
+    /// Records the log time that this node presumes after its start.
+    pub(crate) fn presume_log_time(&self, presumed_ms: u64) {
+        self.clock().presume(presumed_ms, self.ports.host.boottime_ms());
+    }
+
+    pub(crate) fn record_log_time_of(&self, node: u64, reading: Reading) {
+        self.clock().record_peer(node, reading, self.ports.host.boottime_ms());
+    }
+
+    /// Returns whether this node has heard enough about the log time to lead.
+    pub(crate) fn knows_log_time(&self) -> bool {
+        let voters = self.voters();
+        self.clock().is_informed(&voters)
+    }
+
+    fn voters(&self) -> Vec<u64> {
+        self.ports.log.read(|state| state.voters.keys().copied().collect())
+    }
+
+    fn clock(&self) -> MutexGuard<'_, LogClock> {
+        self.clock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Builds the command for a change by adding the log time, the wall time, the proposer and the term.
@@ -165,9 +208,7 @@ impl Group {
     /// Returns the current log time as the leader of `term` would stamp it, or `None` before that leader has
     /// started its log clock.
     pub fn log_now_ms(&self, term: u64) -> Option<u64> {
-        let clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
-        let elapsed_ms = || self.ports.host.boottime_ms().saturating_sub(clock.began_ms);
-        (clock.term == term).then(|| clock.base_ms + elapsed_ms())
+        self.clock().now_ms(term, self.ports.host.boottime_ms())
     }
 }
 

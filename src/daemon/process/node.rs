@@ -79,6 +79,7 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
         observe_only,
     )?;
     let actors = actors::start(ports);
+    super::log_time::start(&raft, &actors.tools);
     let backend = Arc::new(NodeBackend {
         raft: raft.clone(),
         tools: actors.tools.clone(),
@@ -106,6 +107,7 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     let peers =
         tokio::spawn(serve_peers(raft.clone(), actors.answers, backend.clone(), node_port, stopping.clone()));
     let rules = authorization::SharedRules::new(authorization_rules(&config));
+    tokio::spawn(backend.clone().warn_of_outdated_address());
     tokio::spawn(formation::form_group(raft.clone(), backend.clone(), config.peers.clone()));
     tokio::spawn(listed_servers::adopt_listed(backend.clone(), configs.clone()));
     tokio::spawn(reload::on_hangup(hangups, config.clone(), sink_endpoints, rules.clone(), reloaded));

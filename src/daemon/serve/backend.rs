@@ -22,8 +22,9 @@ use tonic::service::Interceptor;
 use crate::{
     api::backend::{
         Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
-        GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, NodeRole, NodeView,
-        PlanView, ProblemView, Program, RequestState, RoleChange, SharedLiveServer, StateHash, UNKNOWN_AGE,
+        GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, LogHealth, NodeRole,
+        NodeView, PlanView, ProblemView, Program, RequestState, RoleChange, SharedLiveServer, StateHash,
+        UNKNOWN_AGE,
     },
     core::{
         agreement::DatedVerdict,
@@ -113,8 +114,11 @@ impl NodeBackend {
                 tokio::time::sleep(CONFIRM_LEADER_INTERVAL).await;
             }
         };
-        tokio::time::timeout(CONFIRM_LEADER_TIMEOUT, confirmed).await.ok()?;
-        raft.leadership().borrow().leader
+        match tokio::time::timeout(CONFIRM_LEADER_TIMEOUT, confirmed).await {
+            Ok(()) => raft.leadership().borrow().leader,
+            // This node may hear a leader that it cannot call.
+            Err(_) => raft.heard_leader(),
+        }
     }
 
     /// Returns this node's view of the group.
@@ -130,7 +134,10 @@ impl NodeBackend {
             .nodes
             .iter()
             .map(|(id, info)| {
-                let peer = status.peers.get(id).cloned().unwrap_or_default();
+                let mut peer = status.peers.get(id).cloned().unwrap_or_default();
+                if *id == me && raft.is_behind() {
+                    peer.trouble = raft.doubt_about_log().map(str::to_owned);
+                }
                 let voter = status.membership.voters.contains(id);
                 let applied = if *id == me { status.applied } else { peer.matched };
                 NodeView {
@@ -369,6 +376,16 @@ impl Backend for NodeBackend {
         Some(self.local_probes(cluster))
     }
 
+    fn log_health(&self) -> LogHealth {
+        let raft = &self.raft;
+        LogHealth {
+            leader: raft.heard_leader(),
+            is_leader_silent: raft.heard_leader().is_none(),
+            doubt: raft.doubt_about_log(),
+            followers_without_log: raft.followers_without_log(),
+        }
+    }
+
     fn node_problems(&self) -> Vec<ProblemView> {
         crate::daemon::observe::node_health::problems(&self.tools)
     }
@@ -504,7 +521,7 @@ fn role(id: u64, voter: bool, peer: &PeerStatus, leader: Option<u64>, me: u64) -
     if leader == Some(id) {
         return NodeRole::Leader;
     }
-    if id != me && peer.trouble.is_some() {
+    if peer.trouble.is_some() {
         return NodeRole::Unreachable;
     }
     match (id == me || peer.answered.is_some(), voter) {

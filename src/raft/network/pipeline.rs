@@ -28,6 +28,8 @@ use crate::raft::validate;
 pub const PIPELINED: &str = "quorate-pipelined";
 /// Metadata key of a response from a node that understands [`PIPELINED`].
 pub const ORDERS_APPENDS: &str = "quorate-orders-appends";
+/// Metadata key of an append from a leader that no majority has acknowledged recently.
+pub const NO_QUORUM: &str = "quorate-no-quorum";
 
 /// Maximum number of calls in flight. Entries that are proposed meanwhile share the next call.
 const CALLS_MAX: usize = 32;
@@ -124,6 +126,9 @@ impl Client {
         let send = |mut client: RaftClient<PeerChannel>, mut request: tonic::Request<Frame>| async move {
             if pipelined {
                 request.metadata_mut().insert(PIPELINED, AsciiMetadataValue::from_static("1"));
+            }
+            if !self.peers.pace.has_quorum() {
+                request.metadata_mut().insert(NO_QUORUM, AsciiMetadataValue::from_static("1"));
             }
             let response = client.append(request).await?;
             self.peers.set_orders_appends(self.target, response.metadata().contains_key(ORDERS_APPENDS));

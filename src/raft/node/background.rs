@@ -11,11 +11,12 @@ use openraft::errors::Fatal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{Leadership, change, handover, warm};
+use super::{Leadership, change, handover, moves, pacing, warm};
 use crate::raft::election::{LeaderFinding, LeaderWatcher};
 use crate::raft::error::ChangeError;
 use crate::raft::machine::StateMachine;
 use crate::raft::options::Options;
+use crate::raft::pace::Pace;
 use crate::raft::peers::Peers;
 use crate::raft::ports::Disk;
 use crate::raft::runtime;
@@ -27,8 +28,6 @@ const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of consecutive checks without a completed write after which the disk counts as stalled. By then,
 /// proposals on this leader have timed out.
 const STALL_CHECKS: u32 = 8;
-/// If no other node is fit to lead, this fraction of the usual minimum of free space is enough.
-const RESERVE_DIVISOR: u64 = 8;
 
 pub(super) type Openraft = openraft::Raft<Types, StateMachine>;
 
@@ -53,8 +52,13 @@ pub fn start(
     )));
     tasks.spawn(runtime::task(finish_changes(raft.clone(), grace)));
     tasks.spawn(runtime::task(warm::keep_connections_open(raft.clone(), peers.clone())));
-    let watcher =
-        LeaderWatcher { raft: raft.clone(), peers, finding: finding.clone(), profile: options.profile };
+    tasks.spawn(runtime::task(moves::record_moves(raft.clone(), peers.clone())));
+    let watcher = LeaderWatcher {
+        raft: raft.clone(),
+        peers: peers.clone(),
+        finding: finding.clone(),
+        profile: options.profile,
+    };
     tasks.spawn(runtime::task(watcher.run()));
     let eligibility = Arc::new(LeaderEligibility {
         finding,
@@ -64,19 +68,16 @@ pub fn start(
         is_last_resort: false.into(),
         fit_voters: Mutex::default(),
         disk_responsive: true.into(),
+        is_held: false.into(),
     });
+    tasks.spawn(runtime::task(pacing::run(raft.clone(), peers.clone(), eligibility.clone())));
     tasks.spawn(runtime::task(watch_free_space(
         eligibility.clone(),
         disk,
-        options.free_bytes_min / 2,
+        (options.free_bytes_min / 2, options.reserve_bytes()),
         grace,
     )));
-    tasks.spawn(runtime::task(watch_stalls(
-        eligibility.clone(),
-        store,
-        options.profile.response_timeout(),
-        grace,
-    )));
+    tasks.spawn(runtime::task(watch_stalls(eligibility.clone(), store, peers.pace.clone(), grace)));
     (rx, tasks, eligibility)
 }
 
@@ -177,6 +178,8 @@ pub struct LeaderEligibility {
     /// The other voters that were last known to be fit.
     fit_voters: Mutex<Vec<u64>>,
     disk_responsive: AtomicBool,
+    /// Whether the election timer is held back.
+    is_held: AtomicBool,
 }
 
 impl LeaderEligibility {
@@ -201,13 +204,22 @@ impl LeaderEligibility {
         }
     }
 
+    /// Holds the election timer back, or releases it.
+    pub fn set_held(&self, is_held: bool) {
+        if self.is_held.swap(is_held, Ordering::Relaxed) != is_held {
+            self.apply();
+        }
+    }
+
     fn is_electable(&self) -> bool {
         self.is_fit() || self.can_lead() && self.is_last_resort.load(Ordering::Relaxed)
     }
 
     fn apply(&self) {
+        // Two threads call this, and the one with the older values must not write last.
+        let _one_at_a_time = self.fit_voters.lock().unwrap_or_else(PoisonError::into_inner);
         let (responsive, electable) = (self.disk_responsive.load(Ordering::Relaxed), self.is_electable());
-        self.raft.runtime_config().elect(electable);
+        self.raft.runtime_config().elect(electable && !self.is_held.load(Ordering::Relaxed));
         self.finding.set_electable(electable);
         // If leadership cannot be transferred, stopping the heartbeats makes the other nodes hold an
         // election.
@@ -220,7 +232,7 @@ impl LeaderEligibility {
 async fn watch_free_space(
     eligibility: Arc<LeaderEligibility>,
     disk: Arc<dyn Disk>,
-    low: u64,
+    (low, reserve): (u64, u64),
     grace: Duration,
 ) {
     let mut electable = true;
@@ -237,7 +249,7 @@ async fn watch_free_space(
                 electable = now;
                 eligibility.has_free_space.store(now, Ordering::Relaxed);
             }
-            eligibility.has_reserve.store(free >= low / RESERVE_DIVISOR, Ordering::Relaxed);
+            eligibility.has_reserve.store(free >= reserve, Ordering::Relaxed);
             eligibility.apply();
             if !electable && !eligibility.is_electable() && eligibility.raft.is_leader() {
                 hand_over(&eligibility, grace).await;
@@ -247,16 +259,18 @@ async fn watch_free_space(
     }
 }
 
-/// Gives up leadership when the disk has completed no write for `limit`. Heartbeats do not wait for the disk,
+/// Gives up leadership when the disk has completed no write for too long. Heartbeats do not wait for the disk,
 /// so such a leader would otherwise stay in place without committing anything. Shorter stalls are ignored.
 async fn watch_stalls(
     eligibility: Arc<LeaderEligibility>,
     store: Weak<Store>,
-    limit: Duration,
+    pace: Arc<Pace>,
     grace: Duration,
 ) {
     let (mut previous_rounds, mut stalled_checks) = (0, 0);
     loop {
+        // A disk that is always slow has not stalled.
+        let limit = pace.profile().response_timeout() + pace.sync_time() * 2;
         tokio::time::sleep(limit / STALL_CHECKS).await;
         let Some((rounds, busy)) = store.upgrade().map(|store| store.flusher().progress()) else { return };
         stalled_checks = if busy && rounds == previous_rounds { stalled_checks + 1 } else { 0 };

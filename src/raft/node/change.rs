@@ -2,19 +2,22 @@
 //!
 //! Node ids are never reused: a node that lost its data directory rejoins under a new id ([`Raft::replace`]).
 //! A change of voters takes two log entries (joint consensus). If the leader dies between them, the next
-//! leader writes the second.
+//! leader writes the second. It is refused unless a majority of the new voters responds and holds the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::{BoxStream, FuturesUnordered};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 
 use super::{Raft, StateMachine, Types, handover};
 use crate::raft::error::ChangeError;
-use crate::raft::runtime;
+use crate::raft::pace::Call;
 use crate::raft::types::NodeInfo;
+use crate::raft::{addresses, runtime};
 
 /// How long a replacement node may take to catch up with the log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,20 +59,19 @@ impl Raft {
                 None => format!("node {id} has not received any of the log yet ({})", self.lag_cause(id)),
             }));
         }
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await.map(drop)
+        self.change_voters(Some(id), None).await
     }
 
     /// Removes a voter or a learner from the group. A leader that removes itself steps down afterwards.
     pub async fn remove(&self, id: u64) -> Result<(), ChangeError> {
         let members = self.membership();
-        let ids = BTreeSet::from([id]);
         if members.voters.contains(&id) {
             if members.voters.len() == 1 {
                 return Err(refused(format!("node {id} is the only voter")));
             }
-            self.change(ChangeMembers::RemoveVoters(ids)).await.map(drop)
+            self.change_voters(None, Some(id)).await
         } else if members.learners.contains(&id) {
-            self.change(ChangeMembers::RemoveNodes(ids)).await.map(drop)
+            self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await.map(drop)
         } else {
             Err(refused(format!("node {id} is not a member")))
         }
@@ -91,10 +93,7 @@ impl Raft {
         }
         self.wait_until_caught_up(new).await?;
         if members.voters.contains(&old) {
-            let mut voters = members.voters;
-            voters.remove(&old);
-            voters.insert(new);
-            self.change(ChangeMembers::ReplaceAllVoters(voters)).await.map(drop)
+            self.change_voters(Some(new), Some(old)).await
         } else {
             self.remove(old).await
         }
@@ -102,15 +101,77 @@ impl Raft {
 
     /// Changes a member's addresses. The incarnation must not change, because that would be a different node.
     pub async fn set_addresses(&self, id: u64, info: NodeInfo) -> Result<(), ChangeError> {
-        let members = self.membership();
-        match members.nodes.get(&id) {
+        if self.check_same_node(id, &info)? == info {
+            return Ok(());
+        }
+        self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, info)]))).await.map(drop)
+    }
+
+    /// Checks that `info` describes the member `id`, and returns that member's present entry.
+    pub(super) fn check_same_node(&self, id: u64, info: &NodeInfo) -> Result<NodeInfo, ChangeError> {
+        match self.membership().nodes.remove(&id) {
             None => Err(refused(format!("node {id} is not a member"))),
             Some(known) if known.incarnation != info.incarnation => {
                 Err(refused(id_reused_message(id, &known.incarnation)))
             }
-            Some(known) if *known == info => Ok(()),
-            Some(_) => self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, info)]))).await.map(drop),
+            Some(known) => Ok(known),
         }
+    }
+
+    /// Adds a voter, removes one, or both, unless the group would have no quorum afterwards.
+    async fn change_voters(&self, added: Option<u64>, removed: Option<u64>) -> Result<(), ChangeError> {
+        let _one_at_a_time = self.inner.changing.try_lock().map_err(|_| ChangeError::Busy)?;
+        if self.membership().changing {
+            return Err(ChangeError::Busy);
+        }
+        let remaining = self.membership().voters.into_iter().filter(|id| Some(*id) != removed);
+        let voters: BTreeSet<u64> = remaining.chain(added).collect();
+        let (mut checks, mut alive, mut missing) =
+            (self.check_each(voters.iter().copied()), 0, BTreeSet::new());
+        while alive <= voters.len() / 2 {
+            match checks.next().await.transpose()? {
+                Some((_, true)) => alive += 1,
+                Some((id, false)) => drop(missing.insert(id)),
+                None => {
+                    return Err(refused(format!(
+                        "the group would lose its quorum: its voters would be {}, and these do not respond or lack a part \
+                         of the log: {}. Start them, or remove them first",
+                        list(&voters),
+                        list(&missing)
+                    )));
+                }
+            }
+        }
+        self.change(ChangeMembers::ReplaceAllVoters(voters)).await.map(drop)
+    }
+
+    /// Returns another voter that is alive: the first to respond.
+    pub(crate) async fn successor(&self) -> Result<u64, ChangeError> {
+        let others = self.membership().voters.into_iter().filter(|id| *id != self.node_id());
+        let mut checks = self.check_each(others);
+        while let Some((id, is_alive)) = checks.next().await.transpose()? {
+            if is_alive {
+                return Ok(id);
+            }
+        }
+        Err(refused("no other voter responds and holds the log".to_owned()))
+    }
+
+    /// Returns for each member, as soon as that is known, whether it is alive.
+    fn check_each(&self, ids: impl Iterator<Item = u64>) -> BoxStream<'_, Result<(u64, bool), ChangeError>> {
+        let checks = ids.map(|id| async move { Ok((id, self.is_alive(id).await?)) });
+        checks.collect::<FuturesUnordered<_>>().boxed()
+    }
+
+    /// Returns whether a member responds now, and has everything that this leader has.
+    async fn is_alive(&self, id: u64) -> Result<bool, ChangeError> {
+        self.replication_lag(id)?;
+        let (peers, index) = (&self.inner.peers, self.last_index());
+        let Some(member) = self.membership().nodes.remove(&id) else { return Ok(false) };
+        Ok(id == self.node_id()
+            || addresses::member_at(peers, id, &member, &member.node_addr).await.is_some()
+                && self.wait_for_index(id, index, peers.pace.response_timeout()).await?
+                && self.lost_by(id).is_none())
     }
 
     /// Transfers leadership to voter `to`, and returns when this node knows that `to` is the leader.
@@ -125,11 +186,15 @@ impl Raft {
         if !self.membership().voters.contains(&to) {
             return Err(refused(format!("node {to} is not a voter")));
         }
-        let step_down_after = self.inner.options.profile.election_timeout_max() * 2;
+        if !self.is_alive(to).await? {
+            return Err(refused(format!("node {to} does not respond or lacks a part of the log")));
+        }
+        let pace = &self.inner.peers.pace;
+        let step_down_after = pace.profile().election_timeout_max() * 2 + pace.slowest(Call::Append) * 2;
         let requested = handover::hand_over(self.openraft(), to, step_down_after).await;
         let watchdog = requested.map_err(|fatal| ChangeError::Unknown { what: fatal.to_string() })?;
         runtime::spawn_within(self.inner.process.clone(), watchdog);
-        let limit = self.inner.options.profile.response_timeout();
+        let limit = pace.response_timeout();
         let mut leadership = self.leadership();
         let new_leader =
             leadership.wait_for(|current| current.term > before.term && current.leader.is_some());
@@ -261,6 +326,10 @@ fn to_change_error(error: ClientWriteError<Types>) -> ChangeError {
         ClientWriteError::PreconditionFailed(other) => refused(other.to_string()),
         other @ ClientWriteError::LogEntryDiscarded(_) => ChangeError::Unknown { what: other.to_string() },
     }
+}
+
+fn list(ids: &BTreeSet<u64>) -> String {
+    ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
 }
 
 fn refused(what: String) -> ChangeError {

@@ -19,7 +19,7 @@ use tonic::{Response, Status};
 use super::test_env::{self, DEADLINE, TestEnv};
 use crate::proto::raft::v1::Frame;
 use crate::raft::store::Store;
-use crate::raft::store::sync::{DurableSync, Fdatasync};
+use crate::raft::store::sync::{DurableSync, SyncedByFlush};
 use crate::raft::types::{LogId, Types, Vote};
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ impl HeldDisk {
 
     /// Opens the database as a power failure would leave it.
     fn after_power_cut(&self) -> Arc<Store> {
-        let opened = Store::open(&self.durable_copy, Arc::new(Fdatasync), Box::new(()));
+        let opened = Store::open(&self.durable_copy, Arc::new(SyncedByFlush), Box::new(()));
         opened.expect("opens after a power cut").0
     }
 }

@@ -15,6 +15,7 @@ use crate::proto::raft::v1::{IdentifyRequest, IdentifyResponse};
 use crate::raft::error::InitError;
 use crate::raft::gate::Wiped;
 use crate::raft::network;
+use crate::raft::peers::Peers;
 use crate::raft::types::NodeInfo;
 
 /// Generation of a group that has had no disaster recovery.
@@ -86,39 +87,44 @@ fn invalid_field(response: &IdentifyResponse) -> Option<&'static str> {
     fields.into_iter().find(|(_, valid)| !valid).map(|(field, _)| field)
 }
 
+/// Identifies the node whose node port is at `address`. Fails unless it is `node_id` of this group.
+pub async fn identify(peers: &Peers, node_id: u64, address: &str) -> Result<IdentifiedNode, InitError> {
+    let unreachable =
+        |what: String| InitError::Unreachable { node: node_id, address: address.to_owned(), what };
+    let connection = peers.dial_lazily(node_id, address).map_err(unreachable)?;
+    let mut request = Request::new(IdentifyRequest { group: peers.me().group.clone() });
+    request.set_timeout(peers.pace.profile().response_timeout());
+    let result = RaftClient::new(connection).identify(request).await;
+    let response = result.map_err(|status| unreachable(network::format_status(&status)))?.into_inner();
+    if response.node_id != node_id || response.group != peers.me().group {
+        let found = format!("node {} of group {}", response.node_id, response.group);
+        return Err(InitError::OtherNode { node: node_id, address: address.to_owned(), found });
+    }
+    if let Some(what) = invalid_field(&response) {
+        return Err(unreachable(format!("the node reported an invalid value for {what}")));
+    }
+    let info = NodeInfo {
+        node_addr: response.node_address,
+        client_addr: response.client_address,
+        incarnation: response.incarnation,
+        datacenter: Some(response.datacenter).filter(|name| !name.is_empty()),
+    };
+    let wiped = Some(Wiped { node: node_id, by: response.wiped_says }).filter(|wiped| wiped.by != 0);
+    Ok(IdentifiedNode {
+        node_id,
+        info,
+        initialised: response.initialised,
+        wiped,
+        version: response.version,
+        peers: response.peers,
+    })
+}
+
 impl Raft {
     /// Identifies the node whose node port is at `address` (`HOST:PORT`). Fails unless it is `node_id` of
     /// this group.
     pub async fn identify(&self, node_id: u64, address: &str) -> Result<IdentifiedNode, InitError> {
-        let unreachable =
-            |what: String| InitError::Unreachable { node: node_id, address: address.to_owned(), what };
-        let connection = self.inner.peers.dial_lazily(node_id, address).map_err(unreachable)?;
-        let mut request = Request::new(IdentifyRequest { group: self.group().to_owned() });
-        request.set_timeout(self.inner.options.profile.response_timeout());
-        let result = RaftClient::new(connection).identify(request).await;
-        let response = result.map_err(|status| unreachable(network::format_status(&status)))?.into_inner();
-        if response.node_id != node_id || response.group != self.group() {
-            let found = format!("node {} of group {}", response.node_id, response.group);
-            return Err(InitError::OtherNode { node: node_id, address: address.to_owned(), found });
-        }
-        if let Some(what) = invalid_field(&response) {
-            return Err(unreachable(format!("the node reported an invalid value for {what}")));
-        }
-        let info = NodeInfo {
-            node_addr: response.node_address,
-            client_addr: response.client_address,
-            incarnation: response.incarnation,
-            datacenter: Some(response.datacenter).filter(|name| !name.is_empty()),
-        };
-        let wiped = Some(Wiped { node: node_id, by: response.wiped_says }).filter(|wiped| wiped.by != 0);
-        Ok(IdentifiedNode {
-            node_id,
-            info,
-            initialised: response.initialised,
-            wiped,
-            version: response.version,
-            peers: response.peers,
-        })
+        identify(&self.inner.peers, node_id, address).await
     }
 
     /// Returns the membership entry for this node.

@@ -53,7 +53,7 @@ impl Raft {
     /// Waits for a majority's first acknowledgement of a newly elected leader, before which openraft refuses
     /// proposals. Returns whether this node has just been acknowledged.
     async fn wait_for_first_quorum(&self) -> bool {
-        let limit = self.inner.options.profile.election_timeout_max();
+        let lease = self.inner.options.profile.election_timeout_max();
         let mut metrics = self.openraft().metrics();
         let acknowledged = async {
             loop {
@@ -62,14 +62,14 @@ impl Raft {
                     (current.state.is_leader(), current.last_quorum_acked)
                 };
                 if let Some(at) = acknowledged_at {
-                    return at.elapsed() < limit;
+                    return at.elapsed() < lease;
                 }
                 if !leads || metrics.changed().await.is_err() {
                     return false;
                 }
             }
         };
-        tokio::time::timeout(limit, acknowledged).await.unwrap_or(false)
+        tokio::time::timeout(lease + self.inner.peers.pace.patience(), acknowledged).await.unwrap_or(false)
     }
 
     async fn write_once(&self, proposal: Proposal, term: Option<u64>) -> Result<Committed, ProposeError> {
@@ -79,7 +79,7 @@ impl Raft {
             request = request.with_leader(term);
         }
         let unknown = |what: String| ProposeError::Unknown { what };
-        let limit = self.inner.options.profile.response_timeout();
+        let limit = self.inner.peers.pace.response_timeout();
         let written = async {
             request.await.map_err(|fatal| unknown(fatal.to_string()))?;
             response.await.map_err(|_| unknown("raft has stopped".to_owned()))?.map_err(to_propose_error)

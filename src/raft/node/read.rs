@@ -14,7 +14,7 @@ impl Raft {
     /// the log index reached. A majority confirms the leader on every call, so neither a lease nor a clock is
     /// trusted. A follower gets the read index from the leader.
     pub async fn read_barrier(&self) -> Result<u64, ReadError> {
-        let limit = self.inner.options.profile.response_timeout();
+        let limit = self.inner.peers.pace.response_timeout();
         let deadline = tokio::time::Instant::now() + limit;
         let index = match tokio::time::timeout_at(deadline, self.read_index()).await {
             Ok(index) => index?,
@@ -48,7 +48,7 @@ impl Raft {
         let failed = |what: String| ReadError::LeaderUnreachable { leader, what };
         let channel = self.peer_channel(leader).map_err(|error| failed(error.to_string()))?;
         let mut request = Request::new(ReadIndexRequest {});
-        request.set_timeout(self.inner.options.profile.response_timeout());
+        request.set_timeout(self.inner.peers.pace.response_timeout());
         let response = RaftClient::new(channel).read_index(request).await;
         response
             .map(|response| response.into_inner().index)

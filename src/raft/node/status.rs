@@ -52,7 +52,7 @@ pub struct PeerStatus {
     pub matched: Option<u64>,
     /// Time since the peer's last response.
     pub answered: Option<Duration>,
-    /// The error of the last call to the peer, if that call failed.
+    /// The evidence that the peer does not hold the log, or else the error of the last call, if that call failed.
     pub trouble: Option<String>,
 }
 
@@ -61,13 +61,15 @@ impl Raft {
         let metrics = self.openraft().metrics();
         let current = metrics.borrow_watched().clone();
         let me = self.node_id();
-        let membership = self.membership();
+        let (membership, without_log) = (self.membership(), self.followers_without_log());
         let matched =
             |id: &u64| current.replication.as_ref()?.get(id).copied().flatten().map(|log| log.index());
         let peers = membership.nodes.keys().filter(|id| **id != me).map(|id| {
             let contact = self.inner.peers.contact(*id);
             let answered = contact.answered.map(|at| at.elapsed());
-            (*id, PeerStatus { matched: matched(id), answered, trouble: contact.trouble })
+            let trouble =
+                without_log.get(id).map(|evidence| format!("the node {evidence}")).or(contact.trouble);
+            (*id, PeerStatus { matched: matched(id), answered, trouble })
         });
         let peers = peers.collect();
         let store = self.inner.shared.store.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -13,11 +13,11 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 
 use super::Store;
 use super::log::LogStore;
-use super::sync::Fdatasync;
+use super::sync::SyncedByFlush;
 use crate::raft::types::{Entry, LogId, NodeInfo, Proposal, SnapshotMeta, StoredMembership};
 
 fn open(folder: &Path) -> Arc<Store> {
-    Store::open(folder, Arc::new(Fdatasync), Box::new(())).expect("open").0
+    Store::open(folder, Arc::new(SyncedByFlush), Box::new(())).expect("open").0
 }
 
 fn blobs(folder: &Path) -> usize {

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::log::LogStore;
-use super::sync::Fdatasync;
+use super::sync::SyncedByFlush;
 use super::{Store, StoreError};
 use crate::raft::machine::{AppliedState, SnapshotImage};
 use crate::raft::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership, Vote};
@@ -31,7 +31,7 @@ fn entry(term: u64, index: u64) -> Entry {
 }
 
 fn open(folder: &Path) -> Result<Arc<Store>, StoreError> {
-    Store::open(folder, Arc::new(Fdatasync), Box::new(())).map(|(store, _)| store)
+    Store::open(folder, Arc::new(SyncedByFlush), Box::new(())).map(|(store, _)| store)
 }
 
 async fn save_snapshot(store: &Arc<Store>, last: LogId) {

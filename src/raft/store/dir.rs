@@ -83,7 +83,8 @@ impl DataDir {
     pub fn lock(options: &Options) -> Result<Self, OpenError> {
         let path = options.data_dir.clone();
         fs::create_dir_all(&path).map_err(|source| unwritable(&path, "create the directory", source))?;
-        check_free_space(&path, options.free_bytes_min)?;
+        let is_new = !path.join(IDENTITY).exists();
+        check_free_space(&path, if is_new { options.free_bytes_min } else { options.reserve_bytes() })?;
         let name = path.join(LOCK);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&name);
         let mut lock = file.map_err(|source| unwritable(&name, "create the lock file", source))?;

@@ -11,6 +11,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use super::backend::{Batch, StorageBackend, Tree};
 use super::sync::Work;
 use super::{COMMITTED, Store, parts, record};
+use crate::raft::pace::Pace;
 use crate::raft::types::{Entry, LogId, Types, Vote};
 
 /// Approximate limit of the entries in one message to a follower, in bytes.
@@ -26,6 +27,7 @@ pub struct LogStore {
     last: Option<LogId>,
     purged: Option<LogId>,
     committed: Option<LogId>,
+    pace: Option<Arc<Pace>>,
 }
 
 /// A reader of the log. Each replication stream has one, and so does `apply`.
@@ -39,7 +41,12 @@ impl LogStore {
         let (last, purged) = (store.last_log_id()?, store.purged()?);
         let committed: Option<Option<LogId>> = store.read_meta(COMMITTED)?;
         store.cache.reset(last.map_or(0, |id| id.index() + 1), store.vote()?);
-        Ok(LogStore { store, last, purged, committed: committed.flatten() })
+        Ok(LogStore { store, last, purged, committed: committed.flatten(), pace: None })
+    }
+
+    /// Reports the saving of votes to `pace`.
+    pub fn reporting_to(self, pace: Arc<Pace>) -> Self {
+        Self { pace: Some(pace), ..self }
     }
 }
 
@@ -102,7 +109,11 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.store.save_vote(vote).await
+        let save = self.store.save_vote(vote);
+        match &self.pace {
+            Some(pace) => pace.save_vote(vote, save).await,
+            None => save.await,
+        }
     }
 
     /// Saves the commit index without a sync. If it is lost, some entries are merely applied later after a

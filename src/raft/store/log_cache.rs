@@ -209,7 +209,7 @@ mod tests {
 
     use super::*;
     use crate::raft::store::log::LogStore;
-    use crate::raft::store::sync::Fdatasync;
+    use crate::raft::store::sync::SyncedByFlush;
     use crate::raft::types::Proposal;
 
     /// Number of entries that survive each truncation. The entries are large, so some are read from the
@@ -232,7 +232,7 @@ mod tests {
     async fn reads_are_consistent_during_truncation() {
         let folder = tempfile::tempdir().expect("tempdir");
         Store::create(folder.path()).expect("create");
-        let store = Store::open(folder.path(), Arc::new(Fdatasync), Box::new(())).expect("open").0;
+        let store = Store::open(folder.path(), Arc::new(SyncedByFlush), Box::new(())).expect("open").0;
         let mut log = LogStore::new(store.clone()).expect("log");
         log.blocking_append((0..END).map(|index| entry(1, index))).await.expect("append");
         let reader = store.clone();

@@ -125,11 +125,11 @@ mod tests {
 
     use super::*;
     use crate::raft::store::log::LogStore;
-    use crate::raft::store::sync::Fdatasync;
+    use crate::raft::store::sync::SyncedByFlush;
     use crate::raft::types::{Entry, LogId, Proposal};
 
     fn open(folder: &std::path::Path) -> Arc<Store> {
-        Store::open(folder, Arc::new(Fdatasync), Box::new(())).expect("open").0
+        Store::open(folder, Arc::new(SyncedByFlush), Box::new(())).expect("open").0
     }
 
     fn entry(index: u64, bytes: usize) -> Entry {
@@ -194,7 +194,7 @@ mod tests {
         store.backend.remove(Tree::Log, &part_key(3, 1)).expect("remove");
         store.flusher().flush(None).await.expect("flush");
         drop(store);
-        let error = Store::open(folder.path(), Arc::new(Fdatasync), Box::new(())).err().expect("damaged");
+        let error = Store::open(folder.path(), Arc::new(SyncedByFlush), Box::new(())).err().expect("damaged");
         assert!(format!("{error:?}").contains("part 1 of log index 3 is missing"), "{error:?}");
     }
 }

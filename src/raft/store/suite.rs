@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::Store;
 use super::log::LogStore;
-use super::sync::Fdatasync;
+use super::sync::SyncedByFlush;
 use crate::raft::machine::{AppliedState, StateMachine};
 use crate::raft::types::Types;
 
@@ -26,7 +26,8 @@ fn build() -> io::Result<(TempDir, LogStore, StateMachine)> {
     let folder = tempfile::tempdir()?;
     let failed = |error| io::Error::other(format!("{error:?}"));
     Store::create(folder.path()).map_err(failed)?;
-    let (store, _closed) = Store::open(folder.path(), Arc::new(Fdatasync), Box::new(())).map_err(failed)?;
+    let (store, _closed) =
+        Store::open(folder.path(), Arc::new(SyncedByFlush), Box::new(())).map_err(failed)?;
     let machine = StateMachine::restore(store.clone(), AppliedState::new())?;
     Ok((folder, LogStore::new(store)?, machine))
 }

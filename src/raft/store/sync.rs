@@ -21,7 +21,7 @@ use super::log_cache::LogCache;
 use super::{PURGED, log, record};
 use crate::raft::types::{LogId, Types, Vote};
 
-/// The sync operation. Tests replace it to observe or delay syncs.
+/// The last step of a sync, after sled's flush. Tests replace it to observe or delay syncs.
 pub trait DurableSync: Send + Sync {
     /// Returns when everything written to `file`, sled's file in `folder`, is on the disk.
     fn sync(&self, folder: &Path, file: &File) -> io::Result<()>;
@@ -30,12 +30,12 @@ pub trait DurableSync: Send + Sync {
     fn promised(&self, _what: &'static str) {}
 }
 
-/// The real sync, by `fdatasync`.
-pub struct Fdatasync;
+/// The real last step, which has nothing to do: sled's flush has called `fdatasync` (`quorate_sled_sync`).
+pub struct SyncedByFlush;
 
-impl DurableSync for Fdatasync {
-    fn sync(&self, _folder: &Path, file: &File) -> io::Result<()> {
-        file.sync_data()
+impl DurableSync for SyncedByFlush {
+    fn sync(&self, _folder: &Path, _file: &File) -> io::Result<()> {
+        Ok(())
     }
 }
 

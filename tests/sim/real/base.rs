@@ -152,8 +152,9 @@ impl World {
     fn begin_sync(&mut self, node: u64, boot: u64, shared: Arc<Shared>) {
         let jobs = std::mem::take(&mut shared.flush.lock().expect(POISON).waiting);
         shared.disk.begin_sync();
-        let max_ms = self.nodes.get(&node).map_or(0, |entry| entry.sync_ms);
-        let took = if max_ms == 0 { 0 } else { self.rng.range(0, max_ms + 1) };
+        let (max_ms, extra_ms) =
+            self.nodes.get(&node).map_or((0, 0), |entry| (entry.sync_ms, entry.extra_sync_ms));
+        let took = extra_ms + if max_ms == 0 { 0 } else { self.rng.range(0, max_ms + 1) };
         self.sync_began(node, boot, shared.disk.writes_vote(), took);
         self.process_after(node, boot, took, move |world| {
             let worker = shared.flush.lock().expect(POISON).worker.take();

@@ -30,6 +30,8 @@ pub enum RaftFault {
     DiskFull(NodeSelector),
     /// The node's disk is nearly full, so it should give up leadership.
     DiskLow(NodeSelector),
+    /// Every node's syncs take this many milliseconds longer, and leadership is transferred to the node meanwhile.
+    SlowDisks(NodeSelector, u64),
     /// Two nodes do not reach each other; others reach both.
     CutBoth(NodeSelector, NodeSelector),
     /// Only this node can reach the leader.
@@ -55,7 +57,8 @@ impl World {
     pub fn inject_raft_fault(&mut self, fault: RaftFault) -> Option<Undo> {
         use RaftFault::{
             AddLearner, AddVoter, Bridge, CutBoth, Deaf, DiskErrors, DiskFull, DiskLow, HandOver,
-            KillThenPowerOff, Mute, PowerOff, PowerOffAll, PowerOffInSync, PowerOffInVote, Replace, Wipe,
+            KillThenPowerOff, Mute, PowerOff, PowerOffAll, PowerOffInSync, PowerOffInVote, Replace,
+            SlowDisks, Wipe,
         };
         match fault {
             PowerOff(who) => self.power_off(vec![self.select_node(who)?]),
@@ -77,6 +80,17 @@ impl World {
             DiskErrors(who) => self.inject_disk_fault(who, DiskFault::Errors),
             DiskFull(who) => self.inject_disk_fault(who, DiskFault::Full),
             DiskLow(who) => self.inject_disk_fault(who, DiskFault::Low),
+            SlowDisks(to, ms) => {
+                let to = self.select_node(to)?;
+                self.nodes.values_mut().for_each(|node| node.extra_sync_ms += ms);
+                let slowed: Vec<u64> = self.nodes.keys().copied().collect();
+                self.transfer_leadership(to);
+                Some(effective_undo(move |world| {
+                    for (_, node) in world.nodes.iter_mut().filter(|(id, _)| slowed.contains(id)) {
+                        node.extra_sync_ms = node.extra_sync_ms.saturating_sub(ms);
+                    }
+                }))
+            }
             CutBoth(..) | Bridge(_) | Mute(_) | Deaf(_) => self.cut_nodes(fault),
             HandOver(who) => {
                 let to = self.select_node(who)?;

@@ -20,6 +20,8 @@ pub enum Voter {
     Unknown,
     /// The voter does not respond.
     Silent,
+    /// The voter responds, but does not hold the log.
+    LacksLog,
     Responding {
         /// The cluster's servers that the voter cannot read.
         unread: BTreeSet<ServerId>,
@@ -65,7 +67,7 @@ impl<'a> Survivors<'a> {
         match self.voters.get(&node)? {
             None => Some(&NONE),
             Some(Voter::Responding { unread, .. }) => Some(unread),
-            Some(Voter::Unknown | Voter::Silent) => None,
+            Some(Voter::Unknown | Voter::Silent | Voter::LacksLog) => None,
         }
     }
 
@@ -88,6 +90,8 @@ impl<'a> Survivors<'a> {
                 unread.filter_map(|server| Some(cluster.members.get(server)?.address.to_string())).collect();
             if silent.contains(node) {
                 "does not respond".clone_into(why);
+            } else if self.all(&Voter::LacksLog).contains(node) {
+                "does not hold the Raft log".clone_into(why);
             } else if !unread.is_empty() {
                 *why = format!("cannot read {}", unread.join(", "));
             }
@@ -102,7 +106,7 @@ impl<'a> Survivors<'a> {
             match voter {
                 None | Some(Voter::Responding { can_lead: true, .. }) => return None,
                 Some(Voter::Responding { .. }) => nodes.push(*node),
-                Some(Voter::Unknown | Voter::Silent) => {}
+                Some(Voter::Unknown | Voter::Silent | Voter::LacksLog) => {}
             }
         }
         (!nodes.is_empty()).then_some(Cause::NoElectableNode { nodes })

@@ -14,7 +14,7 @@ use crate::{
     daemon::{
         act::driver::proxies::{Hold, hold_local_proxies},
         base::{
-            group::SubmitError,
+            group::{Reading, SubmitError},
             ports::{
                 Delegation, VerdictBatch, VerdictTime,
                 peers::{VERDICT_BYTES_MAX, decode, encode},
@@ -167,12 +167,23 @@ impl PeerService for PeerApi {
         _request: Request<v1::ReachRequest>,
     ) -> Result<Response<v1::ReachResponse>, Status> {
         let unread = self.answers.observer.views().reaches().unread_by(self.raft.node_id());
-        let unread_servers = unread.into_iter().map(|ServerId(server)| server).collect();
+        let is_starting = unread.is_none();
+        let unread_servers = unread.into_iter().flatten().map(|ServerId(server)| server).collect();
         Ok(Response::new(v1::ReachResponse {
             unread_servers,
             can_lead: self.raft.can_lead(),
             is_fit_to_lead: self.raft.is_fit_to_lead(),
+            is_starting,
+            lacks_log: self.raft.is_behind(),
         }))
+    }
+
+    async fn log_time(
+        &self,
+        _request: Request<v1::LogTimeRequest>,
+    ) -> Result<Response<v1::LogTimeResponse>, Status> {
+        let Reading { entry_ms, now_ms, presumed_ms } = self.answers.tools.group.log_time_reading();
+        Ok(Response::new(v1::LogTimeResponse { entry_ms, now_ms, presumed_ms }))
     }
 
     async fn confirm(&self, _request: Request<ConfirmRequest>) -> Result<Response<ConfirmResponse>, Status> {

@@ -27,6 +27,9 @@ pub(crate) enum Reply {
     Reach(Reach),
     /// The node runs a release that cannot say.
     Unsupported,
+    LacksLog,
+    /// The node has just started, and has not tried every server yet.
+    Starting,
     None,
 }
 
@@ -54,11 +57,11 @@ impl Reaches {
         }
     }
 
-    /// Returns the servers that a node could not read when it last replied.
-    pub(crate) fn unread_by(&self, node: u64) -> Vec<ServerId> {
+    /// Returns the servers that a node could not read when it last replied, or `None` if it has not said.
+    pub(crate) fn unread_by(&self, node: u64) -> Option<Vec<ServerId>> {
         match self.lock().get(&node).map(|entry| &entry.reply) {
-            Some(Reply::Reach(reach)) => reach.unread.iter().cloned().collect(),
-            _ => Vec::new(),
+            Some(Reply::Reach(reach)) => Some(reach.unread.iter().cloned().collect()),
+            _ => None,
         }
     }
 
@@ -67,8 +70,9 @@ impl Reaches {
         let entries = self.lock();
         let entry = entries.get(&node).filter(|entry| now_ms.saturating_sub(entry.asked_ms) < AGE_MAX_MS);
         Some(match entry.map(|entry| &entry.reply) {
-            None => Voter::Unknown,
+            None | Some(Reply::Starting) => Voter::Unknown,
             Some(Reply::None) => Voter::Silent,
+            Some(Reply::LacksLog) => Voter::LacksLog,
             Some(Reply::Unsupported) => return None,
             Some(Reply::Reach(Reach { unread, can_lead })) => Voter::Responding {
                 unread: cluster.members.keys().filter(|server| unread.contains(server)).cloned().collect(),

@@ -1,6 +1,6 @@
 //! Changes of the group's membership, and their entries in the audit log.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 
@@ -21,6 +21,17 @@ const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 const NEW_GROUP_WAIT: Duration = Duration::from_secs(3);
 
 impl NodeBackend {
+    /// Tells the operator if this node has moved, and the group does not know it.
+    pub(crate) async fn warn_of_outdated_address(self: Arc<Self>) {
+        let (id, address) = (self.raft.node_id(), self.raft.own_info().node_addr);
+        if let Some(recorded) = self.raft.outdated_address().await {
+            tracing::warn!(
+                "the group knows this node by the address {recorded}, where it does not respond; if it has moved, run \
+                 `quorate nodes replace {id} {id}={address}`"
+            );
+        }
+    }
+
     /// Waits until a new group has agreed on its feature level. Until then it refuses most commands as too
     /// new for its voters.
     pub(super) async fn await_feature_level(&self) {
@@ -98,18 +109,26 @@ impl NodeBackend {
                 raft.remove(id).await.map_err(change_failure)?;
                 Ok(format!("node {id} was removed; its id cannot be used again"))
             }
+            GroupChange::Replace { old, id, address } if old == id => {
+                let info = identify(id, &address).await?;
+                Ok(match raft.move_member(id, info).await.map_err(change_failure)? {
+                    true => format!("node {id} now has the address {address}"),
+                    false => format!(
+                        "node {id} was found at {address}, but the group has no leader yet; give this node the new \
+                         address of another voter"
+                    ),
+                })
+            }
             GroupChange::Replace { old, id, address } => {
                 let info = identify(id, &address).await?;
                 raft.replace(old, id, info).await.map_err(change_failure)?;
                 Ok(format!("node {id} at {address} replaced node {old} as a voter"))
             }
             GroupChange::TransferLeader { to } => {
-                let voters = raft.membership().voters;
-                let target = to.or_else(|| voters.into_iter().find(|id| *id != raft.node_id()));
-                let target = target.ok_or_else(|| Failure::Group {
-                    trouble: GroupErrorKind::Refused,
-                    why: "there is no other voter".into(),
-                })?;
+                let target = match to {
+                    Some(to) => to,
+                    None => raft.successor().await.map_err(change_failure)?,
+                };
                 raft.transfer_leader(target).await.map_err(change_failure)?;
                 Ok(format!("node {target} is now the leader"))
             }
@@ -123,6 +142,9 @@ fn describe(change: &GroupChange) -> String {
         GroupChange::Add { id, address } => format!("add node {id} at {address} as a learner"),
         GroupChange::MakeVoter { id } => format!("make node {id} a voter"),
         GroupChange::Remove { id } => format!("remove node {id}"),
+        GroupChange::Replace { old, id, address } if old == id => {
+            format!("change the address of node {id} to {address}")
+        }
         GroupChange::Replace { old, id, address } => format!("replace node {old} by node {id} at {address}"),
         GroupChange::TransferLeader { to: Some(to) } => format!("transfer the leadership to node {to}"),
         GroupChange::TransferLeader { to: None } => "transfer the leadership to another voter".to_owned(),

@@ -23,10 +23,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// After this long without a leader, the fit nodes evidently cannot be elected, for example because their logs are behind.
 const LEADERLESS_MS: u64 = 5_000;
+/// The uptime after which a node no longer counts as starting, even if it probes some member not at all.
+const STARTING_MAX_MS: u64 = 30_000;
 
 impl NodeBackend {
     /// Keeps this node's own entry current. Never returns.
     pub(crate) async fn track_own_reach(self: Arc<Self>) {
+        while !self.has_tried_every_server().await {
+            time::sleep(RETRY_INTERVAL).await;
+        }
         loop {
             let clusters: Vec<ClusterId> = self.raft.read(|state| state.clusters.keys().cloned().collect());
             let mut unread = BTreeSet::new();
@@ -38,6 +43,22 @@ impl NodeBackend {
             self.views.reaches().record(self.raft.node_id(), reply, self.tools.now_ms());
             time::sleep(INTERVAL).await;
         }
+    }
+
+    async fn has_tried_every_server(&self) -> bool {
+        let sizes: Vec<(ClusterId, usize)> = self.raft.read(|state| {
+            state.clusters.iter().map(|(id, cluster)| (id.clone(), cluster.members.len())).collect()
+        });
+        for (id, size) in sizes {
+            let tried = self.views.with_observations(&id, |all| {
+                all.values().filter(|seen| seen.last_attempt.is_some()).count()
+            });
+            if tried.unwrap_or(0) < size && self.tools.now_ms() < STARTING_MAX_MS {
+                return false;
+            }
+            consume_budget().await;
+        }
+        true
     }
 
     /// Keeps the other voters' entries current. Never returns.
@@ -71,7 +92,9 @@ impl NodeBackend {
         let Ok(channel) = self.raft.peer_channel(node) else { return (Reply::None, false) };
         let mut peer = PeerClient::new(channel).max_decoding_message_size(crate::api::RESPONSE_BYTES_MAX);
         match peer.reach(ReachRequest {}).await.map(tonic::Response::into_inner) {
-            Ok(ReachResponse { unread_servers, can_lead, is_fit_to_lead }) => {
+            Ok(ReachResponse { lacks_log: true, .. }) => (Reply::LacksLog, false),
+            Ok(ReachResponse { is_starting: true, is_fit_to_lead, .. }) => (Reply::Starting, is_fit_to_lead),
+            Ok(ReachResponse { unread_servers, can_lead, is_fit_to_lead, .. }) => {
                 let unread = unread_servers.into_iter().map(ServerId).collect();
                 (Reply::Reach(Reach { unread, can_lead }), is_fit_to_lead)
             }

@@ -1,0 +1,70 @@
+//! Whether this node and its followers hold the log.
+
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use super::Raft;
+use crate::raft::catch_up::{BEHIND_MAX, CatchUp};
+use crate::raft::types::LogId;
+
+impl Raft {
+    /// Returns the leader if it is known to have a quorum: this node, or the one whose heartbeats arrive.
+    pub(crate) fn heard_leader(&self) -> Option<u64> {
+        let pace = &self.inner.peers.pace;
+        let is_leader = self.leadership().borrow().is_leader;
+        match is_leader {
+            true => pace.has_quorum().then(|| self.node_id()),
+            false => pace.heard_leader(),
+        }
+    }
+
+    /// Returns whether this node hears a leader, and has long lacked an entry that is committed.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.inner.peers.pace.heard_leader().is_some() && self.catch_up().overdue(self.behind_max()).is_some()
+    }
+
+    /// Returns why this node is not known to hold the log.
+    pub(crate) fn doubt_about_log(&self) -> Option<&'static str> {
+        if self.leadership().borrow().is_leader {
+            return self.heard_leader().is_none().then_some("this node is the leader, but has no quorum");
+        }
+        match (self.catch_up().is_current(self.behind_max()), self.heard_leader()) {
+            (true, _) => None,
+            (false, Some(_)) => Some("this node lacks committed entries of the Raft log"),
+            (false, None) => Some("this node hears no leader that has a quorum"),
+        }
+    }
+
+    /// Returns the members that respond to this node as their leader but do not hold the log, each with the evidence.
+    pub(crate) fn followers_without_log(&self) -> BTreeMap<u64, String> {
+        let leadership = *self.leadership().borrow();
+        let evidence = |id: u64| {
+            if let Some(lost) = self.lost_by(id) {
+                return Some(format!(
+                    "no longer has log entry {}, which it acknowledged: its data directory was restored from an older copy",
+                    lost.index()
+                ));
+            }
+            let index = self.inner.peers.contact(id).catch_up.overdue(self.behind_max())?;
+            Some(format!("responds, but has not stored the committed log entry {index}"))
+        };
+        let members =
+            self.membership().nodes.into_keys().filter(|id| leadership.is_leader && *id != self.node_id());
+        members.filter_map(|id| Some((id, evidence(id)?))).collect()
+    }
+
+    /// Returns an entry that a member has acknowledged in this term, and no longer has.
+    pub(super) fn lost_by(&self, id: u64) -> Option<LogId> {
+        let term = self.leadership().borrow().term;
+        self.inner.peers.contact(id).lost.filter(|(lost_in, _)| *lost_in == term).map(|(_, lost)| lost)
+    }
+
+    fn catch_up(&self) -> CatchUp {
+        *self.inner.shared.catch_up.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn behind_max(&self) -> Duration {
+        BEHIND_MAX + self.inner.peers.pace.patience()
+    }
+}
