@@ -123,8 +123,9 @@ async fn disturb(group: &Group, topology: &Topology, run_dir: &RunDir) -> Result
         wait::every(every, "a failover", WITHIN, async || primary().await.filter(|new| *new != old)).await;
     server.boot(run_dir).await?;
     let new = replaced?;
+    // This also resets the circuit breaker.
+    group.json_with_retry(&["ack", "--all", "--comment", "soak"]).await?;
     group.wait_settled(&new, topology.servers.len()).await?;
-    group.json_with_retry(&["ack", "--cluster", &new, "--comment", "soak"]).await?;
     Ok(restart)
 }
 

@@ -87,7 +87,7 @@ struct Measured {
     calls: BTreeMap<(u64, Call), CallTimes>,
     /// The last message from a leader, and whether that leader had a quorum.
     last_message: Option<(Vote, Instant, bool)>,
-    /// The recent gaps between two messages of one leader, as their ends and the delays that they show.
+    /// The recent gaps between two messages of one leader, or in this node's own work as the leader, as their ends and the delays that they show.
     gaps: Vec<(Instant, Duration)>,
     has_quorum: bool,
 }
@@ -152,14 +152,24 @@ impl Pace {
         let (mut measured, now) = (self.lock(), Instant::now());
         let previous = measured.last_message.replace((vote, now, has_quorum));
         if let Some((_, at, _)) = previous.filter(|(leader, at, _)| *leader == vote && now - *at <= GAP_MAX) {
-            let delay = (now - at).saturating_sub(self.profile.heartbeat_interval()) / 2;
-            if self.is_slow(delay) {
-                measured.gaps.retain(|(at, _)| now - *at < KEPT_FOR);
-                measured.gaps.push((now, delay.min(GAP_DELAY_MAX)));
-            }
+            self.add_gap(&mut measured, (now - at).saturating_sub(self.profile.heartbeat_interval()));
         }
         if has_quorum {
             self.record_leader_at_work(&mut measured);
+        }
+    }
+
+    /// Records by how much a timer of this node was late. Its heartbeats are as late if it leads.
+    pub fn record_lateness(&self, late: Duration) {
+        if late <= GAP_MAX {
+            self.add_gap(&mut self.lock(), late);
+        }
+    }
+
+    fn add_gap(&self, measured: &mut Measured, late: Duration) {
+        if self.is_slow(late / 2) {
+            measured.gaps.retain(|(at, _)| at.elapsed() < KEPT_FOR);
+            measured.gaps.push((Instant::now(), (late / 2).min(GAP_DELAY_MAX)));
         }
     }
 

@@ -10,7 +10,11 @@ use crate::{
     refusal::Refusal,
     replicated::{Decision, recovery::Waiver},
 };
-use quorate_model::{facts::ServerFacts, policy::Policy};
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    policy::Policy,
+};
 
 /// Returns the reasons not to start. `inputs` has the facts of the candidate and of its siblings.
 pub fn refusals(
@@ -27,6 +31,23 @@ pub fn refusals(
         older.filter(|_| !waived.contains(&Waiver::OlderReplicas)),
     ];
     reasons.into_iter().flatten().map(Refusal::Invalid).collect()
+}
+
+/// Returns whether a replica has applied all that it has received, and still lacks transactions that the primary has added.
+#[doc(hidden)]
+pub fn waits_for(added: &GtidSet, replica: &ServerFacts, channel: &str) -> bool {
+    let is_idle = |channel: &Channel| {
+        channel.receiver == Receiver::Running && !channel.filtered && is_applied(replica, channel)
+    };
+    replica.channel(channel).is_some_and(is_idle) && !replica.executed_or_received().contains(added)
+}
+
+/// Returns whether a replica has got an event or a heartbeat between two readings.
+#[doc(hidden)]
+pub fn has_received(before: &ServerFacts, after: &ServerFacts, channel: &str) -> bool {
+    let progress =
+        |facts: &ServerFacts| facts.channel(channel).map(|it| (it.read_position.clone(), it.heartbeats));
+    progress(before) != progress(after)
 }
 
 /// A server also reports lag just after it has applied an old transaction, so it must have relay log left.
@@ -158,5 +179,16 @@ mod tests {
             });
             assert_eq!(why.contains("binlog_format"), is_refused, "{formats:?}: {why}");
         }
+    }
+
+    #[test]
+    fn only_an_idle_replica_that_lacks_a_transaction_waits_for_it() {
+        let mut replica = crate::samples::facts(quorate_model::server::Flavor::MySql, 2);
+        let (added, before) =
+            (crate::samples::set(&format!("{}:9999", crate::samples::id(1))), replica.clone());
+        assert!(waits_for(&added, &replica, "") && !has_received(&before, &replica, ""));
+        replica.channels[0].read_position.1 += 1;
+        replica.channels[0].received.merge(&added);
+        assert!(!waits_for(&added, &replica, "") && has_received(&before, &replica, ""));
     }
 }

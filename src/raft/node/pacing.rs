@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::background::{LeaderEligibility, Openraft};
 use crate::raft::catch_up::CatchUp;
@@ -26,10 +26,12 @@ pub async fn run(raft: Openraft, peers: Arc<Peers>, eligibility: Arc<LeaderEligi
         pace.set_has_quorum(is_leader, age.is_some_and(|age| age < limit));
         let hold = pace.election_hold();
         eligibility.set_held(!hold.is_zero());
+        let due = Instant::now() + if hold.is_zero() { interval } else { hold.min(interval) };
         tokio::select! {
             biased;
             () = pace.voting.notified() => {}
-            () = sleep(if hold.is_zero() { interval } else { hold.min(interval) }) => {}
+            // A follower's own pause shows as a gap between the leader's messages.
+            () = sleep_until(due) => if is_leader { pace.record_lateness(due.elapsed()) },
         }
     }
 }

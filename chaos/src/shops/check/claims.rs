@@ -29,7 +29,8 @@ pub fn replicates(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
         let live = member.live.as_ref().filter(|live| live.fresh)?;
         let is_shown_running =
             live.receiver.as_deref() == Some("running") && live.applier_running == Some(true);
-        if !is_shown_running || source == member.source.as_ref() {
+        // Without a quorum, the recorded source cannot be updated, and `status` says that it may be out of date.
+        if !is_shown_running || source == member.source.as_ref() || source.is_some() && !now.has_quorum {
             return None;
         }
         let claim =

@@ -37,6 +37,8 @@ const SLOW_READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// blocked. Most locks are brief: a dump is starting, or the replica is applying DDL to Quorate's write-test
 /// table just after the cluster was adopted.
 const LOCK_GRACE_PERIOD: Duration = Duration::from_millis(500);
+/// The age up to which a transaction of the primary must reach the candidate. An older one may predate its channel.
+const RECENT_WRITE_MS: u64 = 5_000;
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl RoleChanges {
@@ -84,6 +86,10 @@ impl RoleChanges {
                         state.policy_of(&cluster.id),
                     )
                 }));
+            }
+            if let Ok(decision) = &decision {
+                refused_by
+                    .extend(self.silent_receiver_refusal(&cluster, decision, &snapshot.seen, &inputs).await);
             }
             let candidate = decision.as_ref().ok().map(|decision| &decision.candidate.server);
             for (server, becomes_primary) in [(Some(&old_primary), false), (candidate, true)] {
@@ -201,6 +207,35 @@ impl RoleChanges {
         }
         let why = checks::would_fail(&access, becomes_primary).into_iter();
         why.map(|why| Refusal::Invalid(format!("{}: {why}", member.address))).collect()
+    }
+
+    /// Returns a refusal if the primary's last transactions do not reach the candidate. Writes would pause in vain.
+    async fn silent_receiver_refusal(
+        &self,
+        cluster: &Cluster,
+        decision: &Decision,
+        snapshot: &ProbeSnapshot,
+        inputs: &DecisionInputs,
+    ) -> Option<Refusal> {
+        let advance = snapshot.observations.get(cluster.primary.as_ref()?)?.last_advance.as_ref()?;
+        let (address, before) = (&decision.candidate.address, inputs.facts.get(&decision.candidate.server)?);
+        let is_recent = snapshot.now_ms.saturating_sub(advance.at_ms) < RECENT_WRITE_MS;
+        if !is_recent || !switchover::waits_for(&advance.added, before, &decision.channel) {
+            return None;
+        }
+        let (until, servers) = (Instant::now() + READ_TIMEOUT, &self.node.ports.servers);
+        while Instant::now() < until {
+            let after = self.node.within(READ_TIMEOUT, servers.read(address)).await?.ok()?;
+            if switchover::has_received(before, &after, &decision.channel) {
+                return None;
+            }
+            self.node.sleep(READ_TIMEOUT / 7).await;
+        }
+        Some(Refusal::Invalid(format!(
+            "{address} lacks the primary's last transactions, and has received nothing for {} ms. Wait until it has caught up, \
+             or choose another replica",
+            READ_TIMEOUT.as_millis()
+        )))
     }
 
     /// Returns a refusal if a failover to `candidate` would fail for lack of a grant. The grants are read
