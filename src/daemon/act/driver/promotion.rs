@@ -397,7 +397,7 @@ impl RecoveryDriver {
                     tracing::info!(%cluster, recovery, %server, %step, %end, took_ms, "recovery step finished");
                     Event::StepEnded { id, end, began_ms }
                 }
-                Interrupted::Fence => fence_ended(node, &step, end),
+                Interrupted::Fence => fence_ended(&cluster, node, &step, end),
             };
             // Sending fails only if the recovery has already ended on this node.
             let _ = events.send(event).await;
@@ -412,13 +412,13 @@ impl RecoveryDriver {
                 continue;
             }
             let (context, events, step) = (self.context.clone(), self.events.clone(), step.clone());
-            let within = Duration::from_millis(deadline_ms);
+            let (cluster, within) = (self.cluster.clone(), Duration::from_millis(deadline_ms));
             let delegation = Delegation { recovery: self.id, term: self.term, step: step.clone(), within };
             self.work.spawn(self.context.task(async move {
                 pause_point::hold(me, "fence", "before").await;
                 let end = delegate(&context, node, delegation).await;
                 pause_point::hold(me, "fence", "after").await;
-                let _ = events.send(fence_ended(node, &step, end)).await;
+                let _ = events.send(fence_ended(&cluster, node, &step, end)).await;
             }));
         }
     }
@@ -466,8 +466,8 @@ impl RecoveryDriver {
     }
 }
 
-fn fence_ended(node: u64, step: &Step, end: StepEnd) -> Event {
-    tracing::info!(server = %step.target.address, node, step = %step, end = %end, "fence attempt on the old primary finished");
+fn fence_ended(cluster: &ClusterId, node: u64, step: &Step, end: StepEnd) -> Event {
+    tracing::info!(%cluster, server = %step.target.address, node, step = %step, end = %end, "fence attempt on the old primary finished");
     Event::FenceEnded { node, end }
 }
 

@@ -217,10 +217,15 @@ impl RoleChanges {
         snapshot: &ProbeSnapshot,
         inputs: &DecisionInputs,
     ) -> Option<Refusal> {
-        let advance = snapshot.observations.get(cluster.primary.as_ref()?)?.last_advance.as_ref()?;
+        let primary = snapshot.observations.get(cluster.primary.as_ref()?)?;
+        let mut added = inputs.old_primary.as_ref()?.position().subtract(&primary.facts.as_ref()?.executed);
+        let advance = primary
+            .last_advance
+            .iter()
+            .filter(|it| snapshot.now_ms.saturating_sub(it.at_ms) < RECENT_WRITE_MS);
+        advance.for_each(|advance| added.merge(&advance.added));
         let (address, before) = (&decision.candidate.address, inputs.facts.get(&decision.candidate.server)?);
-        let is_recent = snapshot.now_ms.saturating_sub(advance.at_ms) < RECENT_WRITE_MS;
-        if !is_recent || !switchover::waits_for(&advance.added, before, &decision.channel) {
+        if !switchover::waits_for(&added, before, &decision.channel) {
             return None;
         }
         let (until, servers) = (Instant::now() + READ_TIMEOUT, &self.node.ports.servers);
