@@ -6,7 +6,7 @@
 //! because its peers still expect the old incarnation.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use openraft::async_runtime::WatchReceiver;
@@ -21,6 +21,9 @@ use crate::mutant::{Mutant, is_injected};
 
 /// Metadata key of a rejection's reason code. The caller uses it to recognize a rejection by the gate.
 const REASON: &str = "quorate-reason";
+const RESTORED: &str = "RESTORED";
+pub const RESTORED_TEXT: &str =
+    "has lost log entries that it acknowledged: its data directory was restored from an older copy";
 
 /// This node's identity in calls between nodes.
 pub struct LocalIdentity {
@@ -34,6 +37,18 @@ pub struct LocalIdentity {
     pub tls: bool,
     /// Set once a member of the group has addressed this node by a different incarnation.
     pub wiped: OnceLock<Wiped>,
+    /// Whether this node has lost an entry that it acknowledged. It may have lost a vote too, so it takes no further part.
+    pub is_restored: AtomicBool,
+}
+
+impl LocalIdentity {
+    /// Rejects a call of the consensus protocol if this node's directory is an older copy.
+    pub fn check_not_restored(&self) -> Result<(), Status> {
+        match self.is_restored.load(Ordering::Relaxed) {
+            true => Err(refuse(RESTORED, format!("node {} {RESTORED_TEXT}", self.node_id))),
+            false => Ok(()),
+        }
+    }
 }
 
 /// Evidence that this node's id belongs to an existing group, but with a different data directory. The node
@@ -257,6 +272,11 @@ impl Interceptor for Gate {
 /// Returns whether a status is a rejection by the gate, which a retry will not fix.
 pub fn is_refusal(status: &Status) -> bool {
     status.metadata().get(REASON).is_some() || status.code() == tonic::Code::PermissionDenied
+}
+
+/// Returns whether a status is the rejection of a node whose directory is an older copy.
+pub fn says_restored(status: &Status) -> bool {
+    status.metadata().get(REASON).is_some_and(|reason| reason == RESTORED)
 }
 
 fn refuse(reason: &'static str, message: String) -> Status {

@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
-pub use self::pipeline::{NO_QUORUM, ORDERS_APPENDS, PIPELINED};
+pub use self::pipeline::{LOST_INDEX, NO_QUORUM, ORDERS_APPENDS, PIPELINED};
 use super::gate;
 use super::messages::{AppendResponse, VoteMessage};
 use super::pace::Call;
@@ -146,6 +146,8 @@ impl Client {
     where
         F: Future<Output = Result<tonic::Response<Frame>, Status>>,
     {
+        let may_campaign = self.peers.me().check_not_restored();
+        may_campaign.map_err(|status| RPCError::Unreachable(Unreachable::from_string(status.message())))?;
         let response = self.call(RPCTypes::Vote, &VoteMessage::new(rpc), limit, send).await?;
         self.require_valid(validate::vote_response(rpc, &response))?;
         Ok(response)
@@ -172,6 +174,7 @@ impl Client {
     /// Records a failed call and converts its status to openraft's error.
     fn rpc_error(&self, action: RPCTypes, timeout: Duration, status: &Status) -> RPCError<Types> {
         self.peers.record_failure(self.target, format_status(status));
+        self.peers.update_contact(self.target, |contact| contact.is_restored |= gate::says_restored(status));
         match status.code() {
             Code::DeadlineExceeded | Code::Cancelled => RPCError::Timeout(Timeout {
                 action,

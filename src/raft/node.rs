@@ -150,6 +150,7 @@ impl Raft {
             generation: AtomicU64::new(store.generation().map_err(damaged)?),
             tls: tls.is_some(),
             wiped: OnceLock::new(),
+            is_restored: store.is_restored().map_err(damaged)?.into(),
         });
         let pace = Arc::new(Pace::new(options.profile));
         let peers = Peers::new(me.clone(), net, pace.clone());

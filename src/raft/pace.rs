@@ -28,8 +28,10 @@ const GAP_DELAY_MAX: Duration = Duration::from_millis(700);
 const LASTING: Duration = Duration::from_secs(2);
 /// The number of failed elections in a row that cause no backoff, because votes also split in a healthy group.
 const FREE_FAILURES: u32 = 1;
-/// A timeout or a backoff doubles at most this often.
+/// The backoff doubles at most this often.
 const DOUBLINGS_MAX: u32 = 3;
+/// The limit up to which the timeout of a call doubles while the calls time out.
+const DOUBLED_TIMEOUT_MAX: Duration = Duration::from_millis(2_400);
 
 /// The kinds of calls, which take different times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -228,7 +230,8 @@ impl Pace {
             // A peer's disk is probably like this node's. It may have to finish another sync first.
             Call::Append | Call::Vote => measured.sync.recent(),
         });
-        (usual + expected * 2).max(usual * (1 << times.timeouts_in_a_row.min(DOUBLINGS_MAX)))
+        let doubled = usual.saturating_mul(2_u32.saturating_pow(times.timeouts_in_a_row));
+        (usual + expected * 2).max(doubled.min(DOUBLED_TIMEOUT_MAX))
     }
 
     /// Returns the time that a heartbeat to a peer takes, if that is too long for the leader's lease.
@@ -366,7 +369,7 @@ mod tests {
     #[test]
     fn a_timeout_doubles_until_a_call_is_measured() {
         let pace = Pace::new(Profile::Lan);
-        for expected_ms in [150, 300, 600, 600] {
+        for expected_ms in [150, 300, 600, 1_200, 2_400, 2_400] {
             pace.record_call(2, Call::Heartbeat, None);
             assert_eq!(pace.call_timeout(2, Call::Heartbeat, ms(75)), ms(expected_ms));
         }

@@ -41,6 +41,8 @@ pub struct Contact {
     pub trouble: Option<String>,
     /// This node's term as leader, and an entry that the peer acknowledged in that term and no longer has.
     pub lost: Option<(u64, LogId)>,
+    /// Whether the peer has said that its directory is an older copy.
+    pub is_restored: bool,
     /// The peer's progress, while it responds to this node as the leader.
     pub catch_up: CatchUp,
     /// The term and the time of the last heartbeat, if the peer accepted it.

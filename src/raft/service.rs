@@ -17,10 +17,10 @@ use tonic::{Request, Response, Status, Streaming};
 use super::addresses;
 use super::catch_up::CatchUp;
 use super::election::{LeaderFinding, WATCH_DURATION};
-use super::gate::{CallKind, Gate, Peer};
+use super::gate::{CallKind, Gate, Peer, RESTORED_TEXT};
 use super::machine::{AppliedState, SnapshotImage, StateMachine};
 use super::messages::{AppendResponse, VoteMessage};
-use super::network::{MESSAGE_BYTES_MAX, NO_QUORUM, ORDERS_APPENDS, PIPELINED, last_log_id};
+use super::network::{LOST_INDEX, MESSAGE_BYTES_MAX, NO_QUORUM, ORDERS_APPENDS, PIPELINED, last_log_id};
 use super::options::Options;
 use super::peers::Peers;
 use super::read_index::{ReadIndex, Unconfirmed};
@@ -89,6 +89,9 @@ impl Shared {
     async fn admit<T>(&self, call: CallKind, request: &Request<T>) -> Result<Peer, Status> {
         let (peer, generation) =
             self.gate.admit(call, request).map_err(|status| self.log_rejection(status))?;
+        if call == CallKind::Voting {
+            self.me.check_not_restored()?;
+        }
         if generation != 0 && self.me.generation.load(Ordering::Relaxed) == 0 {
             self.adopt_generation(generation).await?;
         }
@@ -112,6 +115,25 @@ impl Shared {
                 peer.node_id
             )))
         })
+    }
+
+    /// Takes this node out of the group for good if it lacks an entry that the leader says it has acknowledged. With another node
+    /// that lacks the entry, it could otherwise elect a leader that erases a committed change.
+    async fn check_nothing_lost(&self, acknowledged: Option<u64>) -> Result<(), Status> {
+        let last = self.raft.data_metrics().borrow_watched().last_log.map(|id| id.index());
+        if acknowledged > last && !self.me.is_restored.swap(true, Ordering::Relaxed) {
+            tracing::error!(
+                "this node {RESTORED_TEXT}; it no longer votes. See `quorate explain NodeLacksLog`"
+            );
+            let store = self.store.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let store = store.ok_or_else(|| Status::unavailable("this node is shutting down"))?;
+            // A task of its own, because the call may time out first.
+            runtime::spawn(async move { store.save_restored().await })
+                .await
+                .map_err(stopped)?
+                .map_err(stopped)?;
+        }
+        self.me.check_not_restored()
     }
 
     /// Records that a leader is at work, and how far this node has followed it. A deposed leader does not count.
@@ -217,11 +239,14 @@ impl raft_server::Raft for Service {
     async fn append(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(CallKind::Leading, &request).await?;
         let pipelined = request.metadata().contains_key(PIPELINED);
+        let lost_index =
+            request.metadata().get(LOST_INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
         let has_quorum = !request.metadata().contains_key(NO_QUORUM);
         let rpc: AppendEntriesRequest<Types> = decode(&request.into_inner().body)?;
         self.shared.require_valid(&peer, validate::append_request(&rpc, peer.node_id, self.shared.term()))?;
         self.shared.leader_finding.record_message(rpc.vote);
         self.shared.record_progress(&rpc, has_quorum);
+        self.shared.check_nothing_lost(lost_index).await?;
         if pipelined {
             self.shared.wait_for_log(rpc.prev_log_id).await;
         }
@@ -265,6 +290,7 @@ impl raft_server::Raft for Service {
 
     async fn snapshot(&self, request: Request<Streaming<SnapshotPart>>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(CallKind::Leading, &request).await?;
+        self.shared.me.check_not_restored()?;
         let _one_at_a_time = self
             .shared
             .receiving

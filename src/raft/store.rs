@@ -39,6 +39,7 @@ const VOTE: &[u8] = b"vote";
 const COMMITTED: &[u8] = b"committed";
 const PURGED: &[u8] = b"purged";
 const GENERATION: &[u8] = b"generation";
+const RESTORED: &[u8] = b"restored";
 
 /// A node's open database. The log, its readers and the state machine share it, and it closes when the last
 /// reference is dropped.
@@ -120,6 +121,17 @@ impl Store {
     /// Saves the generation durably.
     pub async fn save_generation(&self, generation: u64) -> io::Result<()> {
         let record = Batch::single(GENERATION, record::encode(GENERATION, &generation)?);
+        self.flusher.flush(Some(Work::Write(Tree::Meta, record))).await
+    }
+
+    /// Returns whether this directory was found to be an older copy.
+    pub fn is_restored(&self) -> io::Result<bool> {
+        Ok(self.read_meta(RESTORED)?.unwrap_or(false))
+    }
+
+    /// Durably records that this directory is an older copy.
+    pub async fn save_restored(&self) -> io::Result<()> {
+        let record = Batch::single(RESTORED, record::encode(RESTORED, &true)?);
         self.flusher.flush(Some(Work::Write(Tree::Meta, record))).await
     }
 

@@ -63,7 +63,7 @@ fn a_group_whose_addresses_have_all_changed_comes_back() {
 #[test]
 fn a_follower_from_an_older_copy_is_a_lasting_problem() {
     let mut group = Group::prepared(3, None, |node| {
-        // A new leader would send the lost entries again.
+        // Only the leader that got the acknowledgement can notice the loss.
         fs::write(
             node.config(),
             format!("profile = \"wan\"\n{}", fs::read_to_string(node.config()).unwrap()),
@@ -93,6 +93,9 @@ fn a_follower_from_an_older_copy_is_a_lasting_problem() {
         assert_eq!(group.json(leader, &["nodes", "status"])["nodes"][at]["role"], "unreachable");
     }
     let other = (6 - leader - (at + 1)).to_string();
+    until("the follower knows", || group.nodes[at].log().contains("it no longer votes"));
+    until("the leader hands over", || group.at(leader, &["nodes", "transfer-leader", &other]).code == 0);
+    until("the next leader has the problem too", has_problem);
     let refused = group.at(leader, &["nodes", "remove", &other]);
     assert!(refused.err.contains("would lose its quorum"), "{}", refused.err);
 }

@@ -30,6 +30,8 @@ pub const PIPELINED: &str = "quorate-pipelined";
 pub const ORDERS_APPENDS: &str = "quorate-orders-appends";
 /// Metadata key of an append from a leader that no majority has acknowledged recently.
 pub const NO_QUORUM: &str = "quorate-no-quorum";
+/// Metadata key of the index of an entry that the follower has acknowledged, and no longer has.
+pub const LOST_INDEX: &str = "quorate-lost-index";
 
 /// Maximum number of calls in flight. Entries that are proposed meanwhile share the next call.
 const CALLS_MAX: usize = 32;
@@ -126,6 +128,11 @@ impl Client {
         let send = |mut client: RaftClient<PeerChannel>, mut request: tonic::Request<Frame>| async move {
             if pipelined {
                 request.metadata_mut().insert(PIPELINED, AsciiMetadataValue::from_static("1"));
+            }
+            if let Some((_, lost)) =
+                self.peers.update_contact(self.target, |contact| contact.lost).filter(|(at, _)| *at == term)
+            {
+                request.metadata_mut().insert(LOST_INDEX, lost.index().into());
             }
             if !self.peers.pace.has_quorum() {
                 request.metadata_mut().insert(NO_QUORUM, AsciiMetadataValue::from_static("1"));

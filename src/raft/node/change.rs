@@ -171,7 +171,7 @@ impl Raft {
         Ok(id == self.node_id()
             || addresses::member_at(peers, id, &member, &member.node_addr).await.is_some()
                 && self.wait_for_index(id, index, peers.pace.response_timeout()).await?
-                && self.lost_by(id).is_none())
+                && !self.has_lost_entries(id))
     }
 
     /// Transfers leadership to voter `to`, and returns when this node knows that `to` is the leader.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Raft;
 use crate::raft::catch_up::{BEHIND_MAX, CatchUp};
-use crate::raft::types::LogId;
+use crate::raft::gate::RESTORED_TEXT;
 
 impl Raft {
     /// Returns the leader if it is known to have a quorum: this node, or the one whose heartbeats arrive.
@@ -19,13 +19,18 @@ impl Raft {
         }
     }
 
-    /// Returns whether this node hears a leader, and has long lacked an entry that is committed.
+    /// Returns whether this node is an older copy, or hears a leader and has long lacked an entry that is committed.
     pub(crate) fn is_behind(&self) -> bool {
-        self.inner.peers.pace.heard_leader().is_some() && self.catch_up().overdue(self.behind_max()).is_some()
+        self.inner.me.check_not_restored().is_err()
+            || self.inner.peers.pace.heard_leader().is_some()
+                && self.catch_up().overdue(self.behind_max()).is_some()
     }
 
     /// Returns why this node is not known to hold the log.
     pub(crate) fn doubt_about_log(&self) -> Option<&'static str> {
+        if self.inner.me.check_not_restored().is_err() {
+            return Some("this node's data directory was restored from an older copy");
+        }
         if self.leadership().borrow().is_leader {
             return self.heard_leader().is_none().then_some("this node is the leader, but has no quorum");
         }
@@ -40,11 +45,8 @@ impl Raft {
     pub(crate) fn followers_without_log(&self) -> BTreeMap<u64, String> {
         let leadership = *self.leadership().borrow();
         let evidence = |id: u64| {
-            if let Some(lost) = self.lost_by(id) {
-                return Some(format!(
-                    "no longer has log entry {}, which it acknowledged: its data directory was restored from an older copy",
-                    lost.index()
-                ));
+            if self.has_lost_entries(id) {
+                return Some(RESTORED_TEXT.to_owned());
             }
             let index = self.inner.peers.contact(id).catch_up.overdue(self.behind_max())?;
             Some(format!("responds, but has not stored the committed log entry {index}"))
@@ -54,10 +56,11 @@ impl Raft {
         members.filter_map(|id| Some((id, evidence(id)?))).collect()
     }
 
-    /// Returns an entry that a member has acknowledged in this term, and no longer has.
-    pub(super) fn lost_by(&self, id: u64) -> Option<LogId> {
-        let term = self.leadership().borrow().term;
-        self.inner.peers.contact(id).lost.filter(|(lost_in, _)| *lost_in == term).map(|(_, lost)| lost)
+    /// Returns whether a member has lost entries that it acknowledged. One of an earlier release does not remember that, and gets
+    /// them again from the next leader.
+    pub(super) fn has_lost_entries(&self, id: u64) -> bool {
+        let (term, contact) = (self.leadership().borrow().term, self.inner.peers.contact(id));
+        contact.is_restored || contact.lost.is_some_and(|(lost_in, _)| lost_in == term)
     }
 
     fn catch_up(&self) -> CatchUp {

@@ -115,6 +115,7 @@ pub fn node_two() -> LocalIdentity {
         incarnation: "two".to_owned(),
         generation: 1.into(),
         tls: false,
+        is_restored: false.into(),
         wiped: Default::default(),
     }
 }
