@@ -17,7 +17,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 use self::disk::Disk;
-use crate::support::{Group, command};
+use crate::support::{Group, command, eventually};
 
 const STORY: &str = "QUORATE_TEST_STORY";
 /// The file in which the child notes the log time of each acknowledged command.
@@ -78,7 +78,12 @@ async fn victim() {
             acknowledged.write_all_at(&at_ms.to_le_bytes(), 0).expect("noted");
         }
     }
-    assert!(group.raft(1).status().purged.is_some());
+    // A restart may have interrupted each of the snapshots.
+    eventually("the log is purged", || async {
+        group.commit(0).await;
+        group.raft(1).status().purged
+    })
+    .await;
     group.stop_all().await;
 }
 
