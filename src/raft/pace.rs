@@ -18,7 +18,7 @@ use super::types::Vote;
 const DELAY_MAX: Duration = Duration::from_secs(4);
 /// How long a leader that has missed its lease sends nothing, with the profile `lan`.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
-/// How long a delay is remembered.
+/// The age after which a measured delay no longer counts.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 /// A longer gap is an outage, and says nothing about the next.
 const GAP_MAX: Duration = Duration::from_secs(3);

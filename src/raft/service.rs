@@ -117,8 +117,8 @@ impl Shared {
         })
     }
 
-    /// Takes this node out of the group for good if it lacks an entry that the leader says it has acknowledged. With another node
-    /// that lacks the entry, it could otherwise elect a leader that erases a committed change.
+    /// Permanently stops this node from voting and replicating if it lacks the entry that it has `acknowledged`. Otherwise it
+    /// could form a majority with a lagging node, and elect a leader that erases a committed change.
     async fn check_nothing_lost(&self, acknowledged: Option<u64>) -> Result<(), Status> {
         let last = self.raft.data_metrics().borrow_watched().last_log.map(|id| id.index());
         if acknowledged > last && !self.me.is_restored.swap(true, Ordering::Relaxed) {
