@@ -77,6 +77,8 @@ fn check(file: &Path, json: bool) -> Result<(), CliError> {
 }
 
 async fn serve(file: &Path, observe_only: bool, log_format: LogFormat, color: Color) -> Result<(), CliError> {
+    // Otherwise the allocator reuses free pages that are still resident, and a node's memory creeps up for many hours.
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
     let config = load(file)?;
     let mistake = mutant::chosen().map_err(|unknown| CliError::local(unknown.to_string()))?;
     let journal = journal()?;
