@@ -106,7 +106,7 @@ pub struct Config {
     #[serde(default)]
     pub webhooks: BTreeMap<String, Webhook>,
     /// etcd and Consul stores in which policy can publish the primaries, by name (docs/deploy/publishing.md).
-    /// Must be the same on all nodes. Default none.
+    /// All nodes need the same names, but each may give the addresses of its own datacenter. Default none.
     #[serde(default)]
     pub stores: BTreeMap<String, Store>,
     /// The file that this was loaded from, which is read again on SIGHUP.

@@ -133,6 +133,13 @@ groups:
         annotations:
           summary: "a follower of {{ $labels.instance }} responds, but does not hold the Raft log"
           runbook: quorate explain NodeLacksLog
+      - alert: QuorateStoreBehind
+        expr: quorate_node_store_behind == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports an etcd or Consul store that may name a former primary"
+          runbook: quorate explain FailingSink
       - alert: QuorateDiskFull
         expr: quorate_data_free_bytes < 1e9
         for: 5m

@@ -7,11 +7,13 @@ mod etcd;
 
 use std::{
     collections::BTreeMap,
+    net::IpAddr,
     path::PathBuf,
     sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use reqwest::{Method, StatusCode, Url};
 use tokio::{net::lookup_host, sync::Mutex, time::timeout};
 
@@ -50,6 +52,11 @@ pub struct Store {
     pub ca: Option<PathBuf>,
 }
 
+/// A check that a primary is still the current one. It runs between reading the store and writing it, because the
+/// epoch protects nothing in a store that has lost its keys or was corrected by hand.
+#[doc(hidden)]
+pub type Confirm = Box<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
 /// Keys with their values.
 type Pairs = BTreeMap<String, String>;
 
@@ -60,6 +67,8 @@ type StoredKeys = BTreeMap<String, (String, u64)>;
 enum Fault {
     /// The store rejects the credentials or their permissions. The other endpoints would do the same.
     Denied(String),
+    /// The endpoint works, but the primary was not confirmed.
+    Unconfirmed(String),
     Other(String),
 }
 
@@ -77,6 +86,8 @@ pub struct StoreClient {
     endpoints: Vec<Endpoint>,
     /// The index of the endpoint that is tried first.
     preferred: AtomicUsize,
+    /// The primary's IP addresses as of the last success, by the root of the cluster's keys.
+    lookups: Mutex<BTreeMap<String, [Option<String>; 2]>>,
 }
 
 struct Endpoint {
@@ -115,23 +126,41 @@ impl StoreClient {
             endpoint_timeout,
             endpoints,
             preferred: AtomicUsize::new(0),
+            lookups: Mutex::default(),
         }
     }
 
     /// Updates a cluster's keys if they are out of date, and returns whether anything was written.
     pub async fn publish(&self, primary: &Primary) -> Result<bool, String> {
-        let wanted = self.store.desired_keys(primary).await;
+        self.publish_confirmed(primary, None).await
+    }
+
+    /// Like [`Self::publish`], but writes only if `confirm` succeeds.
+    pub(crate) async fn publish_confirmed(
+        &self,
+        primary: &Primary,
+        confirm: Option<&Confirm>,
+    ) -> Result<bool, String> {
+        let (root, wanted) = (self.store.root(primary), self.store.desired_keys(primary).await);
+        // Nodes that share a store may resolve a name differently, so each writes a result of its own only once.
+        let lookup = ip_keys(&root).map(|key| wanted.get(&key).cloned());
+        let is_new_lookup = self.lookups.lock().await.get(&root) != Some(&lookup);
+        let replaces_ips = is_new_lookup || primary.address.host.parse::<IpAddr>().is_ok();
         let (first, count) = (self.preferred.load(Ordering::Relaxed), self.endpoints.len());
         let mut failures = BTreeMap::new();
         for index in (first..count).chain(0..first) {
             let mut attempt = Attempt { client: self, index, has_succeeded: false };
-            let result = self.publish_at(&self.endpoints[index], primary, &wanted).await;
+            let result =
+                self.publish_at(&self.endpoints[index], primary, &wanted, replaces_ips, confirm).await;
             attempt.has_succeeded = !matches!(result, Err(Fault::Other(_)));
             drop(attempt);
             match result {
-                Ok(written) => return Ok(written),
+                Ok(written) => {
+                    self.lookups.lock().await.insert(root, lookup);
+                    return Ok(written);
+                }
+                Err(Fault::Unconfirmed(why)) => return Err(why),
                 Err(Fault::Denied(why)) => {
-                    let root = self.store.root(primary);
                     return Err(format!(
                         "permission denied for `{root}`; check `login_file` and that user's \
                          permissions: {why}"
@@ -148,16 +177,23 @@ impl StoreClient {
         endpoint: &Endpoint,
         primary: &Primary,
         wanted: &Pairs,
+        replaces_ips: bool,
+        confirm: Option<&Confirm>,
     ) -> Result<bool, Fault> {
         let root = self.store.root(primary);
-        for _ in 0..TRIES {
+        for conflicts in 0..TRIES {
             let stored = match self.store.kind {
                 Kind::Etcd => etcd::read(self, endpoint, &root).await?,
                 Kind::Consul => consul::read(self, endpoint, &root).await?,
             };
-            let Some(revision) = revision_if_outdated(&stored, wanted, &root, primary) else {
+            // After a conflict, the stored addresses are as recent as this node's.
+            let compared = keys_to_compare(&stored, wanted, &root, replaces_ips && conflicts == 0);
+            let Some(revision) = revision_if_outdated(&stored, &compared, &root, primary) else {
                 return Ok(false);
             };
+            if let Some(confirm) = confirm {
+                confirm().await.map_err(Fault::Unconfirmed)?;
+            }
             let written = match self.store.kind {
                 Kind::Etcd => etcd::write(self, endpoint, wanted, &epoch_key(&root), revision).await?,
                 Kind::Consul => consul::write(self, endpoint, wanted, &epoch_key(&root), revision).await?,
@@ -255,6 +291,22 @@ fn epoch_key(root: &str) -> String {
     format!("{root}/epoch")
 }
 
+fn ip_keys(root: &str) -> [String; 2] {
+    ["ipv4", "ipv6"].map(|name| format!("{root}/{name}"))
+}
+
+/// Returns the keys that cause a write if they differ. The IP addresses are among them only if this node has found
+/// one, and if the store has none or `replaces_ips` is set.
+fn keys_to_compare(stored: &StoredKeys, wanted: &Pairs, root: &str, replaces_ips: bool) -> Pairs {
+    let ips = ip_keys(root);
+    let is_found = ips.iter().any(|key| wanted.get(key).is_some_and(|ip| !ip.is_empty()));
+    let is_stored = ips.iter().any(|key| stored.get(key).is_some_and(|(ip, _)| !ip.is_empty()));
+    let compares_ips = is_found && (replaces_ips || !is_stored);
+    let mut compared = wanted.clone();
+    compared.retain(|key, _| compares_ips || !ips.contains(key));
+    compared
+}
+
 /// Returns the value of the `epoch` key. It includes the cluster's id, because a cluster that is forgotten
 /// and discovered again restarts its epochs.
 fn epoch_value(primary: &Primary) -> String {
@@ -280,6 +332,22 @@ mod tests {
     fn primary(epoch: u64) -> Primary {
         let (cluster, id) = ("orders".to_owned(), "c-1".to_owned());
         Primary { cluster, id, epoch, address: "127.0.0.1:3306".parse().expect("an address") }
+    }
+
+    #[test]
+    fn nodes_that_resolve_a_name_differently_do_not_keep_overwriting_each_other() {
+        for (stored, found, is_new_lookup, is_written) in [
+            ("10.0.0.1", "10.1.0.1", true, true),
+            ("10.0.0.1", "10.1.0.1", false, false),
+            ("", "10.1.0.1", false, true),
+            ("10.0.0.1", "", true, false),
+        ] {
+            let in_store = StoredKeys::from([("k/ipv4".to_owned(), (stored.to_owned(), 7))]);
+            let wanted = Pairs::from([("k/ipv4".to_owned(), found.to_owned())]);
+            let compared = keys_to_compare(&in_store, &wanted, "k", is_new_lookup);
+            let revision = revision_if_outdated(&in_store, &compared, "k", &primary(3));
+            assert_eq!(revision.is_some(), is_written, "{stored} {found} {is_new_lookup}");
+        }
     }
 
     #[tokio::test]

@@ -135,6 +135,11 @@ fn write_node_metrics(text: &mut Scrape, node: &dyn Backend, gauges: &Gauges) {
         has(Code::NodeOutOfResources),
     );
     gauge(
+        "quorate_node_store_behind",
+        "Whether this node reports a store that may name a former primary.",
+        has(Code::FailingSink),
+    );
+    gauge(
         "quorate_raft_followers_without_log",
         "Number of nodes that respond to this leader but do not hold the Raft log.",
         node.log_health().followers_without_log.len() as f64,

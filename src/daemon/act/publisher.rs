@@ -1,15 +1,16 @@
-//! Delivers events to the sinks (hooks, webhooks and stores) while this node is the leader. Each sink has its
-//! own task, so one that hangs delays no other. Each delivery is committed, so the next leader continues
-//! where this one stopped.
+//! Delivers events to hooks and webhooks while this node is the leader, and keeps this node's stores current in any
+//! role. Each sink has its own task, so one that hangs delays no other. Each delivery of an event is committed, so the
+//! next leader continues where this one stopped.
 
 mod deliveries;
+pub(crate) mod store_health;
 mod store_sync;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::task::JoinHandle;
 
-use self::deliveries::Deliveries;
+use self::{deliveries::Deliveries, store_sync::StoreWriter};
 pub use crate::daemon::base::ports::sinks::{SinkEndpoints, SinkTransport};
 use crate::daemon::base::{context::NodeContext, group::SYSTEM_USER};
 use crate::{
@@ -23,18 +24,18 @@ use crate::{
 /// Delay before a failed commit or read barrier is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Starts the publisher task. It is idle while another node is the leader or the policy has no sinks.
+/// Starts the publisher task. It is idle while the policy has no sinks.
 pub fn publish(context: NodeContext, transport: Arc<dyn SinkTransport>) {
     let spawner = context.clone();
-    spawner.start(Publisher { context, transport, workers: BTreeMap::new(), started_for: (0, 0) }.run());
+    spawner.start(Publisher { context, transport, workers: BTreeMap::new(), started_for: (None, 0) }.run());
 }
 
 struct Publisher {
     context: NodeContext,
     transport: Arc<dyn SinkTransport>,
     workers: BTreeMap<String, Worker>,
-    /// The term and policy version for which `workers` were started.
-    started_for: (u64, u64),
+    /// The term that this node led, if any, and the policy version for which `workers` were started.
+    started_for: (Option<u64>, u64),
 }
 
 /// The delivery task of one sink, which is aborted when this is dropped.
@@ -58,14 +59,11 @@ impl Publisher {
         let mut applied = self.context.ports.log.applied();
         loop {
             let now = *leadership.borrow_and_update();
-            match now.is_leader {
-                true => self.follow_policy(now.term),
-                false => self.workers.clear(),
-            }
+            self.follow_policy(now.is_leader.then_some(now.term));
             let changed = tokio::select! {
                 biased;
                 changed = leadership.changed() => changed,
-                changed = applied.changed(), if now.is_leader => changed,
+                changed = applied.changed() => changed,
             };
             if changed.is_err() {
                 return;
@@ -73,32 +71,40 @@ impl Publisher {
         }
     }
 
-    fn follow_policy(&mut self, term: u64) {
+    fn follow_policy(&mut self, term: Option<u64>) {
         let current = (term, self.context.read(|state| state.policy_version));
         let before = std::mem::replace(&mut self.started_for, current);
         if before == current {
             return;
         }
-        // Workers of an earlier term can no longer commit.
+        // Deliveries of an earlier term can no longer commit.
         if before.0 != term {
-            self.workers.clear();
+            self.workers.retain(|_, worker| is_store(&worker.sink));
         }
         let sinks = self.context.read(|state| state.policy.sinks.clone());
         self.workers.retain(|name, worker| sinks.get(name) == Some(&worker.sink));
+        store_health::failures(&self.context).retain(|name, _| self.workers.contains_key(name));
         for (name, sink) in sinks {
-            if !self.workers.contains_key(&name) {
-                let sender = SinkSender {
-                    context: self.context.clone(),
-                    transport: self.transport.clone(),
-                    name: name.clone(),
-                    sink: sink.clone(),
-                    term,
-                };
-                let task = OwnedTask(self.context.start(sender.run()));
-                self.workers.insert(name, Worker { sink, _task: task });
+            if !self.workers.contains_key(&name)
+                && let Some(task) = self.start_task(name.clone(), sink.clone(), term)
+            {
+                self.workers.insert(name, Worker { sink, _task: OwnedTask(task) });
             }
         }
     }
+
+    /// Starts the task of a sink, unless only the leader has one and this node does not lead.
+    fn start_task(&self, name: String, sink: Sink, term: Option<u64>) -> Option<JoinHandle<()>> {
+        let (context, transport) = (self.context.clone(), self.transport.clone());
+        Some(match is_store(&sink) {
+            true => self.context.start(store_sync::run(StoreWriter { context, transport, name, sink })),
+            false => self.context.start(SinkSender { context, transport, name, sink, term: term? }.run()),
+        })
+    }
+}
+
+fn is_store(sink: &Sink) -> bool {
+    matches!(sink.to, Destination::Store(_))
 }
 
 /// Delivers events to one sink during one term.
@@ -117,10 +123,7 @@ impl SinkSender {
         while self.context.ports.log.read_barrier().await.is_err() {
             self.context.sleep(RETRY_DELAY).await;
         }
-        match self.sink.to {
-            Destination::Store(_) => store_sync::run(self).await,
-            _ => Deliveries::new(self).run().await,
-        }
+        Deliveries::new(self).run().await;
     }
 
     /// Commits a delivery status, retrying until it succeeds or the task is aborted at the end of the term.

@@ -1,6 +1,7 @@
 //! The context that all tasks of a node share.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -15,6 +16,7 @@ use crate::{
         operation::failure_streaks::FailureStreaks,
         replicated::{State, state::FEATURE_LEVEL},
     },
+    model::server::ClusterId,
     raft::Leadership,
 };
 
@@ -29,7 +31,11 @@ pub struct NodeContext {
     /// The work that keeps failing on this node.
     pub(crate) failure_streaks: Arc<Mutex<FailureStreaks>>,
     pub(crate) requests: Arc<RequestState>,
+    pub(crate) store_failures: Arc<Mutex<StoreFailures>>,
 }
+
+/// The errors that keep this node from writing primaries to its stores, by sink and cluster.
+pub(crate) type StoreFailures = BTreeMap<String, BTreeMap<ClusterId, String>>;
 
 /// Aborts a task when it is dropped.
 pub(crate) struct AbortOnDrop(pub tokio::task::AbortHandle);
@@ -52,6 +58,7 @@ impl NodeContext {
             proxies: Arc::default(),
             failure_streaks: Arc::default(),
             requests: Arc::default(),
+            store_failures: Arc::default(),
             ports,
         }
     }

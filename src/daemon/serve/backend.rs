@@ -37,7 +37,7 @@ use crate::{
         structure::Cluster,
     },
     daemon::{
-        act::driver::proxies::Hold,
+        act::{driver::proxies::Hold, publisher::store_health},
         base::context::NodeContext,
         lead::{
             leader::LeaderHandle,
@@ -387,7 +387,9 @@ impl Backend for NodeBackend {
     }
 
     fn node_problems(&self) -> Vec<ProblemView> {
-        crate::daemon::observe::node_health::problems(&self.tools)
+        let mut problems = crate::daemon::observe::node_health::problems(&self.tools);
+        problems.extend(store_health::problems(&self.tools, &self.cut_off_nodes()));
+        problems
     }
 
     async fn problems_elsewhere(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {

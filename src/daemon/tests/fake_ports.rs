@@ -69,6 +69,8 @@ pub struct FakePorts {
     ran: Mutex<Vec<String>>,
     step_started: Notify,
     opens_new_sessions: Mutex<bool>,
+    /// Whether read barriers fail.
+    pub is_cut_off: AtomicBool,
     /// Whether the process has stalled unnoticed. The next step of an operation detects it.
     has_stalled: AtomicBool,
     stall_ended_at: Mutex<Option<Instant>>,
@@ -100,6 +102,7 @@ impl FakePorts {
             ran: Mutex::new(Vec::new()),
             step_started: Notify::new(),
             opens_new_sessions: Mutex::new(false),
+            is_cut_off: AtomicBool::new(false),
             has_stalled: AtomicBool::new(false),
             stall_ended_at: Mutex::new(None),
             next_unique_id: AtomicU64::new(0),
@@ -339,6 +342,9 @@ impl Log for FakePorts {
     }
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<u64, ReadError>> {
+        if self.is_cut_off.load(Ordering::Relaxed) {
+            return future::ready(Err(ReadError::NoQuorum)).boxed();
+        }
         self.apply_injected("read_barrier");
         future::ready(Ok(*self.applied.borrow())).boxed()
     }

@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use futures::future::{self, BoxFuture, FutureExt as _};
@@ -12,10 +15,10 @@ use super::fake_ports::{FakePorts, ME};
 use crate::{
     core::{
         publish::Notification,
-        replicated::{Change, EventKind},
+        replicated::{Change, EventKind, command::DeliveryStatus},
     },
     daemon::{
-        act::publisher::{SinkTransport, publish},
+        act::publisher::{SinkTransport, publish, store_health},
         base::context::NodeContext,
     },
     model::{
@@ -245,4 +248,114 @@ async fn a_hook_that_hangs_holds_up_only_its_own_cluster() {
     fakes.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text: String::new() });
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hangs"), [first, first + 2]);
+}
+
+/// A store that remembers the cluster names that were written to it.
+#[derive(Default)]
+struct FakeStore {
+    written: Mutex<Vec<String>>,
+    is_down: AtomicBool,
+}
+
+impl SinkTransport for FakeStore {
+    fn tell(&self, _sink: &Sink, _next: Notification) -> BoxFuture<'static, Result<(), String>> {
+        panic!("a store receives no events")
+    }
+
+    fn keep(&self, _sink: &Sink, primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
+        if self.is_down.load(Ordering::Relaxed) {
+            return future::ready(Err("connection refused".to_owned())).boxed();
+        }
+        self.written.lock().unwrap().extend(primaries.into_iter().map(|primary| primary.cluster));
+        future::ready(Ok(())).boxed()
+    }
+}
+
+/// Starts the publisher on a follower. The publisher first runs when the caller waits.
+fn start_follower() -> (Arc<FakePorts>, Arc<FakeStore>, NodeContext) {
+    let (fakes, store) = (FakePorts::new(), Arc::new(FakeStore::default()));
+    fakes.set_leader(2, 2);
+    let sinks = serde_json::json!({"kv": {"to": {"store": "kv"}}});
+    let policy = Policy { sinks: serde_json::from_value(sinks).unwrap(), ..Policy::default() };
+    fakes.commit(Change::SetPolicy { version: 1, policy: Box::new(policy) });
+    let context = NodeContext::new(fakes.ports());
+    publish(context.clone(), store.clone());
+    (fakes, store, context)
+}
+
+fn node_problems(context: &NodeContext, cut_off: &[u64]) -> Vec<String> {
+    store_health::problems(context, cut_off).into_iter().map(|problem| problem.text).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_writes_its_store_at_once_and_commits_nothing() {
+    let (fakes, store, context) = start_follower();
+    sleep(Duration::from_secs(1)).await;
+    let event = publish_event(&fakes);
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(*store.written.lock().unwrap(), ["c", "c"]);
+    assert_eq!(context.ports.log.applied_now(), event);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_quorum_writes_nothing_and_says_so() {
+    let (fakes, store, context) = start_follower();
+    fakes.is_cut_off.store(true, Ordering::Relaxed);
+    sleep(Duration::from_secs(31)).await;
+    assert!(store.written.lock().unwrap().is_empty());
+    assert!(node_problems(&context, &[])[0].contains("cannot confirm the primary"));
+    fakes.is_cut_off.store(false, Ordering::Relaxed);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(*store.written.lock().unwrap(), ["c"]);
+    assert!(node_problems(&context, &[]).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_does_not_write_what_the_log_has_already_replaced() {
+    let (fakes, store, _context) = start_follower();
+    let alias = Some("orders".to_owned());
+    fakes.commit_after("read_barrier", Change::SetAlias { cluster: ClusterId("c".into()), alias });
+    sleep(Duration::from_secs(6)).await;
+    let written = store.written.lock().unwrap().clone();
+    assert!(!written.is_empty() && written.iter().all(|name| name == "orders"), "{written:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_store_is_a_problem_in_either_role_until_it_works() {
+    let (fakes, store, context) = start_follower();
+    store.is_down.store(true, Ordering::Relaxed);
+    sleep(Duration::from_secs(6)).await;
+    let expected = ["node 1 cannot publish the primary of c to its store for sink `kv`: connection refused"];
+    assert_eq!(node_problems(&context, &[]), expected);
+    assert!(failing_sinks(&fakes).is_empty());
+
+    fakes.become_leader(3);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(failing_sinks(&fakes), ["kv"]);
+    assert!(node_problems(&context, &[]).is_empty());
+
+    // The next leader's own store works.
+    fakes.set_leader(2, 4);
+    let (sink, cluster) = ("kv".to_owned(), Some(ClusterId("c".into())));
+    fakes.commit(Change::RecordTold {
+        sink,
+        event: EventId::default(),
+        cluster,
+        told: DeliveryStatus::Taken,
+    });
+    assert!(failing_sinks(&fakes).is_empty());
+    assert_eq!(node_problems(&context, &[]), expected);
+
+    store.is_down.store(false, Ordering::Relaxed);
+    sleep(Duration::from_secs(5)).await;
+    assert!(node_problems(&context, &[]).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_cut_off_is_a_problem_only_if_the_policy_has_a_store() {
+    let (fakes, _, context) = start_follower();
+    let problems = node_problems(&context, &[3]);
+    assert!(problems.len() == 1 && problems[0].starts_with("node 3 is down or cut off"), "{problems:?}");
+    fakes.commit(Change::SetPolicy { version: 2, policy: Box::new(policy(&["hook"])) });
+    assert!(node_problems(&context, &[3]).is_empty());
 }

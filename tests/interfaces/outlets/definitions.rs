@@ -1,6 +1,6 @@
 //! Tests commands, webhooks and stores, as defined in a node's configuration file, against mocks on loopback.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use quorate::{
     config::Config,
@@ -10,7 +10,7 @@ use quorate::{
     },
     daemon::act::publisher::{SinkEndpoints, SinkTransport},
     model::sinks::{Primary, Sink},
-    publish::DeliveryError,
+    publish::{DeliveryError, store::Confirm},
     wire::Pems,
 };
 use serde_json::{Value, json};
@@ -207,6 +207,24 @@ async fn a_transaction_that_consul_denies_is_a_permission_error() {
     let why = publish(&load(&definition, &[]).unwrap().0).await.unwrap_err();
     assert!(why.starts_with("permission denied for `db/orders`"), "{why}");
     assert!(mock.requests()[0].starts_with("GET /v1/kv/db/orders?"));
+}
+
+#[tokio::test]
+async fn only_a_write_needs_a_confirmation_and_none_happens_without_it() {
+    // The value is `c 2`.
+    let newer = r#"[{"Key": "mysql/master/orders/epoch", "Value": "YyAy", "ModifyIndex": 9}]"#;
+    let mock = Mock::start(&[("200 OK", newer), ("404 Not Found", ""), OK]).await;
+    let definition = format!("stores.kv = {{ consul = ['{}'], endpoint_timeout_ms = 60000 }}", mock.url);
+    let (outlets, _folder) = load(&definition, &[]).unwrap();
+    let outlets = Arc::new(outlets);
+    for expected in [Ok(()), Err("no quorum".to_owned())] {
+        let address = "127.0.0.1:3306".parse().unwrap();
+        let primary = Primary { cluster: "orders".into(), id: "c".into(), epoch: 1, address };
+        let confirm: Confirm = Box::new(|| Box::pin(std::future::ready(Err("no quorum".to_owned()))));
+        let result = outlets.clone().keep_confirmed(sink(json!({"store": "kv"})), primary, confirm).await;
+        assert_eq!(result, expected);
+    }
+    assert_eq!(mock.requests().len(), 2);
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use crate::{
     publish::{
         DeliveryError,
         command::{self, Inheritance, Program},
-        store::{ENDPOINT_TIMEOUT, Kind, Store, StoreClient},
+        store::{Confirm, ENDPOINT_TIMEOUT, Kind, Store, StoreClient},
         webhook::{Message, WebhookClient},
     },
 };
@@ -40,6 +40,20 @@ pub trait SinkTransport: Send + Sync + 'static {
     /// Corrects a store's entries for these primaries, even if another program changed them.
     fn keep(&self, _sink: &Sink, _primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
         future::ready(Ok(())).boxed()
+    }
+    /// Corrects a store's entries for one primary, like `keep`, but writes only if `confirm` succeeds.
+    #[doc(hidden)]
+    fn keep_confirmed(
+        self: Arc<Self>,
+        sink: Sink,
+        primary: Primary,
+        confirm: Confirm,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        async move {
+            confirm().await?;
+            self.keep(&sink, vec![primary]).await
+        }
+        .boxed()
     }
 }
 
@@ -126,7 +140,7 @@ impl Endpoints {
     }
 
     fn undefined_error(&self, section: &str, name: &str) -> String {
-        format!("`[{section}]` in the configuration file of the leader ({}) has no `{name}`", self.host)
+        format!("`[{section}]` in the configuration file of the node on {} has no `{name}`", self.host)
     }
 
     /// Runs a command. The outer error means that it has no exit status.
@@ -176,10 +190,15 @@ impl Endpoints {
         client.post(Message { url, key: notification.event.key, body, secret, ca }).await
     }
 
-    async fn publish(&self, name: &str, primaries: Vec<Primary>) -> Result<(), String> {
+    async fn publish(
+        &self,
+        name: &str,
+        primaries: Vec<Primary>,
+        confirm: Option<&Confirm>,
+    ) -> Result<(), String> {
         let store = self.stores.get(name).ok_or_else(|| self.undefined_error("stores", name))?;
         for primary in primaries {
-            if store.publish(&primary).await? {
+            if store.publish_confirmed(&primary, confirm).await? {
                 tracing::info!(cluster = primary.cluster, primary = %primary.address, "wrote the cluster's primary to the store");
             }
         }
@@ -220,7 +239,7 @@ impl SinkTransport for SinkEndpoints {
                 Destination::Command(name) => Ok(endpoints.run(name, notification).await??),
                 Destination::Webhook(name) => endpoints.post(name, notification).await,
                 Destination::Store(name) => {
-                    Ok(endpoints.publish(name, notification.primary.into_iter().collect()).await?)
+                    Ok(endpoints.publish(name, notification.primary.into_iter().collect(), None).await?)
                 }
                 Destination::Hooks(_) => {
                     Err("a hook list is delivered one command at a time".to_owned().into())
@@ -233,6 +252,17 @@ impl SinkTransport for SinkEndpoints {
     /// Writes these primaries to a store, unless its entries are already correct.
     fn keep(&self, sink: &Sink, primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
         let (endpoints, name) = (self.current(), sink.to.name().to_owned());
-        async move { endpoints.publish(&name, primaries).await }.boxed()
+        async move { endpoints.publish(&name, primaries, None).await }.boxed()
+    }
+
+    /// Calls `confirm` only if the entries are wrong, so a sweep of a correct store costs the other nodes nothing.
+    fn keep_confirmed(
+        self: Arc<Self>,
+        sink: Sink,
+        primary: Primary,
+        confirm: Confirm,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let endpoints = self.current();
+        async move { endpoints.publish(sink.to.name(), vec![primary], Some(&confirm)).await }.boxed()
     }
 }

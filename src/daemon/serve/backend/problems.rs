@@ -112,6 +112,24 @@ impl NodeBackend {
         }
     }
 
+    /// Returns the nodes that do not follow the log: this one if it hears no leader, and on the leader those that are
+    /// silent or lack the log.
+    pub(super) fn cut_off_nodes(&self) -> Vec<u64> {
+        let me = self.raft.node_id();
+        match self.raft.heard_leader() {
+            None => vec![me],
+            Some(leader) if leader != me => Vec::new(),
+            Some(_) => {
+                let (mut peers, without_log) = (self.raft.status().peers, self.raft.followers_without_log());
+                peers.retain(|node, peer| {
+                    let is_silent = peer.answered.is_none_or(|age| age > PEER_SILENCE_LIMIT);
+                    without_log.contains_key(node) || is_silent && peer.trouble.is_some()
+                });
+                peers.into_keys().collect()
+            }
+        }
+    }
+
     /// Returns the problems that each other node sees in one cluster or in all. Nodes that do not respond in
     /// time are left out.
     pub(super) async fn remote_problems(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
