@@ -147,6 +147,12 @@ impl Config {
             [datacenter, None] => datacenter.clone(),
         };
         config.policy.extend(sites.map(|sql| ("datacenter_query", json!(sql))));
+        // Without any source of datacenters, the region pattern names them too.
+        if !config.policy.contains_key("datacenter_query")
+            && let Some(region) = config.policy.get("region_pattern").cloned()
+        {
+            config.policy.entry("datacenter_pattern").or_insert(region);
+        }
         let hooks::Translated { commands, pre_hooks, sinks } =
             hooks::translate(&config.scripts, keys.shell());
         let asked_first =
@@ -257,6 +263,20 @@ impl Config {
                 }
                 Err(why) => Ok((Migration::NotSupported, why)),
             },
+            () if is("DataCenterPattern") || is("RegionPattern") => {
+                let (policy_key, query) = match is("RegionPattern") {
+                    true => ("region_pattern", "DetectRegionQuery"),
+                    false => ("datacenter_pattern", "DetectDataCenterQuery"),
+                };
+                let pattern = Filter::from(value.as_str().unwrap_or_default());
+                match pattern.check_capture() {
+                    _ if keys.get(query).is_some_and(|sql| statement(sql).is_ok()) => {
+                        Ok((Migration::Needless, format!("{query} takes precedence, as in orchestrator")))
+                    }
+                    Ok(()) => policy(policy_key, json!(pattern)),
+                    Err(why) => Ok((Migration::NotSupported, format!("the key {why}"))),
+                }
+            }
             () if is("DetectClusterAliasQuery") || is("DetectInstanceAliasQuery") => match statement(value) {
                 Ok(sql) if is("DetectClusterAliasQuery") => policy("cluster_alias_query", json!(sql)),
                 Ok(sql) => policy("server_alias_query", json!(sql)),
@@ -295,11 +315,6 @@ impl Config {
                     format!("write HOST:{port}; a server without a port means port 3306"),
                 )),
             },
-            () if is("ConsulAddress") || is("KVClusterMasterPrefix") => {
-                let note = "define a store in each node's configuration file: stores = { kv = { consul = \
-                     [\"http://HOST:8500\"] } } (docs/deploy/publishing.md)";
-                Ok((Migration::Differently, note.into()))
-            }
             () => {
                 let (fate, note) = migration_of(key);
                 Ok((fate, note.to_owned()))
@@ -486,6 +501,20 @@ mod tests {
             config.lines.iter().find(|line| line.key == "SlaveLagQuery").unwrap().note,
             "the query is not a SELECT"
         );
+    }
+
+    #[test]
+    fn patterns_become_policy_keys_unless_a_query_replaces_them() {
+        for (text, expected) in [
+            (r#"{"DataCenterPattern": "(a)", "RegionPattern": "(b)"}"#, [Some("(a)"), Some("(b)")]),
+            (r#"{"RegionPattern": "(b)"}"#, [Some("(b)"), Some("(b)")]),
+            (r#"{"DataCenterPattern": "(a)", "DetectDataCenterQuery": "select 1"}"#, [None, None]),
+            (r#"{"DataCenterPattern": "no group"}"#, [None, None]),
+        ] {
+            let policy = Config::parse(text.as_bytes()).unwrap().policy;
+            let found = ["datacenter_pattern", "region_pattern"].map(|key| policy.get(key)?.as_str());
+            assert_eq!(found, expected, "{text}");
+        }
     }
 
     #[test]

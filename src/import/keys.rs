@@ -98,7 +98,7 @@ const KEYS: &[(&str, Migration, &str)] = &[
     ),
     (
         "DetectClusterDomainQuery DetectPromotionRuleQuery \
-      DetectPhysicalEnvironmentQuery DataCenterPattern RegionPattern PhysicalEnvironmentPattern",
+      DetectPhysicalEnvironmentQuery PhysicalEnvironmentPattern",
         Differently,
         "not applied to new servers; use --api, --sqlite or --mysql to import the values that \
          orchestrator found",
@@ -169,10 +169,27 @@ const KEYS: &[(&str, Migration, &str)] = &[
     ("RecoveryPeriodBlockMinutes", Needless, "used only if RecoveryPeriodBlockSeconds is 0"),
     ("PostTakeMasterProcesses", NotSupported, "no hook runs after `take-master` on an intermediate source"),
     (
-        "ZkAddress ConsulScheme ConsulAclToken ConsulCrossDataCenterDistribution ConsulKVStoreProvider ConsulMaxKVsPerTransaction",
+        "ConsulAddress",
         Differently,
-        "etcd and Consul are supported, ZooKeeper is not (docs/deploy/publishing.md)",
+        "nothing is published until each node's file names its own agent, stores = { kv = { consul = \
+         [\"http://HOST:8500\"] } }, and policy `sinks` has \"kv\": {\"to\": {\"store\": \"kv\"}}; then every node \
+         writes to its agent (docs/deploy/publishing.md)",
     ),
+    ("ConsulScheme", Differently, "begin the addresses in the store's `consul` with this scheme"),
+    ("ConsulAclToken", Differently, "put the token into a file, and name that in the store's `login_file`"),
+    ("KVClusterMasterPrefix", Differently, "set the store's `prefix` in each node's configuration file"),
+    (
+        "ConsulCrossDataCenterDistribution",
+        Differently,
+        "each node writes only to the datacenter of its agent; a datacenter without a node needs a store and a sink of \
+         its own (docs/deploy/publishing.md)",
+    ),
+    (
+        "ConsulKVStoreProvider ConsulMaxKVsPerTransaction",
+        Needless,
+        "the keys of a cluster are always written in one transaction",
+    ),
+    ("ZkAddress", NotSupported, "primaries are published to etcd or Consul, not to ZooKeeper"),
     (
         "GraphiteAddr GraphitePath GraphiteConvertHostnameDotsToUnderscores GraphitePollSeconds",
         Differently,

@@ -116,6 +116,25 @@ impl Filter {
         }
     }
 
+    /// Returns the text that the first group of a regular expression captures in a host name, unless it is empty.
+    #[doc(hidden)]
+    pub fn capture<'a>(&self, host: &'a str) -> Option<&'a str> {
+        let Matcher::Pattern(pattern) = &self.matcher else { return None };
+        Some(pattern.captures(host)?.get(1)?.as_str()).filter(|text| !text.is_empty())
+    }
+
+    /// Validates a filter for [`Self::capture`]. The error completes a sentence about the key that holds it.
+    #[doc(hidden)]
+    pub fn check_capture(&self) -> Result<(), String> {
+        match &self.matcher {
+            Matcher::Pattern(pattern) if pattern.captures_len() > 1 => Ok(()),
+            _ => Err(format!(
+                "has `{}`, which is not a regular expression with a group in parentheses",
+                self.text
+            )),
+        }
+    }
+
     /// Returns the filter as it was written.
     pub fn text(&self) -> &str {
         &self.text

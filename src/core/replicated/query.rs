@@ -16,12 +16,16 @@ use crate::{
 };
 use quorate_model::{
     address::Address,
+    filters::Filter,
     ownership::OwnershipMarker,
     policy::{Policy, PromotionRule},
     server::{ClusterId, ServerId},
     suggest::similar_names,
     text::matches_wildcard,
 };
+
+/// The number of servers in a datacenter that are examined for its region.
+const REGION_SAMPLE: usize = 16;
 
 /// The maximum number of addresses that are suggested for an ambiguous host name.
 const SUGGESTIONS_MAX: usize = 10;
@@ -263,10 +267,12 @@ impl State {
     }
 
     /// Returns the datacenter of an address. The policy is searched for the full address, then for the host,
-    /// then for the longest matching pattern. The fallback is the datacenter that the server reported.
+    /// then for the longest matching pattern. Then `datacenter_pattern` applies, and last the datacenter that the
+    /// server reported.
     pub fn datacenter_of(&self, address: &Address) -> Option<String> {
+        let captured = || self.location_patterns().0?.capture(&address.host);
         if self.policy.datacenters.is_empty() && self.sites.is_empty() {
-            return None;
+            return captured().map(str::to_owned);
         }
         let (all, full_address) = (&self.policy.datacenters, address.to_string());
         let patterns = || {
@@ -276,11 +282,18 @@ impl State {
             });
             matching.max_by_key(|(key, _)| key.len()).map(|(_, name)| name)
         };
-        let reported = || self.sites.get(&full_address).map(|site| &site.datacenter);
-        all.get(&full_address).or_else(|| all.get(&address.host)).or_else(patterns).or_else(reported).cloned()
+        let reported = || self.sites.get(&full_address).map(|site| site.datacenter.as_str());
+        let listed = all.get(&full_address).or_else(|| all.get(&address.host)).or_else(patterns);
+        listed.map(String::as_str).or_else(captured).or_else(reported).map(str::to_owned)
     }
 
-    /// Returns the region of a datacenter from the policy, or else as its servers reported it.
+    /// Returns the policy's `datacenter_pattern` and `region_pattern`.
+    fn location_patterns(&self) -> (Option<&Filter>, Option<&Filter>) {
+        let Some(added) = &self.indexes.extension().policy else { return (None, None) };
+        (added.datacenter_pattern.as_ref(), added.region_pattern.as_ref())
+    }
+
+    /// Returns the region of a datacenter from the policy, or else as its servers report it or are named.
     pub fn region_of(&self, datacenter: &str) -> Option<&str> {
         let reported = || {
             self.sites
@@ -288,7 +301,25 @@ impl State {
                 .filter(|site| site.datacenter == datacenter)
                 .find_map(|site| site.region.as_ref())
         };
-        self.policy.regions.get(datacenter).or_else(reported).map(String::as_str)
+        let named = self.policy.regions.get(datacenter).or_else(reported);
+        named.map(String::as_str).or_else(|| self.region_of_members(datacenter))
+    }
+
+    /// Returns the region of the first servers in a datacenter, if a pattern names the region or the datacenter.
+    fn region_of_members(&self, datacenter: &str) -> Option<&str> {
+        let (of_datacenter, of_region) = self.location_patterns();
+        let has_source = of_region.is_some() || of_datacenter.is_some() && !self.sites.is_empty();
+        if !has_source || datacenter.is_empty() {
+            return None;
+        }
+        let members = self.clusters.values().flat_map(|cluster| cluster.members.values());
+        let inside =
+            members.filter(|member| self.datacenter_of(&member.address).as_deref() == Some(datacenter));
+        inside.take(REGION_SAMPLE).find_map(|member| {
+            let reported =
+                self.sites.get(&member.address.to_string()).and_then(|site| site.region.as_deref());
+            reported.or_else(|| of_region?.capture(&member.address.host))
+        })
     }
 
     /// Returns the refusal if a switch, a policy filter, maintenance or a downtime suspends the automatic
@@ -445,7 +476,10 @@ fn ambiguous_host(what: &str, name: &str, matches: &[(&Cluster, &Member)]) -> Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::samples;
+    use crate::{
+        replicated::{Change, Command, extension::AddedChange},
+        samples,
+    };
     use quorate_model::server::Flavor;
 
     #[test]
@@ -464,6 +498,28 @@ mod tests {
         assert!(state.repairs_sources(&cluster));
         state.policy.source_repair_clusters = vec!["no-such-cluster".into()];
         assert!(!state.repairs_sources(&cluster));
+    }
+
+    #[test]
+    fn patterns_locate_known_and_later_servers() {
+        let mut cluster = samples::cluster(Flavor::MySql, 2);
+        cluster.members.get_mut(&samples::id(1)).unwrap().address = Address::new("db1.ams.eu", 3306);
+        let mut state = samples::state();
+        state.clusters.insert(cluster.id.clone(), cluster.clone());
+        let mut policy = state.whole_policy();
+        policy.released.datacenters = [("db8.fra.eu".to_owned(), "listed".to_owned())].into();
+        policy.added.datacenter_pattern = Some("[.]([^.]+)[.]".into());
+        policy.added.region_pattern = Some("[.]([^.]+)$".into());
+        let change = Change::from(AddedChange::SetPolicy { version: 1, policy: Box::new(policy) });
+        state.apply(
+            1,
+            &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },
+        );
+        for (host, expected) in [("db7.fra.eu", Some("fra")), ("db8.fra.eu", Some("listed")), ("db9", None)] {
+            assert_eq!(state.datacenter_of(&Address::new(host, 3306)).as_deref(), expected, "{host}");
+        }
+        assert_eq!((state.region_of("ams"), state.region_of("nyc")), (Some("eu"), None));
+        assert_eq!(state.clusters[&cluster.id].members[&samples::id(1)].datacenter.as_deref(), Some("ams"));
     }
 
     #[test]

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{ClusterPolicy, Overrides, Policy, describe_changes, validation::TIME_MS_MAX};
+use super::{ClusterPolicy, GROUP_WIDE_KEYS, Overrides, Policy, describe_changes, validation::TIME_MS_MAX};
+use crate::filters::Filter;
 
 /// The maximum number of patterns in `spared_accounts`, and of characters in each.
 const PATTERNS_MAX: usize = 100;
@@ -13,6 +14,12 @@ const PATTERNS_MAX: usize = 100;
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AddedPolicy {
+    /// A regular expression whose first group captures the datacenter in a server's host name: `-(dc[0-9]+)[.]`.
+    /// It takes precedence over `datacenter_query`, and `datacenters` over both. Default null.
+    pub datacenter_pattern: Option<Filter>,
+    /// A regular expression whose first group captures the region of a datacenter in the host names of its servers.
+    /// `regions` and `datacenter_query` take precedence. Default null.
+    pub region_pattern: Option<Filter>,
     /// How long the primary of a cluster that semi-sync does not protect must be unresponsive before it is replaced, so
     /// that [a short pause](../deploy/getting-started.md#how-long-to-wait) costs no data. A primary that refuses connections is
     /// replaced at once; 0: no longer than a protected one. An upgraded group starts with 0. Default 5000.
@@ -29,6 +36,8 @@ pub struct AddedPolicy {
 impl Default for AddedPolicy {
     fn default() -> Self {
         Self {
+            datacenter_pattern: None,
+            region_pattern: None,
             unprotected_silence_ms: 5_000,
             end_sessions_after_ms: 3_000,
             spared_accounts: ["root", "%admin%", "dba%", "%backup%", "%dump%"].map(str::to_owned).into(),
@@ -59,16 +68,31 @@ impl AddedPolicy {
     /// Applies those of a cluster's overrides that name added keys.
     pub fn with_overrides(&self, overrides: &Overrides) -> Result<Self, String> {
         let mut keys = self.keys();
+        // Parsing would compile the patterns again.
+        keys.retain(|key, _| !GROUP_WIDE_KEYS.contains(&key.as_str()));
         for (key, value) in &mut keys {
             if let Some(text) = overrides.get(key) {
                 *value =
                     serde_json::from_str(text).map_err(|error| format!("policy key `{key}`: {error}"))?;
             }
         }
-        serde_json::from_value(keys.into()).map_err(|error| error.to_string())
+        let own: Self = serde_json::from_value(keys.into()).map_err(|error| error.to_string())?;
+        Ok(Self {
+            datacenter_pattern: self.datacenter_pattern.clone(),
+            region_pattern: self.region_pattern.clone(),
+            ..own
+        })
     }
 
     fn check(&self) -> Result<(), String> {
+        for (key, pattern) in
+            [("datacenter_pattern", &self.datacenter_pattern), ("region_pattern", &self.region_pattern)]
+        {
+            pattern
+                .as_ref()
+                .map_or(Ok(()), Filter::check_capture)
+                .map_err(|why| format!("policy key `{key}` {why}"))?;
+        }
         let times = [
             ("unprotected_silence_ms", self.unprotected_silence_ms),
             ("end_sessions_after_ms", self.end_sessions_after_ms),
@@ -147,6 +171,7 @@ mod tests {
             ("unprotected_silence_ms", "18446744073709551615"),
             ("spared_accounts", r#"["a\nb"]"#),
             ("spared_accounts", "["),
+            ("datacenter_pattern", r#""(dc.)""#),
             ("nonsense", "1"),
         ] {
             assert!(group.with_overrides(&overrides(key, value)).unwrap_err().contains(key), "{key}={value}");

@@ -15,10 +15,12 @@ pub const GROUP_WIDE_KEYS: &[&str] = &[
     "breaker_percent",
     "breaker_recoveries",
     "breaker_window_ms",
+    "datacenter_pattern",
     "datacenter_query",
     "datacenters",
     "recoveries_at_once",
     "recoveries_keep",
+    "region_pattern",
     "regions",
     "replication_tls",
     "sinks",
@@ -42,11 +44,14 @@ impl ClusterPolicy {
     /// Applies `overrides` to the group's policy and validates the result. An error names the key.
     pub fn new(group: &Policy, overrides: Overrides) -> Result<Self, String> {
         let mut keys = group.keys();
-        for (key, text) in overrides.iter().filter(|(key, _)| !AddedPolicy::has_key(key)) {
+        for (key, text) in &overrides {
             if GROUP_WIDE_KEYS.contains(&key.as_str()) {
                 return Err(format!(
                     "policy key `{key}` applies to the whole group and cannot be set for one cluster"
                 ));
+            }
+            if AddedPolicy::has_key(key) {
+                continue;
             }
             let value: Value =
                 serde_json::from_str(text).map_err(|error| format!("policy key `{key}`: {error}"))?;

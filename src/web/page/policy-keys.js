@@ -73,6 +73,8 @@ export const DESCRIPTIONS = {
   auto_reseed_after_ms: "Reseed a quarantined old primary automatically, this long after announcing it, if it holds no confirmed write that the primary lacks; 0: never.",
   auto_reseeds_at_once: "How many automatic reseeds may work at a time in the whole group.",
   failover_by_position: "Fail over by binlog file and position if a replica does not use GTIDs.",
+  datacenter_pattern: "A regular expression whose first group captures the datacenter in a server's host name: `-(dc[0-9]+)[.]`. It takes precedence over `datacenter_query`, and `datacenters` over both.",
+  region_pattern: "A regular expression whose first group captures the region of a datacenter in the host names of its servers. `regions` and `datacenter_query` take precedence.",
   unprotected_silence_ms: "How long the primary of a cluster that semi-sync does not protect must be unresponsive before it is replaced, so that a short pause costs no data. A primary that refuses connections is replaced at once; 0: no longer than a protected one. An upgraded group starts with 0.",
   end_sessions_after_ms: "End the applications' sessions on a former primary this long after its demotion. The address that they use must have moved by then; 0: never. An upgraded group starts with 0.",
   spared_accounts: "`LIKE` patterns for the user names of administrators and backups, whose sessions `end_sessions_after_ms` leaves alone.",

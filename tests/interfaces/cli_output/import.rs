@@ -33,3 +33,17 @@ async fn no_cluster_is_added_if_a_policy_key_is_refused() {
     assert!(output.code == 1 && output.out.contains("the policy is incomplete"), "{}", output.out);
     assert_eq!(run(node, &["clusters", "--json"]).await.out, "[]\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_report_says_what_consul_needs_and_where_a_pattern_goes() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("orchestrator.json");
+    fs::write(&file, r#"{"ConsulAddress": "127.0.0.1:8500", "DataCenterPattern": "-(dc.)"}"#).unwrap();
+    let node = Fake::leading(Log::new()).serve().await;
+    let output =
+        run(node, &["import", "orchestrator", "--config", file.to_str().unwrap(), "--dry-run", "--json"])
+            .await;
+    for note in ["every node writes to its agent", "policy datacenter_pattern=-(dc.)"] {
+        assert!(output.out.contains(note), "{}", output.out);
+    }
+}

@@ -49,7 +49,8 @@ const TOPICS: &[(&str, &str)] = &[
     ("Replication and moves", "heartbeat_ms connect_retry_s replication_tls moves_at_once binlog_marks_ms"),
     (
         "Locations and names",
-        "datacenters regions datacenter_query cluster_aliases cluster_alias_query server_alias_query",
+        "datacenters regions datacenter_pattern region_pattern datacenter_query cluster_aliases \
+         cluster_alias_query server_alias_query",
     ),
     ("Hooks and history", "sinks pre_hooks ask_first audit_keep recoveries_keep"),
 ];

@@ -234,6 +234,7 @@ impl State {
         after.check().map_err(Refusal::Invalid)?;
         self.cluster_policies = self.cluster_policies_over(policy)?;
         let changes = before.changes(&after).join(", ");
+        let is_new_pattern = before.added.datacenter_pattern != after.added.datacenter_pattern;
         if added.is_some() {
             self.indexes.extension_mut().policy = Some(after.added);
         }
@@ -241,6 +242,9 @@ impl State {
             self.sites.clear();
         }
         self.policy = policy.clone();
+        if is_new_pattern {
+            self.relocate_members();
+        }
         self.policy_version += 1;
         for cluster in self.clusters.values_mut() {
             cluster.generation += 1;

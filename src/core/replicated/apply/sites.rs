@@ -39,4 +39,13 @@ impl State {
         }
         Ok(Applied::default())
     }
+
+    /// Replaces the datacenter that each member got at its discovery with the one that the policy gives it now.
+    pub(super) fn relocate_members(&mut self) {
+        let mut clusters = std::mem::take(&mut self.clusters);
+        for member in clusters.values_mut().flat_map(|cluster| cluster.members.values_mut()) {
+            member.datacenter = self.datacenter_of(&member.address);
+        }
+        self.clusters = clusters;
+    }
 }
