@@ -133,7 +133,10 @@ fn parse_with(command: clap::Command) -> Cli {
 
 fn try_parse(mut command: clap::Command) -> Result<Cli, clap::Error> {
     let matches = command.try_get_matches_from_mut(std::env::args_os())?;
-    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+    let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+    if let (Command::Init(init), Some((_, of_init))) = (&mut cli.verb, matches.subcommand()) {
+        init.read_credentials(of_init);
+    }
     args::check_applicable(&cli, &matches)
         .map_err(|why| command.error(clap::error::ErrorKind::ArgumentConflict, why))?;
     Ok(cli)

@@ -76,6 +76,7 @@ const EXAMPLES: &[&str] = &[
     "init",
     "init --node q1=dc1 --node q2=dc2 --node q3=dc3 --servers-ca cas.pem",
     "init --node 127.0.0.1 --node 127.0.0.1 --node 127.0.0.1 --dir trial",
+    "init --credentials billing --servers-ca billing-ca.pem",
     "maintenance orders --for 30m --why 'network change'",
     "maintenance orders --end",
     "manpages /usr/local/share/man/man1",

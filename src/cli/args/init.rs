@@ -2,11 +2,18 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Arg, ArgMatches, Args, Subcommand, ValueEnum, parser::ValueSource};
+
+/// The id of `--credentials`.
+const CREDENTIALS: &str = "credentials";
+/// The released [`InitArgs`] gains no field, so the value of `--credentials` travels in `nodes` after this character,
+/// which no command line can contain.
+const CREDENTIALS_PREFIX: char = '\0';
 
 /// Arguments of `quorate init`.
 #[derive(Debug, Clone, Args)]
 #[group(skip)]
+#[command(arg = credentials_flag())]
 pub struct InitArgs {
     /// Host name or IP address of a node, and its datacenter; repeat it for each node. Ids start at 1.
     #[arg(long = "node", value_name = "HOST[=DATACENTER]")]
@@ -41,6 +48,33 @@ pub struct InitArgs {
     /// Port for the web UI, metrics and health checks.
     #[arg(long, value_name = "PORT", default_value_t = 7301, value_parser = clap::value_parser!(u16).range(1..))]
     pub http_port: u16,
+}
+
+fn credentials_flag() -> Arg {
+    Arg::new(CREDENTIALS)
+        .long(CREDENTIALS)
+        .value_name("NAME")
+        .conflicts_with_all(["nodes", "group", "names", "wan", "node_port", "client_port", "http_port"])
+        .help(
+            "Write only the SQL, the passwords and the configuration of a further set of credentials, for the \
+             accounts `quorate_NAME` and `repl_NAME`",
+        )
+}
+
+impl InitArgs {
+    /// Takes `--credentials` from the matches of `init`. It changes the default of `--replication-user`.
+    pub(crate) fn read_credentials(&mut self, matches: &ArgMatches) {
+        let Some(name) = matches.get_one::<String>(CREDENTIALS) else { return };
+        self.nodes = vec![format!("{CREDENTIALS_PREFIX}{name}")];
+        if matches.value_source("replication_user") != Some(ValueSource::CommandLine) {
+            self.replication_user = format!("repl_{name}");
+        }
+    }
+
+    /// Returns the value of `--credentials`.
+    pub(crate) fn credentials(&self) -> Option<&str> {
+        self.nodes.first()?.strip_prefix(CREDENTIALS_PREFIX)
+    }
 }
 
 /// Whether the nodes connect to the database servers over TLS.

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod ca;
+mod credentials;
 mod files;
 mod node_config;
 mod questions;
@@ -32,6 +33,9 @@ use crate::{
 
 /// Runs `quorate init`.
 pub fn run(out: &Printer, args: &InitArgs) -> Result<(), CliError> {
+    if let Some(name) = args.credentials() {
+        return credentials::run(out, args, name);
+    }
     let mut args = args.clone();
     if args.nodes.is_empty() && !out.json && io::stdin().is_terminal() && io::stderr().is_terminal() {
         questions::complete(&mut args, &mut io::stdin().lock(), &mut io::stderr())
@@ -59,11 +63,11 @@ fn generate(setup: &Setup) -> Result<NewFiles, CliError> {
         ServerTrust::Off | ServerTrust::GroupCa => None,
     };
     let ca = Ca::generate(&setup.group).map_err(CliError::local)?;
-    let accounts = Accounts::generate(&setup.replication_user);
+    let accounts = Accounts::generate(setup::USER, &setup.replication_user);
     let mut files = NewFiles::new(&setup.dir);
     files.public("ca.pem", ca.certificate());
     files.secret("ca.key", &ca.key());
-    for (name, sql) in accounts.scripts() {
+    for (name, sql) in accounts.scripts("replication.password") {
         files.secret(name, &sql);
     }
     for (name, text) in server_config::fragments() {

@@ -94,6 +94,36 @@ async fn a_trial_has_distinct_ports_and_the_grants_that_the_scenarios_run_with()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_further_set_of_credentials_needs_no_editing() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    succeed_in(dir, "init --node a").await;
+    let line = format!("init --credentials billing --servers-ca {}", dir.join("ca.pem").display());
+    let output = succeed_in(dir, &line).await;
+    let set = dir.join("credentials-billing");
+    for folder in ["conf.d", "credentials"] {
+        fs::rename(set.join("node").join(folder), dir.join("node-1").join(folder)).unwrap();
+    }
+    let config = Config::load(&dir.join("node-1/quorate.toml")).unwrap();
+    let billing = &config.credentials["billing"];
+    assert_eq!([&billing.servers.user, &billing.replication.user], ["quorate_billing", "repl_billing"]);
+    for script in ["accounts-mysql.sql", "accounts-mysql57.sql", "accounts-mariadb.sql"] {
+        let mut expected = read(dir, script)
+            .replace("'quorate'@", "'quorate_billing'@")
+            .replace("`quorate`@", "`quorate_billing`@")
+            .replace("'repl'@", "'repl_billing'@")
+            .replace("replication.password", "credentials/billing/replication.password");
+        for file in ["servers.password", "replication.password"] {
+            let password = read(dir, &format!("node-1/credentials/billing/{file}"));
+            assert!(!output.out.contains(password.trim()));
+            expected = expected.replace(read(dir, &format!("node-1/{file}")).trim(), password.trim());
+        }
+        assert_eq!(read(&set, script), expected);
+    }
+    assert!(run_in(dir, &line).await.err.contains("already exists"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_written_if_one_file_exists_or_an_argument_is_invalid() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path();
@@ -112,6 +142,10 @@ async fn nothing_is_written_if_one_file_exists_or_an_argument_is_invalid() {
         ("init --node a --group Main", 2, "a group's name"),
         ("init --node a --name *.main.quorate", 2, "wildcard"),
         ("init --node a --replication-user o'neil", 2, "--replication-user"),
+        ("init --credentials default", 2, "--credentials takes"),
+        ("init --credentials ../a", 2, "--credentials takes"),
+        ("init --credentials a --replication-user quorate_a", 2, "other than `quorate_a`"),
+        ("init --credentials a --node a", 2, "cannot be used with"),
         ("certificate client anna", 1, "cannot read"),
     ] {
         let output = run_in(dir, line).await;

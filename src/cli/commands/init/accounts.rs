@@ -3,7 +3,7 @@
 use rand::distr::{Alphanumeric, SampleString as _};
 
 /// The file for each kind of server, its title, the grants that a failover needs, and the statements for
-/// scheduled events and for reseeds.
+/// scheduled events and for reseeds, in which `{user}` stands for Quorate's account.
 const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
     (
         "accounts-mysql.sql",
@@ -14,11 +14,11 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
             "SELECT ON performance_schema.*",
         ],
         [
-            "GRANT EVENT, SYSTEM_USER ON *.* TO 'quorate'@'%';\n\
+            "GRANT EVENT, SYSTEM_USER ON *.* TO '{user}'@'%';\n\
              SET @definer = IF(0 /*!80200 + 1 */, 'SET_ANY_DEFINER', 'SET_USER_ID');\n\
-             SET @grant = CONCAT('GRANT ', @definer, ' ON *.* TO `quorate`@`%`');\n\
+             SET @grant = CONCAT('GRANT ', @definer, ' ON *.* TO `{user}`@`%`');\n\
              PREPARE grant_definer FROM @grant;\nEXECUTE grant_definer;",
-            "GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.* TO 'quorate'@'%';",
+            "GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.* TO '{user}'@'%';",
         ],
     ),
     (
@@ -28,7 +28,7 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
             "REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD, SUPER ON *.*",
             "SELECT ON performance_schema.*",
         ],
-        ["GRANT EVENT ON *.* TO 'quorate'@'%';", "-- MySQL 5.7 cannot be reseeded."],
+        ["GRANT EVENT ON *.* TO '{user}'@'%';", "-- MySQL 5.7 cannot be reseeded."],
     ),
     (
         "accounts-mariadb.sql",
@@ -38,39 +38,41 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
             "REPLICATION MASTER ADMIN, REPLICATION SLAVE ADMIN, READ_ONLY ADMIN, CONNECTION ADMIN ON *.*",
         ],
         [
-            "GRANT EVENT, SET USER, BINLOG ADMIN ON *.* TO 'quorate'@'%';",
-            "GRANT REFERENCES ON *.* TO 'quorate'@'%';",
+            "GRANT EVENT, SET USER, BINLOG ADMIN ON *.* TO '{user}'@'%';",
+            "GRANT REFERENCES ON *.* TO '{user}'@'%';",
         ],
     ),
 ];
 
 /// Quorate's own account and the replication account.
 pub struct Accounts<'a> {
-    /// A name that needs no escaping in SQL.
-    replication_user: &'a str,
+    /// The names of the accounts, which need no escaping in SQL.
+    user: &'a str,
+    pub replication_user: &'a str,
     pub quorate_password: String,
     pub replication_password: String,
 }
 
 impl<'a> Accounts<'a> {
-    pub fn generate(replication_user: &'a str) -> Self {
-        Self { replication_user, quorate_password: password(), replication_password: password() }
+    pub fn generate(user: &'a str, replication_user: &'a str) -> Self {
+        Self { user, replication_user, quorate_password: password(), replication_password: password() }
     }
 
-    /// Returns the name and the content of each SQL file.
-    pub fn scripts(&self) -> [(&'static str, String); 3] {
-        let Self { replication_user, quorate_password, replication_password } = self;
-        SCRIPTS.map(|(file, title, grants, [events, reseeds])| {
+    /// Returns the name and the content of each SQL file. `replication_file` holds the replication password on the nodes.
+    pub fn scripts(&self, replication_file: &str) -> [(&'static str, String); 3] {
+        let Self { user, replication_user, quorate_password, replication_password } = self;
+        SCRIPTS.map(|(file, title, grants, optional)| {
+            let [events, reseeds] = optional.map(|sql| sql.replace("{user}", user));
             let grants = grants.iter().chain(&["ALL ON quorate.*"]);
-            let grants: String = grants.map(|grant| format!("GRANT {grant} TO 'quorate'@'%';\n")).collect();
+            let grants: String = grants.map(|grant| format!("GRANT {grant} TO '{user}'@'%';\n")).collect();
             // The replication account comes first. If it exists, the client stops before anything is changed.
             let sql = format!(
                 "-- Quorate's accounts on {title}. Run this once on each primary.\n\n\
                  -- If this account exists, delete these two statements, and put its password\n\
-                 -- into each node's replication.password.\n\
+                 -- into each node's {replication_file}.\n\
                  CREATE USER '{replication_user}'@'%' IDENTIFIED BY '{replication_password}';\n\
                  GRANT REPLICATION SLAVE ON *.* TO '{replication_user}'@'%';\n\n\
-                 CREATE USER 'quorate'@'%' IDENTIFIED BY '{quorate_password}';\n{grants}\n\
+                 CREATE USER '{user}'@'%' IDENTIFIED BY '{quorate_password}';\n{grants}\n\
                  -- Optional: moves scheduled events to a new primary. With these grants, the\n\
                  -- account can run code as any other account.\n{events}\n\n\
                  -- Optional: `quorate reseed`, which copies and erases whole servers.\n{reseeds}\n"

@@ -14,15 +14,7 @@ pub fn render(setup: &Setup, node: &Node) -> String {
     let datacenter = datacenter.unwrap_or_default();
     let peers: String = setup.peers().iter().map(|peer| format!("  {},\n", quoted(peer))).collect();
     let listen = listen(setup, node);
-    let server_tls = match setup.server_trust {
-        ServerTrust::Off => "tls = \"off\"",
-        // This CA also signs for other hosts, so a server's name must be checked.
-        ServerTrust::GroupCa => "tls = \"required\"\ntls_ca = \"tls/ca.pem\"\ntls_check_names = true",
-        ServerTrust::CaFile(_) => {
-            "tls = \"required\"\ntls_ca = \"tls/servers-ca.pem\"\n\
-             # Enable this if the servers' certificates contain their host names.\n#tls_check_names = true"
-        }
-    };
+    let server_tls = server_tls(&setup.server_trust, "tls/servers-ca.pem");
     let replication_user = quoted(&setup.replication_user);
     format!(
         r#"# Configuration of a Quorate node, written by `quorate init`. The manual's page
@@ -68,6 +60,21 @@ operators = []
 viewers = ["proxy"]
 "#
     )
+}
+
+/// Returns the TLS keys of a `[servers]` section. `ca_file` is the nodes' copy of `--servers-ca`.
+pub fn server_tls(trust: &ServerTrust, ca_file: &str) -> String {
+    match trust {
+        ServerTrust::Off => "tls = \"off\"".to_owned(),
+        // This CA also signs for other hosts, so a server's name must be checked.
+        ServerTrust::GroupCa => {
+            "tls = \"required\"\ntls_ca = \"tls/ca.pem\"\ntls_check_names = true".to_owned()
+        }
+        ServerTrust::CaFile(_) => format!(
+            "tls = \"required\"\ntls_ca = \"{ca_file}\"\n\
+             # Enable this if the servers' certificates contain their host names.\n#tls_check_names = true"
+        ),
+    }
 }
 
 /// Returns the keys of `[listen]`.

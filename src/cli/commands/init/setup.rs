@@ -15,7 +15,9 @@ const GROUP_MAX: usize = 40;
 /// The most nodes that `peers` may list.
 const NODES_MAX: usize = 7;
 /// The longest user name on MySQL.
-const USER_MAX: usize = 32;
+pub const USER_MAX: usize = 32;
+/// Quorate's account in the default credentials.
+pub const USER: &str = "quorate";
 
 /// The CAs against which the nodes verify the database servers.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,6 +26,19 @@ pub enum ServerTrust {
     Off,
     GroupCa,
     CaFile(PathBuf),
+}
+
+impl ServerTrust {
+    pub fn new(args: &InitArgs) -> Result<Self, String> {
+        match (args.servers_tls, &args.servers_ca) {
+            (Some(ServersTls::Off), Some(_)) => {
+                Err("--servers-ca cannot be used with --servers-tls off".into())
+            }
+            (Some(ServersTls::Off), None) => Ok(Self::Off),
+            (_, Some(file)) => Ok(Self::CaFile(file.clone())),
+            (_, None) => Ok(Self::GroupCa),
+        }
+    }
 }
 
 /// A node, with the addresses at which others reach its three ports.
@@ -55,21 +70,8 @@ impl Setup {
     pub fn new(args: &InitArgs) -> Result<Self, String> {
         let group = parse_group(args.group.as_deref().unwrap_or(DEFAULT_GROUP))?;
         let nodes = parse_nodes(args, &group)?;
-        let server_trust = match (args.servers_tls, &args.servers_ca) {
-            (Some(ServersTls::Off), Some(_)) => {
-                return Err("--servers-ca cannot be used with --servers-tls off".into());
-            }
-            (Some(ServersTls::Off), None) => ServerTrust::Off,
-            (_, Some(file)) => ServerTrust::CaFile(file.clone()),
-            (_, None) => ServerTrust::GroupCa,
-        };
-        let user = &args.replication_user;
-        let is_plain = user.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
-        if !is_plain || !(1..=USER_MAX).contains(&user.len()) || user == "quorate" {
-            return Err(format!(
-                "--replication-user takes 1 to {USER_MAX} letters, digits, `_`, `-` and `.`, other than `quorate`"
-            ));
-        }
+        let server_trust = ServerTrust::new(args)?;
+        check_replication_user(&args.replication_user, USER)?;
         Ok(Self {
             dir: args.dir.clone().unwrap_or_else(|| DEFAULT_DIR.into()),
             names: parse_names(&args.names, &group)?,
@@ -77,7 +79,7 @@ impl Setup {
             group,
             nodes,
             server_trust,
-            replication_user: user.clone(),
+            replication_user: args.replication_user.clone(),
             wan: args.wan,
         })
     }
@@ -149,6 +151,17 @@ pub fn parse_nodes(args: &InitArgs, group: &str) -> Result<Vec<Node>, String> {
         0 => Err("name each node with --node HOST[=DATACENTER]; a group has three or five".into()),
         1..=NODES_MAX => Ok(nodes),
         _ => Err(format!("a group has at most {NODES_MAX} nodes, and usually three or five")),
+    }
+}
+
+/// Checks that the name of the replication account needs no escaping, and is not that of Quorate's account, `own_user`.
+pub fn check_replication_user(user: &str, own_user: &str) -> Result<(), String> {
+    let is_plain = user.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
+    match is_plain && (1..=USER_MAX).contains(&user.len()) && user != own_user {
+        true => Ok(()),
+        false => Err(format!(
+            "--replication-user takes 1 to {USER_MAX} letters, digits, `_`, `-` and `.`, other than `{own_user}`"
+        )),
     }
 }
 
