@@ -48,7 +48,7 @@ pub use self::{
 pub(crate) use self::{
     binlog_dump::{BinlogDump, EventPiece},
     deadline::Deadline,
-    dialect::{Profile, SemiSyncNames},
+    dialect::{Profile, READ_ONLY_IS_OFF, SemiSyncNames},
     grants::lacks_privilege,
     pacing::{Pacer, next_tick, next_tick_since},
     resources::FileUsage,

@@ -110,6 +110,9 @@ pub(crate) enum Part {
     BinlogBytes,
 }
 
+/// The SQL condition that `read_only` is off. The variable is a number, but an enumeration from MariaDB 12.0 on.
+pub(crate) const READ_ONLY_IS_OFF: &str = "CAST(@@global.read_only AS CHAR) IN ('0','OFF')";
+
 /// The query that finds a server's optional variables. `SHOW` does not fail on variables that the server
 /// lacks.
 pub(crate) const PROFILE_QUERY: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('rpl_semi_sync_source_enabled',\

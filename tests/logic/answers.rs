@@ -151,6 +151,25 @@ fn mariadb_11_8_with_two_connections() {
     assert_eq!((east.receiver, east.heartbeats), (Receiver::Connecting, Some(0)));
 }
 
+/// Parses the response of a MariaDB 11.8 replica as one of 12.3, after replacing parts of it.
+fn mariadb_12(changes: &[(&str, &str)]) -> ServerFacts {
+    let path = format!("{}/tests/answers/mariadb-11.8.2-replica.txt", env!("CARGO_MANIFEST_DIR"));
+    let mut text = std::fs::read_to_string(path).expect("the file").replace("11.8.2", "12.3.2");
+    for (from, to) in changes {
+        assert!(text.contains(from), "{from}");
+        text = text.replacen(from, to, 1);
+    }
+    parse_recorded(Flavor::MariaDb, "12.3.2", &text).expect("facts")
+}
+
+#[test]
+fn mariadb_12_is_writable_only_if_read_only_is_off() {
+    for value in ["OFF", "ON", "NO_LOCK", "NO_LOCK_NO_ADMIN"] {
+        let line = format!("\nread_only: {value}\n");
+        assert_eq!(mariadb_12(&[("\nread_only: 1\n", &line)]).writable(), value == "OFF", "{value}");
+    }
+}
+
 #[test]
 fn a_missing_or_invalid_required_value_is_an_error() {
     let path = format!("{}/tests/answers/mysql-8.4.3-primary.txt", env!("CARGO_MANIFEST_DIR"));

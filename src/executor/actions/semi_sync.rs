@@ -5,7 +5,7 @@ use crate::{
     core::{step::StepEnd, structure::boot_settings::TIMEOUT_MAX_MS},
     executor::batch::{BatchError, GUARD_ERROR, StepRun, done},
     model::{facts::SemiSync, gtid::GtidSet, server::Flavor},
-    session::{Profile, SemiSyncNames},
+    session::{Profile, READ_ONLY_IS_OFF, SemiSyncNames},
 };
 
 /// The state in the process list of a thread whose commit waits for an acknowledgement.
@@ -178,7 +178,7 @@ pub(super) async fn enable_best_effort(
 pub(super) async fn disable_on_replica(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     let profile = profile_with_source_plugin(run).await?;
     let names = source_names(run, &profile)?;
-    let guard = "SELECT ~0 + IF(@@read_only=1,0,1) AS quorate_writable".to_owned();
+    let guard = format!("SELECT ~0 + IF({READ_ONLY_IS_OFF},1,0) AS quorate_writable");
     match run.change(&[guard, format!("SET GLOBAL {}_enabled=OFF", names.source())]).await {
         Ok(after) => Ok(done(after)),
         Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {

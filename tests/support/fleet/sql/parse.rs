@@ -45,12 +45,20 @@ const UNMODELLED_VARIABLES: &[&str] = &[
 /// Returns what one SQL statement does, and the form of its result.
 pub(super) fn statement(sql: &str) -> Parsed {
     let done = |statements| Some((statements, Shape::Empty));
+    assert!(!takes_read_only_for_a_number(sql), "@@read_only is an enumeration on MariaDB 12: {sql}");
     match sql.split_once(' ')? {
         ("SELECT", _) if sql.starts_with("SELECT ~0 + IF(") => done(guard(sql)?),
         ("SET", rest) if rest.starts_with("SESSION ") => done(session_settings(sql)?),
         ("SET", rest) if !rest.starts_with("STATEMENT ") => done(vec![set(rest)?]),
         _ => query(sql).or_else(|| done(vec![change(sql)?])),
     }
+}
+
+/// Returns whether a statement uses `@@read_only` other than as a column, as text, or in a comparison with text.
+fn takes_read_only_for_a_number(sql: &str) -> bool {
+    let uses = ["@@read_only", "@@global.read_only", "@@GLOBAL.read_only"];
+    let mut following = uses.into_iter().flat_map(|name| sql.split(name).skip(1));
+    following.any(|rest| !rest.starts_with(" AS ") && !rest.starts_with("='") && rest != ")")
 }
 
 /// Returns the text between `start` and the next `end`, or the end of the statement.
@@ -89,7 +97,7 @@ fn guard(sql: &str) -> Option<Vec<Statement>> {
         identity.map(Statement::CheckIdentity),
         sql.contains("IF(TRUE,").then_some(Statement::Ping),
         sql.contains("_wait_sessions')=0").then_some(Statement::GuardNoWaiting),
-        (sql.contains("@@read_only=1") || sql.contains("super_read_only AND"))
+        (sql.contains("IN ('0','OFF'),1,0)") || sql.contains("super_read_only AND"))
             .then_some(Statement::GuardReadOnly),
         sql.contains("SUM(USER<>'system user')=0").then_some(Statement::GuardApplierWaits),
         write_deadline(sql).map(Statement::GuardWritableUntil),
