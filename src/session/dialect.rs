@@ -55,10 +55,12 @@ impl SemiSyncNames {
 pub(crate) struct Profile {
     pub(crate) flavor: Flavor,
     pub(crate) version: Version,
-    /// The names of the semi-sync source side, if it is loaded.
+    /// The names of the semi-sync source side, if it is loaded and can be enabled.
     pub(crate) semi_source: Option<SemiSyncNames>,
     /// The names of the semi-sync replica side, if it is loaded.
     pub(crate) semi_replica: Option<SemiSyncNames>,
+    /// Whether InnoDB stores the binlog (`binlog_storage_engine`, from MariaDB 12.3 on).
+    pub(crate) has_innodb_binlog: bool,
     /// Whether `@@server_uid` exists (MariaDB).
     server_uid: bool,
     /// Whether `performance_schema` is on. Otherwise its tables of sessions and locks are empty.
@@ -117,7 +119,7 @@ pub(crate) const READ_ONLY_IS_OFF: &str = "CAST(@@global.read_only AS CHAR) IN (
 /// lacks.
 pub(crate) const PROFILE_QUERY: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('rpl_semi_sync_source_enabled',\
     'rpl_semi_sync_master_enabled','rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled','server_uid',\
-    'performance_schema','group_replication_group_name','wsrep_on')";
+    'performance_schema','group_replication_group_name','wsrep_on','binlog_storage_engine')";
 
 /// The variables that a probe selects, per flavor, as `@@name AS name`.
 const MYSQL_VARIABLES: &[&str] = &[
@@ -162,15 +164,17 @@ impl Profile {
             (_, true) => Some(SemiSyncNames::Old),
             _ => None,
         };
-        let value = |name: &str| {
-            let row = result.rows().find(|row| row.get("variable_name") == Some(name))?;
-            switch(row.get("value")?)
-        };
+        let text =
+            |name: &str| result.rows().find(|row| row.get("variable_name") == Some(name))?.non_empty("value");
+        let value = |name: &str| text(name).and_then(switch);
+        let has_innodb_binlog = text("binlog_storage_engine").is_some();
         Self {
             flavor,
             version,
-            semi_source: names("rpl_semi_sync_source_enabled", "rpl_semi_sync_master_enabled"),
+            semi_source: names("rpl_semi_sync_source_enabled", "rpl_semi_sync_master_enabled")
+                .filter(|_| !has_innodb_binlog),
             semi_replica: names("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled"),
+            has_innodb_binlog,
             server_uid: has("server_uid"),
             performance_schema: value("performance_schema") == Some(true),
             replication_group: match value("wsrep_on") {
@@ -221,7 +225,8 @@ impl Profile {
             if self.flavor == Flavor::MySql && self.performance_schema {
                 all.push((Part::Keepers, EXECUTOR_HOSTS.to_owned()));
             }
-            if self.flavor == Flavor::MariaDb {
+            // The files of the InnoDB-based binlog do not begin with a list of GTIDs.
+            if self.flavor == Flavor::MariaDb && !self.has_innodb_binlog {
                 all.push((Part::Purged, FIRST_EVENTS.to_owned()));
             }
             all.extend(
@@ -422,6 +427,18 @@ mod tests {
             assert!(!old.contains(newer) && new.contains(newer), "{newer}");
         }
         assert!(old.contains("@@global.gtid_executed AS gtid_executed"), "{old}");
+    }
+
+    #[test]
+    fn the_innodb_based_binlog_is_neither_listed_nor_a_semi_sync_source() {
+        for (engine, is_innodb) in [(None, false), (Some(""), false), (Some("innodb"), true)] {
+            let rows = [("rpl_semi_sync_master_enabled", Some("OFF")), ("binlog_storage_engine", engine)]
+                .map(|(name, value)| vec![Some(name.to_owned()), value.map(str::to_owned)]);
+            let result = ResultSet::new(vec!["Variable_name".into(), "Value".into()], rows.into());
+            let profile = Profile::new(Flavor::MariaDb, "12.3.2-MariaDB".parse().unwrap(), &result);
+            let lists_events = profile.statements(true).iter().any(|(part, _)| *part == Part::Purged);
+            assert_eq!((lists_events, profile.semi_source.is_some()), (!is_innodb, !is_innodb), "{engine:?}");
+        }
     }
 
     #[test]

@@ -171,6 +171,15 @@ fn mariadb_12_is_writable_only_if_read_only_is_off() {
 }
 
 #[test]
+fn the_innodb_based_binlog_is_durable_without_sync_binlog() {
+    let engine = ("== profile\n", "== profile\n***\nVariable_name: binlog_storage_engine\nValue: innodb\n");
+    let unsynced = ("sync_binlog: 1", "sync_binlog: 0");
+    assert_eq!(mariadb_12(&[unsynced]).durability, Some((0, 1)));
+    assert_eq!(mariadb_12(&[engine, unsynced]).durability, Some((1, 1)));
+    assert_eq!(mariadb_12(&[engine, ("trx_commit: 1", "trx_commit: 2")]).durability, Some((1, 2)));
+}
+
+#[test]
 fn a_missing_or_invalid_required_value_is_an_error() {
     let path = format!("{}/tests/answers/mysql-8.4.3-primary.txt", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).expect("the file");

@@ -13,8 +13,13 @@ pub(super) const WAITS_FOR_ACK: &str = "STATE LIKE 'Waiting for semi-sync ACK%'"
 /// MariaDB's error for `KILL QUERY ID` of a statement that has already ended.
 const NO_SUCH_QUERY: u16 = 1957;
 
-/// Returns the variable names of the source plugin, or a refusal that says how to load it.
+/// Returns the variable names of the source plugin, or a refusal that says how to get it.
 pub(super) fn source_names(run: &StepRun<'_>, profile: &Profile) -> Result<SemiSyncNames, StepEnd> {
+    if profile.has_innodb_binlog {
+        return Err(run.refuse(
+            "semi-sync does not work with the InnoDB-based binlog. Remove binlog_storage_engine from my.cnf",
+        ));
+    }
     profile.semi_source.ok_or_else(|| {
         run.refuse(format!(
             "the semi-sync source plugin is not loaded. Run {}. If that fails with error 1290, switch \

@@ -102,10 +102,7 @@ pub(super) fn facts(
         dump_clients: results
             .get(Part::DumpThreads)
             .map(|set| set.rows().filter_map(|row| dump_client(&row)).collect()),
-        durability: results
-            .get(Part::Durability)
-            .and_then(ResultSet::first)
-            .and_then(|row| row.number("sync_binlog").zip(row.number("innodb_flush_log_at_trx_commit"))),
+        durability: results.get(Part::Durability).and_then(|set| durability(profile, &set.first()?)),
         claims: results.get(Part::Claims).map(|set| {
             let by_sessions = results.get(Part::Keepers).and_then(marker_from_sessions);
             ownership_markers(set).into_iter().chain(by_sessions).collect()
@@ -117,6 +114,12 @@ pub(super) fn facts(
             .zip(profile.replication_group)
             .and_then(|(set, kind)| replication_group::read(kind, set)),
     })
+}
+
+/// Parses the flush settings. The InnoDB-based binlog ignores `sync_binlog`, and is as durable as the tables.
+fn durability(profile: &Profile, row: &Row<'_>) -> Option<(u32, u32)> {
+    let sync_binlog = if profile.has_innodb_binlog { 1 } else { row.number("sync_binlog")? };
+    Some((sync_binlog, row.number("innodb_flush_log_at_trx_commit")?))
 }
 
 /// Returns the GTID position at the start of the oldest binlog. The event's text looks like

@@ -19,7 +19,7 @@ use crate::{
     },
     structure::{Cluster, Member, Target},
 };
-use quorate_model::{facts::ServerFacts, gtid::GtidSet};
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
 
 /// Why a server cannot be promoted.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +42,8 @@ pub(super) enum Ineligible {
         "it does not write replicated transactions to its binlog (log_bin and log_replica_updates must be on)"
     )]
     NotLogging,
+    #[error("its InnoDB-based binlog does not support semi-sync, which the cluster uses")]
+    NoSemiSync,
     #[error("it has replication filters, so its data is incomplete")]
     Filtered,
     #[error("its SQL thread has failed: error {number}, {text}")]
@@ -58,6 +60,13 @@ pub(super) enum Ineligible {
 
 const AS_DONOR: &str =
     "; if no other replica has the latest transactions, its delay is suspended until it has passed them on";
+
+/// Returns whether InnoDB stores the server's binlog. Nothing else takes the source side of semi-sync from MariaDB.
+fn has_innodb_binlog(facts: &ServerFacts) -> bool {
+    facts.identity.flavor == Flavor::MariaDb
+        && facts.version.at_least((12, 3, 0))
+        && facts.semi_sync.source_enabled.is_none()
+}
 
 /// Checks the conditions that every candidate must meet.
 pub(super) fn eligible<'a>(
@@ -97,6 +106,9 @@ pub(super) fn eligible<'a>(
     }
     if !facts.log_bin || !facts.log_replica_updates {
         return Err(Ineligible::NotLogging);
+    }
+    if recovery.semi_sync.is_some() && has_innodb_binlog(facts) {
+        return Err(Ineligible::NoSemiSync);
     }
     if channel.filtered {
         return Err(Ineligible::Filtered);

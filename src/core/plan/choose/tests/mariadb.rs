@@ -68,3 +68,20 @@ fn a_mariadb_position_outside_the_old_primarys_history_implies_nothing() {
     case.facts(4).log_replica_updates = false;
     assert_eq!(case.chosen(), id(3));
 }
+
+#[test]
+fn a_server_with_the_innodb_based_binlog_is_not_promoted_in_a_semi_sync_cluster() {
+    let mut case = Case::mariadb([2, 3, 4].map(|n| (n, "0-1-10", "0-1-10")));
+    case.inputs.old_primary = Some(maria("0-1-10"));
+    case.inputs.marks.values_mut().for_each(|mark| mark.held = maria("0-1-10"));
+    for n in 2..=4 {
+        let facts = case.facts(n);
+        facts.version = "12.3.2-MariaDB".parse().unwrap();
+        facts.semi_sync.replica_enabled = Some(true);
+        facts.semi_sync.source_enabled = (n != 2).then_some(false);
+    }
+    assert_eq!(case.chosen(), id(2));
+    case.semi_sync(1, &[2, 3, 4]);
+    assert_eq!(case.chosen(), id(3));
+    assert!(case.reason_for(2).contains("InnoDB-based binlog"), "{}", case.reason_for(2));
+}
