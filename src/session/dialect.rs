@@ -190,6 +190,11 @@ impl Profile {
         self.flavor.is_before_mysql_8(&self.version)
     }
 
+    /// Returns whether the server has `read_only=NO_LOCK_NO_ADMIN`, which stops privileged accounts too.
+    pub(crate) fn can_lock_out_admins(&self) -> bool {
+        self.flavor == Flavor::MariaDb && self.version.at_least((12, 0, 1))
+    }
+
     /// Returns whether the server shows this account which transaction a receiver has written only in part. That
     /// column is in the table of the heartbeats.
     pub(crate) fn shows_queueing_transaction(&self) -> bool {

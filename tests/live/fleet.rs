@@ -6,6 +6,7 @@
 
 mod executors;
 mod line;
+mod mariadb_12;
 mod observations;
 mod on_live;
 mod on_sim;

@@ -1,7 +1,7 @@
 //! Lets a replica skip errant transactions that its new source has purged from its binlogs. The source would
 //! otherwise refuse it.
 
-use super::{applier, apply, receiver::channel, sessions, skip, source};
+use super::{applier, apply, fence::admin_lockout, receiver::channel, sessions, skip, source};
 use crate::{
     core::{
         plan::applied::{is_applied, position_after_errant},
@@ -50,7 +50,8 @@ pub(super) async fn skip_purged(
     // overflow error.
     let unchanged = format!("{} = @@GLOBAL.gtid_slave_pos", literal(&position.to_string()));
     statements.extend(is_replica.then(|| format!("SELECT ~0 + IF({unchanged},0,1)")));
-    statements.push(format!("SET GLOBAL gtid_slave_pos={}", literal(&after.to_string())));
+    let advance = format!("SET GLOBAL gtid_slave_pos={}", literal(&after.to_string()));
+    statements.extend(admin_lockout::suspend_for(run, advance).await?);
     let facts = run.change_all(&statements).await?;
     run.note(format!("advanced gtid_slave_pos from {position} to {after}"));
     Ok(done(facts))

@@ -1,5 +1,7 @@
 //! Makes a server reject client writes, even when sessions block that, and makes it writable again.
 
+pub(super) mod admin_lockout;
+
 use std::time::Duration;
 
 use super::{
@@ -24,7 +26,7 @@ use crate::{
         server::Flavor,
     },
     mutant::{Mutant, is_injected},
-    session::ResultSet,
+    session::{Profile, ResultSet},
 };
 
 /// The `lock_wait_timeout` of each attempt to set read-only. One second is the minimum.
@@ -35,9 +37,13 @@ const LOCK_WAIT_TIMEOUT: u16 = 1205;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Returns the statements that make the server read-only.
-fn read_only_on(flavor: Flavor, lock_wait_s: u64) -> Vec<String> {
-    let switch = match flavor {
+fn read_only_on(profile: &Profile, lock_wait_s: u64) -> Vec<String> {
+    let switch = match profile.flavor {
         Flavor::MySql => "SET GLOBAL super_read_only=ON",
+        // A repeated fence must not let privileged accounts in again.
+        Flavor::MariaDb if profile.can_lock_out_admins() => {
+            "SET GLOBAL read_only=IF(@@GLOBAL.read_only='OFF','ON',@@GLOBAL.read_only)"
+        }
         Flavor::MariaDb => "SET GLOBAL read_only=ON",
     };
     vec![format!("SET SESSION lock_wait_timeout={}", lock_wait_s.max(1)), switch.to_owned()]
@@ -74,6 +80,11 @@ async fn handle_remaining_writers(
     if run.flavor() == Flavor::MySql || is_replica {
         return Ok(false);
     }
+    if running.first().and_then(ResultSet::first).is_some()
+        && let Some(admit) = admin_lockout::admit(&run.profile()?)
+    {
+        run.change_all(&[admit]).await?;
+    }
     events::stop(run, running, may_log).await
 }
 
@@ -83,19 +94,18 @@ fn fenced(facts: ServerFacts, killed: u32) -> StepEnd {
 
 /// Makes the server read-only without killing any session. Gives up after `lock_wait_s`.
 pub(super) async fn make_read_only(run: &mut StepRun<'_>, lock_wait_s: u64) -> Result<StepEnd, StepEnd> {
-    let queries = follow_up_queries(run);
-    match run.change_and_query_all(&read_only_on(run.flavor(), lock_wait_s), &queries).await {
+    let (statements, queries) = (read_only_on(&run.profile()?, lock_wait_s), follow_up_queries(run));
+    match run.change_and_query_all(&statements, &queries).await {
         // The next primary will wait for everything written here before the facts are read, so logging is
         // safe.
         Ok((after, results)) if is_fenced(&after) => {
-            match handle_remaining_writers(run, &after, &results, true).await? {
-                true => {
-                    Ok(done(events::wait_for_running_events(run, Duration::from_secs(lock_wait_s)).await?))
-                }
+            let after = match handle_remaining_writers(run, &after, &results, true).await? {
+                true => events::wait_for_running_events(run, Duration::from_secs(lock_wait_s)).await?,
                 // A prepared transaction that was listed and has ended since then may have committed.
-                false if results.first().and_then(ResultSet::first).is_some() => Ok(done(run.facts().await?)),
-                false => Ok(done(after)),
-            }
+                false if results.first().and_then(ResultSet::first).is_some() => run.facts().await?,
+                false => after,
+            };
+            Ok(done(admin_lockout::lock_out(run).await?.unwrap_or(after)))
         }
         Ok(_) => {
             Err(run.unknown("read-only was set, but the server still reports that it is writable".to_owned()))
@@ -178,7 +188,7 @@ pub(super) async fn enable_writes(
 /// Fences the server. The first attempt kills no session and is a single round trip, so a frozen server
 /// applies it when it resumes, unless commits are waiting there.
 pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
-    let mut statements = read_only_on(run.flavor(), LOCK_WAIT_S);
+    let mut statements = read_only_on(&run.profile()?, LOCK_WAIT_S);
     if let Some(names) = run.profile()?.semi_source {
         statements.insert(0, guard_against_waiting(run, names));
     }
@@ -222,9 +232,9 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     }
 }
 
-/// Kills all client sessions on MariaDB. Its `read_only` does not stop accounts with READ ONLY ADMIN, and the
+/// Kills all client sessions on MariaDB. Its `read_only=ON` does not stop accounts with READ ONLY ADMIN, and the
 /// documented grants cannot read which accounts have that, so any writer must at least log in again. MySQL's
-/// `super_read_only` stops every account.
+/// `super_read_only` stops every account. The lockout follows the kills, because a running write would block it.
 async fn kill_clients_on_mariadb(
     run: &mut StepRun<'_>,
     facts: ServerFacts,
@@ -233,6 +243,7 @@ async fn kill_clients_on_mariadb(
     if run.flavor() == Flavor::MariaDb {
         let clients = sessions::clients(run).await?;
         killed += sessions::kill(run, &sessions::ids(&clients, |client| !client.is_killed())).await?.count;
+        admin_lockout::lock_out(run).await?;
     }
     Ok(fenced(facts, killed))
 }
@@ -249,7 +260,7 @@ async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     if let Some(names) = run.profile()?.semi_source {
         statements.push(format!("SET GLOBAL {}_enabled=OFF", names.source()));
     }
-    statements.extend(read_only_on(Flavor::MySql, LOCK_WAIT_S));
+    statements.extend(read_only_on(&run.profile()?, LOCK_WAIT_S));
     let queries = follow_up_queries(run);
     loop {
         match run.change_and_query_all(&statements, &queries).await {
@@ -275,6 +286,7 @@ async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
 /// Returns the facts, the results of [`follow_up_queries`] and the number of sessions killed.
 async fn force_fence_mariadb(run: &mut StepRun<'_>) -> Result<(ServerFacts, Vec<ResultSet>, u32), StepEnd> {
     let (mut killed, queries, mut is_first) = (0, follow_up_queries(run), true);
+    let statements = read_only_on(&run.profile()?, LOCK_WAIT_S);
     loop {
         let clients = sessions::ids(&sessions::clients(run).await?, |client| !client.is_killed());
         killed += match std::mem::take(&mut is_first) {
@@ -283,7 +295,7 @@ async fn force_fence_mariadb(run: &mut StepRun<'_>) -> Result<(ServerFacts, Vec<
         };
         write_probe::kill_hung(run).await?;
         release_applier(run).await?;
-        match run.change_and_query_all(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S), &queries).await {
+        match run.change_and_query_all(&statements, &queries).await {
             Ok((after, results)) if is_fenced(&after) => return Ok((after, results, killed)),
             Ok(_) => {
                 return Err(run.unknown(

@@ -4,6 +4,7 @@
 
 use super::{
     channel as threads,
+    fence::admin_lockout,
     point::{self, change::ChannelSettings},
     pseudo_gtid,
     receiver::channel,
@@ -46,6 +47,7 @@ pub(super) async fn follow(run: &mut StepRun<'_>, request: &Follow) -> Result<St
             Ok(at) => at,
             Err(why) => return leave_unmatched(run, before, why).await,
         };
+        statements.extend(admin_lockout::admit(&profile).filter(|_| before.is_none()));
         statements.extend(before.map(|_| syntax.control("STOP", "", name)));
         statements.extend(point::semi_sync_replica(&profile, *semi_sync_replica));
         statements.push(settings.change_by_position(&profile, name, (&file, position)));

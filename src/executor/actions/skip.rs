@@ -1,7 +1,7 @@
 //! Skips transactions: on MySQL by committing an empty one with the same GTID, on MariaDB by advancing
 //! `gtid_slave_pos` or with the skip counter.
 
-use super::{receiver::channel, sessions};
+use super::{fence::admin_lockout, receiver::channel, sessions};
 use crate::{
     core::step::StepEnd,
     executor::batch::{BatchError, StepRun, done},
@@ -27,7 +27,9 @@ pub(super) async fn skip(run: &mut StepRun<'_>, name: &str) -> Result<(), StepEn
         position.merge(&gtid);
         let syntax = run.syntax()?;
         let position = format!("SET GLOBAL gtid_slave_pos={}", literal(&position.position().to_string()));
-        run.change_all(&[syntax.control("STOP", "", name), position]).await?;
+        let mut statements = vec![syntax.control("STOP", "", name)];
+        statements.extend(admin_lockout::suspend_for(run, position).await?);
+        run.change_all(&statements).await?;
         run.note(format!("skipped {gtid}: {why}"));
         return Ok(());
     }

@@ -54,6 +54,11 @@ impl Executors {
         mem::take(&mut self.servers.shared.lock().unwrap().outputs)
     }
 
+    /// Returns the statements that the executors have sent since the last call.
+    pub fn take_statements(&mut self) -> Vec<String> {
+        mem::take(&mut self.servers.shared.lock().unwrap().statements)
+    }
+
     /// Runs one step on the fleet, and advances the time to its end.
     pub fn run(
         &mut self,
@@ -93,6 +98,7 @@ struct Servers {
 struct Shared {
     fleet: Fleet,
     outputs: Vec<ServerOutput>,
+    statements: Vec<String>,
     /// The sessions that executors have closed, until the fleet is notified.
     closed: Vec<SessionNo>,
 }
@@ -110,7 +116,7 @@ impl Servers {
     }
 
     fn advance(&self) {
-        let Shared { fleet, outputs, closed } = &mut *self.shared.lock().unwrap();
+        let Shared { fleet, outputs, closed, .. } = &mut *self.shared.lock().unwrap();
         closed.drain(..).for_each(|session| fleet.hang_up(session, self.now_ms()));
         fleet.advance(self.now_ms(), &mut OpenNet);
         outputs.extend(fleet.take_outputs());
@@ -205,6 +211,7 @@ impl Link for DirectLink {
         sql: &'a str,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<BatchResult, SessionError>> {
+        self.servers.shared.lock().unwrap().statements.extend(sql.split("; ").map(str::to_owned));
         async move {
             let (batch, until) = (
                 Batch::parse(self.settings.take().unwrap_or(Statement::Ping), sql),
