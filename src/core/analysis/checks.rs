@@ -7,11 +7,14 @@ mod advice;
 #[doc(hidden)]
 pub mod features;
 pub mod grants;
+mod innodb_binlog;
 mod limits;
 pub(crate) mod markers;
 mod replication;
 mod restarts;
 mod settings;
+#[doc(hidden)]
+pub mod versions;
 
 use std::fmt;
 
@@ -113,7 +116,10 @@ impl Check {
             Self::Timeouts => settings::timeouts(server),
             Self::Durability => [settings::durability(server), restarts::starts_writable(server)].concat(),
             Self::Filters => settings::filters(server),
-            Self::Logging => [settings::logging(server), markers::unmatchable(server)].concat(),
+            Self::Logging => {
+                [settings::logging(server), markers::unmatchable(server), innodb_binlog::conflicts(server)]
+                    .concat()
+            }
             Self::Clocks => settings::clock(server),
             Self::Disks | Self::Ports => Vec::new(),
         };
@@ -180,9 +186,11 @@ pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
         limits::stalled_acker,
         restarts::start_unseen,
         restarts::starts_acknowledging,
+        restarts::binlog_trimming,
     ];
     let found = found.into_iter().flat_map(|check| check(server)).map(|issue| (Check::Durability, issue));
-    let found = found.chain(markers::limits(server).into_iter().map(|issue| (Check::Logging, issue)));
+    let logging = markers::limits(server).into_iter().chain(innodb_binlog::limits(server));
+    let found = found.chain(logging.map(|issue| (Check::Logging, issue)));
     let found = found
         .chain(account_hosts::uncovered(server).into_iter().map(|issue| (Check::ReplicationAccount, issue)));
     found.map(|(check, (what, fix))| Finding { check, what, mend: fix }).collect()

@@ -3,7 +3,11 @@
 use std::{collections::BTreeSet, path::Path};
 
 use clap::{CommandFactory, Parser};
-use quorate::cli::Cli;
+use quorate::{
+    cli::Cli,
+    core::analysis::checks::versions::untested,
+    model::server::{Flavor, Version},
+};
 
 use crate::docs::{files, read, root};
 
@@ -114,4 +118,17 @@ fn every_page_that_is_cited_exists() {
         }
     }
     assert!(missing.is_empty(), "these cited pages do not exist:\n{missing:#?}");
+}
+
+#[test]
+fn check_warns_about_exactly_the_versions_after_the_tested_ones() {
+    let page = read("docs/reference/tested.md");
+    let header = page.lines().find(|line| line.starts_with("| Test | MySQL")).expect("the table of versions");
+    for (flavor, name) in [(Flavor::MySql, "MySQL "), (Flavor::MariaDb, "MariaDB ")] {
+        let tested = header.split('|').filter_map(|cell| cell.trim().strip_prefix(name));
+        let (major, minor, _) = tested.map(|text| text.parse::<Version>().unwrap().number).max().unwrap();
+        let warns = |text: String| untested(flavor, &text.parse().unwrap()).is_some();
+        assert!(!warns(format!("{major}.{minor}.99")), "{flavor}");
+        assert!(warns(format!("{major}.{}.0", minor + 1)) && warns(format!("{}.0.1", major + 1)), "{flavor}");
+    }
 }

@@ -58,9 +58,10 @@ mod tests {
             receiver::ReceiverIdle,
         },
         samples::{self, id},
-        structure::{Cluster, Durability},
+        structure::{Cluster, Durability, desired::SemiSyncGoal, starts::ServerStart},
     };
     use quorate_model::{
+        access::{Access, Login},
         policy::Policy,
         server::{Flavor, ServerId},
     };
@@ -78,6 +79,38 @@ mod tests {
             self.cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![id(2)] };
         }
 
+        /// Makes both servers start read-only and sync every commit, in a semi-sync cluster.
+        fn protect(&mut self) {
+            self.semi_sync();
+            self.cluster.desired.semi_sync = SemiSyncGoal::On { acks: 1 };
+            for (server, observation) in &mut self.observations {
+                let start = ServerStart { read_only: Some(true), ..ServerStart::default() };
+                self.cluster.starts.servers.insert(server.clone(), start);
+                Arc::make_mut(observation.facts.as_mut().unwrap()).durability = Some((1, 1));
+            }
+        }
+
+        /// Gives the MariaDB primary the result of an access check.
+        fn inspect(&mut self, version: &str, settings: &[(&str, &str)]) {
+            self.observations.get_mut(&id(1)).unwrap().access = Some(Arc::new(Access {
+                flavor: Flavor::MariaDb,
+                version: version.parse().unwrap(),
+                account: "'quorate'@'%'".into(),
+                grants: None,
+                replication: Login::Unknown { why: String::new() },
+                offers_tls: false,
+                demands_tls: false,
+                channels: vec![],
+                has_events: false,
+                movers: vec![],
+                clock_off_ms: None,
+                settings: settings
+                    .iter()
+                    .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                    .collect(),
+            }));
+        }
+
         fn stall_replica(&mut self) {
             self.observations.get_mut(&id(2)).unwrap().receiver_idle =
                 Some(ReceiverIdle { since_ms: NOW_MS - 9_000, missing_since_ms: Some(NOW_MS - 9_000) });
@@ -86,7 +119,17 @@ mod tests {
 
     /// Asserts that the warnings about a primary and its replica begin with the expected texts.
     #[track_caller]
-    fn assert_warns(flavor: Flavor, change: fn(&mut Case), expected: &[&str]) {
+    fn assert_warns(flavor: Flavor, change: impl FnOnce(&mut Case), expected: &[&str]) {
+        assert_finds(checks::limits, flavor, change, expected);
+    }
+
+    #[track_caller]
+    fn assert_finds(
+        check: fn(&ServerView<'_>) -> Vec<checks::Finding>,
+        flavor: Flavor,
+        change: impl FnOnce(&mut Case),
+        expected: &[&str],
+    ) {
         let observe = |n| Observation {
             facts: Some(Arc::new(samples::facts(flavor, n))),
             answered_ms: Some(NOW_MS),
@@ -108,7 +151,7 @@ mod tests {
             moving: &Default::default(),
         };
         let members = case.cluster.members.values();
-        let found: Vec<_> = members.flat_map(|m| checks::limits(&ServerView::new(&view, None, m))).collect();
+        let found: Vec<_> = members.flat_map(|m| check(&ServerView::new(&view, None, m))).collect();
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (finding, start) in found.iter().zip(expected) {
             assert!(finding.what.starts_with(start), "{finding}");
@@ -133,6 +176,58 @@ mod tests {
         assert_warns(Flavor::MariaDb, |case| case.policy.allow_known_loss = false, &[reconnects, gtids]);
         assert_warns(Flavor::MariaDb, |case| case.policy.failover_stalled_commits_ms = 0, &[]);
         assert_warns(Flavor::MariaDb, Case::semi_sync, &[]);
+    }
+
+    #[test]
+    fn init_rpl_role_is_recommended_only_where_it_works_and_is_safe() {
+        let (recommended, unseen) =
+            ("after a crash as the primary", "it has not been seen to start read-only");
+        let (unsafe_role, role) = ("it has init_rpl_role=SLAVE", [("rpl_status", "IDLE_SLAVE")]);
+        let warns = |version: &str, settings: &[(&str, &str)], change: fn(&mut Case), expected: &[&str]| {
+            let prepare = |case: &mut Case| {
+                case.protect();
+                case.inspect(version, settings);
+                change(case);
+            };
+            assert_warns(Flavor::MariaDb, prepare, expected);
+        };
+        for version in ["10.6.19", "10.11.9", "11.4.3", "11.8.6", "12.3.2"] {
+            warns(version, &[], |_| {}, &[recommended]);
+            warns(version, &role, |_| {}, &[]);
+        }
+        for version in ["10.5.29", "10.6.18", "10.11.8", "11.4.2"] {
+            warns(version, &[], |_| {}, &[]);
+        }
+        warns("11.8.6", &[], |case| case.cluster.desired.semi_sync = SemiSyncGoal::Off, &[]);
+        let unsynced = |case: &mut Case| {
+            let facts = case.observations.get_mut(&id(1)).unwrap().facts.as_mut().unwrap();
+            Arc::make_mut(facts).durability = Some((0, 1));
+        };
+        warns("11.8.6", &[], unsynced, &[]);
+        let never_started =
+            |case: &mut Case| case.cluster.starts.servers.retain(|server, _| *server != id(1));
+        warns("11.8.6", &[], never_started, &[unseen]);
+        warns("11.8.6", &role, never_started, &[unseen, unsafe_role]);
+    }
+
+    #[test]
+    fn the_innodb_based_binlog_is_a_warning_and_fails_the_check_if_semi_sync_is_wanted() {
+        fn logging(server: &ServerView<'_>) -> Vec<checks::Finding> {
+            checks::Check::Logging.run(server)
+        }
+        let with = |engine: &'static str, goal: SemiSyncGoal| {
+            move |case: &mut Case| {
+                case.protect();
+                case.cluster.desired.semi_sync = goal;
+                case.inspect("12.3.2", &[("binlog_storage_engine", engine)]);
+            }
+        };
+        let (on, off) = (SemiSyncGoal::On { acks: 1 }, SemiSyncGoal::Off);
+        assert_warns(Flavor::MariaDb, with("", off), &[]);
+        assert_warns(Flavor::MariaDb, with("innodb", on), &["it has the InnoDB-based binlog"]);
+        assert_finds(logging, Flavor::MariaDb, with("", on), &[]);
+        assert_finds(logging, Flavor::MariaDb, with("innodb", off), &[]);
+        assert_finds(logging, Flavor::MariaDb, with("innodb", on), &["the cluster uses semi-sync"]);
     }
 
     #[test]

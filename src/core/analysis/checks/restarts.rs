@@ -1,11 +1,12 @@
-//! Checks how a server of a semi-sync cluster would start: read-only, and without acknowledging.
+//! Checks how a server of a semi-sync cluster would start: read-only, without acknowledging, and without the commits
+//! that a crash left unconfirmed.
 
-use super::advice::Advice;
+use super::{advice::Advice, innodb_binlog};
 use crate::{
     analysis::{checks::Issues, members::server::ServerView},
     structure::{boot_settings::TIMEOUT_MAX_MS, desired::SemiSyncGoal},
 };
-use quorate_model::server::Flavor;
+use quorate_model::{access::Access, facts::ServerFacts, server::Flavor};
 
 /// Finds a server that has started writable. As a former primary it could acknowledge writes that are then lost.
 pub(super) fn starts_writable(server: &ServerView<'_>) -> Issues {
@@ -97,4 +98,35 @@ pub(super) fn starts_acknowledging(server: &ServerView<'_>) -> Issues {
         format!("{evidence}. While it is down as a replica, even after a drain, it can block a failover"),
         format!("remove {variable} from my.cnf if it is there, and restart the server"),
     )]
+}
+
+/// Recommends `init_rpl_role=SLAVE` where that is safe, and finds a server on which it is not. With that option, MariaDB
+/// removes the commits that were still waiting for an acknowledgement when it starts after a crash.
+pub(super) fn binlog_trimming(server: &ServerView<'_>) -> Issues {
+    let Some(access) = server.access.filter(|access| can_trim_binlog(access)) else { return Vec::new() };
+    let cluster = server.cluster;
+    let starts_read_only = cluster.may_start_writable().all(|member| member.server != server.member.server);
+    let is_protected = matches!(cluster.desired.semi_sync, SemiSyncGoal::On { .. });
+    let (what, fix) = match (access.trims_binlog(), starts_read_only) {
+        (true, false) => (
+            "it has init_rpl_role=SLAVE, but is not known to start read-only. After a crash as the primary, it could restart \
+             writable without its last commits",
+            "in my.cnf: read_only=ON; or remove init_rpl_role",
+        ),
+        (false, true) if is_protected && server.facts.is_some_and(ServerFacts::syncs_every_commit) => (
+            "after a crash as the primary, it keeps the commits that no replica received, and must be rebuilt before it rejoins",
+            "in my.cnf: init_rpl_role=SLAVE gtid_strict_mode=ON",
+        ),
+        _ => return Vec::new(),
+    };
+    vec![(what.to_owned(), fix.to_owned())]
+}
+
+/// Returns whether `init_rpl_role` decides whether the server trims its binlog.
+fn can_trim_binlog(access: &Access) -> bool {
+    let is_recent = matches!(
+        access.version.number,
+        (10, 6, 19..) | (10, 11, 9..) | (11, 1, 6..) | (11, 2, 5..) | (11, 4, 3..)
+    ) || access.version.at_least((11, 5, 2));
+    access.flavor == Flavor::MariaDb && is_recent && !innodb_binlog::is_used(access)
 }

@@ -9,7 +9,7 @@ use crate::{
     api::backend::CheckFinding,
     core::{
         analysis::{
-            checks::{self, Check, Finding, features},
+            checks::{self, Check, Finding, features, versions},
             members::server::ServerView,
             problem::View,
         },
@@ -74,6 +74,15 @@ impl NodeBackend {
                     server: member.address.to_string(),
                     text: limit.what,
                     mend: limit.mend,
+                    nodes: [node].into(),
+                }));
+                let untested =
+                    server.facts.and_then(|facts| versions::untested(cluster.flavor, &facts.version));
+                warnings.extend(untested.map(|(text, mend)| CheckFinding {
+                    check: "version".to_owned(),
+                    server: member.address.to_string(),
+                    text,
+                    mend,
                     nodes: [node].into(),
                 }));
             }
