@@ -15,6 +15,8 @@ use crate::servers::my_cnf::because;
 on_both! {
     a_new_channel_is_encrypted_where_the_source_offers_it,
     a_former_primary_gets_its_earlier_tls_settings_back,
+    a_replica_that_verifies_certificates_rejects_a_source_of_another_ca,
+    a_new_channel_connects_with_the_default_certificate,
     a_replica_keeps_its_account_if_the_configured_one_is_rejected,
     a_replica_gets_the_configured_account_if_the_plugin_of_its_own_is_not_loaded,
     missing_grants_are_found,
@@ -54,6 +56,20 @@ async fn start_without_tls(install: &Install, number: u32) -> Server {
         .await
 }
 
+async fn replicate_with_verification(replica: &Server, source: &Server, ca: &str) {
+    replica.replicate_from(source).await;
+    replica.sql(&match replica.install.flavor {
+        Flavor::MySql => format!(
+            "STOP REPLICA IO_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_SSL=1, SOURCE_SSL_CA='{ca}', \
+             SOURCE_SSL_VERIFY_SERVER_CERT=1; START REPLICA IO_THREAD"
+        ),
+        Flavor::MariaDb => format!(
+            "STOP SLAVE; CHANGE MASTER TO MASTER_SSL=1, MASTER_SSL_CA='{ca}', MASTER_SSL_VERIFY_SERVER_CERT=1; START SLAVE"
+        ),
+    })
+    .await;
+}
+
 fn pointed_at(source: &Server) -> Action {
     Action::Point { channel: channel(), options: source.as_source(), semi_sync_replica: None, wait: true }
 }
@@ -81,18 +97,8 @@ async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install)
 async fn a_former_primary_gets_its_earlier_tls_settings_back(install: Install) {
     let certificates = ServerCertificates::new(&install);
     let (one, two) = (certificates.start(&install, 1).await, certificates.start(&install, 2).await);
-    two.replicate_from(&one).await;
     let ca = certificates.path("ca.pem");
-    two.sql(&match install.flavor {
-        Flavor::MySql => format!(
-            "STOP REPLICA IO_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_SSL=1, SOURCE_SSL_CA='{ca}', \
-             SOURCE_SSL_VERIFY_SERVER_CERT=1; START REPLICA IO_THREAD"
-        ),
-        Flavor::MariaDb => format!(
-            "STOP SLAVE; CHANGE MASTER TO MASTER_SSL=1, MASTER_SSL_CA='{ca}', MASTER_SSL_VERIFY_SERVER_CERT=1; START SLAVE"
-        ),
-    })
-    .await;
+    replicate_with_verification(&two, &one, &ca).await;
     let executor = executor(1);
     executor.inspect(&two.address(), false, WAIT_TIMEOUT).await.expect("an inspection");
     let until = one.facts().await.executed;
@@ -105,6 +111,47 @@ async fn a_former_primary_gets_its_earlier_tls_settings_back(install: Install) {
     let tls = access.channels[0].tls.as_ref().expect("the channel is encrypted");
     assert_eq!(tls.get("SSL_CA"), Some(&ca));
     assert_eq!(tls.get("SSL_VERIFY_SERVER_CERT").map(String::as_str), Some("1"));
+}
+
+async fn a_replica_that_verifies_certificates_rejects_a_source_of_another_ca(install: Install) {
+    let (certificates, foreign) = (ServerCertificates::new(&install), ServerCertificates::new(&install));
+    let (one, two) = (certificates.start(&install, 1).await, certificates.start(&install, 2).await);
+    let (stranger, replica) = (foreign.start(&install, 3).await, Server::start(&install, 4, &[]).await);
+    let ca = certificates.path("ca.pem");
+    replicate_with_verification(&replica, &one, &ca).await;
+    let (executor, target) = (executor(1), replica.target().await);
+    for (source, is_trusted) in [(&two, true), (&stranger, false), (&one, true)] {
+        let end = run(&executor, &target, pointed_at(source)).await;
+        assert_eq!(end.is_done(), is_trusted, "{end}");
+        let channel = replica.facts().await.channels.remove(0);
+        assert_eq!(channel.source, source.address());
+        assert_eq!(channel.receiver == Receiver::Running, is_trusted, "{channel:?}");
+        let access = executor.inspect(&replica.address(), false, WAIT_TIMEOUT).await.expect("an inspection");
+        let tls = access.channels[0].tls.as_ref().expect("the channel is encrypted");
+        assert_eq!(tls.get("SSL_CA"), Some(&ca));
+        assert_eq!(tls.get("SSL_VERIFY_SERVER_CERT").map(String::as_str), Some("1"));
+    }
+}
+
+/// From 11.4 on, MariaDB makes a certificate at each start, and a new channel verifies it with the account's password.
+/// Earlier versions offer no TLS by default.
+async fn a_new_channel_connects_with_the_default_certificate(install: Install) {
+    if install.flavor == Flavor::MySql {
+        return;
+    }
+    let (mut source, replica) =
+        (Server::start(&install, 1, &[]).await, Server::start(&install, 2, &[]).await);
+    let (executor, target) = (executor(1), replica.target().await);
+    let facts = done(run(&executor, &target, pointed_at(&source)).await).facts.expect("facts");
+    let has_certificate = facts.version.at_least((11, 4, 0));
+    assert_eq!((facts.channels[0].receiver, facts.channels[0].tls), (Receiver::Running, has_certificate));
+    let access = executor.inspect(&replica.address(), false, WAIT_TIMEOUT).await.expect("an inspection");
+    let verifies = access.channels[0].tls.as_ref().and_then(|tls| tls.get("SSL_VERIFY_SERVER_CERT"));
+    assert_eq!(verifies.map(String::as_str), has_certificate.then_some("1"));
+    source.kill();
+    source.boot().await;
+    let dump_threads = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND='Binlog Dump'";
+    source.until("the replica accepts the restarted source", dump_threads, |count| count == Some("1")).await;
 }
 
 /// If the configured replication user or password is wrong, the replica keeps using its current account.
