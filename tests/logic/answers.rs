@@ -166,7 +166,7 @@ fn mariadb_12(changes: &[(&str, &str)]) -> ServerFacts {
 fn mariadb_12_is_writable_only_if_read_only_is_off() {
     for value in ["OFF", "ON", "NO_LOCK", "NO_LOCK_NO_ADMIN"] {
         let line = format!("\nread_only: {value}\n");
-        assert_eq!(mariadb_12(&[("\nread_only: 1\n", &line)]).writable(), value == "OFF", "{value}");
+        assert_eq!(mariadb_12(&[("\nread_only: 1\n", line.as_str())]).writable(), value == "OFF", "{value}");
     }
 }
 

@@ -121,7 +121,9 @@ async fn a_replica_that_verifies_certificates_rejects_a_source_of_another_ca(ins
     replicate_with_verification(&replica, &one, &ca).await;
     let (executor, target) = (executor(1), replica.target().await);
     for (source, is_trusted) in [(&two, true), (&stranger, false), (&one, true)] {
-        let end = run(&executor, &target, pointed_at(source)).await;
+        // The IO thread retries a rejected certificate, so that step lasts until its deadline.
+        let deadline = if is_trusted { WAIT_TIMEOUT } else { Duration::from_secs(5) };
+        let end = run_within(&executor, &Step::new(target.clone(), pointed_at(source)), deadline).await;
         assert_eq!(end.is_done(), is_trusted, "{end}");
         let channel = replica.facts().await.channels.remove(0);
         assert_eq!(channel.source, source.address());

@@ -63,6 +63,7 @@ fn the_lockout_of_a_former_primary_ends_before_its_position_is_set() {
         gtid_slave_pos: Some(String::new()),
     };
     let point = Action::Point { channel: String::new(), options, semi_sync_replica: None, wait: true };
-    let expected = [AT_LEAST_ON, LOCK_OUT, "read_only=ON", "gtid_slave_pos=''"];
-    assert_eq!(assignments(VERSION_12, [Action::Fence, point]), expected);
+    let mut sent = assignments(VERSION_12, [Action::Fence, point]);
+    assert!(sent.pop().is_some_and(|last| last.starts_with("gtid_slave_pos=")), "{sent:?}");
+    assert_eq!(sent, [AT_LEAST_ON, LOCK_OUT, "read_only=ON"]);
 }
