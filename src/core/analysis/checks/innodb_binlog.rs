@@ -29,7 +29,8 @@ pub(super) fn conflicts(server: &ServerView<'_>) -> Issues {
 
 pub(super) fn limits(server: &ServerView<'_>) -> Issues {
     let what = "it has the InnoDB-based binlog, with which Quorate has not been tested. Semi-sync does not work with it, so a \
-                failover can lose acknowledged writes. Nor do replication without GTIDs, `errant` and `reseed`";
+                failover can lose acknowledged writes. Replication without GTIDs, reading errant transactions and `reseed` \
+                do not work either";
     let fix = format!("if you need any of these, {USE_FILES}");
     Vec::from_iter(server.access.is_some_and(is_used).then(|| (what.to_owned(), fix)))
 }
