@@ -40,6 +40,7 @@ const BEFORE_8_4: Replacements = &[
 const BEFORE_8_2: Replacements = &[("SET_ANY_DEFINER", "SET_USER_ID")];
 const BEFORE_8_0_30: Replacements = &[("--innodb-redo-log-capacity=", "--innodb-log-file-size=")];
 const BEFORE_8_0_26: Replacements = &[
+    ("--loose-log-replica-updates", "--log-slave-updates"),
     ("--log-replica-updates", "--log-slave-updates"),
     ("--replica-net-timeout", "--slave-net-timeout"),
     ("--skip-replica-start", "--skip-slave-start"),

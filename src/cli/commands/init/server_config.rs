@@ -4,8 +4,12 @@
 const FRAGMENTS: [(&str, &str); 3] = [
     (
         "my-mysql.cnf",
-        "gtid_mode = ON\nenforce_gtid_consistency = ON\nlog_replica_updates = ON\nsuper_read_only = ON\n\
+        "gtid_mode = ON\nenforce_gtid_consistency = ON\nsuper_read_only = ON\n\
+         # Before 8.0.26 this option has another name, and is on by default.\nloose_log_replica_updates = ON\n\
          # For semi-sync.\nplugin_load_add = semisync_source.so\nplugin_load_add = semisync_replica.so\n\
+         # Before 8.0.26 the plugins have these names. MySQL 8.0 logs errors for the pair\n\
+         # that it does not load; delete that pair to avoid them.\n\
+         [mysqld-8.0]\nplugin_load_add = semisync_master.so\nplugin_load_add = semisync_slave.so\n[mysqld]\n\
          # For `quorate reseed`.\nplugin_load_add = mysql_clone.so\n",
     ),
     (
@@ -17,6 +21,8 @@ const FRAGMENTS: [(&str, &str); 3] = [
     (
         "my-mariadb.cnf",
         "gtid_strict_mode = ON\nlog_slave_updates = ON\n\
+         # For semi-sync: a crashed primary drops its unconfirmed transactions, and rejoins without a rebuild.\n\
+         init_rpl_role = SLAVE\n\
          # If the server already writes binlogs, keep their name.\nlog_bin = binlog\n\
          # For scheduled events. Omit it if the primary has events that must not run.\nevent_scheduler = ON\n\
          # Needed on MariaDB 11. Set MASTER_HEARTBEAT_PERIOD=0.5 first.\n#slave_net_timeout = 3\n",
@@ -41,4 +47,33 @@ innodb_flush_log_at_trx_commit = 1
 /// Returns the name and the content of each fragment.
 pub fn fragments() -> [(&'static str, String); 3] {
     FRAGMENTS.map(|(file, lines)| (file, format!("{COMMON}{lines}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mysql_fragment_serves_servers_before_and_after_the_renaming() {
+        let [(_, mysql), ..] = fragments();
+        assert!(!mysql.contains("\nlog_replica_updates"), "8.0.25 would not start: {mysql}");
+        // Only the first pair of plugins that a server finds is loaded.
+        let (all, only_8_0) = mysql.split_once("[mysqld-8.0]\n").unwrap();
+        let (only_8_0, _) = only_8_0.split_once("[mysqld]\n").unwrap();
+        assert!(all.contains("semisync_source.so") && only_8_0.contains("semisync_master.so"), "{mysql}");
+    }
+
+    #[test]
+    fn a_mariadb_server_trims_its_binlog_only_with_the_settings_that_make_that_safe() {
+        let [.., (_, mariadb)] = fragments();
+        for line in [
+            "init_rpl_role = SLAVE",
+            "read_only = ON",
+            "sync_binlog = 1",
+            "innodb_flush_log_at_trx_commit = 1",
+            "gtid_strict_mode = ON",
+        ] {
+            assert!(mariadb.lines().any(|found| found == line), "{line}");
+        }
+    }
 }
