@@ -35,6 +35,19 @@ impl FiltersAndEvents {
         }
         Some(probed)
     }
+
+    /// Returns whether the server is writable and has `event_scheduler=ON`, but no scheduler thread. Before MySQL
+    /// 8.0.26, the thread exits for good if an event becomes due under `super_read_only`.
+    #[doc(hidden)]
+    pub fn has_dead_scheduler(&self) -> bool {
+        self.events.iter().any(|event| event.name.is_empty())
+    }
+
+    /// Records a dead scheduler. This type is released, so the record is an event without a name, which no server has.
+    #[doc(hidden)]
+    pub fn note_dead_scheduler(&mut self) {
+        self.events.push(ScheduledEvent { status: EventStatus::SchedulerOff, ..ScheduledEvent::default() });
+    }
 }
 
 /// The status of a scheduled event on one server.

@@ -43,8 +43,8 @@ pub(super) fn stale_sessions(cx: &Context<'_>) -> Vec<Finding> {
         .collect()
 }
 
-/// Finds that the scheduled events have not followed the last change of the primary yet. The recovery's
-/// record gets the outcome.
+/// Finds that the scheduled events have not followed the last change of the primary yet, or that the primary's
+/// scheduler has died. The recovery's record gets the outcome of a move.
 pub(super) fn events(cx: &Context<'_>) -> Vec<Finding> {
     // The events would write.
     if cx.cluster.is_read_only_by_request() {
@@ -59,7 +59,16 @@ pub(super) fn events(cx: &Context<'_>) -> Vec<Finding> {
             };
             Some(Finding::new(task).version(recovery))
         });
-    finding.into_iter().collect()
+    finding.or_else(|| dead_scheduler(cx)).into_iter().collect()
+}
+
+/// Finds a primary whose scheduler died while it was read-only. Without events, the step only restarts the scheduler.
+fn dead_scheduler(cx: &Context<'_>) -> Option<Finding> {
+    let (primary, facts) = cx.primary().filter(|_| cx.may_complete_restarts())?;
+    let is_dead = facts.writable() && facts.routine.as_ref()?.has_dead_scheduler();
+    is_dead.then(|| {
+        Finding::new(cx.run(primary, Action::EnableEvents { events: Vec::new() }, AfterStep::Refresh))
+    })
 }
 
 /// Continues after a switchover with the events as the old primary has them now.

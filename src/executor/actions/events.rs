@@ -280,11 +280,14 @@ pub(super) async fn disable_on_copy(run: &mut StepRun<'_>) -> Result<StepEnd, St
 // ---- On the new primary.
 
 /// Gives each event that arrived by replication the status that it had on the old primary, whose events are
-/// `on_old`. Changes nothing if the status of any of them is not known.
+/// `on_old`. Changes none if the status of any of them is not known. Restarts a scheduler that has died.
 pub(super) async fn enable(run: &mut StepRun<'_>, on_old: &[ScheduledEvent]) -> Result<StepEnd, StepEnd> {
     let result = run.query(scheduled_events::EVENTS).await?.pop().unwrap_or_default();
     let on_new = listed(&result);
     let scheduler_runs = result.first().and_then(|row| row.get("scheduler")) == Some("ON");
+    if scheduled_events::has_dead_scheduler(&result) {
+        start_scheduler(run).await?;
+    }
     match status_changes(on_old, &on_new, scheduler_runs) {
         Ok(changes) => {
             let enabled = set_status(run, &changes.enable, "ENABLE", "enabled").await?;
@@ -336,13 +339,13 @@ async fn set_status(
     Ok(refused.len() < events.len())
 }
 
-/// Starts the event scheduler, which was running on the old primary.
+/// Starts the event scheduler. The statement also replaces a thread that has exited while the variable stayed on.
 async fn start_scheduler(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
     match run.change(&["SET GLOBAL event_scheduler=ON".to_owned()]).await {
         Ok(_) => run.note("started the event scheduler"),
         Err(BatchError::Statement(_, error)) => {
             run.note(format!(
-                "the event scheduler is OFF and could not be started ({error}). Run SET GLOBAL \
+                "the event scheduler is not running and could not be started ({error}). Run SET GLOBAL \
                  event_scheduler=ON"
             ));
         }

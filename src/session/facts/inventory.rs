@@ -15,12 +15,13 @@ const FILTER_MAX: usize = 255;
 
 /// The query for [`Part::Events`]. An account sees the events of databases in which it has the privilege
 /// EVENT. The join yields one row about the server even if there is no event. `EXECUTE_AT` is shown in the
-/// event's own time zone.
+/// event's own time zone. Only an account with the privilege PROCESS sees the scheduler's thread.
 pub(crate) const EVENTS: &str = "SELECT UNIX_TIMESTAMP() AS now_s, @@read_only AS read_only, \
     @@event_scheduler AS scheduler, EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
     ORIGINATOR=@@server_id AS is_own, CHARACTER_SET_CLIENT AS character_set, COLLATION_CONNECTION AS collation_name, \
     UNIX_TIMESTAMP(LAST_ALTERED) AS altered_at_s, \
-    EXECUTE_AT IS NOT NULL AND (EXECUTE_AT>CONVERT_TZ(UTC_TIMESTAMP(),'+00:00',TIME_ZONE)) IS NOT TRUE AS is_due \
+    EXECUTE_AT IS NOT NULL AND (EXECUTE_AT>CONVERT_TZ(UTC_TIMESTAMP(),'+00:00',TIME_ZONE)) IS NOT TRUE AS is_due, \
+    @@event_scheduler='ON' AND NOT EXISTS(SELECT 1 FROM information_schema.PROCESSLIST WHERE USER='event_scheduler') AS lacks_thread \
     FROM (SELECT 1) AS this_server LEFT JOIN information_schema.EVENTS ON TRUE";
 
 /// Returns `None` if the probe was not an inventory.
@@ -37,13 +38,24 @@ pub(super) fn read(results: &PartResults<'_>) -> Option<FiltersAndEvents> {
     let server = listed.and_then(ResultSet::first);
     let read_at_s = server.and_then(|row| row.number("now_s"));
     let is_writable = server.and_then(|row| row.switch("read_only")) == Some(false);
-    Some(FiltersAndEvents {
+    let mut inventory = FiltersAndEvents {
         unlogged: unlogged.join(", "),
         events: listed.map(events).unwrap_or_default(),
         read_at_s,
         writable_since_s: read_at_s.filter(|_| is_writable),
         binlogs_begin_after: binlogs_begin_after(results),
-    })
+    };
+    if results.get(Part::MayProcess).is_some() && listed.is_some_and(has_dead_scheduler) {
+        inventory.note_dead_scheduler();
+    }
+    Some(inventory)
+}
+
+/// Returns whether a result of [`EVENTS`] is from a writable server whose scheduler is on, but has no thread.
+pub(crate) fn has_dead_scheduler(result: &ResultSet) -> bool {
+    result
+        .first()
+        .is_some_and(|row| row.switch("lacks_thread") == Some(true) && row.switch("read_only") == Some(false))
 }
 
 /// Returns the events in a result of [`EVENTS`].
@@ -102,6 +114,19 @@ fn before_first_gtid(events: &ResultSet) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// An event that a fence has stopped must still count as running, or a switchover would not move it.
+    #[test]
+    fn a_missing_thread_counts_on_a_writable_server_and_changes_no_events_status() {
+        let columns = ["read_only", "lacks_thread", "scheduler", "db", "name", "definer", "status"];
+        for (read_only, lacks_thread, is_dead) in [("0", "1", true), ("1", "1", false), ("0", "0", false)] {
+            let row = [read_only, lacks_thread, "ON", "app", "tick", "app@%", "ENABLED"];
+            let row = row.map(|value| Some(value.to_owned())).to_vec();
+            let result = ResultSet::new(columns.map(str::to_owned).to_vec(), vec![row]);
+            assert_eq!(has_dead_scheduler(&result), is_dead, "{read_only} {lacks_thread}");
+            assert_eq!(events(&result)[0].status, EventStatus::Running);
+        }
+    }
 
     #[test]
     fn only_a_first_binlog_that_starts_late_shows_a_restore() {

@@ -12,6 +12,7 @@ use crate::servers::my_cnf::because;
 on_both! {
     a_fence_disables_events_and_unfencing_enables_them,
     an_event_is_enabled_only_if_it_ran_on_the_old_primary,
+    events_run_again_after_a_time_as_a_read_only_server,
 }
 
 mod maria {
@@ -69,6 +70,26 @@ async fn a_fence_disables_events_and_unfencing_enables_them(install: Install) {
         done(run(&executor, &target, unfence(install.flavor, None)).await);
         server.until("the event is enabled again", STATUS, |status| status == Some("ENABLED")).await;
     }
+}
+
+/// Before MySQL 8.0.26 the scheduler dies meanwhile. On other servers, it must not be taken for dead.
+async fn events_run_again_after_a_time_as_a_read_only_server(install: Install) {
+    let server = with_scheduler(&install, 1).await;
+    grant(&server, install.flavor).await;
+    let (executor, target) = (executor(1), server.target().await);
+    server.sql(TICK).await;
+    done(run(&executor, &target, Action::Fence).await);
+    // The event must become due, which leaves no trace on a server whose scheduler survives.
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    let facts = done(run(&executor, &target, unfence(install.flavor, None)).await).facts.expect("facts");
+    let has_died = install.flavor == Flavor::MySql && !facts.version.at_least((8, 0, 26));
+    for is_dead in [has_died, false] {
+        assert_eq!(server.facts().await.routine.expect("an inventory").has_dead_scheduler(), is_dead);
+        let report = done(run(&executor, &target, Action::EnableEvents { events: vec![] }).await);
+        assert_eq!(report.note.contains("started the event scheduler"), is_dead, "{}", report.note);
+    }
+    let before = server.value(EVENT_RUN_COUNT).await;
+    server.until("the event runs again", EVENT_RUN_COUNT, |n| n.is_some() && n != before.as_deref()).await;
 }
 
 async fn an_event_is_enabled_only_if_it_ran_on_the_old_primary(install: Install) {

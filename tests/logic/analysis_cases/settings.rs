@@ -4,6 +4,7 @@
 //! - Any server: `no_log by_position gtid_off format version`.
 //! - `undecided_event=SECONDS`: the server has been writable for that long and has a replicated event that is
 //!   still disabled.
+//! - `dead_scheduler=SECONDS`: the server has been writable for that long and has no scheduler thread.
 
 use quorate::model::{
     inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
@@ -38,6 +39,11 @@ pub fn apply_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str) -
                 read_at_s: value.parse().ok(),
                 ..FiltersAndEvents::default()
             });
+        }
+        "dead_scheduler" => {
+            let inventory = fleet.facts(name).routine.get_or_insert_default();
+            (inventory.writable_since_s, inventory.read_at_s) = (Some(0), value.parse().ok());
+            inventory.note_dead_scheduler();
         }
         "pairs" => {
             let member = fleet.cluster.members.get_mut(&ServerId(name.into())).expect("added");

@@ -1,9 +1,10 @@
-//! Scheduled events on a primary that are still in the status in which they arrived by replication.
+//! Scheduled events that do not run on a primary: they are still in the status in which they arrived by replication,
+//! or the scheduler has died.
 
 use super::{MemberRow, server::ServerView};
 use crate::analysis::{Class, Code, Repair, Severity};
 use quorate_model::{
-    inventory::{EventStatus, ScheduledEvent},
+    inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
     policy::ScheduledEvents,
 };
 
@@ -18,25 +19,35 @@ pub(super) const ROWS: &[MemberRow] = &[MemberRow {
     severity: Severity::Warning,
     repair: Repair::Nothing,
     describes: "scheduled events do not run on the primary, and an operator must decide whether they should",
-    applies: |server| !undecided(server).is_empty(),
+    applies: |server| has_dead_scheduler(server) || !undecided(server).is_empty(),
     says: message,
 }];
 
+/// Returns the inventory of a primary that has been writable for long enough to have its events set.
+fn settled_inventory<'a>(server: &ServerView<'a>) -> Option<&'a FiltersAndEvents> {
+    let inventory = server.facts?.routine.as_ref().filter(|_| server.is_primary && !server.recovery_runs)?;
+    (inventory.read_at_s?.saturating_sub(inventory.writable_since_s?) >= GRACE_S).then_some(inventory)
+}
+
+fn has_dead_scheduler(server: &ServerView<'_>) -> bool {
+    settled_inventory(server).is_some_and(FiltersAndEvents::has_dead_scheduler)
+}
+
 fn undecided<'a>(server: &ServerView<'a>) -> Vec<&'a ScheduledEvent> {
-    let is_managed = server.is_primary
-        && !server.recovery_runs
-        && server.policy.scheduled_events != ScheduledEvents::Leave;
-    let Some(inventory) = server.facts.and_then(|facts| facts.routine.as_ref()).filter(|_| is_managed) else {
-        return Vec::new();
-    };
-    let times = inventory.writable_since_s.zip(inventory.read_at_s);
-    if times.is_none_or(|(since_s, read_at_s)| read_at_s.saturating_sub(since_s) < GRACE_S) {
-        return Vec::new();
-    }
-    inventory.events.iter().filter(|event| event.status == EventStatus::Replicated).collect()
+    let managed =
+        settled_inventory(server).filter(|_| server.policy.scheduled_events != ScheduledEvents::Leave);
+    let events = managed.into_iter().flat_map(|inventory| &inventory.events);
+    events.filter(|event| event.status == EventStatus::Replicated).collect()
 }
 
 fn message(server: &ServerView<'_>) -> String {
+    if has_dead_scheduler(server) {
+        return format!(
+            "{} runs no scheduled events: event_scheduler is ON, but the scheduler's thread has exited. Run SET GLOBAL \
+             event_scheduler=ON there",
+            server.title()
+        );
+    }
     let events = undecided(server);
     let mut names: Vec<String> = events.iter().take(NAMED_MAX).map(ToString::to_string).collect();
     if events.len() > NAMED_MAX {

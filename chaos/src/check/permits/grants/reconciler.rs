@@ -29,7 +29,9 @@ pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
         let to_ms = primaries.get(at + 1).map_or(f64::INFINITY, |(next_ms, _)| next_ms + IN_FLIGHT_MS);
         for server in 1..=evidence.servers.len() {
             let (role, only): (&str, fn(&str) -> bool) = match Some(server) == *primary {
-                true => ("primary", |sql| is_probe_write(sql) || is_releasing_commits(sql)),
+                true => ("primary", |sql| {
+                    is_probe_write(sql) || is_releasing_commits(sql) || is_starting_scheduler(sql)
+                }),
                 false => ("replica", is_disabling_source_side),
             };
             let grant =
@@ -79,6 +81,10 @@ fn is_releasing_commits(sql: &str) -> bool {
     all_changes(sql, |part| {
         part.starts_with("DROP VIEW IF EXISTS QUORATE.RELEASE_COMMITS") || part.starts_with("KILL QUERY ID ")
     })
+}
+
+fn is_starting_scheduler(sql: &str) -> bool {
+    all_changes(sql, |part| part == "SET GLOBAL EVENT_SCHEDULER=ON")
 }
 
 fn is_disabling_source_side(sql: &str) -> bool {
