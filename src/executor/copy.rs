@@ -50,8 +50,9 @@ const USER_TABLES: &str = "SELECT CONCAT(TABLE_SCHEMA,'.',TABLE_NAME) AS name, E
 /// Selects the tables whose rows CLONE does not copy. BLACKHOLE and FEDERATED tables store none.
 const NOT_CLONED: &str = "AND ENGINE NOT IN ('InnoDB','BLACKHOLE','FEDERATED')";
 
-const FILE_SETTINGS: &str =
-    "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('innodb_page_size','lower_case_table_names')";
+const FILE_SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('innodb_page_size','lower_case_table_names',\
+    'innodb_data_file_path','innodb_undo_tablespaces','innodb_read_only','max_allowed_packet','version_compile_os',\
+    'version_compile_machine','character_set_server','character_set_filesystem','collation_server')";
 
 /// A session on a recipient that holds the CLONE lock.
 pub struct CloneSession {
@@ -105,12 +106,12 @@ impl Executor {
         let [settings, grants, tables, not_cloned, files] =
             self.query_once::<5>(address, &sql, TABLES_TIMEOUT).await?;
         let is_on = |name| settings.first().and_then(|row| row.switch(name)) == Some(true);
-        let for_clone = match is_on("plugin") && is_on("performance_schema") {
+        let mut for_clone = match is_on("plugin") && is_on("performance_schema") {
             true => self.clone_access(address).await?,
             false => CopyAccess::default(),
         };
+        for_clone.file_settings.extend(variables(&files));
         Ok(CopyAccess {
-            file_settings: variables(&files),
             has_clone_plugin: is_on("plugin"),
             has_performance_schema: is_on("performance_schema"),
             grants: Grants::parse(grants.rows().filter_map(|row| row.only())),
@@ -128,18 +129,26 @@ impl Executor {
     /// Reads the parts of [`CopyAccess`] that only a server with the CLONE plugin has.
     async fn clone_access(&self, address: &Address) -> Result<CopyAccess, SessionError> {
         let names = CloneSettings::PERSISTED.map(|(name, _)| literal(name)).join(",");
+        let (plugin, collation) = (literal(CopyAccess::PLUGIN), literal(CopyAccess::COLLATION));
         let sql = format!(
             "SELECT VARIABLE_NAME AS variable_name, VARIABLE_VALUE AS value FROM performance_schema.persisted_variables \
              WHERE VARIABLE_NAME IN ({names}); \
              SELECT @@event_scheduler='ON' AS scheduler, EXISTS(SELECT 1 FROM information_schema.PROCESSLIST \
              WHERE USER='event_scheduler' AND STATE='Waiting for next activation') AS runs_events, \
-             EXISTS(SELECT 1 FROM information_schema.INNODB_TABLESPACES WHERE ENCRYPTION='Y') AS encrypted, \
+             EXISTS(SELECT 1 FROM information_schema.INNODB_TABLESPACES WHERE ENCRYPTION='Y') \
+             OR @@innodb_redo_log_encrypt OR @@innodb_undo_log_encrypt AS encrypted, \
              EXISTS(SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_TYPE='KEYRING' AND PLUGIN_STATUS='ACTIVE') \
-             /*!80024 OR EXISTS(SELECT 1 FROM performance_schema.keyring_component_status) */ AS keyring"
+             /*!80024 OR EXISTS(SELECT 1 FROM performance_schema.keyring_component_status) */ AS keyring; \
+             SHOW GLOBAL STATUS WHERE Variable_name IN ('Innodb_redo_log_enabled','Ssl_server_not_after'); \
+             SELECT CONCAT({plugin},PLUGIN_NAME) AS variable_name, '' AS value FROM information_schema.PLUGINS \
+             WHERE PLUGIN_STATUS='ACTIVE' \
+             UNION ALL SELECT CONCAT({collation},COLLATION_NAME), '' FROM information_schema.COLLATIONS"
         );
-        let [persisted, flags] = self.query_once::<2>(address, &sql, TABLES_TIMEOUT).await?;
+        let [persisted, flags, status, installed] =
+            self.query_once::<4>(address, &sql, TABLES_TIMEOUT).await?;
         let is_on = |name| flags.first().and_then(|row| row.switch(name)) == Some(true);
         Ok(CopyAccess {
+            file_settings: variables(&status).into_iter().chain(variables(&installed)).collect(),
             is_encrypted: is_on("encrypted"),
             runs_events: is_on("runs_events"),
             has_keyring: is_on("keyring"),

@@ -19,7 +19,8 @@ pub struct CopyAccess {
     pub user_tables: Vec<String>,
     /// Some of those tables whose rows CLONE would not copy, each with its engine.
     pub non_innodb_tables: Vec<String>,
-    /// The settings with which data files are created, and which a server that opens them must share.
+    /// The settings with which data files are created, and everything else that a copy tool checks by name: variables,
+    /// status variables, and on MySQL the active plugins and the collations, each after its prefix.
     pub file_settings: BTreeMap<String, String>,
     /// Whether the server has encrypted InnoDB tablespaces (MySQL).
     pub is_encrypted: bool,
@@ -58,6 +59,26 @@ impl CloneSettings {
 }
 
 impl CopyAccess {
+    /// The prefix of a plugin in [`Self::file_settings`].
+    #[doc(hidden)]
+    pub const PLUGIN: &str = "plugin ";
+    /// The prefix of a collation in [`Self::file_settings`].
+    #[doc(hidden)]
+    pub const COLLATION: &str = "collation ";
+
+    /// Returns one of [`Self::file_settings`], if it was read.
+    #[doc(hidden)]
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.file_settings.get(name).map(String::as_str)
+    }
+
+    /// Returns the names of the plugins or collations that this server has and `other` lacks.
+    #[doc(hidden)]
+    pub fn missing_on(&self, other: &Self, prefix: &str) -> Vec<String> {
+        let missing = self.file_settings.keys().filter(|key| !other.file_settings.contains_key(*key));
+        missing.filter_map(|key| key.strip_prefix(prefix)).map(str::to_owned).collect()
+    }
+
     /// Returns whether the lists of tables can be trusted. An account sees only the tables on which it has a
     /// privilege.
     pub fn sees_all_tables(&self) -> bool {

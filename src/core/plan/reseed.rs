@@ -3,6 +3,7 @@
 #[doc(hidden)]
 pub mod automatic;
 pub mod donor;
+mod settings;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -23,7 +24,7 @@ use crate::{
 use quorate_model::{
     address::Address,
     binlog_export::READER_SERVER_ID_BASE,
-    copy::{CloneSettings, CloneStatus, CopyAccess},
+    copy::{CloneSettings, CloneState, CloneStatus, CopyAccess},
     facts::{Receiver, ServerFacts},
     gtid::GtidSet,
     server::{Flavor, ServerId},
@@ -151,6 +152,7 @@ pub fn plan(
     };
     let (steps, mut warnings) =
         (steps(cluster, &start, donor, primary), warnings(&start, donor, primary, facts, &unsaved));
+    warnings.extend(inactive_plugins(&donor.address, &start.member.address, readings));
     warnings.extend(may_hide_errant.map(|_| reused_gtids_text(&start.member.address)));
     Ok(ReseedPlan { start, is_new_server: known.is_none(), unsaved, donors: considered, steps, warnings })
 }
@@ -201,7 +203,7 @@ fn recipient<'a>(
     let access = readings.access.get(address);
     let obstacle = unfit_recipient(state, cluster, &member, facts)
         .or_else(|| listed_replicas(address, facts))
-        .or_else(|| unfit_for_clone(cluster, address, facts, access))
+        .or_else(|| unfit_for_clone(cluster, address, facts, readings))
         .or_else(|| match (is_same_server, cluster.flavor) {
             (false, _) => not_empty(address, facts, access),
             (true, Flavor::MySql) => None,
@@ -264,13 +266,18 @@ fn unfit_for_clone(
     cluster: &Cluster,
     address: &Address,
     facts: &ServerFacts,
-    access: Option<&CopyAccess>,
+    readings: &Readings,
 ) -> Option<String> {
     if facts.identity.flavor != Flavor::MySql {
         return None;
     }
     let is_semi_sync = !cluster.durability.ackers().is_empty();
-    let why = match access {
+    // The reseed stops a CLONE of Quorate's own.
+    let is_cloning = readings
+        .clone
+        .as_ref()
+        .is_some_and(|clone| clone.state == CloneState::InProgress && !clone.has_session);
+    let why = match readings.access.get(address) {
         _ if !facts.version.at_least(FIRST_CLONE_VERSION) => "it needs MySQL 8.0.17 or later",
         None => "its plugins and grants could not be read",
         Some(access) if !access.has_clone_plugin => donor::NO_CLONE_PLUGIN,
@@ -291,9 +298,24 @@ fn unfit_for_clone(
             "Quorate's account needs `GRANT PERSIST_RO_VARIABLES_ADMIN ON *.*` on it, to restore its persisted \
              settings afterwards"
         }
+        Some(access) if settings::has_small_packets(access) => "it needs a max_allowed_packet of at least 2M",
+        Some(access) if access.setting("innodb_read_only") == Some("ON") => "innodb_read_only is on",
+        Some(_) if is_cloning => "another CLONE is running on it",
         Some(_) => return None,
     };
     Some(format!("{address} cannot receive a CLONE: {why}"))
+}
+
+/// Returns a warning about the donor's plugins that are not active on the recipient. CLONE accepts those whose library
+/// the recipient can load, which no query shows.
+fn inactive_plugins(donor: &Address, recipient: &Address, readings: &Readings) -> Option<String> {
+    let plugins = readings.access.get(donor)?.missing_on(readings.access.get(recipient)?, CopyAccess::PLUGIN);
+    (!plugins.is_empty()).then(|| {
+        format!(
+            "the plugins {} are active only on the donor; CLONE refuses unless {recipient} has their libraries",
+            plugins.join(", ")
+        )
+    })
 }
 
 /// Returns a reason to refuse unless the server is empty or its data shows that it belongs to the cluster. Unlike a

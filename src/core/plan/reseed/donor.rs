@@ -2,7 +2,7 @@
 
 use std::iter::successors;
 
-use super::Readings;
+use super::{Readings, settings};
 use crate::{
     plan::arrange::rules,
     refusal::Considered,
@@ -82,6 +82,18 @@ enum Unsuitable {
     RunsEvents,
     #[error("it has encrypted tablespaces, and the recipient has no keyring")]
     Encrypted,
+    #[error("it has the collations {}, which the recipient lacks", .0.join(", "))]
+    OtherCollations(Vec<String>),
+    #[error("it has encrypted tablespaces, which CLONE sends only over TLS, and it has no certificate")]
+    EncryptedWithoutTls,
+    #[error("CLONE needs a max_allowed_packet of at least 2M on it")]
+    SmallPackets,
+    #[error("its redo log is disabled")]
+    NoRedoLog,
+    #[error("CLONE cannot connect to an IPv6 address; give the server a host name")]
+    Ipv6Address,
+    #[error("it is the donor of reseed {0}, and sends one CLONE at a time")]
+    Busy(u64),
     #[error("its plugins and tables could not be read")]
     Uninspected,
     #[error("{NO_CLONE_PLUGIN}")]
@@ -152,7 +164,10 @@ pub(crate) fn choose_sparing_primary<'a>(
     }
     for member in cluster.members.values().filter(|member| is_primary(choice.donor) && !is_primary(member)) {
         if let Err(
-            why @ (Unsuitable::Lagging(_) | Unsuitable::LacksRecipientsWrites(_) | Unsuitable::Uninspected),
+            why @ (Unsuitable::Lagging(_)
+            | Unsuitable::LacksRecipientsWrites(_)
+            | Unsuitable::Busy(_)
+            | Unsuitable::Uninspected),
         ) = check(state, cluster, request, member, readings)
         {
             return Err(format!("{} cannot be the donor yet: {why}", member.address));
@@ -201,10 +216,10 @@ fn check(
     if let Some(donor) = readings.access.get(&member.address)
         && let Some(recipient) = readings.access.get(&request.recipient.address)
     {
-        check_settings(donor, recipient)?;
+        check_settings((cluster.flavor, &facts.version), donor, recipient)?;
     }
     match cluster.flavor {
-        Flavor::MySql => check_clone(readings.access.get(&member.address)),
+        Flavor::MySql => check_clone(state, member, readings.access.get(&member.address)),
         Flavor::MariaDb => Ok(()),
     }
 }
@@ -264,15 +279,21 @@ fn is_compatible(flavor: Flavor, one: &Version, other: &Version) -> bool {
 }
 
 /// Checks that the recipient could open the donor's data files, and would not run its events.
-fn check_settings(donor: &CopyAccess, recipient: &CopyAccess) -> Result<(), Unsuitable> {
-    for (name, value) in &donor.file_settings {
-        if let Some(other) = recipient.file_settings.get(name).filter(|other| *other != value) {
-            return Err(Unsuitable::OtherSetting {
-                name: name.to_string(),
-                donor: value.clone(),
-                recipient: other.clone(),
-            });
-        }
+fn check_settings(
+    release: (Flavor, &Version),
+    donor: &CopyAccess,
+    recipient: &CopyAccess,
+) -> Result<(), Unsuitable> {
+    if let Some((name, donor, recipient)) = settings::mismatch(release, donor, recipient) {
+        return Err(Unsuitable::OtherSetting {
+            name: name.into(),
+            donor: donor.into(),
+            recipient: recipient.into(),
+        });
+    }
+    let collations = donor.missing_on(recipient, CopyAccess::COLLATION);
+    if !collations.is_empty() {
+        return Err(Unsuitable::OtherCollations(collations));
     }
     let has_scheduler = recipient.settings.as_ref().is_some_and(|settings| settings.is_scheduler_on);
     if donor.runs_events && has_scheduler && !donor.grants.has("EVENT") {
@@ -284,7 +305,7 @@ fn check_settings(donor: &CopyAccess, recipient: &CopyAccess) -> Result<(), Unsu
     }
 }
 
-fn check_clone(access: Option<&CopyAccess>) -> Result<(), Unsuitable> {
+fn check_clone(state: &State, member: &Member, access: Option<&CopyAccess>) -> Result<(), Unsuitable> {
     let access = access.ok_or(Unsuitable::Uninspected)?;
     if !access.has_clone_plugin {
         return Err(Unsuitable::NoClonePlugin);
@@ -292,8 +313,22 @@ fn check_clone(access: Option<&CopyAccess>) -> Result<(), Unsuitable> {
     if !access.grants.has("BACKUP_ADMIN") || !access.sees_all_tables() {
         return Err(Unsuitable::MissingGrants);
     }
-    match access.non_innodb_tables.is_empty() {
-        true => Ok(()),
-        false => Err(Unsuitable::NotInnoDb(access.non_innodb_tables.clone())),
-    }
+    let served = state
+        .running_reseeds()
+        .find(|other| other.current_attempt().is_some() && other.donor.server == member.server);
+    Err(if !access.non_innodb_tables.is_empty() {
+        Unsuitable::NotInnoDb(access.non_innodb_tables.clone())
+    } else if access.is_encrypted && access.setting("Ssl_server_not_after") == Some("") {
+        Unsuitable::EncryptedWithoutTls
+    } else if settings::has_small_packets(access) {
+        Unsuitable::SmallPackets
+    } else if access.setting("Innodb_redo_log_enabled") == Some("OFF") {
+        Unsuitable::NoRedoLog
+    } else if member.address.host.contains(':') {
+        Unsuitable::Ipv6Address
+    } else if let Some(other) = served {
+        Unsuitable::Busy(other.id)
+    } else {
+        return Ok(());
+    })
 }

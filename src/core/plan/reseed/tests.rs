@@ -171,6 +171,16 @@ fn clone_needs_its_plugin_its_grants_and_innodb() {
             },
             "GRANT PERSIST_RO_VARIABLES_ADMIN",
         ),
+        (|s| s.readings.clone.as_mut().unwrap().state = CloneState::InProgress, "another CLONE is running"),
+        (
+            |s| {
+                s.request.donor = Some(id(2));
+                s.member(2).address.host = "fd00::2".into();
+                let (address, access) = (s.member(2).address.clone(), s.access(2).clone());
+                s.readings.access.insert(address, access);
+            },
+            "IPv6",
+        ),
         (|s| s.facts(4).version = "5.7.44".parse().unwrap(), "8.0.17"),
         (|s| (1..=3).for_each(|n| s.access(n).grants = grants("BACKUP_ADMIN")), "REFERENCES"),
         (
@@ -200,6 +210,61 @@ fn the_recipient_must_be_able_to_use_the_copy() {
         (1..=3).for_each(|n| change(fixture.access(n)));
         let refusal = fixture.plan().unwrap_err().to_string();
         assert!(refusal.contains(reason), "{refusal}");
+    }
+}
+
+/// Returns the refusal or the warnings of a reseed in which the donors and the recipient have these values.
+fn with_setting(mut fixture: Fixture, name: &str, (donor, recipient): (&str, Option<&str>)) -> String {
+    for n in 1..=3 {
+        fixture.access(n).file_settings.insert(name.into(), donor.into());
+    }
+    fixture.access(4).file_settings.extend(recipient.map(|value| (name.to_owned(), value.to_owned())));
+    fixture.plan().map_or_else(|refusal| refusal.to_string(), |plan| format!("planned {:?}", plan.warnings))
+}
+
+#[test]
+fn the_plan_makes_the_checks_of_the_copy_tool() {
+    const FILES: &str = "innodb_data_file_path";
+    let (planned, differs) = ("planned", "and the recipient has");
+    for (name, values, on_mysql, on_mariadb) in [
+        ("version_compile_os", ("Linux", Some("Win64")), differs, planned),
+        ("version_compile_machine", ("x86_64", Some("aarch64")), differs, planned),
+        ("character_set_server", ("utf8mb4", Some("latin1")), differs, planned),
+        ("character_set_filesystem", ("binary", Some("latin1")), differs, planned),
+        ("collation_server", ("utf8mb4_bin", Some("utf8mb4_general_ci")), differs, planned),
+        ("lower_case_table_names", ("0", Some("1")), differs, differs),
+        ("max_allowed_packet", ("2097152", Some("67108864")), planned, planned),
+        ("max_allowed_packet", ("1048576", Some("67108864")), "cannot be the donor: CLONE needs", planned),
+        ("max_allowed_packet", ("67108864", Some("1048576")), "cannot receive a CLONE", planned),
+        ("innodb_read_only", ("OFF", Some("ON")), "innodb_read_only is on", planned),
+        ("Innodb_redo_log_enabled", ("OFF", Some("ON")), "redo log is disabled", planned),
+        ("Ssl_server_not_after", ("", None), planned, planned),
+        (FILES, ("ibdata1:1G:autoextend", Some("ibdata1:12M:autoextend")), planned, planned),
+        (FILES, ("ibdata1:12M:autoextend", Some("ibdata1:1G:autoextend")), differs, differs),
+        (FILES, ("ibdata1:12M:autoextend", Some("ibdata1:12M")), differs, differs),
+        (FILES, ("ibdata1:12M;ibdata2:12M:autoextend", Some("ibdata1:12M:autoextend")), differs, differs),
+        (FILES, ("ibdata1:1G", Some("system:1024M")), planned, differs),
+    ] {
+        for (flavor, expected) in [(Flavor::MySql, on_mysql), (Flavor::MariaDb, on_mariadb)] {
+            let text = with_setting(Fixture::new(flavor), name, values);
+            assert!(text.contains(expected), "{flavor} {name} {values:?}: {text}");
+        }
+    }
+    for (name, expected) in [
+        ("collation utf8mb4_phone_ci", "the collations utf8mb4_phone_ci, which the recipient lacks"),
+        ("plugin audit_log", "the plugins audit_log are active only on the donor"),
+    ] {
+        let text = with_setting(Fixture::new(Flavor::MySql), name, ("", None));
+        assert!(text.contains(expected), "{text}");
+    }
+    let mut encrypted = Fixture::new(Flavor::MySql);
+    (1..=3).for_each(|n| encrypted.access(n).is_encrypted = true);
+    encrypted.access(4).has_keyring = true;
+    assert!(with_setting(encrypted, "Ssl_server_not_after", ("", None)).contains("only over TLS"));
+    for (version, expected) in [("10.6.18-MariaDB", differs), ("10.11.19-MariaDB", planned)] {
+        let mut fixture = Fixture::new(Flavor::MariaDb);
+        (1..=4).for_each(|n| fixture.facts(n).version = version.parse().unwrap());
+        assert!(with_setting(fixture, "innodb_undo_tablespaces", ("0", Some("3"))).contains(expected));
     }
 }
 
