@@ -6,10 +6,9 @@ const FRAGMENTS: [(&str, &str); 3] = [
         "my-mysql.cnf",
         "gtid_mode = ON\nenforce_gtid_consistency = ON\nsuper_read_only = ON\n\
          # Before 8.0.26 this option has another name, and is on by default.\nloose_log_replica_updates = ON\n\
-         # For semi-sync.\nplugin_load_add = semisync_source.so\nplugin_load_add = semisync_replica.so\n\
-         # Before 8.0.26 the plugins have these names. MySQL 8.0 logs errors for the pair\n\
-         # that it does not load; delete that pair to avoid them.\n\
-         [mysqld-8.0]\nplugin_load_add = semisync_master.so\nplugin_load_add = semisync_slave.so\n[mysqld]\n\
+         # For semi-sync. Before 8.0.26, write semisync_master.so and semisync_slave.so\n\
+         # instead. A server that finds both pairs loads neither.\n\
+         plugin_load_add = semisync_source.so\nplugin_load_add = semisync_replica.so\n\
          # For `quorate reseed`.\nplugin_load_add = mysql_clone.so\n",
     ),
     (
@@ -54,13 +53,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mysql_fragment_serves_servers_before_and_after_the_renaming() {
+    fn mysql_8_0_25_starts_with_the_mysql_fragment() {
         let [(_, mysql), ..] = fragments();
-        assert!(!mysql.contains("\nlog_replica_updates"), "8.0.25 would not start: {mysql}");
-        // Only the first pair of plugins that a server finds is loaded.
-        let (all, only_8_0) = mysql.split_once("[mysqld-8.0]\n").unwrap();
-        let (only_8_0, _) = only_8_0.split_once("[mysqld]\n").unwrap();
-        assert!(all.contains("semisync_source.so") && only_8_0.contains("semisync_master.so"), "{mysql}");
+        for name in mysql.lines().filter_map(|line| line.split_once(" = ")).map(|(name, _)| name) {
+            let has_newer_word = name.contains("replica") || name.contains("source");
+            assert!(!has_newer_word || name.starts_with("loose_"), "{name}");
+        }
     }
 
     #[test]
