@@ -48,7 +48,12 @@ use self::{
     session_cache::SessionCache,
     write_probe::{WriteProbe, WriteProbes},
 };
-pub use self::{copy::CloneSession, inspect::ChannelConfig, permit::Permit, stall_detector::StallDetector};
+pub use self::{
+    copy::{CloneSession, CloneTrial},
+    inspect::ChannelConfig,
+    permit::Permit,
+    stall_detector::StallDetector,
+};
 use crate::{
     core::{
         plan::sessions::{Listing, Selection},

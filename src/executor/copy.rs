@@ -3,7 +3,7 @@
 //! CLONE can take hours, so it has a session of its own. That session holds [`CLONE_LOCK`], by which any node
 //! can find and kill it. The statement continues on the server when its client disconnects.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
@@ -41,6 +41,14 @@ const CLONE_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 const CLONE_LOCK_WAIT_S: u32 = 60;
 /// The copy is complete, but no supervisor will restart the server, which now shuts down.
 const RESTART_FAILED: u16 = 3707;
+/// The errors by which CLONE's checks refuse a copy, from `ER_CLONE_DONOR` to `ER_CLONE_ENCRYPTION`.
+const FAILED_CHECKS: RangeInclusive<u16> = 3862..=3872;
+/// The errors for a concurrent CLONE and for too small a `max_allowed_packet`.
+const OTHER_FAILED_CHECKS: [u16; 2] = [3634, 3957];
+/// A directory that cannot be created. CLONE tries that only after its checks, and before it copies anything.
+const TRIAL_DIRECTORY: &str = "/dev/null/quorate";
+/// The timeout of a trial, which must outlast the recipient's `connect_timeout`.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest table name or error message that is kept.
 const TEXT_MAX: usize = 300;
 
@@ -54,6 +62,8 @@ const FILE_SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('inno
     'innodb_data_file_path','innodb_undo_tablespaces','innodb_read_only','max_allowed_packet','version_compile_os',\
     'version_compile_machine','character_set_server','character_set_filesystem','collation_server')";
 
+const DONOR_LIST: &str = "IFNULL(@@clone_valid_donor_list,'') AS donor_list";
+
 /// A session on a recipient that holds the CLONE lock.
 pub struct CloneSession {
     session: Box<dyn Link>,
@@ -62,6 +72,16 @@ pub struct CloneSession {
     stall_detector: Arc<StallDetector>,
     /// The statements that keep the server from acknowledging commits and running events when it restarts on the copy.
     for_restart: Vec<String>,
+}
+
+/// A session on a recipient in which CLONE makes its own checks, and copies nothing. The server can stay in service.
+#[doc(hidden)]
+pub struct CloneTrial {
+    session: Box<dyn Link>,
+    account: Account,
+    stall_detector: Arc<StallDetector>,
+    /// The recipient's list of donors before the trial.
+    donor_list: String,
 }
 
 impl Executor {
@@ -135,6 +155,7 @@ impl Executor {
              WHERE VARIABLE_NAME IN ({names}); \
              SELECT @@event_scheduler='ON' AS scheduler, EXISTS(SELECT 1 FROM information_schema.PROCESSLIST \
              WHERE USER='event_scheduler' AND STATE='Waiting for next activation') AS runs_events, \
+             {DONOR_LIST}, \
              EXISTS(SELECT 1 FROM information_schema.INNODB_TABLESPACES WHERE ENCRYPTION='Y') \
              OR @@innodb_redo_log_encrypt OR @@innodb_undo_log_encrypt AS encrypted, \
              EXISTS(SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_TYPE='KEYRING' AND PLUGIN_STATUS='ACTIVE') \
@@ -147,15 +168,14 @@ impl Executor {
         let [persisted, flags, status, installed] =
             self.query_once::<4>(address, &sql, TABLES_TIMEOUT).await?;
         let is_on = |name| flags.first().and_then(|row| row.switch(name)) == Some(true);
+        let mut persisted = variables(&persisted);
+        persisted.extend(donor_list(&flags).map(|list| (CloneSettings::DONOR_LIST.to_owned(), list)));
         Ok(CopyAccess {
             file_settings: variables(&status).into_iter().chain(variables(&installed)).collect(),
             is_encrypted: is_on("encrypted"),
             runs_events: is_on("runs_events"),
             has_keyring: is_on("keyring"),
-            settings: Some(CloneSettings {
-                persisted: variables(&persisted),
-                is_scheduler_on: is_on("scheduler"),
-            }),
+            settings: Some(CloneSettings { persisted, is_scheduler_on: is_on("scheduler") }),
             ..CopyAccess::default()
         })
     }
@@ -178,7 +198,8 @@ impl Executor {
              SELECT STATE AS state, BEGIN_TIME AS began, ERROR_MESSAGE AS error, TIMESTAMPDIFF(SECOND,BEGIN_TIME,NOW()) > \
              (SELECT VARIABLE_VALUE+0 FROM performance_schema.global_status WHERE VARIABLE_NAME='Uptime') AS restarted \
              FROM performance_schema.clone_status; \
-             SELECT SUM(DATA) AS copied, SUM(ESTIMATE) AS total FROM performance_schema.clone_progress",
+             SELECT SUM(DATA) AS copied, SUM(ESTIMATE) AS total, COUNT(NULLIF(STATE,'Not Started')) AS stages \
+             FROM performance_schema.clone_progress",
             guard(&identity_condition(&recipient.identity)),
             literal(CLONE_LOCK)
         );
@@ -186,10 +207,15 @@ impl Executor {
             self.query_once::<4>(&recipient.address, &sql, QUERY_TIMEOUT).await?;
         let (session, status) = (session.first(), status.first());
         let bytes = |name| progress.first().and_then(|row| row.number(name)).unwrap_or(0);
+        // The first stage drops the data. A restart may have lost the record of the stages.
+        let has_no_stage = progress.first().and_then(|row| row.number::<u64>("stages")) == Some(0);
         let state = status.as_ref().map_or(CloneState::NotStarted, |row| match row.get("state") {
             Some("Completed") => CloneState::Completed,
             Some("In Progress") if row.switch("restarted") == Some(true) => CloneState::Interrupted,
             Some("In Progress") => CloneState::InProgress,
+            Some("Failed") if has_no_stage && row.switch("restarted") == Some(false) => {
+                CloneState::NotStarted
+            }
             Some("Failed") => CloneState::Failed(row.redacted("error", TEXT_MAX)),
             _ => CloneState::NotStarted,
         });
@@ -202,9 +228,8 @@ impl Executor {
         })
     }
 
-    /// Opens the session for a CLONE. The permit must be confirmed afterwards: then every later leader finds
-    /// the session, and kills it before the recipient can return to service.
-    pub async fn open_clone(&self, recipient: &Target) -> Result<CloneSession, String> {
+    /// Opens a session on a recipient, and returns it with the account by which the recipient logs in to a donor.
+    async fn connect_for_clone(&self, recipient: &Target) -> Result<(Box<dyn Link>, Account), String> {
         let options = self.options();
         let settings = SessionOptions {
             lock_wait_s: CLONE_LOCK_WAIT_S,
@@ -217,7 +242,23 @@ impl Executor {
             .account
             .clone();
         let opened = options.environment.connect(&recipient.address, &account, &settings).await;
-        let mut session = opened.map_err(|error| error.to_string())?;
+        Ok((opened.map_err(|error| error.to_string())?, account))
+    }
+
+    /// Opens the session for a trial of CLONE.
+    #[doc(hidden)]
+    pub async fn open_clone_trial(&self, recipient: &Target) -> Result<CloneTrial, String> {
+        let (mut session, account) = self.connect_for_clone(recipient).await?;
+        let sql = format!("{}; SELECT {DONOR_LIST}", guard(&identity_condition(&recipient.identity)));
+        let sets = session.run(&sql, QUERY_TIMEOUT).await.map_err(|error| error.to_string())?;
+        let donor_list = sets.last().and_then(donor_list).unwrap_or_default();
+        Ok(CloneTrial { session, account, stall_detector: self.stall_detector.clone(), donor_list })
+    }
+
+    /// Opens the session for a CLONE. The permit must be confirmed afterwards: then every later leader finds
+    /// the session, and kills it before the recipient can return to service.
+    pub async fn open_clone(&self, recipient: &Target) -> Result<CloneSession, String> {
+        let (mut session, account) = self.connect_for_clone(recipient).await?;
         let sql = format!(
             "SELECT GET_LOCK({},0) AS got; SHOW GLOBAL VARIABLES WHERE Variable_name IN \
              ('rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled','skip_replica_start','event_scheduler'); SHOW GRANTS",
@@ -284,7 +325,6 @@ impl CloneSession {
     }
 
     fn statements(&self, donor: &Address, executed: &GtidSet) -> Vec<String> {
-        let account = &self.account;
         let is_unchanged = format!(
             "({}) AND @@GLOBAL.super_read_only AND GTID_SUBSET(@@GLOBAL.gtid_executed,{})",
             identity_condition(&self.recipient.identity),
@@ -295,23 +335,72 @@ impl CloneSession {
         statements.extend([
             // Clients may still use this address, and must not write to the copy when the server restarts.
             "SET PERSIST read_only=ON".to_owned(),
-            format!(
-                "SET GLOBAL clone_valid_donor_list={}",
-                literal(&format!("{}:{}", donor.host, donor.port))
-            ),
+            allow_donor(donor),
             // CLONE is refused under `super_read_only`. `read_only` stays on.
             "SET GLOBAL super_read_only=OFF".to_owned(),
-            format!(
-                "CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {}{}",
-                literal(&account.user),
-                literal(&donor.host),
-                donor.port,
-                literal(&account.password.expose()),
-                if matches!(account.tls, Tls::Off) { "" } else { " REQUIRE SSL" }
-            ),
+            clone_statement(&self.account, donor, None),
         ]);
         statements
     }
+}
+
+impl CloneTrial {
+    /// Returns why CLONE would refuse to copy from `donor`, if it would. An error means that the result is unknown.
+    pub async fn run(&mut self, permit: &Permit, donor: &Address) -> Result<Option<String>, String> {
+        self.check(permit)?;
+        let sql = format!(
+            "{}; {}",
+            allow_donor(donor),
+            clone_statement(&self.account, donor, Some(TRIAL_DIRECTORY))
+        );
+        let is_failed_check =
+            |code: u16| FAILED_CHECKS.contains(&code) || OTHER_FAILED_CHECKS.contains(&code);
+        match self.session.run(&sql, TRIAL_TIMEOUT).await {
+            Err(error) if error.code().is_some_and(is_failed_check) => Ok(Some(describe_error(&error))),
+            Err(error) if !error.keeps_session() => Err(describe_error(&error)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Restores the recipient's list of donors, and closes the session.
+    pub async fn finish(mut self, permit: &Permit) -> Result<(), String> {
+        self.check(permit)?;
+        let result = self.session.run(&set_donor_list(&self.donor_list), QUERY_TIMEOUT).await;
+        self.session.close().await;
+        result.map(drop).map_err(|error| describe_error(&error))
+    }
+
+    fn check(&self, permit: &Permit) -> Result<(), String> {
+        invalid_permit_reason(permit, &self.stall_detector).map_or(Ok(()), |why| Err(why.to_owned()))
+    }
+}
+
+/// Returns the statement that copies the donor's data into `directory`, or else over the server's own.
+fn clone_statement(account: &Account, donor: &Address, directory: Option<&str>) -> String {
+    format!(
+        "CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {}{}{}",
+        literal(&account.user),
+        literal(&donor.host),
+        donor.port,
+        literal(&account.password.expose()),
+        directory.map(|path| format!(" DATA DIRECTORY={}", literal(path))).unwrap_or_default(),
+        if matches!(account.tls, Tls::Off) { "" } else { " REQUIRE SSL" }
+    )
+}
+
+fn allow_donor(donor: &Address) -> String {
+    set_donor_list(&format!("{}:{}", donor.host, donor.port))
+}
+
+/// Returns the statement that sets the list of donors. Servers reject an empty list as a value.
+pub(super) fn set_donor_list(list: &str) -> String {
+    let value = if list.is_empty() { "DEFAULT".to_owned() } else { literal(list) };
+    format!("SET GLOBAL {}={value}", CloneSettings::DONOR_LIST)
+}
+
+/// Returns the value of the column [`DONOR_LIST`].
+fn donor_list(result: &ResultSet) -> Option<String> {
+    result.first()?.get("donor_list").map(str::to_owned)
 }
 
 /// Returns the values in a result with the columns of `SHOW VARIABLES`.

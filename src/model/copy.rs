@@ -35,12 +35,16 @@ pub struct CopyAccess {
 /// The settings of a MySQL server before a CLONE, which the reseed restores at its end.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloneSettings {
-    /// The persisted values of those among [`CloneSettings::PERSISTED`] that had one.
+    /// The persisted values of those among [`CloneSettings::PERSISTED`] that had one, and the running value of
+    /// [`CloneSettings::DONOR_LIST`].
     pub persisted: BTreeMap<String, String>,
     pub is_scheduler_on: bool,
 }
 
 impl CloneSettings {
+    /// The variable in which a recipient must list its donor.
+    pub const DONOR_LIST: &str = "clone_valid_donor_list";
+
     /// The variables that are persisted for the restart on the copy, each with its value.
     pub const PERSISTED: [(&str, &str); 5] = [
         ("read_only", "ON"),
@@ -97,7 +101,7 @@ pub struct CopyProgress {
 /// The state of the last CLONE on a recipient.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum CloneState {
-    /// The server has never been cloned.
+    /// The server has never been cloned, or its last CLONE failed before it dropped any data.
     #[default]
     NotStarted,
     /// Data is being copied, or the server has not restarted on the copy yet.

@@ -32,6 +32,7 @@ macro_rules! on_both {
 
 mod bounds;
 mod by_position;
+mod clone;
 mod defaults;
 mod events;
 mod fence;

@@ -8,6 +8,7 @@ mod join;
 mod prepare;
 #[cfg(test)]
 mod tests;
+mod untouched;
 
 use crate::{
     plan::reseed::Readings,
@@ -41,7 +42,7 @@ pub enum ReseedStep {
     RemoveChannels,
     /// Kills the session that may be running CLONE, and restores `super_read_only`.
     StopClone,
-    /// Restores the settings that kept the server from writing and acknowledging after CLONE's restart.
+    /// Restores the settings that were changed for CLONE and its restart.
     ResetPersisted,
     /// Disables the scheduled events that a MySQL server has got from its donor, as replication would have.
     DisableEvents,
@@ -139,7 +140,7 @@ fn fail(why: impl Into<String>) -> NextAction {
 pub fn read_scope(state: &State, reseed: &Reseed) -> ReadScope {
     let is_clone = reseed.donor.identity.flavor == Flavor::MySql;
     match reseed.stage {
-        _ if reseed.cancelled_by.is_some() => ReadScope::Nothing,
+        _ if reseed.cancelled_by.is_some() && state.attempt_in_doubt(reseed).is_none() => ReadScope::Nothing,
         ReseedStage::Saving if !state.has_saved_errant(reseed) => ReadScope::Nothing,
         ReseedStage::Copying if reseed.current_attempt().is_some() && is_clone => ReadScope::Clone,
         ReseedStage::Copying if reseed.current_attempt().is_some() => ReadScope::Nothing,
@@ -161,13 +162,10 @@ impl ReseedMachine {
         let Some((cluster, member)) = cluster.and_then(|c| Some((c, c.members.get(&reseed.server)?))) else {
             return fail("the server is no longer a member");
         };
-        if reseed.cancelled_by.is_some() {
-            return NextAction::Commit(ReseedUpdate::End {
-                ending: ReseedEnding::Cancelled,
-                why: String::new(),
-            });
-        }
         let turn = Turn { state, cluster, reseed, member, readings, now_ms };
+        if reseed.cancelled_by.is_some() {
+            return self.cancel(&turn).unwrap_or_else(|action| action);
+        }
         if let Err(action) = self.check_automatic(&turn) {
             return action;
         }

@@ -6,7 +6,8 @@
 //! ```
 //! Every stage can also end as failed or cancelled. From `Isolating` on the recipient is quarantined, so
 //! every rule that protects the cluster from a diverged server applies to it. From `Copying` on its data is
-//! *incomplete*, and only a successful reseed returns it to service.
+//! *incomplete*, and only a successful reseed returns it to service, unless every attempt is shown to have left
+//! the data *untouched*.
 
 #[doc(hidden)]
 pub mod automatic;
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
+use super::{State, state::RESUME_LEVEL};
 use crate::{
     agreement::majority,
     refusal::Refusal,
@@ -32,8 +33,8 @@ use quorate_model::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReseedStage {
-    /// The recipient stops acknowledging commits. It stays in service until other replicas have everything
-    /// that it acknowledged, so that a failover can still read it (P6).
+    /// The recipient is still in service. The copy tool makes its checks, and the recipient stops acknowledging
+    /// commits. The stage lasts until other replicas have everything that the recipient acknowledged (P6).
     LeavingSemiSync,
     /// The recipient is fenced and stops receiving.
     Isolating,
@@ -140,9 +141,20 @@ pub struct CopyAttempt {
     /// The node that sent the CLONE statement or runs the command.
     pub node: u64,
     pub start: CopyStart,
-    /// The index of the last report on the attempt's progress.
+    /// The index of the last report on the attempt's progress, or 0 once the attempt is known to have left the
+    /// recipient's data untouched.
     pub reported_index: u64,
     pub failure: Option<String>,
+}
+
+impl CopyAttempt {
+    pub(crate) fn is_untouched(&self) -> bool {
+        self.reported_index == 0
+    }
+
+    pub(super) fn set_untouched(&mut self) {
+        self.reported_index = 0;
+    }
 }
 
 /// A change of a running reseed.
@@ -161,7 +173,8 @@ pub enum ReseedUpdate {
     Progress { token: u64, progress: CopyProgress, message: String },
     /// Ends the attempt with this token without success. A permanent failure ends the reseed too.
     CopyFailed { token: u64, why: String, is_permanent: bool },
-    /// Ends the reseed, because the attempt with this token has found an obstacle before it changed the recipient.
+    /// Records that the attempt with this token has left the recipient's data untouched. Ends the reseed too, unless
+    /// the attempt has failed already.
     CopyRefused { token: u64, why: String },
     /// Records that the attempt with this token has copied all data.
     Copied { token: u64 },
@@ -179,7 +192,7 @@ pub enum ReseedUpdate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PriorRole {
-    /// A direct replica in service, without a delay and without a state that an operator has set.
+    /// A replica in service, without a delay and without a state that an operator has set.
     PlainReplica,
     Other,
 }
@@ -289,12 +302,24 @@ impl State {
         self.reseeds.values().filter(holds).find(|reseed| reseed.server == *server)
     }
 
-    /// Returns a server's settings from before the first CLONE since its last finished reseed.
+    /// Returns a server's settings from before the first CLONE since a reseed last restored them.
     #[doc(hidden)]
     pub fn settings_before_clone(&self, server: &ServerId) -> Option<&CloneSettings> {
         let of_server = self.reseeds.values().rev().filter(|reseed| reseed.server == *server);
-        let unfinished = of_server.take_while(|reseed| reseed.ending != Some(ReseedEnding::Done));
+        let has_restored = |reseed: &Reseed| {
+            let is_untouched = reseed.attempts.last().is_some_and(CopyAttempt::is_untouched);
+            reseed.ending.is_some_and(|ending| ending == ReseedEnding::Done || is_untouched)
+        };
+        let unfinished = of_server.take_while(|reseed| !has_restored(reseed));
         unfinished.filter_map(|reseed| reseed.attempts.first()?.start.settings.as_ref()).last()
+    }
+
+    /// Returns the last attempt of a reseed if nothing else makes the recipient's data incomplete.
+    pub(crate) fn attempt_in_doubt<'a>(&self, reseed: &'a Reseed) -> Option<&'a CopyAttempt> {
+        let (last, earlier) = reseed.attempts.split_last()?;
+        let was_complete = reseed.prior_role.is_some() && earlier.iter().all(CopyAttempt::is_untouched);
+        let is_copying = self.feature_level >= RESUME_LEVEL && reseed.stage == ReseedStage::Copying;
+        (is_copying && was_complete && !last.is_untouched()).then_some(last)
     }
 
     pub fn running_reseeds(&self) -> impl Iterator<Item = &Reseed> {

@@ -8,7 +8,7 @@ use crate::{
     core::{operation::reseed::ReseedStep, step::StepEnd},
     executor::{
         batch::{BatchError, StepRun, done},
-        copy::CLONE_LOCK,
+        copy::{CLONE_LOCK, set_donor_list},
     },
     model::copy::CloneSettings,
     session::literal,
@@ -54,6 +54,8 @@ fn restore_statements(before: Option<&CloneSettings>) -> Vec<String> {
     let mut statements: Vec<String> = added.map(|name| format!("RESET PERSIST IF EXISTS {name}")).collect();
     let overwritten = before.into_iter().flat_map(CloneSettings::overwritten);
     statements.extend(overwritten.map(|(name, value)| format!("SET PERSIST_ONLY {name}={}", literal(value))));
+    let donor_list = before.and_then(|before| before.persisted.get(CloneSettings::DONOR_LIST));
+    statements.extend(donor_list.map(|list| set_donor_list(list)));
     if before.is_some_and(|before| before.is_scheduler_on) {
         statements.push("SET GLOBAL event_scheduler=ON".to_owned());
     }
@@ -84,11 +86,16 @@ mod tests {
 
     #[test]
     fn an_operators_persisted_settings_are_restored() {
-        let persisted = [("skip_replica_start", "ON"), ("event_scheduler", "ON")];
+        let persisted = [
+            ("skip_replica_start", "ON"),
+            ("event_scheduler", "ON"),
+            (CloneSettings::DONOR_LIST, "db9:3306"),
+        ];
         let persisted = persisted.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let sql = restore_statements(Some(&CloneSettings { persisted, is_scheduler_on: false })).join("; ");
         assert!(sql.contains("RESET PERSIST IF EXISTS read_only"), "{sql}");
-        assert!(sql.ends_with("SET PERSIST_ONLY event_scheduler='ON'"), "{sql}");
+        assert!(sql.contains("SET PERSIST_ONLY event_scheduler='ON'"), "{sql}");
+        assert!(sql.ends_with("SET GLOBAL clone_valid_donor_list='db9:3306'"), "{sql}");
         assert!(!sql.contains("skip_replica_start"), "{sql}");
     }
 }

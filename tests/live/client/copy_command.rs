@@ -17,6 +17,8 @@ use crate::servers::{Install, Server, my_cnf::because, one_at_a_time};
 /// The exit codes of a failure that may pass, and of one that would happen again.
 const FAILED: i32 = 1;
 const REFUSED: i32 = 2;
+/// The exit code of a failure that may pass, and that came before anything was erased.
+const UNTOUCHED: i32 = 3;
 const UNDER_TEST: &str = "the command must refuse this setting";
 
 struct Hosts {
@@ -92,7 +94,7 @@ impl Hosts {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(code) && error.contains(reason), "{reason}: {output:?}");
         let is_on_a_host = error.contains("127.0.0.1: ");
-        assert_eq!(error.contains("untouched\n"), code == REFUSED && is_on_a_host, "{error}");
+        assert_eq!(error.contains("untouched\n"), code != FAILED && is_on_a_host, "{error}");
         assert_eq!(self.recipient.value("SELECT MAX(v) FROM app.t").await.as_deref(), Some("7"), "{reason}");
         assert!(self.recipient.data().join("app/t.ibd").exists(), "{reason}");
     }
@@ -121,9 +123,9 @@ async fn bad_input_and_the_wrong_server_are_refused() {
         ("QUORATE_DONOR_PORT", "33 06", REFUSED, "must be a number"),
         ("QUORATE_RECIPIENT_HOST", "db 2", REFUSED, "must be a host name"),
         ("QUORATE_DONOR_LOCK", "it's", REFUSED, "must be the name of a lock"),
-        ("QUORATE_RECIPIENT_LOCK", "", FAILED, "could not reach the server"),
-        ("QUORATE_RECIPIENT_LOCK", "held/elsewhere", FAILED, "another server than the node"),
-        ("QUORATE_RESEED_TOKEN", "4", FAILED, "a later attempt has taken over"),
+        ("QUORATE_RECIPIENT_LOCK", "", UNTOUCHED, "could not reach the server"),
+        ("QUORATE_RECIPIENT_LOCK", "held/elsewhere", UNTOUCHED, "another server than the node"),
+        ("QUORATE_RESEED_TOKEN", "4", UNTOUCHED, "a later attempt has taken over"),
     ] {
         hosts.expect(hosts.command().env(name, value), code, reason).await;
     }
@@ -140,6 +142,12 @@ async fn a_copy_that_cannot_succeed_erases_nothing() {
     hosts.expect_with(("mbstream", "exit 127"), &["--delete-first"], "mbstream does not run").await;
     hosts.expect_with(("mariadb-backup", "exit 1"), &["--delete-first"], "mariadb-backup failed").await;
     hosts.expect_with(("df", "echo 0"), &[], "has room for 0").await;
+
+    // A check that went on to stop the recipient would fail.
+    let mut check = hosts.command();
+    check.args(["--delete-first", "--check"]).env_remove("QUORATE_RESEED_TOKEN").env("QUORATE_RESEED", "5");
+    let output = check.output().unwrap();
+    assert!(output.status.success() && !hosts.recipient.data().join(".quorate-copy").exists(), "{output:?}");
 
     hosts.recipient.sql("SET GLOBAL read_only=OFF").await;
     hosts.expect(hosts.command().arg("--delete-first"), FAILED, "is writable or has replicas").await;

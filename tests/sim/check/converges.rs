@@ -5,7 +5,7 @@
 use quorate::{
     core::{
         replicated::{
-            Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedEnding, state::READINESS_LEVEL,
+            Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedStage, state::READINESS_LEVEL,
         },
         structure::{Durability, Member, MemberState},
     },
@@ -355,9 +355,9 @@ fn check_repointed_sources(world: &World, primary: ServerNo) -> Result<(), Strin
         if left_behind.contains(&id) || server_no == primary || world.errant.contains_key(&server_no) {
             continue;
         }
-        // An operator may have moved the replica since. A reseed puts it below the primary again.
+        // An operator may have moved the replica since. A reseed that isolates it puts it below the primary again.
         let reseeds =
-            state.reseeds.values().filter(|r| r.server == *id && r.ending == Some(ReseedEnding::Done));
+            state.reseeds.values().filter(|r| r.server == *id && r.stage > ReseedStage::LeavingSemiSync);
         let (placed_at, reseeded_ms) =
             (last_success.map(|recovery| recovery.id), reseeds.filter_map(|reseed| reseed.ended_ms).max());
         let later_operations = state.operations.values().rev().take_while(|o| Some(o.id) > placed_at);

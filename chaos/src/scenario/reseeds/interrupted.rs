@@ -135,6 +135,14 @@ pub async fn half_copied(env: &mut TestEnv<'_>) -> Result<()> {
     .await?;
     start_slow_copy(env, &recipient).await?;
     ensure_out_of_service(env, &proxy, &recipient, "reseeding").await?;
+    if env.topology.flavor == Flavor::Mariadb {
+        // A cancelled command reports that it has erased nothing. One whose node has died cannot.
+        let leader = env.group.node(env.group.leader().await?);
+        leader.kill().await?;
+        wait_for(env, "a second attempt", |record| record["attempts"] == 2).await?;
+        leader.launch(env.run_dir)?;
+        env.group.wait_ready().await?;
+    }
     let record = env.group.json(&["reseed", &address, "--cancel"]).await?;
     ensure!(record["status"] == "cancelled" && record["incomplete"] == true, "{record}");
     ensure_out_of_service(env, &proxy, &recipient, "half_copied").await?;

@@ -26,9 +26,9 @@ use quorate_model::{
 /// The number of attempts after which a reseed fails.
 pub(super) const ATTEMPTS_MAX: usize = 5;
 /// The delay before the second attempt. It doubles for each further one.
-const RETRY_DELAY_MS: u64 = 1_000;
+pub(super) const RETRY_DELAY_MS: u64 = 1_000;
 /// How long a command's node may be silent, or a CLONE may stand still while its donor is unreachable.
-const SILENCE_MS: u64 = 10_000;
+pub(super) const SILENCE_MS: u64 = 10_000;
 /// How long after the start of an attempt its CLONE must be running.
 const CLONE_START_MS: u64 = 5_000;
 /// How long a recipient may take to shut down after its CLONE statement has returned.
@@ -116,6 +116,7 @@ impl ReseedMachine {
 
     pub(super) fn follow_copy(&mut self, turn: &Turn<'_>) -> Decision {
         let attempts = &turn.reseed.attempts;
+        self.record_if_untouched(turn)?;
         match (turn.reseed.current_attempt(), turn.cluster.flavor) {
             (Some(attempt), Flavor::MySql) => self.follow_clone(turn, attempt),
             (Some(attempt), Flavor::MariaDb) => Ok(self.follow_command(turn, attempt)),
@@ -147,7 +148,9 @@ impl ReseedMachine {
             self.alive_ms = now_ms;
             return Err(wait(format!("waiting for {address} to restart; start it if no supervisor does")));
         };
-        let is_ours = status.began != attempt.start.previous_clone;
+        // The record of a trial is lost in a restart, after which the server reports an older CLONE.
+        let (began, previous) = (&status.began, &attempt.start.previous_clone);
+        let is_ours = (began.len(), began) > (previous.len(), previous);
         let idle_ms = now_ms.saturating_sub(self.alive_ms);
         Ok(match &status.state {
             CloneState::Completed if is_ours => {
@@ -198,6 +201,6 @@ impl ReseedMachine {
     }
 }
 
-fn copy_failed(attempt: &CopyAttempt, why: String) -> NextAction {
+pub(super) fn copy_failed(attempt: &CopyAttempt, why: String) -> NextAction {
     NextAction::Commit(ReseedUpdate::CopyFailed { token: attempt.token, why, is_permanent: false })
 }

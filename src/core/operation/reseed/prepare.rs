@@ -17,7 +17,8 @@ use quorate_model::facts::{Receiver, ServerFacts};
 pub(super) fn leave_semi_sync(turn: &Turn<'_>) -> Decision {
     turn.check_role()?;
     turn.without_recovery()?;
-    if durability::has_replica_side(turn.recipient()?) {
+    let is_acker = turn.cluster.durability.ackers().contains(&turn.member.server);
+    if durability::has_replica_side(turn.recipient()?) && is_acker {
         let channel = turn.member.channel.clone();
         return Ok(NextAction::Run(Action::Tend(ServerCommand::Acknowledge { channel, on: false })));
     }

@@ -1,6 +1,7 @@
 //! Runs whole reseeds against the real `apply` and a model of the recipient, with faults at every stage.
 
 mod automatic;
+mod untouched;
 
 use super::{copy::ATTEMPTS_MAX, *};
 use crate::{
@@ -249,6 +250,9 @@ fn a_new_leader_can_take_over_after_every_turn() {
 fn a_cancelled_reseed_never_leaves_a_half_copied_server_in_service() {
     for (flavor, stage) in FLAVORS.into_iter().flat_map(|flavor| STAGES.map(|stage| (flavor, stage))) {
         let mut world = World::at(flavor, stage);
+        if let Some(token) = world.reseed().current_attempt().map(|attempt| attempt.token) {
+            world.set_clone(CloneState::InProgress, token, true);
+        }
         assert!(world.confirm().is_err());
         assert!(
             world.commit(Change::ForgetServer { cluster: ClusterId("c".into()), server: id(4) }).is_err()
@@ -455,8 +459,11 @@ fn a_copy_that_dies_is_repeated_with_another_donor() {
 #[test]
 fn the_result_of_an_earlier_clone_is_not_taken_for_this_one() {
     let mut world = World::at(Flavor::MySql, ReseedStage::Saving);
-    world.set_clone(CloneState::Completed, 1, false);
+    world.set_clone(CloneState::Failed("a trial".into()), 2, false);
     world.copies = false;
+    world.run_until(|reseed| reseed.stage == ReseedStage::Copying);
+    // A restart brings back the record from before the trial.
+    world.set_clone(CloneState::Completed, 1, false);
     assert!(world.finish().contains("stays out of service"));
     assert_eq!((world.reseed().stage, world.reseed().attempts.len()), (ReseedStage::Copying, ATTEMPTS_MAX));
 }

@@ -11,7 +11,7 @@ use crate::{
             CopyAttempt, CopyStart, PriorRole, Reseed, ReseedEnding, ReseedStage, ReseedUpdate, SavedFile,
             StartReseed, automatic::Automatic,
         },
-        state::READINESS_LEVEL,
+        state::{READINESS_LEVEL, RESUME_LEVEL},
     },
     step::ServerCommand,
     structure::{
@@ -50,11 +50,12 @@ impl State {
         if is_acker {
             self.check_other_ackers(cluster, &start.member)?;
         }
-        let stays_in_service = is_acker
+        let is_resume_level = self.feature_level >= RESUME_LEVEL;
+        let stays_in_service = (is_acker || is_resume_level)
             && known.is_some_and(|m| m.state == MemberState::Normal && m.identity == start.member.identity);
         let is_plain_replica = known.is_some_and(|member| {
             (member.state == MemberState::Normal && member.identity == start.member.identity)
-                && member.source == cluster.primary
+                && (member.source == cluster.primary || is_resume_level && member.source.is_some())
                 && start.options.delay_s == 0
                 && !cluster.desired.stopped.contains_key(server)
         });
@@ -173,10 +174,18 @@ impl State {
                 (!is_permanent).then(|| format!("the copy from {} failed: {why}", reseed.donor.address))
             }
             ReseedUpdate::CopyRefused { why, .. } => {
-                reseed.attempts.last_mut().into_iter().for_each(|last| last.failure = Some(why.clone()));
-                reseed.is_incomplete = reseed.attempts.len() > 1 || reseed.prior_role.is_none();
-                self.end_reseed(context, &mut reseed, ReseedEnding::Failed, why);
-                None
+                let is_running = reseed.current_attempt().is_some();
+                if self.attempt_in_doubt(&reseed).is_some() {
+                    reseed.attempts.last_mut().into_iter().for_each(CopyAttempt::set_untouched);
+                    reseed.is_incomplete = false;
+                } else {
+                    reseed.is_incomplete = reseed.attempts.len() > 1 || reseed.prior_role.is_none();
+                }
+                if is_running {
+                    reseed.attempts.last_mut().into_iter().for_each(|last| last.failure = Some(why.clone()));
+                    self.end_reseed(context, &mut reseed, ReseedEnding::Failed, why);
+                }
+                (!is_running).then(|| format!("the failed copy has left the data of {address} untouched"))
             }
             ReseedUpdate::Copied { .. } => {
                 reseed.stage = ReseedStage::Checking;
@@ -238,8 +247,10 @@ impl State {
             }
             ReseedUpdate::Progress { token, .. }
             | ReseedUpdate::CopyFailed { token, .. }
-            | ReseedUpdate::CopyRefused { token, .. }
             | ReseedUpdate::Copied { token } => is_current(token),
+            ReseedUpdate::CopyRefused { token, .. } => {
+                is_current(token) || self.attempt_in_doubt(reseed).is_some_and(|last| last.token == *token)
+            }
             ReseedUpdate::CatchUp => stage == ReseedStage::Checking,
             ReseedUpdate::End { ending: ReseedEnding::Done, .. } => stage == ReseedStage::CatchingUp,
             ReseedUpdate::Status { .. } | ReseedUpdate::Cancel | ReseedUpdate::End { .. } => true,
@@ -330,7 +341,7 @@ impl State {
             format!("{address} has incomplete data and stays out of service; {again}")
         } else if reseed.stage == ReseedStage::LeavingSemiSync {
             format!("{address} keeps its data and stays in service")
-        } else if reseed.stage == ReseedStage::Copying
+        } else if (reseed.stage == ReseedStage::Copying || self.feature_level >= RESUME_LEVEL)
             && reseed.prior_role == Some(PriorRole::PlainReplica)
             && reseed.errant.is_empty()
         {
@@ -387,7 +398,8 @@ impl State {
         let Some(cluster) = self.clusters.get_mut(&reseed.cluster) else { return };
         cluster.desired.ackers.insert(reseed.server.clone(), true);
         let Some(member) = cluster.members.get(&reseed.server) else { return };
-        let is_rejoining = !reseed.attempts.is_empty() && reseed.ending != Some(ReseedEnding::Done);
+        let is_rejoining =
+            reseed.stage > ReseedStage::LeavingSemiSync && reseed.ending != Some(ReseedEnding::Done);
         if member.state != MemberState::Normal || member.source.is_none() || is_rejoining {
             return;
         }

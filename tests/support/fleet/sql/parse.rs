@@ -19,7 +19,9 @@ type Parsed = Option<(Vec<Statement>, Shape)>;
 /// Parts of statements that find nothing on a simulated server, or that affect only their own session.
 const WITHOUT_EFFECT: &[&str] = &[
     "@@admin_address",
+    "AS donor_list",
     "AS place",
+    "DATA DIRECTORY='/dev/null/",
     "FROM information_schema.COLLATIONS",
     "FROM information_schema.EVENTS",
     "FROM information_schema.TABLES",

@@ -18,7 +18,7 @@ fn is_clone(sql: &str) -> bool {
 }
 
 /// Returns the grants of each reseed in `events`. A reseed's id is the log index of its start. After a reseed
-/// that did not succeed, any node may fence the recipient.
+/// that did not succeed, any node may fence the recipient, and the leader may rejoin one that kept its data.
 pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
     let mut grants = Vec::new();
     for start in events {
@@ -46,6 +46,14 @@ pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
             events.iter().any(|e| e.kind == "quarantined" && e.text.starts_with(&format!("{name}: ")));
         if was_isolated && end.is_some_and(|end| !says(end, "done")) {
             let quarantine = Grant::any(format!("the quarantine after {name}"), end_ms, f64::INFINITY);
+            if end.is_some_and(|end| end.text.contains("will be pointed at the primary again")) {
+                let rejoined = events.iter().find(|event| {
+                    event.kind == "rejoined" && event.server == start.server && event.time_ms >= end_ms
+                });
+                let to_ms = rejoined.map_or(f64::INFINITY, |event| event.time_ms);
+                grants
+                    .push(Grant { server, ..Grant::any(format!("the rejoin after {name}"), end_ms, to_ms) });
+            }
             grants.push(Grant { server, only: Some(is_fence), ..quarantine });
         }
     }

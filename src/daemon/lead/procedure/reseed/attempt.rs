@@ -1,14 +1,17 @@
 //! Runs one attempt to copy the data, and reports on it to whichever node is the leader. The attempt is stopped
 //! when the log no longer names it as the current one.
 
-use std::time::Duration;
+use std::{process::ExitStatus, time::Duration};
 
 use tokio::sync::watch;
 
 use super::ReseedContext;
 use crate::{
     core::{
-        replicated::{reseed::ReseedUpdate, state::READINESS_LEVEL},
+        replicated::{
+            reseed::ReseedUpdate,
+            state::{READINESS_LEVEL, RESUME_LEVEL},
+        },
         structure::Target,
     },
     model::{
@@ -16,6 +19,7 @@ use crate::{
         text::{redact_passwords, sanitize_text},
     },
     publish::command::{Program, supervised},
+    session::Link,
 };
 
 /// The interval between two reports on a command. The leader takes a long silence for this node's death.
@@ -24,6 +28,12 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const WITHOUT_QUORUM_MS: u64 = 30_000;
 /// The exit status with which a command says that another attempt would fail too.
 const EXIT_PERMANENT: i32 = 2;
+/// The exit status with which a command that has changed nothing says that another attempt may succeed.
+const EXIT_UNTOUCHED: i32 = 3;
+/// The file name of the shipped command. No other program is known to take `--check`.
+const SHIPPED_COMMAND: &str = "copy-mariadb";
+/// How long the command's checks may take. A backup begins by opening every table.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(600);
 /// How many characters of a line of output are kept.
 const LINE_MAX: usize = 300;
 
@@ -46,6 +56,12 @@ impl CommandOutput {
             _ if line == "untouched" => self.is_untouched = true,
             _ => self.last_line = sanitize_text(&redact_passwords(line), LINE_MAX),
         }
+    }
+
+    /// Returns whether the command has shown, by its output and its exit status, that it changed nothing.
+    fn proves_untouched(&self, ended: &Result<ExitStatus, String>) -> bool {
+        let code = ended.as_ref().ok().and_then(ExitStatus::code);
+        self.is_untouched && matches!(code, Some(EXIT_PERMANENT | EXIT_UNTOUCHED))
     }
 }
 
@@ -73,18 +89,16 @@ pub(super) async fn run_clone(
     }
 }
 
-/// Runs the configured copy command, and reports its progress and its result.
-pub(super) async fn run_command(
-    context: ReseedContext,
-    token: u64,
+/// Returns the configured copy command, and the sessions that hold the locks which its environment names.
+async fn prepare_command(
+    context: &ReseedContext,
     cluster: String,
     donor: Target,
     recipient: Target,
-) {
-    let Some((path, arguments)) = context.copier.settings.command.split_first() else { return };
+) -> Option<(Program, Vec<Box<dyn Link>>)> {
+    let (path, arguments) = context.copier.settings.command.split_first()?;
     let mut environment = vec![
         ("QUORATE_RESEED".to_owned(), context.id.to_string()),
-        ("QUORATE_RESEED_TOKEN".to_owned(), token.to_string()),
         (
             "QUORATE_GROUP_ID".to_owned(),
             context.node.read(|state| state.group_id.clone()).unwrap_or_default(),
@@ -106,6 +120,40 @@ pub(super) async fn run_command(
     }
     let program =
         Program { path: path.into(), arguments: arguments.to_vec(), environment, input: Vec::new() };
+    Some((program, sessions))
+}
+
+/// Lets the shipped command make its checks, and returns why it would not copy. It gets no token, without which it
+/// never copies.
+pub(super) async fn try_command(
+    context: &ReseedContext,
+    cluster: String,
+    donor: Target,
+    recipient: Target,
+) -> Option<String> {
+    let prepared = prepare_command(context, cluster, donor, recipient).await;
+    let (mut program, _sessions) = prepared.filter(|(program, _)| program.path.ends_with(SHIPPED_COMMAND))?;
+    program.arguments.push("--check".to_owned());
+    let stop = async {
+        context.node.within(TRIAL_TIMEOUT, context.wait_for(|reseed| reseed.cancelled_by.is_some())).await;
+    };
+    let mut output = CommandOutput::default();
+    let ended = supervised::run(program, |line: &str| output.add(line), stop).await;
+    output.proves_untouched(&ended).then_some(output.last_line)
+}
+
+/// Runs the configured copy command, and reports its progress and its result.
+pub(super) async fn run_command(
+    context: ReseedContext,
+    token: u64,
+    cluster: String,
+    donor: Target,
+    recipient: Target,
+) {
+    let Some((mut program, sessions)) = prepare_command(&context, cluster, donor, recipient).await else {
+        return;
+    };
+    program.environment.push(("QUORATE_RESEED_TOKEN".to_owned(), token.to_string()));
     let (printed, output) = watch::channel(CommandOutput::default());
     let on_line = |line: &str| printed.send_modify(|output| output.add(line));
     let stop = async {
@@ -118,7 +166,8 @@ pub(super) async fn run_command(
     };
     let ended = supervised::run(program, on_line, stop).await;
     drop(sessions);
-    let CommandOutput { progress, last_line, is_untouched } = output.borrow().clone();
+    let is_untouched = output.borrow().proves_untouched(&ended);
+    let CommandOutput { progress, last_line, .. } = output.borrow().clone();
     let result = ended.as_ref().map_or_else(ToString::to_string, ToString::to_string);
     tracing::info!(reseed = context.id, token, result, last_line, "the copy command has ended");
     let is_permanent = ended.as_ref().is_ok_and(|status| status.code() == Some(EXIT_PERMANENT));
@@ -131,12 +180,15 @@ pub(super) async fn run_command(
         Ok(status) => format!("{last_line} ({status})"),
         Err(why) => why,
     };
-    let may_refuse = context.node.read(|state| state.feature_level >= READINESS_LEVEL);
-    let update = match is_permanent && is_untouched && may_refuse {
-        true => ReseedUpdate::CopyRefused { token, why },
-        false => ReseedUpdate::CopyFailed { token, why, is_permanent },
-    };
-    context.deliver(update).await;
+    let level = context.node.read(|state| state.feature_level);
+    let is_recorded = is_untouched && level >= if is_permanent { READINESS_LEVEL } else { RESUME_LEVEL };
+    // A refusal ends the reseed, unless the attempt has failed before.
+    if !is_recorded || !is_permanent {
+        context.deliver(ReseedUpdate::CopyFailed { token, why: why.clone(), is_permanent }).await;
+    }
+    if is_recorded {
+        context.deliver(ReseedUpdate::CopyRefused { token, why }).await;
+    }
 }
 
 /// Reports the command's progress. Returns when the log refuses a report, or has accepted none for too long.
@@ -156,7 +208,25 @@ async fn report_progress(context: &ReseedContext, token: u64, output: &watch::Re
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+
     use super::*;
+
+    #[test]
+    fn only_the_line_together_with_its_exit_status_proves_untouched_data() {
+        for (line, code, expected) in
+            [("untouched", 2, true), ("untouched", 3, true), ("untouched", 1, false), ("failed", 3, false)]
+        {
+            let mut output = CommandOutput::default();
+            output.add(line);
+            assert_eq!(
+                output.proves_untouched(&Ok(ExitStatus::from_raw(code << 8))),
+                expected,
+                "{line} {code}"
+            );
+            assert!(!output.proves_untouched(&Err("killed".into())));
+        }
+    }
 
     #[test]
     fn progress_lines_set_the_progress_and_all_others_the_status() {

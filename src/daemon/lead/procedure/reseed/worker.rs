@@ -14,13 +14,14 @@ use crate::{
             reseed::{CopyStart, Reseed, ReseedEnding, ReseedStage, ReseedUpdate},
         },
         step::{Step, StepEnd},
-        structure::{Cluster, Member},
+        structure::{Cluster, Member, Target},
     },
     daemon::{
         act::driver::Driver,
         base::{group::SYSTEM_USER, pause_point},
         lead::procedure::{Procedure, Turn},
     },
+    executor::Permit,
     model::{gtid::GtidSet, server::Flavor},
 };
 
@@ -34,6 +35,8 @@ pub(crate) struct Worker {
     term: u64,
     machine: ReseedMachine,
     previous: Option<NextAction>,
+    /// Whether the copy tool's checks have passed in this term.
+    has_passed_trial: bool,
     /// The revision of the record after the last turn.
     revision: u64,
 }
@@ -50,7 +53,10 @@ impl Procedure for Worker {
         let delay = match action {
             NextAction::Wait(why) => why,
             action => {
-                let result = self.perform(&cluster, &reseed, action).await;
+                let result = match self.needs_trial(&reseed, &action) {
+                    true => self.run_trial(&cluster, &reseed).await,
+                    false => self.perform(&cluster, &reseed, action).await,
+                };
                 self.machine.on_result(result.clone());
                 if result.is_ok() && !is_repeated {
                     return Turn::Progressed;
@@ -75,7 +81,15 @@ impl Procedure for Worker {
 impl Worker {
     pub(crate) fn new(context: ReseedContext, term: u64) -> Self {
         let driver = Driver::new(&context.node, term, Authorization::Reseed(context.id));
-        Self { context, driver, term, machine: ReseedMachine::default(), previous: None, revision: 0 }
+        Self {
+            context,
+            driver,
+            term,
+            machine: ReseedMachine::default(),
+            previous: None,
+            has_passed_trial: false,
+            revision: 0,
+        }
     }
 
     /// Reads the servers and returns the next action, or `None` if the readings became outdated meanwhile.
@@ -98,6 +112,51 @@ impl Worker {
             is_current.then(|| self.machine.next(state, reseed, &readings, now_ms))
         })?;
         Some((cluster, action))
+    }
+
+    /// Returns whether the action would begin to take a recipient out of service before the copy tool has checked it.
+    fn needs_trial(&self, reseed: &Reseed, action: &NextAction) -> bool {
+        !self.has_passed_trial
+            && reseed.stage == ReseedStage::LeavingSemiSync
+            && matches!(action, NextAction::Run(_) | NextAction::Commit(ReseedUpdate::Isolate))
+    }
+
+    /// Lets the copy tool make its checks with the planned donor, and ends the reseed if one fails.
+    async fn run_trial(&mut self, cluster: &Cluster, reseed: &Reseed) -> Result<(), String> {
+        let recipient =
+            cluster.members.get(&reseed.server).ok_or("the server is no longer a member")?.target();
+        let obstacle = match cluster.flavor {
+            Flavor::MySql => {
+                let mut trial = self.context.copier.executor.open_clone_trial(&recipient).await?;
+                let obstacle = trial.run(&self.permit(&recipient).await?, &reseed.donor.address).await?;
+                trial.finish(&self.permit(&recipient).await?).await?;
+                obstacle
+            }
+            Flavor::MariaDb => {
+                self.permit(&recipient).await?;
+                attempt::try_command(
+                    &self.context,
+                    cluster.name().to_owned(),
+                    reseed.donor.clone(),
+                    recipient,
+                )
+                .await
+            }
+        };
+        // The operator may have cancelled the trial, which is no failure.
+        if let Some(why) =
+            obstacle.filter(|_| self.context.record().is_some_and(|now| now.cancelled_by.is_none()))
+        {
+            let why = format!("a copy from {} would not succeed: {why}", reseed.donor.address);
+            return self.commit(ReseedUpdate::End { ending: ReseedEnding::Failed, why }).await.map(drop);
+        }
+        // The time of the trial does not count towards the stage's limit.
+        (self.has_passed_trial, self.machine, self.previous) = (true, ReseedMachine::default(), None);
+        Ok(())
+    }
+
+    async fn permit(&self, target: &Target) -> Result<Permit, String> {
+        self.driver.permit_to_change(target, STEP_TIMEOUT).await.map_err(|error| error.to_string())
     }
 
     async fn perform(&self, cluster: &Cluster, reseed: &Reseed, action: NextAction) -> Result<(), String> {
@@ -140,7 +199,7 @@ impl Worker {
 
     async fn run_reseed_step(&self, member: &Member, step: ReseedStep) -> Result<(), String> {
         let target = member.target();
-        let permit = self.driver.permit_to_change(&target, STEP_TIMEOUT).await.map_err(|e| e.to_string())?;
+        let permit = self.permit(&target).await?;
         let before = self.context.node.read(|state| state.settings_before_clone(&member.server).cloned());
         let executor = &self.context.copier.executor;
         let end = executor.run_restoring_step(&permit, &target, (step, before.as_ref()), STEP_TIMEOUT).await;
@@ -170,11 +229,7 @@ impl Worker {
         let node = &self.context.node;
         match session {
             Some(session) => {
-                let permit = self
-                    .driver
-                    .permit_to_change(&recipient, STEP_TIMEOUT)
-                    .await
-                    .map_err(|e| e.to_string())?;
+                let permit = self.permit(&recipient).await?;
                 let clone = async move { session.run(&permit, &donor.address, &executed).await };
                 node.start(attempt::run_clone(context, token, clone))
             }
