@@ -103,3 +103,33 @@ async fn a_round_trip_longer_than_the_lease_still_allows_elections_and_commits()
     assert!(group.commit(20).await.index > first.index);
     group.stop_all().await;
 }
+
+/// A leader on a busy machine is late again and again. Without their patience, the followers would elect within 0.9 s.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_wait_longer_for_a_leader_that_has_often_been_late() {
+    let mut group = Group::running(3, |_| {}).await;
+    let term_of = |id: u64| group.raft(id).leadership().borrow().term;
+    let others = |leader: u64| (1..=3).filter(move |id| *id != leader);
+    let (leader, term, heard_at) = crate::support::eventually("a leader is late three times", || async {
+        let (term, leader) = (group.commit(10).await.term, group.leader().await);
+        let mut heard_at = std::time::Instant::now();
+        for _ in 0..3 {
+            group.links.isolate(leader, others(leader));
+            tokio::time::sleep(std::time::Duration::from_millis(350)).await;
+            group.links.heal();
+            heard_at = std::time::Instant::now();
+            let index = group.commit(20).await.index;
+            for id in others(leader) {
+                group.applied(id, index).await;
+            }
+        }
+        (1..=3).all(|id| term_of(id) == term).then_some((leader, term, heard_at))
+    })
+    .await;
+    group.links.isolate(leader, others(leader));
+    let has_elected = || async { others(leader).any(|id| term_of(id) > term).then_some(()) };
+    crate::support::eventually("the followers elect", has_elected).await;
+    assert!(heard_at.elapsed().as_millis() >= 1_300, "{:?}", heard_at.elapsed());
+    group.links.heal();
+    group.stop_all().await;
+}
