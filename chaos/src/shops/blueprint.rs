@@ -46,6 +46,8 @@ pub struct Blueprint {
     pub nodes: u64,
     pub channel_name: &'static str,
     pub offers_tls: bool,
+    /// Whether the primary replicates from a server outside the cluster.
+    pub is_fed: bool,
     /// The datacenter of server 1, 2 and so on; empty if the shop has none.
     pub datacenters: &'static [&'static str],
     pub has_large_transactions: bool,
@@ -111,6 +113,7 @@ impl Blueprint {
             nodes: 3,
             channel_name: "",
             offers_tls: false,
+            is_fed: false,
             datacenters: &[],
             has_large_transactions: false,
             local_statements: Vec::new(),

@@ -55,6 +55,7 @@ pub const AFTER_EACH_STEP: &[Check] = &[
     problems::no_errant_heartbeats,
     problems::no_needless_failover,
     settings::channels,
+    settings::outside_channel,
     settings::roles,
 ];
 

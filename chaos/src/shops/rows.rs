@@ -158,6 +158,16 @@ const TOPOLOGY: &[Row] = &[
             .for_each(|server| (server.has_second_source, server.can_be_source) = (true, false));
     })
     .in_percent(5),
+    row(
+        Cluster,
+        "outside-source",
+        "the primary replicates from a server without Quorate's account",
+        |shop, _| {
+            shop.is_fed = true;
+        },
+    )
+    .in_percent(20)
+    .without(&["pair", "positions", "multi-source", "restricted-applier"]),
     row(Replica, "no-logged-updates", "does not log what it applies", unlogged),
     row(Replica, "no-binlog", "has no binlog", |shop, replica| {
         unlogged(shop, replica);

@@ -191,6 +191,8 @@ pub struct Ledger {
     pub read_only_since_ms: Option<f64>,
     /// Whether the operator has set up a co-primary pair.
     pub is_paired: bool,
+    /// Whether the first primary had a channel from outside the cluster.
+    pub is_fed: bool,
     /// Servers on which an administrator has changed rows.
     pub changed_locally: BTreeSet<usize>,
     /// Tables in which an administrator has changed rows without logging it.

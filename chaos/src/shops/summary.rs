@@ -67,9 +67,13 @@ fn possible() -> BTreeSet<Pair> {
         all.iter().map(|servers| Setting { row, servers: *servers }).collect::<Vec<_>>()
     };
     let is_valid = |settings: [Setting; 2]| {
-        let shop =
-            |flavor| Shop { flavor, servers: *SERVERS.end(), settings: settings.into(), story: Vec::new() };
-        Flavor::ALL.into_iter().any(|flavor| Blueprint::of(&shop(flavor)).is_ok())
+        let fits =
+            |servers: &usize| settings.iter().all(|it| it.servers.named().is_none_or(|n| n <= *servers));
+        let shop = |flavor, servers| Shop { flavor, servers, settings: settings.into(), story: Vec::new() };
+        let mut sizes = [*SERVERS.end(), *SERVERS.start()].into_iter().filter(fits);
+        sizes.any(|servers| {
+            Flavor::ALL.into_iter().any(|flavor| Blueprint::of(&shop(flavor, servers)).is_ok())
+        })
     };
     let rows: Vec<&Row> = rows::all().collect();
     let pairs = rows.iter().enumerate().flat_map(|(at, a)| rows[at + 1..].iter().map(move |b| (*a, *b)));

@@ -66,6 +66,24 @@ pub fn channels(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     now.servers.iter().filter_map(changed).collect()
 }
 
+/// Requires that the primary, and no other server, replicates from the outside source.
+pub fn outside_channel(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+    let misplaced = |server: &ServerState| {
+        let mut channels = server.facts.as_ref().filter(|_| ledger.is_fed && now.has_quorum)?.channels.iter();
+        let runs = channels.any(|channel| channel.source.is_none() && channel.runs());
+        let mut problems = now.status.iter().flat_map(|status| &status.problems);
+        let is_waiting =
+            now.servers.iter().any(|it| it.is_down) && problems.any(|it| it.code == "OutsideChannelDown");
+        let text = match now.is_primary(server) {
+            true if !runs && now.writes_flow && !is_waiting => "is the primary, and is not fed from outside",
+            false if runs && now.primary().is_some() => "is fed from outside, and is not the primary",
+            _ => return None,
+        };
+        Some(Violation::of(server, "settings/outside-channel", text))
+    };
+    now.servers.iter().filter_map(misplaced).collect()
+}
+
 /// Requires what belongs to the role of the primary: the operator's `read-only on`, the scheduled events, and no
 /// source that the operator did not give it.
 pub fn roles(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {

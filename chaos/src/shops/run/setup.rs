@@ -37,6 +37,12 @@ pub const NAME: &str = "shop";
 const SLOWDOWN: u32 = 5;
 const REPLICATE_WITHIN: Duration = Duration::from_secs(30);
 const SECOND_SOURCE: usize = 10;
+/// Keeps Quorate out of the outside source, and makes it write once a second.
+const OUTSIDE_WRITER: &[&str] = &[
+    "DROP USER quorate",
+    "SET GLOBAL event_scheduler=ON",
+    "CREATE EVENT west.writer ON SCHEDULE EVERY 1 SECOND DO INSERT INTO west.fed VALUES ()",
+];
 const NO_GTIDS: &str = "--gtid-mode=OFF";
 
 /// Starts the servers with their replication, and the nodes.
@@ -158,6 +164,11 @@ impl Run<'_> {
         self.ledger.is_paired = first.server(1).channel().is_some();
 
         let servers = self.env.topology.servers.clone();
+        if blueprint.is_fed {
+            self.add_second_source(&servers[0], true).await?;
+            self.second_source.as_ref().context("no outside source")?.exec_unlogged(OUTSIDE_WRITER).await?;
+            self.ledger.is_fed = true;
+        }
         let mut policy: Vec<String> = blueprint.policy.iter().map(|&key| key.into()).collect();
         if !blueprint.datacenters.is_empty() {
             let places = servers
@@ -212,7 +223,9 @@ impl Run<'_> {
         options.extend(because("its replica has no GTIDs", (!has_gtids).then_some(NO_GTIDS)));
         let source = replica.start_standalone(self.env.run_dir, self.env.net, SECOND_SOURCE, options).await?;
         source.make_writable().await?;
-        source.admin(&["CREATE DATABASE west"]).await?;
+        source
+            .admin(&["CREATE DATABASE west", "CREATE TABLE west.fed (id INT AUTO_INCREMENT PRIMARY KEY)"])
+            .await?;
         let positioning = if has_gtids { Positioning::Gtid } else { Positioning::FileAndPosition };
         replica.follow_by(positioning, &source, "west").await?;
         self.second_source = Some(source);
