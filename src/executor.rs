@@ -17,6 +17,7 @@ mod inspect;
 mod keepalive;
 mod open_transactions;
 mod permit;
+mod records;
 mod session_cache;
 mod session_lock;
 mod stall_detector;
@@ -57,7 +58,7 @@ pub use self::{
 use crate::{
     core::{
         plan::sessions::{Listing, Selection},
-        step::{Action, Step, StepEnd, StepReport},
+        step::{Action, ServerCommand, Step, StepEnd, StepReport},
         structure::Target,
     },
     model::{address::Address, server::ServerId},
@@ -205,6 +206,11 @@ impl Executor {
     pub async fn run(&self, permit: &Permit, step: &Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
         let options = self.options();
+        let is_own_write =
+            matches!(step.action, Action::Tend(ServerCommand::WriteProbe | ServerCommand::Mark { .. }));
+        if is_own_write && let Some(obstacle) = options.write_obstacle(&step.target.address) {
+            return StepEnd::Refused { why: format!("a replica might fail to apply it: {obstacle}") };
+        }
         if let Some(write) = self.write_probes.write_of(step) {
             let probe = WriteProbe {
                 write,

@@ -9,6 +9,7 @@ mod binlog_dump;
 pub(crate) mod binlog_event;
 mod binlog_export;
 mod binlog_reader;
+pub(crate) mod channel_setups;
 mod connection;
 mod deadline;
 mod dial;

@@ -10,6 +10,8 @@ pub mod arrange;
 #[doc(hidden)]
 pub mod binlog_match;
 pub mod canary;
+#[doc(hidden)]
+pub mod channels;
 pub mod choose;
 mod compatibility;
 #[doc(hidden)]
@@ -28,6 +30,8 @@ pub mod manual;
 pub mod next_candidate;
 pub(crate) mod opening;
 pub mod outage;
+#[doc(hidden)]
+pub mod outside_channel;
 pub mod placement;
 pub mod preview;
 pub mod readiness;

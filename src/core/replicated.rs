@@ -4,6 +4,8 @@
 pub mod apply;
 pub mod audit;
 pub mod breaker;
+#[doc(hidden)]
+pub mod channels;
 pub mod command;
 #[doc(hidden)]
 pub mod drain;

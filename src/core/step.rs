@@ -1,6 +1,8 @@
 //! A step, which is one action on one server, and its possible results.
 
 #[doc(hidden)]
+pub mod added;
+#[doc(hidden)]
 pub mod position;
 mod server_command;
 
@@ -218,7 +220,7 @@ impl Action {
             Self::RestoreSemiSyncSource { .. } => "restore_semi_sync_source",
             Self::MakeWritable { .. } => "make_writable",
             Self::MakeReadOnly { .. } => "make_read_only",
-            Self::VerifyWrite { .. } => "verify_write",
+            Self::VerifyWrite { .. } => self.added().map_or("verify_write", |added| added.name()),
             Self::Mark { .. } => "mark",
             Self::EnableEvents { .. } => "enable_events",
             Self::Tend(_) => "tend",

@@ -18,6 +18,7 @@ mod errant;
 mod events;
 mod fence;
 mod follow;
+mod outside;
 mod ownership;
 mod persist;
 mod point;
@@ -34,6 +35,7 @@ mod sessions;
 mod silent_source;
 mod skip;
 mod source;
+mod trimmed;
 mod verify;
 mod write_barrier;
 mod write_probe;
@@ -43,7 +45,7 @@ pub(super) use self::{
     sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection},
 };
 use super::batch::{StepRun, done};
-use crate::core::step::{Action, StepEnd};
+use crate::core::step::{Action, ServerCommand, StepEnd, added::AddedAction};
 
 /// Runs one action and returns its result.
 pub(super) async fn run(run: &mut StepRun<'_>, action: &Action) -> StepEnd {
@@ -53,6 +55,31 @@ pub(super) async fn run(run: &mut StepRun<'_>, action: &Action) -> StepEnd {
 async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, StepEnd> {
     if run.profile()?.version.is_binlog_server() {
         return binlog_server::perform(run, action).await;
+    }
+    match action.added() {
+        Some(AddedAction::RefetchTrimmed { channel, options, trimmed }) => {
+            return trimmed::refetch(run, &channel, &options, &trimmed).await;
+        }
+        Some(AddedAction::RemoveOutside) => return Ok(done(outside::remove(run).await?)),
+        Some(AddedAction::StartOutside) => return outside::start(run).await,
+        Some(_) => return Err(run.refuse("this action is unknown")),
+        None => {}
+    }
+    if run.options.outside_channel(&run.target().address).is_some() {
+        // An applier writes despite read-only, and a replica has one source.
+        match action {
+            Action::Fence => return outside::fence(run).await,
+            Action::MakeReadOnly { .. } => drop(outside::demote(run).await?),
+            Action::Point { .. }
+            | Action::PointByPosition(_)
+            | Action::Tend(ServerCommand::PointAt { .. }) => {
+                outside::remove(run).await?;
+            }
+            Action::Tend(ServerCommand::Pair { .. }) => {
+                return Err(run.refuse("a primary that is fed from outside cannot have a co-primary"));
+            }
+            _ => {}
+        }
     }
     match action {
         Action::StopReceiver { channel } => receiver::stop(run, channel).await,

@@ -20,7 +20,12 @@ use crate::{
         step::{Action, Step, StepEnd, StepReport},
         structure::Target,
     },
-    model::{facts::ServerFacts, gtid::GtidSet, replication_tls::ReplicationTls, server::Flavor},
+    model::{
+        facts::{Channel, ServerFacts},
+        gtid::GtidSet,
+        replication_tls::ReplicationTls,
+        server::Flavor,
+    },
     mutant::{Mutant, is_injected},
     session::{
         BatchResult, Profile, ReadError, ResultSet, Scope, SessionError, identity_condition,
@@ -58,6 +63,8 @@ pub(super) struct StepRun<'a> {
     pub(super) fence: FenceFindings,
     /// Whether the write barrier was seen to be in place.
     pub(super) has_blocked_writes: bool,
+    /// The outside channel at the last reading.
+    pub(super) outside: Option<Channel>,
 }
 
 /// The reason why a batch ended early.
@@ -111,6 +118,7 @@ impl<'a> StepRun<'a> {
             incomplete_transaction: None,
             fence: FenceFindings::default(),
             has_blocked_writes: false,
+            outside: None,
         }
     }
 
@@ -357,7 +365,8 @@ impl<'a> StepRun<'a> {
             None => {
                 let (results, read) = split_results(&mut sets, preamble.len(), statements.len());
                 let facts = self.lease.inner.reader.parse(&read, self.brief);
-                let facts = self.with_inherited(facts.map_err(|error| self.unknown(error.to_string()))?);
+                let facts = facts.map_err(|error| self.unknown(error.to_string()))?;
+                let facts = self.adjust(facts);
                 self.remember(&facts);
                 Ok((facts, results))
             }
@@ -407,7 +416,7 @@ impl<'a> StepRun<'a> {
             return Err(self.unknown("the session was closed".to_owned()));
         };
         match inner.reader.read_scope(&mut *opened.session, Scope::default(), within).await {
-            Ok(reading) => Ok(self.with_inherited(reading.facts)),
+            Ok(reading) => Ok(self.adjust(reading.facts)),
             Err(ReadError::Session(error)) => {
                 Err(self.unknown(format!("the server's state could not be read back: {error}")))
             }
@@ -417,7 +426,9 @@ impl<'a> StepRun<'a> {
         }
     }
 
-    fn with_inherited(&self, mut facts: ServerFacts) -> ServerFacts {
+    /// Adds the inherited GTIDs to a reading, and sets the outside channel aside.
+    fn adjust(&mut self, mut facts: ServerFacts) -> ServerFacts {
+        self.outside = self.options.take_outside_channel(&self.target.address, &mut facts);
         self.options.channels.inherited.add_to(&self.target.address, &mut facts);
         facts
     }
@@ -455,6 +466,11 @@ impl<'a> StepRun<'a> {
             "the server at {} has the identity {found}, but {} was expected",
             self.target.address, self.target.identity
         ))
+    }
+
+    /// Closes the session, so that no later step inherits its settings.
+    pub(super) fn close_session(&mut self) {
+        self.lease.inner.current = None;
     }
 
     /// Ends the step if its permit is no longer valid.

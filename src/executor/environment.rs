@@ -102,6 +102,7 @@ pub(super) struct ExecutorContext {
     pub(super) nodes: Vec<u64>,
     pub(super) checkpoints: Checkpoints,
     pub(super) heartbeat_tables: Option<HeartbeatTableLookup>,
+    pub(super) state: Option<super::records::StateReader>,
     pub(super) environment: Arc<dyn Environment>,
 }
 
@@ -124,6 +125,7 @@ impl ExecutorContext {
             nodes,
             checkpoints: Checkpoints::default(),
             heartbeat_tables: None,
+            state: None,
             environment,
         }
     }

@@ -3,6 +3,7 @@
 
 use super::{
     address::Address,
+    channel_setup::ChannelSetup,
     grants::Grants,
     replication_tls::TlsOptions,
     server::{Flavor, Version},
@@ -21,6 +22,9 @@ pub const MARKER_FOUND: &str = "pseudo_gtid_marker_found";
 /// is the GTID of the last other transaction that the replica wrote, or empty.
 #[doc(hidden)]
 pub const OWN_WRITES_BESIDE_HEARTBEATS: &str = "own_writes_beside_heartbeats";
+/// The name in [`Access::settings`] of the JSON behind [`Access::channel_setups`].
+#[doc(hidden)]
+pub const CHANNEL_SETUPS: &str = "channel_setups";
 
 /// MySQL's error number for a replication password that a channel cannot store.
 #[doc(hidden)]
@@ -142,7 +146,21 @@ impl Access {
     /// Returns whether MariaDB reports that `read_only=ON` comes from its configuration. MariaDB reports that
     /// only until the variable is changed with `SET GLOBAL`.
     pub fn is_configured_read_only(&self) -> bool {
-        self.setting(CONFIGURED_READ_ONLY) == Some("ON")
+        matches!(self.setting(CONFIGURED_READ_ONLY), Some("ON" | "NO_LOCK" | "NO_LOCK_NO_ADMIN"))
+    }
+
+    /// Returns the configuration of the server's channels. For a server without any, returns the last ones that this
+    /// node has seen.
+    #[doc(hidden)]
+    pub fn channel_setups(&self) -> Vec<ChannelSetup> {
+        self.setting(CHANNEL_SETUPS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    }
+
+    /// Returns whether MariaDB runs with `init_rpl_role=SLAVE`. After a crash, it then removes the transactions from its
+    /// binlog whose commit was not durable in InnoDB.
+    #[doc(hidden)]
+    pub fn trims_binlog(&self) -> bool {
+        matches!(self.setting("rpl_status"), Some("IDLE_SLAVE" | "ACTIVE_SLAVE"))
     }
 
     /// Returns the value of a server variable, if it was read.

@@ -132,6 +132,16 @@ impl GtidSet {
         }
     }
 
+    /// Returns the transactions whose origin has also written some of `other`.
+    #[doc(hidden)]
+    pub fn of_origins_in(&self, other: &Self) -> Self {
+        match (self, other) {
+            (Self::MySql(set), Self::MySql(other)) => Self::MySql(set.of_sources_in(other)),
+            (Self::MariaDb(set), Self::MariaDb(other)) => Self::MariaDb(set.restricted_to_pairs_of(other)),
+            _ => Self::empty(self.flavor()),
+        }
+    }
+
     /// Returns the transactions that originated on this server and that `source` has, but that are missing
     /// from `self`, the server's own set.
     ///

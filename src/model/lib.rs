@@ -6,6 +6,8 @@ pub mod address;
 pub mod binlog_export;
 pub mod binlog_transaction;
 pub mod boot;
+#[doc(hidden)]
+pub mod channel_setup;
 pub mod commits;
 mod compat;
 pub mod copy;

@@ -176,7 +176,8 @@ pub struct Policy {
     pub allow_other_datacenter: bool,
     /// Replication heartbeat period that Quorate sets when it re-points a replica. Default 500.
     pub heartbeat_ms: u64,
-    /// Connect retry interval that Quorate sets when it re-points a replica. Default 1.
+    /// Connect retry interval that Quorate sets when it re-points a replica. The default replaces only the servers' own
+    /// default of 60 s. Default 1.
     pub connect_retry_s: u64,
     /// Rejoin a returning old primary as a replica, if it has no transactions that the new primary lacks.
     /// Default true.

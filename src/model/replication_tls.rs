@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicationTls {
-    /// Use TLS if the source offers it.
+    /// Keep an unencrypted channel so unless the source demands TLS. Otherwise use TLS if the source offers it.
     #[default]
     Preferred,
     /// Always use TLS. A replica cannot replicate from a source that lacks it.

@@ -11,26 +11,25 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    Account, Purpose, ResultSet, Row, Session, SessionError, SessionOptions, Tls,
+    Account, Purpose, ResultSet, Row, Session, SessionError, SessionOptions, Tls, channel_setups,
     dial::LOGIN_TIMEOUT,
     rows::{literal, normalize_name},
 };
 use crate::model::{
     access::{
-        Access, CONFIGURED_READ_ONLY, ChannelConnection, ExternalFailover, Login, OLD_SEMI_SYNC_NAMES,
-        PASSWORD_TOO_LONG, PERSISTED,
+        Access, CHANNEL_SETUPS, CONFIGURED_READ_ONLY, ChannelConnection, ExternalFailover, Login,
+        OLD_SEMI_SYNC_NAMES, PASSWORD_TOO_LONG, PERSISTED,
     },
     address::Address,
+    channel_setup::ChannelSetup,
     grants::Grants,
     replication_tls::TlsOptions,
     server::Flavor,
-    text::{is_printable, sanitize_text},
+    text::sanitize_text,
 };
 
 /// The longest account name, channel name or setting that is kept.
 const TEXT_MAX: usize = 255;
-/// The longest path or cipher list that is kept (MySQL stores 511 characters).
-const PATH_MAX: usize = 1_024;
 
 /// The query for the settings that the checks use. `SHOW` does not fail on variables that a server lacks.
 pub(crate) const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('require_secure_transport','replica_net_timeout',\
@@ -38,7 +37,8 @@ pub(crate) const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN 
     'rpl_semi_sync_source_timeout','rpl_semi_sync_master_timeout','event_scheduler','performance_schema','transaction_read_only','gtid_strict_mode',\
     'persisted_globals_load','replica_parallel_workers','slave_parallel_workers','slave_parallel_threads',\
     'replica_preserve_commit_order','slave_preserve_commit_order','replica_exec_mode','slave_exec_mode',\
-    'replica_skip_errors','slave_skip_errors','sync_binlog','innodb_flush_log_at_trx_commit')";
+    'replica_skip_errors','slave_skip_errors','sync_binlog','innodb_flush_log_at_trx_commit','binlog_format',\
+    'binlog_storage_engine')";
 
 /// Runs the access check on one server as `account`. If `replication` is given, also tests a login with that
 /// account.
@@ -81,6 +81,9 @@ async fn read_access(
         settings.push((OLD_SEMI_SYNC_NAMES.to_owned(), "ON".to_owned()));
     }
     settings.extend(boot_settings(&mut session, remaining()).await?);
+    let setups = channel_setups::read(&mut session, remaining()).await?;
+    let json = serde_json::to_string(&setups).ok().filter(|_| !setups.is_empty());
+    settings.extend(json.map(|json| (CHANNEL_SETUPS.to_owned(), json)));
     let too_long = replication.and_then(|replication| refuse_long_password(replication, session.flavor()));
     let access = Access {
         flavor: session.flavor(),
@@ -89,7 +92,7 @@ async fn read_access(
         grants: grants(&mut session, remaining()).await?,
         offers_tls: session.offers_tls(),
         demands_tls: settings.iter().any(|(name, value)| name == "require_secure_transport" && value == "ON"),
-        channels: channels(&mut session, remaining()).await?,
+        channels: connections(&setups),
         has_events: !names(&mut session, EVENTS, remaining()).await?.is_empty(),
         movers: external_failovers(&mut session, remaining()).await?,
         clock_off_ms: user_row.and_then(|row| clock_offset_ms(row.number("now_s")?, sent_at)),
@@ -135,7 +138,7 @@ async fn check_binlog_server(
         grants: None,
         offers_tls: session.offers_tls(),
         demands_tls: false,
-        channels: channels(&mut session, timeout).await?,
+        channels: connections(&channel_setups::read(&mut session, timeout).await?),
         has_events: false,
         movers: Vec::new(),
         clock_off_ms: None,
@@ -181,11 +184,12 @@ async fn boot_settings(
         ),
         Flavor::MariaDb => format!(
             "SELECT '{CONFIGURED_READ_ONLY}' AS variable_name, GLOBAL_VALUE AS value FROM information_schema.SYSTEM_VARIABLES \
-             WHERE VARIABLE_NAME='READ_ONLY' AND GLOBAL_VALUE_ORIGIN IN ('CONFIG','COMMAND-LINE')"
+             WHERE VARIABLE_NAME='READ_ONLY' AND GLOBAL_VALUE_ORIGIN IN ('CONFIG','COMMAND-LINE'); \
+             SHOW GLOBAL STATUS WHERE Variable_name='Rpl_status'"
         ),
     };
     match session.run(&sql, timeout).await {
-        Ok(sets) => Ok(sets.first().map(settings).unwrap_or_default()),
+        Ok(sets) => Ok(sets.iter().flat_map(settings).collect()),
         Err(error) if error.keeps_session() => Ok(Vec::new()),
         Err(error) => Err(error),
     }
@@ -198,54 +202,12 @@ fn clock_offset_ms(server_s: f64, sent_at: SystemTime) -> Option<i64> {
     Some(((server_s - own_s) * 1_000.0) as i64)
 }
 
-/// The TLS columns of a channel's status, each with the option that sets it on a new channel (both flavors).
-const TLS_OPTIONS: [(&str, &str); 10] = [
-    ("source_ssl_ca_file", "SSL_CA"),
-    ("source_ssl_ca_path", "SSL_CAPATH"),
-    ("source_ssl_cert", "SSL_CERT"),
-    ("source_ssl_key", "SSL_KEY"),
-    ("source_ssl_cipher", "SSL_CIPHER"),
-    ("source_ssl_verify_server_cert", "SSL_VERIFY_SERVER_CERT"),
-    ("source_ssl_crl", "SSL_CRL"),
-    ("source_ssl_crlpath", "SSL_CRLPATH"),
-    ("source_tls_version", "TLS_VERSION"),
-    ("source_public_key_path", "PUBLIC_KEY_PATH"),
-];
-
-/// Reads the channels' connection settings. `RESET REPLICA ALL` erases them at a promotion, so they are kept
-/// for when the server becomes a replica again.
-async fn channels(session: &mut Session, timeout: Duration) -> Result<Vec<ChannelConnection>, SessionError> {
-    let sql = match session.flavor() {
-        Flavor::MySql if session.version().at_least((8, 0, 22)) => "SHOW REPLICA STATUS",
-        Flavor::MySql => "SHOW SLAVE STATUS",
-        Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
+fn connections(setups: &[ChannelSetup]) -> Vec<ChannelConnection> {
+    let connection = |setup: &ChannelSetup| {
+        let ChannelSetup { source, user, tls, .. } = setup.clone();
+        ChannelConnection { source, user, tls }
     };
-    let sets = match session.run(sql, timeout).await {
-        Ok(sets) => sets,
-        Err(error) if error.keeps_session() => return Ok(Vec::new()),
-        Err(error) => return Err(error),
-    };
-    let channel = |row: Row<'_>| {
-        let source = Address::from_reported(row.non_empty("source_host")?, row.number("source_port")?)?;
-        let encrypts = row.switch("source_ssl_allowed") == Some(true);
-        let user = row.sanitized("source_user", TEXT_MAX);
-        Some(ChannelConnection { source, user, tls: encrypts.then(|| tls_options(&row)) })
-    };
-    Ok(sets.iter().flat_map(|set| set.rows().filter_map(channel).collect::<Vec<_>>()).collect())
-}
-
-fn tls_options(row: &Row<'_>) -> TlsOptions {
-    let options = TLS_OPTIONS.iter().filter_map(|(column, option)| {
-        let value = row.non_empty(column)?;
-        let value = match *option {
-            "SSL_VERIFY_SERVER_CERT" => u8::from(row.switch(column)?).to_string(),
-            _ => value.to_owned(),
-        };
-        // Drop values that are too long or contain control characters.
-        (value.chars().count() <= PATH_MAX && value.chars().all(is_printable))
-            .then(|| ((*option).to_owned(), value))
-    });
-    options.collect()
+    setups.iter().map(connection).collect()
 }
 
 /// Quotes `user@host` for use in a statement.
@@ -426,6 +388,8 @@ impl AccessCache {
             access.has_events |= before.access.has_events && is_blind && !access.channels.is_empty();
             if access.channels.is_empty() {
                 access.channels = before.access.channels.clone();
+                let setups = before.access.settings.iter().filter(|(name, _)| name == CHANNEL_SETUPS);
+                access.settings.extend(setups.cloned());
             }
             match &mut access.replication {
                 last if !tried => *last = before.access.replication.clone(),

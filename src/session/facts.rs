@@ -58,6 +58,16 @@ pub enum ReadError {
 }
 
 impl ReadError {
+    /// Returns whether nothing listens on the server's port.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Session(SessionError::Refused))
+    }
+
+    /// Returns whether the server has rejected the account.
+    pub(crate) fn is_access_denied(&self) -> bool {
+        matches!(self, Self::Session(SessionError::AccessDenied { .. }))
+    }
+
     /// Returns whether this node lacked the files or ports to connect.
     pub(crate) fn is_exhaustion(&self) -> bool {
         matches!(self, Self::Session(SessionError::Exhausted(_)))

@@ -1,6 +1,7 @@
 //! Runs the CLI, a Python client and the examples against a real group that manages real servers.
 
 mod bad_input;
+mod configuration;
 mod copy_command;
 mod credentials;
 mod do_no_harm;
@@ -29,10 +30,14 @@ struct TestEnv {
 
 impl TestEnv {
     async fn start(flavor: Flavor) -> Option<Self> {
+        Self::start_with(flavor, &[]).await
+    }
+
+    async fn start_with(flavor: Flavor, options: &[crate::servers::my_cnf::ExtraOption]) -> Option<Self> {
         let install = Install::find(flavor)?;
         let mut servers = Vec::new();
         for number in 1..=3 {
-            servers.push(Server::start(&install, number, &[]).await);
+            servers.push(Server::start(&install, number, options).await);
         }
         servers[0].sql("INSERT INTO app.t (v) VALUES (1)").await;
         for replica in &servers[1..] {
@@ -185,6 +190,14 @@ fn python() -> Option<PathBuf> {
 
 mod mysql {
     #[tokio::test(flavor = "multi_thread")]
+    async fn channels_keep_their_options_and_restricted_appliers_keep_running() {
+        super::configuration::channels_keep_their_options_and_restricted_appliers_keep_running().await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_outside_channel_follows_the_primary() {
+        super::configuration::the_outside_channel_follows_the_primary(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_rewound_primary_stays_a_problem() {
         super::do_no_harm::a_rewound_primary_stays_a_problem(super::Flavor::MySql).await;
     }
@@ -223,6 +236,18 @@ mod mysql {
 }
 
 mod mariadb {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_that_ignores_the_schema_keeps_running() {
+        super::configuration::a_replica_that_ignores_the_schema_keeps_running().await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_primary_that_trims_its_binlog_rejoins() {
+        super::configuration::a_primary_that_trims_its_binlog_rejoins().await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_outside_channel_follows_the_primary() {
+        super::configuration::the_outside_channel_follows_the_primary(super::Flavor::MariaDb).await;
+    }
     #[tokio::test(flavor = "multi_thread")]
     async fn a_rewound_primary_stays_a_problem() {
         super::do_no_harm::a_rewound_primary_stays_a_problem(super::Flavor::MariaDb).await;

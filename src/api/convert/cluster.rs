@@ -342,7 +342,11 @@ impl MemberView<'_> {
                 let inspected = self.cluster.members.values().filter_map(|member| {
                     Some((&member.identity, self.live.get(&member.server)?.access.as_deref()?))
                 });
+                let is_fed = |ahead: &GtidSet| {
+                    self.state.is_some_and(|it| it.from_outside(self.cluster, primary_facts, ahead) == *ahead)
+                };
                 ahead_of(facts, primary_facts)
+                    .filter(|ahead| !is_fed(ahead))
                     .filter(|ahead| !heartbeats::explain(ahead, primary_facts, inspected))
             }
             _ => None,

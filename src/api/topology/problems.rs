@@ -15,7 +15,10 @@ use crate::{
     },
     core::{
         analysis::{Class, node::AddedCode},
-        plan::outage,
+        plan::{
+            channels::{Channels, WriteObstacle},
+            outage,
+        },
         replicated::State,
     },
     model::server::ClusterId,
@@ -76,6 +79,10 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
             .map(|(node, reported)| (*node, reported.get(id.0.as_str()).cloned().unwrap_or_default()))
             .collect();
         let mut joined = merge(local.remove(&id.0).unwrap_or_default(), &remote);
+        // The log has these, so they are the same on every node.
+        joined.retain(|problem| AddedCode::ALL.iter().all(|code| code.name() != problem.code));
+        joined.extend(dispatcher.read_state(|state| channel_problems(state, id)).unwrap_or_default());
+        joined.sort_by_key(|problem| rank(&problem.severity));
         // A node that queries this one merges the raw problems itself, so they are not folded for it.
         if !local_only && joined.len() > 1 {
             let lost = dispatcher.read_state(|state| {
@@ -90,17 +97,44 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
     all
 }
 
-fn lacks_log((node, evidence): (u64, String)) -> pb::Problem {
-    let code = AddedCode::NodeLacksLog;
+fn added_problem(code: AddedCode, text: String) -> pb::Problem {
     pb::Problem {
         code: code.name().to_owned(),
         class: Class::None.name().to_owned(),
         severity: severity_name(code.severity()).to_owned(),
-        text: format!("node {node} {evidence}"),
-        nodes: vec![node],
+        text,
         repair: "nothing".to_owned(),
         ..pb::Problem::default()
     }
+}
+
+fn lacks_log((node, evidence): (u64, String)) -> pb::Problem {
+    pb::Problem {
+        nodes: vec![node],
+        ..added_problem(AddedCode::NodeLacksLog, format!("node {node} {evidence}"))
+    }
+}
+
+/// Returns the problems that the records of a cluster's channels show.
+fn channel_problems(state: &State, id: &ClusterId) -> Option<Vec<pb::Problem>> {
+    let cluster = state.clusters.get(id)?;
+    let primary = cluster.primary_member()?;
+    let outside = state.outside_channel(id).and_then(|channel| channel.trouble.clone());
+    let suspended = match (Channels { state, cluster, inspected: &|_| None }).write_obstacle(primary) {
+        Some(WriteObstacle::Replica(why)) => Some(format!("Quorate writes nothing to the cluster: {why}")),
+        _ => None,
+    };
+    let found = [(AddedCode::OutsideChannelDown, outside), (AddedCode::OwnWritesSuspended, suspended)];
+    let of_cluster = |(code, text): (AddedCode, Option<String>)| {
+        Some(pb::Problem {
+            cluster: id.0.clone(),
+            alias: cluster.alias.clone().unwrap_or_default(),
+            server: primary.address.to_string(),
+            nodes: state.voters.keys().copied().collect(),
+            ..added_problem(code, text?)
+        })
+    };
+    Some(found.into_iter().filter_map(of_cluster).collect())
 }
 
 async fn local_problems(dispatcher: &Dispatcher, ids: &[ClusterId], accepts_recent: bool) -> ByCluster {

@@ -117,7 +117,7 @@ fn add_certificate(files: &mut NewFiles, dir: &Path, [cert, key]: FileNames, ca:
 fn next_steps(setup: &Setup) -> String {
     let mut steps = vec![
         "Add the fragment for its version to each server's my.cnf, and restart it:\n     \
-         my-mysql.cnf (8.0.26 and later), my-mysql57.cnf or my-mariadb.cnf"
+         my-mysql.cnf (8.0 and later), my-mysql57.cnf or my-mariadb.cnf"
             .to_owned(),
         "On each primary, run the SQL file for its version as an administrator:\n     \
          accounts-mysql.sql (8.0 and later), accounts-mysql57.sql or\n     accounts-mariadb.sql"

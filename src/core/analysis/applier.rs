@@ -25,7 +25,8 @@ impl ApplierSettings {
             reorders_commits: number("replica_parallel_workers") > 1
                 && value("replica_preserve_commit_order") == Some("OFF"),
             reorders_domains: number("replica_parallel_threads") > 1,
-            syncs_commits: number("sync_binlog") == 1 && number("innodb_flush_log_at_trx_commit") == 1,
+            syncs_commits: number("sync_binlog") == 1
+                && matches!(number("innodb_flush_log_at_trx_commit"), 1 | 3),
             ignores_errors: value("replica_exec_mode") == Some("IDEMPOTENT")
                 || value("replica_skip_errors").is_some_and(|errors| !["", "OFF"].contains(&errors)),
         }

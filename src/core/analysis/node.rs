@@ -25,26 +25,35 @@ pub const CODES: [CodeInfo; 2] = [
 #[non_exhaustive]
 pub enum AddedCode {
     NodeLacksLog,
+    OutsideChannelDown,
+    OwnWritesSuspended,
 }
 
 impl AddedCode {
-    pub const ALL: &[Self] = &[Self::NodeLacksLog];
+    pub const ALL: &[Self] = &[Self::NodeLacksLog, Self::OutsideChannelDown, Self::OwnWritesSuspended];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::NodeLacksLog => "NodeLacksLog",
+            Self::OutsideChannelDown => "OutsideChannelDown",
+            Self::OwnWritesSuspended => "OwnWritesSuspended",
         }
     }
 
     pub fn severity(self) -> Severity {
         match self {
-            Self::NodeLacksLog => Severity::Critical,
+            Self::NodeLacksLog | Self::OutsideChannelDown => Severity::Critical,
+            Self::OwnWritesSuspended => Severity::Warning,
         }
     }
 
     pub fn describes(self) -> &'static str {
         match self {
             Self::NodeLacksLog => "a node responds, but does not hold the Raft log",
+            Self::OutsideChannelDown => "the primary does not replicate from the source outside its cluster",
+            Self::OwnWritesSuspended => {
+                "Quorate writes nothing to the cluster, because a replica might fail to apply it"
+            }
         }
     }
 }

@@ -216,7 +216,7 @@ pub fn stages(
     let point = |acker: Option<bool>, replica: &Revoked| {
         let is_old_primary = replica.target.server == old.server;
         Action::Point {
-            channel: if is_old_primary { String::new() } else { replica.channel.clone() },
+            channel: replica.channel.clone(),
             options: SourceOptions {
                 source: candidate.address.clone(),
                 heartbeat_ms: policy.heartbeat_ms,

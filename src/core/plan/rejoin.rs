@@ -12,7 +12,7 @@ use crate::{
     mutant::{Mutant, is_injected},
     replicated::Recovery,
     structure::{
-        Target,
+        Cluster, Target,
         rejoin_tasks::{RejoinCause, RejoinTask},
     },
 };
@@ -51,6 +51,9 @@ pub enum Comparison {
 /// The advice for a server that the primary cannot bring up to date.
 pub(crate) const REBUILD_ADVICE: &str =
     "rebuild it from a backup or a clone of the primary, then run `quorate confirm` on it";
+/// A crash trims at most this many transactions for each session: the commit that is under way, and the one before it, which
+/// InnoDB may not have synced.
+const TRIMMED_PER_SESSION: u64 = 2;
 /// The error numbers for a fatal error from the source: it has purged what the replica requests, or does not
 /// know the replica's position. MySQL 8 and later report 13114 instead of 1236.
 pub const FATAL_SOURCE_ERRORS: [u32; 2] = [1236, 13_114];
@@ -85,6 +88,31 @@ pub fn compare(
     }
     let known = Circumstances { missed_an_acker: left_behind, ..Circumstances::default() };
     Comparison::Errant { errant, why: origin::explain(task, &known, returned).into() }
+}
+
+/// Returns the transactions that a former MariaDB primary lacks, if a crash may have trimmed them from the end of its
+/// binlog (`init_rpl_role=SLAVE`). The step that fetches them checks the rest of the evidence.
+pub(crate) fn trimmed(
+    cluster: &Cluster,
+    task: &RejoinTask,
+    returned: &ServerFacts,
+    primary: &ServerFacts,
+) -> Option<GtidSet> {
+    let lost = returned.executed.missing_own_writes(&returned.identity, &primary.executed);
+    let start = cluster.starts.servers.get(&task.target.server);
+    let is_short = returned.connections.is_some_and(|(_, max)| {
+        let mut whole = returned.executed.clone();
+        whole.merge(&lost);
+        returned.executed.count_missing(&whole) <= u64::from(max) * TRIMMED_PER_SESSION
+    });
+    let may_be_trimmed = returned.identity.flavor == Flavor::MariaDb
+        && task.semi_sync
+        && returned.log_replica_updates
+        && start.is_none_or(|start| !start.wrote_unsynced)
+        && !returned.executed.written_by(&returned.identity).is_empty()
+        && lost.at_or_before(&returned.executed).is_empty()
+        && is_short;
+    may_be_trimmed.then_some(lost)
 }
 
 /// Returns whether a recovery failed, even temporarily, to repoint some replica away from the `old` primary.

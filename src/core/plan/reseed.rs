@@ -24,6 +24,7 @@ use crate::{
 use quorate_model::{
     address::Address,
     binlog_export::READER_SERVER_ID_BASE,
+    channel_setup::PRIVILEGE_CHECKS_USER,
     copy::{CloneSettings, CloneState, CloneStatus, CopyAccess},
     facts::{Receiver, ServerFacts},
     gtid::GtidSet,
@@ -153,6 +154,14 @@ pub fn plan(
     let (steps, mut warnings) =
         (steps(cluster, &start, donor, primary), warnings(&start, donor, primary, facts, &unsaved));
     warnings.extend(inactive_plugins(&donor.address, &start.member.address, readings));
+    let applier =
+        state.channel_setup(&start.member.server).and_then(|setup| setup.option(PRIVILEGE_CHECKS_USER));
+    warnings.extend(applier.map(|account| {
+        format!(
+            "{} applies as {account}, and cannot replicate after the copy unless the donor has that account",
+            start.member.address
+        )
+    }));
     warnings.extend(may_hide_errant.map(|_| reused_gtids_text(&start.member.address)));
     Ok(ReseedPlan { start, is_new_server: known.is_none(), unsaved, donors: considered, steps, warnings })
 }

@@ -212,6 +212,18 @@ impl<'a> Context<'a> {
         self.view.observations.get(server)
     }
 
+    /// Returns whether a server trims its binlog after a crash, and was read-only when it was first read after its start.
+    pub fn has_restarted_trimming(&self, server: &ServerId) -> bool {
+        self.trims_binlog(server)
+            && self.observation(server).and_then(|seen| seen.boot).is_some_and(|boot| boot.read_only)
+    }
+
+    pub fn trims_binlog(&self, server: &ServerId) -> bool {
+        self.observation(server)
+            .and_then(|seen| seen.access.as_ref())
+            .is_some_and(|access| access.trims_binlog())
+    }
+
     /// Returns the facts of the members that answered their last probe, however long ago.
     pub fn answering(&self) -> &BTreeMap<ServerId, ServerFacts> {
         self.answering.get_or_init(|| self.view.answering())

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     operation::authorization::Authorization,
-    plan::{applied, events, write_probe},
+    plan::{applied, channels::Channels, events, write_probe},
     replicated::{Change, Ending, state::DESIRED_STATE_LEVEL},
     step::{Action, ServerCommand, Step},
     structure::{
@@ -187,11 +187,12 @@ pub(super) fn unmarked(cx: &Context<'_>) -> Vec<Finding> {
     if !facts.writable() || would_hang || facts.alliance.is_some() {
         return Vec::new();
     }
-    vec![Finding::new(cx.run(
-        primary,
-        Action::Mark { claim: Some(own), instead_of: Vec::new() },
-        AfterStep::Refresh,
-    ))]
+    // The executor refuses until it knows that the replicas can apply the statements.
+    let inspected = |member: &Member| cx.observation(&member.server)?.access.clone();
+    let obstacle =
+        Channels { state: cx.state, cluster: cx.cluster, inspected: &inspected }.write_obstacle(primary);
+    let mark = Action::Mark { claim: Some(own), instead_of: Vec::new() };
+    vec![Finding::new(cx.run(primary, mark, AfterStep::Refresh)).version(obstacle)]
 }
 
 /// Finds that another group's ownership marker has replaced this group's. The inventory may be a minute old,

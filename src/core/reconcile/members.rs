@@ -10,7 +10,9 @@ use super::{
 };
 use crate::{
     analysis::observation::ProbeResult,
-    replicated::{Change, EventKind},
+    legacy::QUERY_ALERT,
+    plan::channels,
+    replicated::{Change, EventKind, audit::EventSubject, extension::AddedChange, state::RESUME_LEVEL},
     structure::{
         Cluster, Member, MemberState,
         listing::{externally_reachable, is_listed, member_of},
@@ -18,10 +20,9 @@ use crate::{
         recognise::{self, IdentityMatch},
     },
 };
-use crate::{legacy::QUERY_ALERT, replicated::audit::EventSubject};
 use quorate_model::{
     address::Address,
-    facts::{ListedReplica, Receiver, ServerFacts},
+    facts::{Channel, ListedReplica, Receiver, ServerFacts},
     server::{Flavor, Identity, ServerId},
     site::Site,
     text::sanitize_text,
@@ -101,9 +102,17 @@ fn as_observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Member
         channel.filter(|channel| !cx.is_primary(&member.server) || channel.receiver != Receiver::Stopped);
     let source =
         channel.and_then(|channel| cx.cluster.source_of(channel)).map(|source| source.server.clone());
+    // A primary's channel, or a copy of it, may lead out of the cluster.
+    let is_replica = !cx.is_primary(&member.server) && member.state == MemberState::Normal;
+    let is_own = |channel: &&Channel| is_replica || cx.cluster.source_of(channel).is_some();
+    let was_never_replica = member.channel.is_empty() && cx.state.channel_setup(&member.server).is_none();
+    let name_for_new_channel = || {
+        let shared = channels::shared_name(cx.cluster.members.values()).filter(|_| was_never_replica);
+        shared.unwrap_or_else(|| member.channel.clone())
+    };
     Member {
         source: source.or(member.source.clone().filter(|_| channel.is_some())),
-        channel: channel.map_or_else(|| member.channel.clone(), |channel| channel.name.clone()),
+        channel: channel.filter(is_own).map_or_else(name_for_new_channel, |channel| channel.name.clone()),
         channels: channel.map_or(0, |_| facts.channels.len() as u32),
         version: facts.version.text.clone(),
         identity: facts.identity.clone(),
@@ -132,7 +141,28 @@ fn describe(cluster: &Cluster, before: &Member, now: &Member) -> String {
     if before.channels != now.channels {
         return format!("{address} has {} sources", now.channels);
     }
+    if before.channel != now.channel {
+        return format!("the channel of {address} is called `{}`", now.channel);
+    }
     format!("{address} runs {}", now.version)
+}
+
+/// Finds members whose channels have other options than those on record.
+pub(super) fn channel_options(cx: &Context<'_>) -> Vec<Finding> {
+    let inspected = |member: &Member| cx.observation(&member.server)?.access.clone();
+    let known = channels::Channels { state: cx.state, cluster: cx.cluster, inspected: &inspected };
+    let changed = cx.cluster.members.values().filter_map(|member| {
+        let seen = known.seen(member)?;
+        let is_new =
+            cx.state.channel_setup(&member.server).is_none_or(|recorded| recorded.differs_from(&seen));
+        is_new.then(|| (member.server.clone(), seen))
+    });
+    let setups: std::collections::BTreeMap<_, _> = changed.collect();
+    if setups.is_empty() || cx.state.feature_level < RESUME_LEVEL {
+        return Vec::new();
+    }
+    let change = AddedChange::RecordChannels { cluster: cx.cluster.id.clone(), setups: setups.clone() };
+    vec![Finding::new(Task::Propose(change.into())).version(setups)]
 }
 
 /// Finds MariaDB members at whose address a server with another identity answers.

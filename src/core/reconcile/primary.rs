@@ -225,8 +225,14 @@ pub(super) fn reopen(cx: &Context<'_>, _subject: &str, responses: &[Response]) -
                 Some(_) => "is read-only after a failed recovery",
                 None => "restarted read-only",
             };
-            let description =
-                format!("{} {cause} and has lost nothing: make it writable again", primary.address);
+            let access = cx.observation(&primary.server).and_then(|seen| seen.access.as_ref());
+            let syncs_after_commit =
+                access.and_then(|it| it.setting("innodb_flush_log_at_trx_commit")) == Some("3");
+            let finding = match cx.trims_binlog(&primary.server) && !syncs_after_commit {
+                true => "has all that the replicas have, but its start may have trimmed confirmed commits",
+                false => "has lost nothing",
+            };
+            let description = format!("{} {cause} and {finding}: make it writable again", primary.address);
             (vec![job(&primary.server, ServerCommand::ReadOnly { on: false })], description)
         });
     Some(cx.repair_with(jobs, description, agreed))
@@ -268,7 +274,7 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
         .observation(&primary.server)
         .and_then(|seen| seen.discontinuity.as_ref())
         .is_some_and(|seen| seen.was_read_before);
-    if facts.syncs_every_commit() && !wrote_unsynced && is_compared {
+    if facts.syncs_every_commit() && !wrote_unsynced && is_compared && !cx.trims_binlog(&primary.server) {
         return None;
     }
     let in_service = cx.cluster.members.values().filter(|member| member.state == MemberState::Normal);

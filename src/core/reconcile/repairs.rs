@@ -22,6 +22,7 @@ use crate::{
         Change, Ending, Recovery, RecoveryKind,
         command::{REPAIR_LEVEL, StartOperation, StartRecovery},
         recovery::{StepResult, Waiver},
+        state::RESUME_LEVEL,
     },
     step::Action,
     structure::{
@@ -313,7 +314,7 @@ pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
                 &candidates,
                 cx.answering(),
             )?;
-            promote(cx, preferred.server.clone(), RecoveryKind::Switchover, Vec::new())
+            promote(cx, Some(preferred.server.clone()), RecoveryKind::Switchover, Vec::new())
         });
     start.into_iter().collect()
 }
@@ -340,13 +341,32 @@ pub(super) fn resume_promotion(cx: &Context<'_>) -> Vec<Finding> {
     let fenced = cx.members().filter(|(member, _)| state.is_fence_settled(member));
     let plans = fenced.filter_map(|(member, _)| Some((member, resumption(cx, &member.server)?)));
     let finding = |(member, plan): (&Member, Result<PreviewRequest, Hindrance>)| match plan {
-        Ok(PreviewRequest { kind, to, waived, .. }) => promote(cx, to?, kind, waived),
+        Ok(PreviewRequest { kind, to, waived, .. }) => promote(cx, Some(to?), kind, waived),
         Err(why) => Some(
             Finding::new(Task::Fail(format!("{} stays read-only: {why}", member.address)))
                 .version(cx.reachability_version()),
         ),
     };
     plans.min_by_key(|(_, plan)| plan.is_err()).and_then(finding).into_iter().collect()
+}
+
+/// Finds a primary that has restarted before it was replaced, and has trimmed transactions from its binlog
+/// (`init_rpl_role=SLAVE`). Clients may have seen them commit and the ackers have them, so it is replaced like a dead one.
+pub(super) fn trimmed_primary(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((primary, facts)) =
+        cx.primary().filter(|(primary, _)| cx.has_restarted_trimming(&primary.server))
+    else {
+        return Vec::new();
+    };
+    let is_allowed = cx.state.feature_level >= RESUME_LEVEL
+        && !cx.cluster.durability.ackers().is_empty()
+        && !facts.writable()
+        && super::primary::restarted_read_only(cx)
+        && may_switch_over(cx);
+    let rewind = cx.cluster.rewinds.get(&primary.server).filter(|rewind| !rewind.is_accepted);
+    let has_only_lost = rewind.is_some_and(|rewind| rewind.kept.contains(&facts.executed));
+    let finding = promote(cx, None, RecoveryKind::Forced, vec![Waiver::Verdict]);
+    finding.filter(|_| is_allowed && has_only_lost).into_iter().collect()
 }
 
 fn may_switch_over(cx: &Context<'_>) -> bool {
@@ -356,7 +376,7 @@ fn may_switch_over(cx: &Context<'_>) -> bool {
 
 fn promote(
     cx: &Context<'_>,
-    candidate: ServerId,
+    candidate: Option<ServerId>,
     kind: RecoveryKind,
     waived: Vec<Waiver>,
 ) -> Option<Finding> {
@@ -373,7 +393,7 @@ fn promote(
         revoked: revoked::select(cluster, |_| false),
         semi_sync: preview::semi_sync(cluster),
         waived,
-        to: Some(candidate),
+        to: candidate,
         kill_writers: false,
     };
     Some(Finding::new(Task::Switchover(Box::new(start))).version(cluster.epoch))

@@ -104,7 +104,9 @@ fn restarted_servers<'a>(cx: &'a Context<'_>) -> Vec<(&'a Member, &'a ServerFact
             && cx.state.feature_level >= READINESS_LEVEL
             && seen.epoch < cx.cluster.epoch
             && seen.confirmed == cx.state.confirmed.get(server).copied()
-            && !cx.cluster.rewinds.contains_key(server);
+            && !cx.cluster.rewinds.contains_key(server)
+            // It has fetched what it had trimmed, after a check that it has written nothing since its start.
+            && (facts.channels.is_empty() || !cx.has_restarted_trimming(server));
         is_suspect.then_some((member, facts, seen))
     });
     primary.into_iter().chain(replaced).filter(|(_, _, seen)| seen.has_restarted).collect()

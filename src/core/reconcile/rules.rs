@@ -262,6 +262,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::repairs(Pacing::repair("make the primary writable").after(GRACE_MS), primary::read_only)
         .then_with_all(primary::reopen),
     Rule::repairs(Pacing::repair("resume a promotion that has failed"), repairs::resume_promotion),
+    Rule::repairs(Pacing::repair("replace a primary that has trimmed its binlog"), repairs::trimmed_primary),
     // Differences from the desired state.
     Rule::always(Pacing::record("adopt the observed settings").after(GRACE_MS), semi_sync::adopt),
     Rule::restarts(Pacing::repair("restore semi-sync on the primary"), semi_sync::source_side),
@@ -306,6 +307,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     ),
     Rule::always(Pacing::record("report an unclear primary").after(FRESH_MS).once(), primary::unclear),
     Rule::always(Pacing::record("record changed members"), members::changed),
+    Rule::always(Pacing::record("record the options of the channels"), members::channel_options),
     Rule::always(Pacing::record("record replicas without a source").after(2_000), members::detached),
     Rule::always(Pacing::record("recognise a server").backoff(60_000, 60_000), members::other_identity)
         .then(members::recognise),

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Change, Decision, State,
+    channels::OutsideChannel,
     loss::{FenceReading, Finding},
     problems::{ProblemChange, ProblemHistory, RecordedProblem},
     state::RESUME_LEVEL,
@@ -21,6 +22,7 @@ use crate::{
     structure::{Cluster, Durability},
 };
 use quorate_model::{
+    channel_setup::ChannelSetup,
     gtid::GtidSet,
     policy::{AddedPolicy, Policy, WholePolicy},
     server::{ClusterId, ServerId},
@@ -48,6 +50,11 @@ pub(super) struct Extension {
     /// By the id of the recovery.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub notes: BTreeMap<u64, RecoveryNotes>,
+    /// The options of the last channel that each member had within its cluster.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub channels: BTreeMap<ServerId, ChannelSetup>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub outside: BTreeMap<ClusterId, OutsideChannel>,
 }
 
 /// The added part of a recovery's record.
@@ -89,6 +96,17 @@ pub enum AddedChange {
     RecordFence { recovery: u64, reading: FenceReading },
     /// Records the result of comparing the old primary of a recovery with the current one.
     RecordComparison { recovery: u64, finding: Finding },
+    /// Records the options of some members' channels.
+    RecordChannels { cluster: ClusterId, setups: BTreeMap<ServerId, ChannelSetup> },
+    /// Replaces or ends the record of a cluster's outside channel.
+    RecordOutside {
+        cluster: ClusterId,
+        channel: Option<Box<OutsideChannel>>,
+        /// Whether the cluster is a standby, whose primaries stay read-only.
+        is_standby: bool,
+        /// The text of the audit event; empty if there is to be none.
+        text: String,
+    },
 }
 
 impl AddedChange {
@@ -104,6 +122,8 @@ impl AddedChange {
             Self::RecordProblems { .. } => "record_problems",
             Self::RecordFence { .. } => "record_fence",
             Self::RecordComparison { .. } => "record_comparison",
+            Self::RecordChannels { .. } => "record_channels",
+            Self::RecordOutside { .. } => "record_outside",
         }
     }
 }

@@ -147,6 +147,7 @@ impl State {
         excerpt.indexes.extension_mut().policy.clone_from(&self.indexes.extension().policy);
         excerpt.indexes.extension_mut().reopened.clone_from(&self.indexes.extension().reopened);
         excerpt.indexes.extension_mut().unconfirmed.clone_from(&self.indexes.extension().unconfirmed);
+        excerpt.indexes.extension_mut().outside = entries(&self.indexes.extension().outside, [id]);
         excerpt
     }
 

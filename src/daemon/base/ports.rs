@@ -246,6 +246,9 @@ pub trait Probe: Send + Sync + 'static {
     fn inventory_without_inspection(&self) {
         self.inventory_now();
     }
+    /// Inspects grants, logins and the options of channels now.
+    #[doc(hidden)]
+    fn inspect_now(&self) {}
     /// Changes the probe intervals and mode.
     fn set(&self, settings: ProbeSettings);
     /// Sets the server's importance when logins, files or CPU time are scarce.
@@ -279,6 +282,11 @@ pub trait Servers: Send + Sync + 'static {
     }
     /// Reads all facts of a server over a new connection.
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>>;
+    /// Reads a server without an inventory. Unlike all other readings, this one includes the outside channel.
+    #[doc(hidden)]
+    fn read_all_channels(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>> {
+        self.read(address)
+    }
     /// Returns whether this node has the set of credentials `name`.
     #[doc(hidden)]
     fn has_credentials(&self, name: &str) -> bool {

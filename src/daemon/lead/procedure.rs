@@ -1,4 +1,4 @@
-//! Runs the procedures: drains, returns, drills, reseeds, and the end of the sessions on a former primary.
+//! Runs the procedures: drains, returns, drills, reseeds, outside channels, and the end of the sessions on a former primary.
 //!
 //! A procedure is a record in the log, and a pure function in `core` that derives the next action from that record
 //! and from fresh readings. The leader runs one task for each, so the next leader continues where the last one
@@ -8,6 +8,7 @@ mod announcer;
 mod drain;
 mod drill;
 mod moves;
+pub(super) mod outside;
 pub mod reseed;
 mod sessions;
 
@@ -61,6 +62,7 @@ enum Task {
     SaveErrant(u64),
     /// This server was demoted at this log time.
     EndSessions(ServerId, u64),
+    OutsideChannel(ClusterId),
 }
 
 /// The means of a procedure to change the cluster, as the leader of `term`.
@@ -133,6 +135,7 @@ fn due_tasks(state: &State, led_term: Option<u64>, only_observes: bool) -> Vec<(
                 .chain(reseeds)
                 .chain(announcements)
                 .chain(sessions)
+                .chain(state.fed_clusters().cloned().map(Task::OutsideChannel))
                 .map(|task| (task, led_term)),
         );
     }
@@ -153,6 +156,9 @@ fn spawn(leading: Leading, task: &Task) -> Option<AbortOnDrop> {
         Task::AnnounceReseed(id) => node.start(run(node.clone(), announcer::Announcer::new(leading, *id)?)),
         Task::EndSessions(server, at_ms) => {
             node.start(run(node.clone(), sessions::Runner::new(leading, server.clone(), *at_ms)))
+        }
+        Task::OutsideChannel(cluster) => {
+            node.start(run(node.clone(), outside::Runner::new(leading, cluster.clone())))
         }
         Task::SaveErrant(id) => node.start(reseed::save::run(reseed::ReseedContext::new(&node, *id)?)),
     };

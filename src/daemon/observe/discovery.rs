@@ -24,7 +24,7 @@ use crate::{
     model::{
         access::Access,
         address::Address,
-        facts::{Channel, ListedReplica, ServerFacts},
+        facts::{Channel, ListedReplica, Receiver, ServerFacts},
         ownership::OwnershipMarker,
         server::{ClusterId, Flavor, ReplicationGroup, ServerId},
     },
@@ -57,7 +57,7 @@ pub struct Discovery {
 #[derive(Debug, Clone)]
 pub struct DiscoveredTopology {
     pub flavor: Flavor,
-    /// The members, each with its source.
+    /// The members, each with its source. A primary with a channel and without a source is fed from outside.
     pub members: Vec<Member>,
     /// The only member without a source, or the writable side of a master-master pair.
     pub primary: Option<ServerId>,
@@ -85,7 +85,8 @@ pub enum NotAdoptable {
     #[error(
         "{replica} replicates from {source_address}, which cannot be read ({why}), so the primary \
          and the other replicas are unknown. Fix that, or remove the replication channel on \
-         {replica}, then discover again"
+         {replica}, then discover again. If {replica} is to be the primary, add {source_address} to the policy key \
+         `outside_sources`"
     )]
     SourceUnread {
         replica: Address,
@@ -243,6 +244,7 @@ impl Discovery {
         let seed = self.resolve_seed(seed, &facts).await?;
         let mut crawl =
             Crawl::new(seed.clone(), self.ports.log.read(|state| recorded_cluster(state, &seed, &facts)));
+        crawl.outside_sources = self.ports.log.read(|state| state.whole_policy().added.outside_sources);
         let mut readings = vec![(seed.clone(), Via::Source { replica: None }, Ok(facts))];
         while !readings.is_empty() {
             for (address, via, reading) in readings {
@@ -260,7 +262,7 @@ impl Discovery {
             readings = join_all(reads).await;
         }
         let group = self.ports.log.read(|state| state.group_id.clone()).unwrap_or_default();
-        let Crawl { read, unread, remarks, seed_cluster, .. } = crawl;
+        let Crawl { read, unread, remarks, seed_cluster, fed, .. } = crawl;
         let mut claims = foreign_markers(&group, &read);
         if seed_cluster.is_none() && !take_over {
             if let Some((address, claim)) = claims.iter().find(|(_, claim)| claim.is_table()) {
@@ -275,6 +277,10 @@ impl Discovery {
         }
         claims.retain(|(_, claim)| claim.is_table());
         let mut discovered = topology::build_topology(&seed, read, unread, &|| self.ports.host.unique())?;
+        let is_fed_primary = |member: &&mut Member| {
+            fed.contains(&member.address) && discovered.primary.as_ref() == Some(&member.server)
+        };
+        discovered.members.iter_mut().filter(is_fed_primary).for_each(|primary| primary.channels = 1);
         let remarks = [remarks, std::mem::take(&mut discovered.remarks)].concat();
         Ok(DiscoveredTopology {
             remarks,
@@ -351,6 +357,10 @@ struct Crawl {
     remarks: Vec<String>,
     /// The seed's cluster, if the seed is already a member.
     seed_cluster: Option<ClusterId>,
+    /// The sources above which nothing is read.
+    outside_sources: Vec<Address>,
+    /// The servers that replicate from an outside source. Their readings lack that channel.
+    fed: Vec<Address>,
 }
 
 impl Crawl {
@@ -362,7 +372,23 @@ impl Crawl {
             unread: Vec::new(),
             remarks: Vec::new(),
             seed_cluster,
+            outside_sources: Vec::new(),
+            fed: Vec::new(),
         }
+    }
+
+    /// Takes an unreadable source for an outside one if the server below it is at the top of a cluster. The source must be
+    /// alive, because it could otherwise be the cluster's own primary. A read-only server could be any intermediate source,
+    /// so an operator must have named it, and the source must have rejected the account.
+    fn stop_below(&mut self, replica: &Address, why: &ReadError) -> Option<()> {
+        let at = self.read.iter().position(|(address, _)| address == replica)?;
+        let facts = &mut self.read[at].1;
+        let is_top = matches!(&facts.channels[..], [channel] if channel.receiver == Receiver::Running)
+            && topology::has_replicas(facts)
+            && (facts.writable() || at == 0 && why.is_access_denied() && self.seed_cluster.is_none());
+        is_top.then(|| self.remarks.push(outside_remark(replica, &facts.channels.remove(0))))?;
+        self.fed.push(replica.clone());
+        Some(())
     }
 
     fn record_unreadable(
@@ -374,6 +400,11 @@ impl Crawl {
         // Going on would adopt the cluster without a server that is healthy.
         if why.is_exhaustion() {
             return Err(DiscoverError::Seed { address, why });
+        }
+        if let Via::Source { replica: Some(replica) } = via
+            && self.stop_below(replica, &why).is_some()
+        {
+            return Ok(());
         }
         let why = why.to_string();
         let is_left_over = |replica: &Address| {
@@ -400,11 +431,15 @@ impl Crawl {
         &mut self,
         address: Address,
         via: Via,
-        facts: ServerFacts,
+        mut facts: ServerFacts,
         known_cluster: Option<ClusterId>,
     ) -> Result<(), DiscoverError> {
         if topology::is_already_read(&self.read, &address, &facts)? {
             return Ok(());
+        }
+        if matches!(&facts.channels[..], [channel] if self.outside_sources.contains(&channel.source)) {
+            self.remarks.push(outside_remark(&address, &facts.channels.remove(0)));
+            self.fed.push(address.clone());
         }
         let channel = match &via {
             Via::Replica { lister, listed } => {
@@ -468,6 +503,10 @@ impl Crawl {
             false => Ok(()),
         }
     }
+}
+
+fn outside_remark(address: &Address, channel: &Channel) -> String {
+    format!("{address} replicates from {}, which is outside the cluster and is not managed", channel.source)
 }
 
 /// Returns whether `facts` come from the replica that a source lists. A replica that reports itself as

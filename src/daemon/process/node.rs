@@ -169,6 +169,10 @@ fn ports(
         nodes: raft.membership().nodes.keys().copied().collect(),
     })
     .with_keyring(keyring.clone())
+    .with_state(Arc::new({
+        let raft = raft.clone();
+        move |read| raft.read(|state| read(state))
+    }))
     .with_marker_policy(marker_policy(raft))
     .with_heartbeat_tables(heartbeat_tables(raft));
     let host = SystemHost::new(executor.stall_detector(), sink_endpoints)

@@ -5,6 +5,7 @@ mod binding;
 mod checking;
 mod discovering;
 mod membership;
+mod outside;
 mod problem_history;
 mod problems;
 mod reach;

@@ -2,7 +2,7 @@
 
 use super::verify;
 use crate::{
-    core::step::StepEnd,
+    core::{plan::channels::WriteObstacle, step::StepEnd},
     executor::{
         batch::{StepRun, done},
         write_probe,
@@ -27,7 +27,24 @@ pub(super) async fn write_markers(
         return Err(run.refuse("ownership markers can only be written on a writable primary"));
     }
     let statements = statements(&run.options.group, marker, instead_of).map_err(|why| run.refuse(why))?;
-    Ok(done(run.change_all(&statements).await?))
+    match run.options.write_obstacle(&run.target().address) {
+        None => Ok(done(run.change_all(&statements).await?)),
+        Some(unknown @ WriteObstacle::Unknown(_)) => Err(run.refuse(unknown.to_string())),
+        Some(WriteObstacle::Replica(_)) => write_unlogged(run, statements).await,
+    }
+}
+
+/// Writes the marker on this server alone. The tables for later writes are left out, because the replicas would lack them.
+async fn write_unlogged(run: &mut StepRun<'_>, mut statements: Vec<String>) -> Result<StepEnd, StepEnd> {
+    statements
+        .retain(|statement| ![verify::CREATE[1], write_probe::CREATE_TABLE].contains(&statement.as_str()));
+    statements.insert(0, "SET SESSION sql_log_bin=0".to_owned());
+    statements.push("SET SESSION sql_log_bin=1".to_owned());
+    let written = run.change_all(&statements).await;
+    if written.is_err() {
+        run.close_session();
+    }
+    Ok(done(written?))
 }
 
 /// Returns whether the server receives from a source that is not its own replica. A primary may have a

@@ -7,6 +7,7 @@ use std::time::Duration;
 use self::change::ChannelSettings;
 use super::{
     applier, apply, delay,
+    fence::admin_lockout,
     receiver::{ReplicationSyntax, channel},
     sessions, silent_source,
 };
@@ -124,6 +125,8 @@ pub(super) async fn point(
         statements.push(syntax.control("STOP", if keep_applier { "IO_THREAD" } else { "" }, name));
     }
     statements.extend(semi_sync_replica(&profile, semi_sync));
+    let becomes_replica = before.is_none() || options.gtid_slave_pos.is_some();
+    statements.extend(admin_lockout::admit(&profile).filter(|_| becomes_replica));
     statements.extend(gtid_slave_pos(run.flavor(), options, &facts));
     statements.push(settings.change_by_gtid(&profile, name, keep_applier));
     statements.extend(transactions_writable(run));

@@ -18,7 +18,8 @@ pub(super) async fn promote(
     must_hold: &GtidSet,
     test_row: Option<&(String, u64)>,
 ) -> Result<StepEnd, StepEnd> {
-    if run.has_just_seen_drained() && run.has_seen_executed(must_hold) {
+    let may_write = test_row.is_none() || run.options.write_obstacle(&run.target().address).is_none();
+    if may_write && run.has_just_seen_drained() && run.has_seen_executed(must_hold) {
         let syntax = run.syntax()?;
         let mut statements = vec![syntax.control("STOP", "", name), syntax.reset_all(name)];
         statements.extend(fence::writable_statements(run.flavor()));

@@ -27,6 +27,9 @@ const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// If the row cannot be written for a reason that does not affect clients, such as a missing grant, the
 /// settings alone decide and the note says so. That is better than leaving the cluster without a primary.
 pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> Result<StepEnd, StepEnd> {
+    if let Some(obstacle) = run.options.write_obstacle(&run.target().address) {
+        return verify_by_settings(run, &obstacle.to_string()).await;
+    }
     let insert = insert_statement(run, recovery, epoch);
     let code = |failure: &BatchError| match failure {
         BatchError::Statement(_, error) => error.code(),

@@ -95,6 +95,12 @@ impl MySqlGtids {
             sources: self.sources.iter().filter(|(source, _)| Some(source.uuid) == uuid).cloned().collect(),
         }
     }
+
+    /// Returns the transactions whose source also occurs in `other`.
+    pub(super) fn of_sources_in(&self, other: &Self) -> Self {
+        let is_shared = |source: &Source| other.sources.iter().any(|(known, _)| known.uuid == source.uuid);
+        Self { sources: self.sources.iter().filter(|(source, _)| is_shared(source)).cloned().collect() }
+    }
 }
 
 fn position(sorted: &[(Source, Intervals)], source: &Source) -> Option<usize> {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{ClusterPolicy, GROUP_WIDE_KEYS, Overrides, Policy, describe_changes, validation::TIME_MS_MAX};
-use crate::filters::Filter;
+use crate::{address::Address, filters::Filter};
 
 /// The maximum number of patterns in `spared_accounts`, and of characters in each.
 const PATTERNS_MAX: usize = 100;
@@ -31,6 +31,9 @@ pub struct AddedPolicy {
     /// `LIKE` patterns for the user names of administrators and backups, whose sessions `end_sessions_after_ms` leaves
     /// alone. Default `["root","%admin%","dba%","%backup%","%dump%"]`.
     pub spared_accounts: Vec<String>,
+    /// The `HOST:PORT` of servers that [feed a cluster from outside](../operate/outside-source.md). Discovery stops
+    /// below them, and never connects to them. Default `[]`.
+    pub outside_sources: Vec<Address>,
 }
 
 impl Default for AddedPolicy {
@@ -41,6 +44,7 @@ impl Default for AddedPolicy {
             unprotected_silence_ms: 5_000,
             end_sessions_after_ms: 3_000,
             spared_accounts: ["root", "%admin%", "dba%", "%backup%", "%dump%"].map(str::to_owned).into(),
+            outside_sources: Vec::new(),
         }
     }
 }

@@ -119,7 +119,11 @@ pub(super) fn facts(
 /// Parses the flush settings. The InnoDB-based binlog ignores `sync_binlog`, and is as durable as the tables.
 fn durability(profile: &Profile, row: &Row<'_>) -> Option<(u32, u32)> {
     let sync_binlog = if profile.has_innodb_binlog { 1 } else { row.number("sync_binlog")? };
-    Some((sync_binlog, row.number("innodb_flush_log_at_trx_commit")?))
+    // MariaDB's 3 syncs whenever 1 does, and once more.
+    Some((
+        sync_binlog,
+        row.number("innodb_flush_log_at_trx_commit").map(|flush| if flush == 3 { 1 } else { flush })?,
+    ))
 }
 
 /// Returns the GTID position at the start of the oldest binlog. The event's text looks like

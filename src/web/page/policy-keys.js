@@ -25,7 +25,7 @@ export const DESCRIPTIONS = {
   verify_by_write: "Verify a new primary with a test write in the schema `quorate`.",
   allow_other_datacenter: "Allow promoting a server outside the old primary's datacenter.",
   heartbeat_ms: "Replication heartbeat period that Quorate sets when it re-points a replica.",
-  connect_retry_s: "Connect retry interval that Quorate sets when it re-points a replica.",
+  connect_retry_s: "Connect retry interval that Quorate sets when it re-points a replica. The default replaces only the servers' own default of 60 s.",
   rejoin: "Rejoin a returning old primary as a replica, if it has no transactions that the new primary lacks.",
   switchover_pause_ms: "Maximum write pause in a switchover; if it is exceeded, the switchover is rolled back. A stall of the leader does not count.",
   switchover_long_statement_ms: "A switchover is refused while a statement on the primary has been running for longer than this.",
@@ -78,4 +78,5 @@ export const DESCRIPTIONS = {
   unprotected_silence_ms: "How long the primary of a cluster that semi-sync does not protect must be unresponsive before it is replaced, so that a short pause costs no data. A primary that refuses connections is replaced at once; 0: no longer than a protected one. An upgraded group starts with 0.",
   end_sessions_after_ms: "End the applications' sessions on a former primary this long after its demotion. The address that they use must have moved by then; 0: never. An upgraded group starts with 0.",
   spared_accounts: "`LIKE` patterns for the user names of administrators and backups, whose sessions `end_sessions_after_ms` leaves alone.",
+  outside_sources: "The `HOST:PORT` of servers that feed a cluster from outside. Discovery stops below them, and never connects to them.",
 }

@@ -38,6 +38,7 @@ fn log() -> Log {
     };
     let donor = member(2, Some(1)).target();
     for update in [
+        ReseedUpdate::Isolate,
         ReseedUpdate::Save { errant: gtids("8-9"), shared: gtids("1-7") },
         saved(1),
         saved(3),

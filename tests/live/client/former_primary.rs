@@ -9,7 +9,7 @@ use test_support::node::until;
 const APP_SESSIONS: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='app'";
 
 impl TestEnv {
-    fn switch_over(&self, to: usize) {
+    pub(super) fn switch_over(&self, to: usize) {
         until("the switchover succeeds", || {
             self.group.at(1, &["switchover", "orders", "--to", &self.address(to)]).code == 0
         });

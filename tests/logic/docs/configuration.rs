@@ -50,7 +50,7 @@ const TOPICS: &[(&str, &str)] = &[
     (
         "Locations and names",
         "datacenters regions datacenter_pattern region_pattern datacenter_query cluster_aliases \
-         cluster_alias_query server_alias_query",
+         cluster_alias_query server_alias_query outside_sources",
     ),
     ("Hooks and history", "sinks pre_hooks ask_first audit_keep recoveries_keep"),
 ];

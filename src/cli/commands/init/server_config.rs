@@ -22,6 +22,8 @@ const FRAGMENTS: [(&str, &str); 3] = [
         "gtid_strict_mode = ON\nlog_slave_updates = ON\n\
          # For semi-sync: a crashed primary drops its unconfirmed transactions, and rejoins without a rebuild.\n\
          init_rpl_role = SLAVE\n\
+         # That is safe only with 3, which costs one more sync. With 1, it could drop confirmed ones.\n\
+         innodb_flush_log_at_trx_commit = 3\n\
          # If the server already writes binlogs, keep their name.\nlog_bin = binlog\n\
          # For scheduled events. Omit it if the primary has events that must not run.\nevent_scheduler = ON\n\
          # Needed on MariaDB 11. Set MASTER_HEARTBEAT_PERIOD=0.5 first.\n#slave_net_timeout = 3\n",
@@ -64,14 +66,10 @@ mod tests {
     #[test]
     fn a_mariadb_server_trims_its_binlog_only_with_the_settings_that_make_that_safe() {
         let [.., (_, mariadb)] = fragments();
-        for line in [
-            "init_rpl_role = SLAVE",
-            "read_only = ON",
-            "sync_binlog = 1",
-            "innodb_flush_log_at_trx_commit = 1",
-            "gtid_strict_mode = ON",
-        ] {
+        for line in ["init_rpl_role = SLAVE", "read_only = ON", "sync_binlog = 1", "gtid_strict_mode = ON"] {
             assert!(mariadb.lines().any(|found| found == line), "{line}");
         }
+        let last = mariadb.lines().rfind(|line| line.starts_with("innodb_flush_log_at_trx_commit"));
+        assert_eq!(last, Some("innodb_flush_log_at_trx_commit = 3"));
     }
 }

@@ -195,6 +195,9 @@ mod tests {
             warns(version, &[], |_| {}, &[recommended]);
             warns(version, &role, |_| {}, &[]);
         }
+        let flushing = |value| [role[0], ("innodb_flush_log_at_trx_commit", value)];
+        warns("11.8.6", &flushing("1"), |_| {}, &[unsafe_role]);
+        warns("11.8.6", &flushing("3"), |_| {}, &[]);
         for version in ["10.5.29", "10.6.18", "10.11.8", "11.4.2"] {
             warns(version, &[], |_| {}, &[]);
         }

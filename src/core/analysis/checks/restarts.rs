@@ -113,9 +113,14 @@ pub(super) fn binlog_trimming(server: &ServerView<'_>) -> Issues {
              writable without its last commits",
             "in my.cnf: read_only=ON; or remove init_rpl_role",
         ),
+        (true, true) if access.setting("innodb_flush_log_at_trx_commit") == Some("1") => (
+            "it has init_rpl_role=SLAVE, so a crash can remove commits that clients have seen. They are lost if the semi-sync \
+             replicas crash before they have applied them",
+            "in my.cnf: innodb_flush_log_at_trx_commit=3; or remove init_rpl_role",
+        ),
         (false, true) if is_protected && server.facts.is_some_and(ServerFacts::syncs_every_commit) => (
             "after a crash as the primary, it keeps the commits that no replica received, and must be rebuilt before it rejoins",
-            "in my.cnf: init_rpl_role=SLAVE gtid_strict_mode=ON",
+            "in my.cnf: init_rpl_role=SLAVE gtid_strict_mode=ON innodb_flush_log_at_trx_commit=3",
         ),
         _ => return Vec::new(),
     };

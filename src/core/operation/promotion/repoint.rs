@@ -132,7 +132,7 @@ impl PromotionMachine {
         // A former MariaDB primary has no `gtid_slave_pos`, or a stale one, so it resumes from the end of its
         // own binlog.
         let position = old.then(|| decision.must_hold.position().to_string());
-        let channel = if old { String::new() } else { sibling.channel.clone() };
+        let channel = sibling.channel.clone();
         let action = self.point_at(&decision.candidate, &channel, replica_side, position);
         let actions = decision.preparations(&sibling.target.server, &channel).into_iter().chain([action]);
         self.run_in_order(

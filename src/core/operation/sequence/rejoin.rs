@@ -16,7 +16,7 @@ use crate::{
         succession,
     },
     replicated::{Change, Decision, State, recovery::ByPosition},
-    step::{Action, SourceOptions, StepReport},
+    step::{Action, SourceOptions, StepReport, added::AddedAction},
     structure::{
         MemberState, Target,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
@@ -29,6 +29,8 @@ use quorate_model::{
 
 /// The timeout for matching a server by position, which may read whole binlogs on it and on the primary.
 const MATCH_TIMEOUT_MS: u64 = 300_000;
+/// The timeout for fetching trimmed transactions, which may be large.
+const REFETCH_TIMEOUT_MS: u64 = 300_000;
 
 /// One attempt to rejoin a server.
 pub struct Rejoin {
@@ -49,6 +51,12 @@ enum Phase {
     ReadAfterStop,
     /// The primary was read, after the returned server had reported these facts.
     Compared(ServerFacts),
+    /// The server is fetching what it has trimmed from its binlog. Holds the actions that follow, and the reason for its
+    /// quarantine if it cannot.
+    Refetching {
+        then: VecDeque<NextAction>,
+        otherwise: String,
+    },
     /// The server is being rejoined. Holds the remaining actions, the last of which points it at the primary.
     Joining(VecDeque<NextAction>),
     /// The server was read again after pointing it had failed for this reason.
@@ -69,7 +77,18 @@ impl Sequence for Rejoin {
             Phase::Read => self.stop_receiving(facts(last)?)?,
             Phase::Stopped => last.map(|_| (Phase::ReadAfterStop, NextAction::read(server)))?,
             Phase::ReadAfterStop => (Phase::Compared(facts(last)?), NextAction::read(&self.primary)),
-            Phase::Compared(returned) => self.decide(context.state, &returned, &facts(last)?),
+            Phase::Compared(returned) => {
+                let primary = facts(last)?;
+                self.check_outside_channel(context.state, &returned, &primary)?;
+                self.decide(context.state, &returned, &primary)
+            }
+            Phase::Refetching { then, otherwise } => match last?.unmatched {
+                Some(why) => self.quarantine(
+                    String::new(),
+                    format!("{otherwise}. It cannot fetch them itself, because {why}"),
+                ),
+                None => self.join(then),
+            },
             Phase::Joining(actions) => match last {
                 Ok(StepReport { unmatched: Some(why), .. }) => self.quarantine(
                     String::new(),
@@ -182,6 +201,21 @@ impl Rejoin {
         )
     }
 
+    /// Waits if the server is ahead of the primary only in what the outside source will send again.
+    fn check_outside_channel(
+        &self,
+        state: &State,
+        returned: &ServerFacts,
+        primary: &ServerFacts,
+    ) -> Result<(), String> {
+        let ahead = returned.executed.subtract(&primary.executed);
+        let cluster = state.clusters.get(&self.order.cluster).filter(|_| !ahead.is_empty());
+        match cluster.is_some_and(|cluster| state.from_outside(cluster, primary, &ahead) == ahead) {
+            true => Err(format!("the primary has not got {ahead} from the outside source yet")),
+            false => Ok(()),
+        }
+    }
+
     fn decide(
         &mut self,
         state: &State,
@@ -227,7 +261,24 @@ impl Rejoin {
             Comparison::Errant { errant, .. } => {
                 quarantine(Some(&errant), origin::explain(&self.order, &known, returned).into())
             }
-            Comparison::Lost { why } | Comparison::Purged { why } => quarantine(None, why),
+            Comparison::Lost { why } => {
+                let cluster =
+                    cluster.filter(|_| self.by_position(state).is_none() && !self.keeps_its_source());
+                let Some(trimmed) =
+                    cluster.and_then(|it| rejoin::trimmed(it, &self.order, returned, &primary))
+                else {
+                    return quarantine(None, why);
+                };
+                let options =
+                    SourceOptions::for_address(&self.primary.address, state.policy_of(&self.order.cluster));
+                let refetch = AddedAction::refetch(self.channel(state, returned), options, &trimmed);
+                let then = self.rejoin_actions(state, returned, Some(trimmed.to_string()));
+                (
+                    Phase::Refetching { then, otherwise: why },
+                    NextAction::run(&self.order.target, refetch, REFETCH_TIMEOUT_MS),
+                )
+            }
+            Comparison::Purged { why } => quarantine(None, why),
             Comparison::Contained { .. } if self.keeps_its_source() => self.join(VecDeque::new()),
             Comparison::Contained { gtid_slave_pos } => {
                 self.join(self.rejoin_actions(state, returned, gtid_slave_pos))
@@ -258,10 +309,7 @@ impl Rejoin {
         if self.is_in_place(returned) {
             return actions;
         }
-        let channel = match &returned.channels[..] {
-            [channel] => channel.name.clone(),
-            _ => String::new(),
-        };
+        let channel = self.channel(state, returned);
         let preparations =
             self.promotion(state).map(|decision| decision.preparations(&server.server, &channel));
         actions.extend(
@@ -286,6 +334,16 @@ impl Rejoin {
             None => NextAction::run(server, point, POINT_TIMEOUT_MS),
         });
         actions
+    }
+
+    /// Returns the name of the channel through which the server is to replicate.
+    fn channel(&self, state: &State, returned: &ServerFacts) -> String {
+        let member =
+            state.clusters.get(&self.order.cluster).and_then(|it| it.members.get(&self.order.target.server));
+        match &returned.channels[..] {
+            [channel] => channel.name.clone(),
+            _ => member.map(|member| member.channel.clone()).unwrap_or_default(),
+        }
     }
 
     /// Returns whether the server must not acknowledge, because it may be in the primary's datacenter.

@@ -37,7 +37,7 @@ pub fn plan(
                 return refuse(format!("{} cannot replicate from {name}: {why}", primary.address));
             }
             let options = SourceOptions::for_address(name, state.policy_of(&topology.cluster.id));
-            let channel = String::new();
+            let channel = primary.channel.clone();
             let back = ServerCommand::Unpair { channel: channel.clone() };
             (
                 ServerCommand::Pair { channel, options },

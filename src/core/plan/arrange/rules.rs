@@ -347,7 +347,12 @@ fn errant_obstacle(
     let errant = |set: GtidSet, other: &ServerFacts| -> GtidSet {
         let rest = set.subtract(&other.executed_or_received()).subtract(&primary.executed_or_received());
         // The primary was probed at a different moment, and keeps writing.
-        rest.subtract(&rest.written_by(&primary.identity))
+        let rest = rest.subtract(&rest.written_by(&primary.identity));
+        if topology.is_fed {
+            rest.subtract(&topology.cluster.written_elsewhere(&rest).of_origins_in(&primary.executed))
+        } else {
+            rest
+        }
     };
     // Clients may have written to a detached server, so its own transactions count too.
     let required = if replica_facts.channels.is_empty() {

@@ -49,6 +49,8 @@ pub struct ClusterTopology<'a> {
     pub in_downtime: BTreeSet<&'a ServerId>,
     /// If only replicas outside the primary's datacenter acknowledge: the servers that may be inside it.
     local: Option<BTreeSet<&'a ServerId>>,
+    /// Whether the primary has an outside channel.
+    pub(super) is_fed: bool,
 }
 
 impl<'a> ClusterTopology<'a> {
@@ -67,6 +69,7 @@ impl<'a> ClusterTopology<'a> {
             in_work: BTreeSet::new(),
             in_downtime: BTreeSet::new(),
             local: None,
+            is_fed: false,
         }
     }
 
@@ -88,6 +91,7 @@ impl<'a> ClusterTopology<'a> {
         let across_datacenters = self.cluster.desired.across_datacenters;
         Self {
             in_downtime: members.filter(|server| state.downtimes.contains_key(*server)).collect(),
+            is_fed: state.outside_channel(&self.cluster.id).is_some(),
             marked: policy.binlog_marks_ms > 0,
             closes_replicas: policy.on_writable_replica == OnWritableReplica::Close,
             in_work: running.flat_map(Operation::changed_servers).collect(),

@@ -31,6 +31,17 @@ fn rewound(w: &mut World) {
     w.cluster().rewinds.insert(id(1), rewind);
 }
 
+/// Makes the primary restart read-only without the transactions that the replicas have.
+fn trimmed(w: &mut World) {
+    let (kept, holders) = (primary_gtids(10), [id(2), id(3)].into());
+    let rewind = Rewind { lost: primary_gtids(12).subtract(&kept), kept, holders, is_accepted: false };
+    w.cluster().rewinds.insert(id(1), rewind);
+    w.set_read_only(1, true);
+    w.restart(1);
+    w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::RestartedReadOnly;
+    w.inspect(1, "USAGE", &[("rpl_status", "IDLE_SLAVE")]);
+}
+
 fn restarted_read_only(w: &mut World) {
     w.set_read_only(1, true);
     w.facts(1).durability = Some((1, 1));
@@ -93,6 +104,13 @@ fn stop_applier(w: &mut World) {
 
 #[rustfmt::skip]
 pub(super) const TABLES: &[Table] = &[
+    ("replace a primary that has trimmed its binlog", &[
+        ("the replicas have what it lacks", trimmed, "Forced"),
+        ("it lost them in another way", |w| { trimmed(w); w.inspect(1, "USAGE", &[]); }, NOTHING),
+        ("it has written since", |w| { trimmed(w); w.facts(1).executed = primary_gtids(11); }, NOTHING),
+        ("it started writable", |w| { trimmed(w); w.observation(1).boot.as_mut().unwrap().read_only = false; }, NOTHING),
+        ("it is in downtime", |w| { trimmed(w); w.downtime(1); }, NOTHING),
+    ]),
     ("record the primary's lost transactions", &[
         ("its set has shrunk", |w| restarted_with(w, 7), "RecordRewind"),
         ("the numbers have caught up since", |w| { restarted_with(w, 7); w.facts(1).executed = primary_gtids(20) }, "RecordRewind"),

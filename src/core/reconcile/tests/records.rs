@@ -18,6 +18,15 @@ fn list_as_replica(w: &mut World, n: u32) {
     w.non_members.insert(samples::address(4), samples::facts(Flavor::MySql, n));
 }
 
+fn inspect_channel(w: &mut World, name: &str) {
+    let setups = [quorate_model::channel_setup::ChannelSetup::new(name, samples::address(1), "repl")];
+    w.inspect(
+        2,
+        "USAGE",
+        &[(quorate_model::access::CHANNEL_SETUPS, &serde_json::to_string(&setups).unwrap())],
+    );
+}
+
 fn report_other_identity(w: &mut World, seen: String) {
     w.observation(2).last_attempt = Some((NOW_MS, ProbeResult::WrongIdentity { seen }));
 }
@@ -51,6 +60,10 @@ pub const TABLES: &[Table] = &[
         ("the old primary has no source, and still has a replica", |w| { promoted_by_hand(w); w.follow(3, 1); w.facts(1).channels.clear(); }, NOTHING),
     ]),
     ("report an unclear primary", &[("two are writable", |w| { promoted_by_hand(w); w.set_read_only(1, false); w.facts(1).channels.clear(); }, "Alert")]),
+    ("record the options of the channels", &[
+        ("a replica has been inspected", |w| inspect_channel(w, ""), "record_channels"),
+        ("the channel leads to another cluster", |w| inspect_channel(w, "west"), NOTHING),
+    ]),
     ("record changed members", &[
         ("a replica was moved by hand", |w| w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)], "db3:3306 replicates from db2:3306"),
         ("the probe began before the last switchover ended", |w| { w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)]; w.observation(3).asked_ms = Some(9); }, NOTHING),

@@ -37,6 +37,28 @@ impl State {
             AddedChange::RecordComparison { recovery, finding } => {
                 self.record_comparison(context, *recovery, finding)
             }
+            AddedChange::RecordChannels { cluster, setups } => {
+                let mut setups = setups.clone();
+                let members = &self.cluster_mut(cluster)?.members;
+                setups.retain(|server, _| members.contains_key(server));
+                self.indexes.extension_mut().channels.extend(setups);
+                Ok(Applied::default())
+            }
+            AddedChange::RecordOutside { cluster: id, channel, is_standby, text } => {
+                // The first record precedes the adoption, so that no rule ever sees the channel.
+                if let Some(cluster) = self.clusters.get_mut(id).filter(|_| *is_standby) {
+                    cluster.desired.read_only_in_epoch = Some(cluster.epoch);
+                }
+                let outside = &mut self.indexes.extension_mut().outside;
+                match channel {
+                    Some(channel) => outside.insert(id.clone(), (**channel).clone()),
+                    None => outside.remove(id),
+                };
+                if !text.is_empty() {
+                    self.audit(context, EventKind::Maintenance, Some(id), None, None, text.clone());
+                }
+                Ok(Applied::default())
+            }
         }
     }
 

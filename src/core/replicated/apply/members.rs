@@ -272,6 +272,7 @@ impl State {
         self.rules.remove(server);
         self.tags.remove(server);
         self.confirmed.remove(server);
+        self.indexes.extension_mut().channels.remove(server);
         let address = member.address.to_string();
         let text = format!("removed {address} from the cluster");
         self.audit(context, EventKind::Forgotten, Some(id), Some(address), None, text);
@@ -298,11 +299,13 @@ impl State {
         self.cluster_policies.remove(id);
         self.drills.forget(id);
         self.indexes.extension_mut().problems.open.remove(id);
+        self.indexes.extension_mut().outside.remove(id);
         for server in servers {
             self.downtimes.remove(&server);
             self.rules.remove(&server);
             self.tags.remove(&server);
             self.confirmed.remove(&server);
+            self.indexes.extension_mut().channels.remove(&server);
         }
         self.audit(context, EventKind::Forgotten, Some(id), None, None, text);
         Ok(Applied::default())

@@ -217,7 +217,12 @@ impl State {
         }
         let Some(cluster) = self.clusters.get_mut(&task.cluster) else { return };
         if *stage == RejoinTaskStage::Rejoined {
-            cluster.join_primary_side(&task.target.server);
+            // A primary that had lost transactions rejoins a holder only after it has got them back.
+            let own = cluster.rewinds.get(&task.target.server).zip(cluster.primary.as_ref());
+            match self.feature_level >= RESUME_LEVEL && own.is_some_and(|(it, to)| it.holders.contains(to)) {
+                true => cluster.adopt_primary_history(&task.target.server),
+                false => cluster.join_primary_side(&task.target.server),
+            }
         }
         let primary = cluster.primary.clone();
         let Some(member) = cluster.members.get_mut(&task.target.server) else { return };

@@ -11,7 +11,11 @@ impl State {
         let added = change.added();
         let cluster = match change {
             _ if added.is_some() => match &added {
-                Some(AddedChange::DeclarePrimary { cluster, .. }) => Some(cluster),
+                Some(
+                    AddedChange::DeclarePrimary { cluster, .. }
+                    | AddedChange::RecordChannels { cluster, .. }
+                    | AddedChange::RecordOutside { cluster, .. },
+                ) => Some(cluster),
                 Some(AddedChange::SetPolicy { .. }) => {
                     self.indexes.touch_all();
                     None

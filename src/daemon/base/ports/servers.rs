@@ -192,7 +192,17 @@ impl Servers for SqlServers {
             )
             .await?;
             self.add_inherited(&address, &mut reading.facts);
+            self.executor.hide_outside_channel(&address, &mut reading.facts);
             Ok(reading.facts)
+        }
+        .boxed()
+    }
+
+    fn read_all_channels(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
+        let address = address.clone();
+        async move {
+            let account = &self.keyring.for_server(&address)?.account;
+            Ok(probe::read_once(&address, account, self.node, false, READ_TIMEOUT).await?.facts)
         }
         .boxed()
     }
@@ -351,6 +361,10 @@ impl Probe for ServerProbe {
 
     fn inventory_now(&self) {
         self.probe.inventory_now();
+        self.inspector.inspect_now();
+    }
+
+    fn inspect_now(&self) {
         self.inspector.inspect_now();
     }
 

@@ -10,7 +10,7 @@ use crate::{
     api::backend::{Failure, PlanView, RoleChange},
     core::{
         analysis::checks,
-        plan::{choose::DecisionInputs, manual, preview, revoked, switchover},
+        plan::{channels::Channels, choose::DecisionInputs, manual, preview, revoked, switchover},
         refusal::Refusal,
         replicated::{Decision, RecoveryKind, State, recovery::Waiver},
         step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
@@ -55,6 +55,9 @@ impl RoleChanges {
     ) -> Result<(PlanView, Option<Decision>), Failure> {
         let cluster = self.cluster(&request.cluster)?;
         let old_primary = cluster.primary.clone().ok_or_else(|| no_primary(&cluster))?;
+        if request.kind == RecoveryKind::Switchover {
+            crate::daemon::lead::procedure::outside::refresh(self, &cluster.id).await;
+        }
         let snapshot = self.observer.views().get(&request.cluster).unwrap_or_default();
         // These run concurrently because a switchover waits for all of them.
         let ((mut inputs, mut warnings), lock_checks, all_blockers) = futures::future::join3(
@@ -117,6 +120,9 @@ impl RoleChanges {
         }
         warnings.extend(conditional_protection(&cluster));
         warnings.extend(decision.iter().flat_map(|decision| manual_state_warnings(&cluster, decision)));
+        if let Ok(decision) = &decision {
+            warnings.extend(self.channel_warnings(&cluster, (request.kind, decision), &snapshot.seen).await);
+        }
         warnings.extend(decision.as_ref().ok().and_then(|d| d.unprotected.clone()));
         let (candidate, considered, lost) = match &decision {
             Ok(d) => (Some(d.candidate.server.clone()), d.considered.clone(), Some(d.lost.clone())),
@@ -166,8 +172,11 @@ impl RoleChanges {
                 }
             };
             if let Some(primary) = &primary {
+                let fed = self
+                    .node
+                    .read(|state| state.from_outside(cluster, primary, &facts.executed_or_received()));
                 truncate_to_primary_reading(
-                    primary,
+                    (primary, &fed),
                     inputs.marks.get(&server).map(|watermark| &watermark.held),
                     &mut facts,
                 );
@@ -250,6 +259,36 @@ impl RoleChanges {
         let access = self.node.ports.servers.inspect(&candidate.address).await.ok()??;
         let why = checks::grants::fails_promotion(&access)?;
         Some(Refusal::Invalid(format!("{} could not be promoted: {why}", candidate.address)))
+    }
+
+    /// Names the channel options that a promotion cannot keep. A switchover has the time to read the candidate's again
+    /// before it removes the channel.
+    async fn channel_warnings(
+        &self,
+        cluster: &Cluster,
+        (kind, decision): (RecoveryKind, &Decision),
+        snapshot: &ProbeSnapshot,
+    ) -> Vec<String> {
+        let candidate = &decision.candidate;
+        let current = match kind {
+            RecoveryKind::Switchover => {
+                self.node.ports.servers.inspect(&candidate.address).await.ok().flatten()
+            }
+            _ => None,
+        };
+        let observed = |member: &Member| snapshot.observations.get(&member.server);
+        let inspected = |member: &Member| {
+            current
+                .clone()
+                .filter(|_| member.server == candidate.server)
+                .or_else(|| observed(member)?.access.clone())
+        };
+        let heartbeat_ms = |member: &Member| {
+            cluster.channel_of(member, observed(member)?.facts.as_ref()?)?.heartbeat_period_ms
+        };
+        self.node.read(|state| {
+            Channels { state, cluster, inspected: &inspected }.changes((kind, decision), heartbeat_ms)
+        })
     }
 
     /// Returns a member's facts, or why they could not be read.
@@ -394,16 +433,21 @@ fn no_primary(cluster: &Cluster) -> Failure {
     Failure::Refused(Refusal::Invalid(format!("cluster {} has no known primary", cluster.name())))
 }
 
-/// Removes from a replica's facts the transactions that the primary wrote after it was read. Replicas are
+/// Removes from a replica's facts the transactions that the primary wrote, or was `fed`, after it was read. Replicas are
 /// read slightly later and at different times, so they would otherwise seem to lack transactions that only
 /// the last one read had received.
 ///
 /// The replica's `watermark` is kept, because a replica has a commit before a semi-sync primary lists it.
-fn truncate_to_primary_reading(primary: &ServerFacts, watermark: Option<&GtidSet>, facts: &mut ServerFacts) {
+fn truncate_to_primary_reading(
+    (primary, fed): (&ServerFacts, &GtidSet),
+    watermark: Option<&GtidSet>,
+    facts: &mut ServerFacts,
+) {
     let mut until = primary.executed.clone();
     watermark.into_iter().for_each(|watermark| until.merge(watermark));
     let cut = |set: &mut GtidSet| {
-        let of_primary = set.written_by(&primary.identity);
+        let mut of_primary = set.written_by(&primary.identity);
+        of_primary.merge(&set.intersection(fed));
         let mut kept = set.subtract(&of_primary);
         kept.merge(&of_primary.intersection(&until));
         *set = kept;
@@ -464,9 +508,13 @@ mod tests {
         facts.executed = gtids(&format!("{one}:1-9:12,{two}:1-3"));
         facts.channels[0].received = gtids(&format!("{one}:1-14"));
         let mut acknowledged = facts.clone();
-        truncate_to_primary_reading(&primary, Some(&facts.executed_or_received()), &mut acknowledged);
+        truncate_to_primary_reading(
+            (&primary, &gtids("")),
+            Some(&facts.executed_or_received()),
+            &mut acknowledged,
+        );
         assert_eq!(acknowledged, facts);
-        truncate_to_primary_reading(&primary, None, &mut facts);
+        truncate_to_primary_reading((&primary, &gtids("")), None, &mut facts);
         assert_eq!(facts.executed, gtids(&format!("{one}:1-9,{two}:1-3")));
         assert_eq!(facts.channels[0].received, gtids(&format!("{one}:1-10")));
     }

@@ -9,7 +9,7 @@ use super::{DiscoverError, DiscoveredTopology, NotAdoptable, ServerReading, exte
 pub use crate::core::structure::listing::member_of;
 use crate::{
     core::{
-        plan::durability,
+        plan::{channels, durability},
         replicated::State,
         structure::{Cluster, Member},
     },
@@ -97,6 +97,12 @@ pub(super) fn build_topology(
         return Err(NotAdoptable::Alone(seed.clone()).into());
     }
     let primary = writer.or_else(|| primary(&members, &read));
+    if let Some(name) = channels::shared_name(members.iter()) {
+        members
+            .iter_mut()
+            .filter(|member| member.source.is_none() && member.channel.is_empty())
+            .for_each(|it| it.channel.clone_from(&name));
+    }
     let others = foreign_dump_clients(&members, &read);
     let durability = primary.as_ref().and_then(|primary| {
         let facts =
@@ -167,9 +173,11 @@ impl DiscoveredTopology {
 /// Returns whether a server looks like a primary that still has a channel from its time as a replica: it is
 /// writable, has replicas, and receives nothing.
 pub(super) fn has_leftover_channel(facts: &ServerFacts) -> bool {
-    let has_replicas = facts.replicas.iter().flatten().next().is_some()
-        || facts.dump_clients.iter().flatten().next().is_some();
-    facts.writable() && has_replicas && is_only_channel_stopped(facts)
+    facts.writable() && has_replicas(facts) && is_only_channel_stopped(facts)
+}
+
+pub(super) fn has_replicas(facts: &ServerFacts) -> bool {
+    facts.replicas.iter().flatten().next().is_some() || facts.dump_clients.iter().flatten().next().is_some()
 }
 
 fn is_only_channel_stopped(facts: &ServerFacts) -> bool {

@@ -20,7 +20,7 @@ use crate::{
     },
     model::{
         commits::CommitQueue,
-        facts::{Receiver, ServerFacts},
+        facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
         server::ServerId,
     },
@@ -125,6 +125,9 @@ impl Observer {
         let record = watch.record.clone();
         let cluster = &record.cluster;
         if let Some(facts) = &mut facts {
+            if let Some(outside) = &record.outside {
+                outside.take_from(cluster, server, facts);
+            }
             add_inherited_gtids(&*self.context.ports.servers, cluster, &watch.observations, server, facts);
         }
         let (Some(watched), Some(observation)) =
@@ -177,6 +180,11 @@ impl Observer {
             // A rebuilt server may have other settings than at its last inspection.
             if watched.watch.confirmed != watched.confirmed && last_facts.is_some() {
                 watched.probe.inventory_now();
+            }
+            if cluster.slot.is_none()
+                && last_facts.as_ref().is_some_and(|last| may_be_reconfigured(last, facts))
+            {
+                watched.probe.inspect_now();
             }
             watched.watch.note_confirmation(watched.confirmed, facts);
         }
@@ -334,4 +342,14 @@ impl ClusterWatch {
 fn cluster_channel_index(cluster: &Cluster, server: &ServerId, facts: &ServerFacts) -> Option<usize> {
     let channel = cluster.channel_of(cluster.members.get(server)?, facts)?;
     facts.channels.iter().position(|other| other.name == channel.name)
+}
+
+/// Returns whether the server or a thread of a channel has been started anew, which a change of their options requires.
+fn may_be_reconfigured(before: &ServerFacts, now: &ServerFacts) -> bool {
+    let has_restarted = |(before, now): (&Channel, &Channel)| {
+        let was_stopped = before.receiver == Receiver::Stopped || !before.applier_running;
+        let runs = now.receiver != Receiver::Stopped && now.applier_running;
+        before.source == now.source && runs && (was_stopped || now.heartbeats < before.heartbeats)
+    };
+    now.uptime_s < before.uptime_s || before.channels.iter().zip(&now.channels).any(has_restarted)
 }

@@ -13,7 +13,7 @@ use crate::{
             Class, Finding, Verdict,
             observation::{Observation, ProbeResult},
         },
-        replicated::State,
+        replicated::{State, channels::OutsideChannel},
         structure::{
             Cluster, Member, MemberState, Suspension, Target,
             rejoin_tasks::{RejoinTask, RejoinTaskStage},
@@ -37,6 +37,7 @@ pub(super) struct ClusterRecord {
     pub downtimes: BTreeMap<ServerId, Suspension>,
     /// The cluster's rejoin tasks.
     pub orders: BTreeMap<u64, RejoinTask>,
+    pub outside: Option<Box<OutsideChannel>>,
     /// Whether the leader may have to act on this node's healthy verdict, which is therefore repeated and not
     /// only renewed: a recovery runs, or the log has a verdict that the healthy one replaces or contradicts.
     pub is_contested: bool,
@@ -67,6 +68,7 @@ impl ClusterRecord {
             policy_when_gone,
             downtimes: downtimes.map(|(server, downtime)| (server.clone(), downtime.clone())).collect(),
             orders: state.rejoin_tasks_of(&cluster.id).map(|task| (task.id, task.clone())).collect(),
+            outside: state.outside_channel(&cluster.id).cloned().map(Box::new),
             is_contested: cluster.slot.is_some()
                 || cluster.witness.as_ref().is_some_and(|canary_check| !canary_check.answered)
                 || logged.any(contests),

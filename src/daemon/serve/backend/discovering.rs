@@ -13,7 +13,7 @@ use crate::{
         refusal::Refusal,
         replicated::{Change, Outcome, State},
         structure::{
-            MemberState,
+            Member, MemberState,
             starts::{PrimaryRun, WriteMode},
         },
     },
@@ -202,10 +202,23 @@ impl NodeBackend {
     pub(in crate::daemon) async fn commit_found(
         &self,
         request: &DiscoveryRequest,
-        found: DiscoveredTopology,
+        mut found: DiscoveredTopology,
         credentials: Option<&str>,
     ) -> Result<DiscoveryResult, Failure> {
         let known = self.raft.read(|state| found.recorded_cluster(state));
+        let is_fed = |member: &&mut Member| {
+            found.primary.as_ref() == Some(&member.server) && member.channels > 0 && member.source.is_none()
+        };
+        let fed = found.members.iter_mut().find(is_fed).map(|primary| {
+            primary.channels = 0;
+            primary.clone()
+        });
+        let outside = match fed {
+            Some(primary) => {
+                Some(keyring::on_behalf_of(credentials, self.read_outside_channel(&found, &primary)).await?)
+            }
+            None => None,
+        };
         let mut warnings: Vec<String> =
             found.unread.iter().map(|(address, why)| format!("{address} could not be read: {why}")).collect();
         warnings.extend(found.remarks.iter().cloned());
@@ -229,10 +242,16 @@ impl NodeBackend {
         let cluster = known.unwrap_or_else(|| ClusterId(format!("c-{}", short_id())));
         let mut index = 0;
         if !request.dry_run && adopted {
+            if outside.is_some() {
+                self.record_outside_channel(&cluster, outside.as_ref(), (false, &request.by)).await?;
+            }
             let change = adoption(cluster.clone(), request.alias.clone(), found.clone(), credentials);
             let (at, outcome) = self.submit(change, &request.by, request.request_id.as_deref()).await?;
             index = at;
             if let Outcome::Refused(refusal) = outcome {
+                if outside.is_some() {
+                    self.record_outside_channel(&cluster, None, (false, &request.by)).await?;
+                }
                 return Err(refusal.into());
             }
             if let Some(started_at_s) = found.writable_primary_started_at_s {
@@ -248,6 +267,19 @@ impl NodeBackend {
             let servers = self.cluster(&cluster)?.members.into_keys().collect();
             self.observer.inventory(servers).await;
             warnings.push("the cluster is already known; its members are being read again".into());
+        }
+        let primary =
+            self.raft.read(|state| Some(state.clusters.get(&cluster)?.primary_member()?.address.clone()));
+        if let Some(outside) = outside.filter(|it| !request.dry_run && Some(&it.primary) == primary.as_ref())
+        {
+            let is_standby = adopted && !outside.is_writable;
+            self.record_outside_channel(&cluster, Some(&outside), (is_standby, &request.by)).await?;
+            warnings.extend(is_standby.then(|| {
+                format!(
+                    "the cluster is a standby: its primaries stay read-only until `quorate read-only off {}`",
+                    outside.primary
+                )
+            }));
         }
         let current = self.raft.read(|state| state.clusters.get(&cluster).cloned());
         if let (Some(cluster), Some(requested_alias), false) = (&current, &request.alias, adopted)

@@ -6,25 +6,30 @@ use futures::future::{BoxFuture, FutureExt as _};
 use tokio::time::MissedTickBehavior;
 
 use super::{NodeBackend, readiness::readiness_problem};
-use crate::daemon::observe::observer::problem_cache::{Evaluation, Fingerprint, ProblemCache};
 use crate::{
     api::backend::ProblemView,
     core::{
         analysis::{
-            Class, Repair, Severity, members,
+            Class, Code, Repair, Severity, members,
             problem::{Problem, View},
             repairable,
         },
-        plan::readiness::{self, Answer, Cause},
+        plan::{
+            arrange::rules,
+            readiness::{self, Answer, Cause},
+        },
         reconcile::problem_history,
         refusal::Refusal,
         replicated::{State, problems::RecordedProblem},
         structure::Cluster,
     },
-    daemon::observe::observer::{ProbeSnapshot, SETTLED_MS},
+    daemon::observe::observer::{
+        ProbeSnapshot, SETTLED_MS,
+        problem_cache::{Evaluation, Fingerprint, ProblemCache},
+    },
     model::{
         policy::{Ackers, Policy},
-        server::ClusterId,
+        server::{ClusterId, ServerId},
     },
     proto::v1::{self as pb, topology_client::TopologyClient},
     raft::PeerChannel,
@@ -63,7 +68,7 @@ impl NodeBackend {
                 let evaluation = Evaluation { fingerprint, at_ms, problems: of_members.clone(), readiness };
                 cache.insert(id.clone(), state.last_change_index(), evaluation);
             }
-            let of_primary = published.problems.iter().map(|problem| problem_view(me, policy, problem));
+            let of_primary = primary_problems(me, state, id, &published.problems);
             of_primary.chain(of_members).collect()
         })
     }
@@ -77,7 +82,7 @@ impl NodeBackend {
         let ((of_primary, fingerprint), me) = (self.views.summary(id)?, self.raft.node_id());
         self.raft.read(|state| {
             let of_members = self.current_cache(state)?.get(id, fingerprint, self.tools.now_ms())?;
-            let of_primary = of_primary.iter().map(|problem| problem_view(me, state.policy_of(id), problem));
+            let of_primary = primary_problems(me, state, id, &of_primary);
             Some(of_primary.chain(of_members).collect())
         })
     }
@@ -170,6 +175,19 @@ impl NodeBackend {
     }
 }
 
+/// Returns the problems of a cluster's primary. That of a standby is meant to be read-only.
+fn primary_problems<'a>(
+    node: u64,
+    state: &'a State,
+    id: &'a ClusterId,
+    problems: &'a [Problem],
+) -> impl Iterator<Item = ProblemView> + 'a {
+    let is_standby = state.outside_channel(id).is_some()
+        && state.clusters.get(id).is_some_and(Cluster::is_read_only_by_request);
+    let shown = problems.iter().filter(move |problem| !is_standby || problem.code != Code::ReadOnlyPrimary);
+    shown.map(move |problem| problem_view(node, state.policy_of(id), problem))
+}
+
 /// Evaluates the problem table for every member. `answer` is the cluster's readiness, once its topology has settled.
 fn member_problems(
     node: u64,
@@ -187,7 +205,10 @@ fn member_problems(
         }
         _ => None,
     });
-    let problems = members::problems(&view, no_candidate);
+    let mut problems = members::problems(&view, no_candidate);
+    problems.retain(|problem| {
+        problem.code != Code::ErrantReplica || !is_only_fed(state, &view, &problem.subject)
+    });
     let unverifiable = problem_history::unverifiable(state, &view).filter(|recorded| {
         problems.iter().all(|problem| (&problem.subject, problem.code) != (&recorded.server, recorded.code))
     });
@@ -206,6 +227,19 @@ fn member_problems(
         .map(|problem| problem_view(node, policy, problem))
         .chain(unverifiable.map(as_recorded))
         .collect()
+}
+
+/// Returns whether a replica is ahead of the primary's last probe only in the primary's own transactions, and in those
+/// from the outside source.
+fn is_only_fed(state: &State, view: &View<'_>, server: &ServerId) -> bool {
+    let facts = |server: &ServerId| view.observations.get(server)?.facts.as_deref();
+    let both = facts(server).zip(view.cluster.primary.as_ref().and_then(facts));
+    let both =
+        both.filter(|_| view.cluster.rewinds.is_empty() && state.outside_channel(&view.cluster.id).is_some());
+    both.is_some_and(|(replica, primary)| {
+        let ahead = rules::errant(replica, primary);
+        state.from_outside(view.cluster, primary, &ahead) == ahead
+    })
 }
 
 pub(super) fn analysis_view<'a>(

@@ -1,5 +1,5 @@
-//! Builds the CHANGE statement for a channel: chooses its credentials and TLS settings, and the fallback if
-//! the source rejects them.
+//! Builds the CHANGE statement for a channel: chooses its options, credentials and TLS settings, and the fallback if
+//! the source rejects them. An existing channel keeps every option that the statement does not name.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,15 +7,23 @@ use crate::{
     core::step::{SourceOptions, StepEnd},
     executor::{ExecutorContext, batch::StepRun},
     model::{
+        channel_setup::{
+            ASSIGN_GTIDS, BIND, CONNECT_RETRY, ChannelSetup, GET_PUBLIC_KEY, GTID_ONLY, RETRY_COUNT, Syntax,
+        },
         facts::Channel,
-        replication_tls::{self, ReplicationTls, TlsChoice, TlsContext},
+        policy::Policy,
+        replication_tls::{self, ReplicationTls, TlsChoice, TlsContext, TlsOptions},
         server::Flavor,
     },
-    session::{Profile, keyring::Credentials, literal},
+    session::{Profile, channel_setups::account_literals, keyring::Credentials, literal},
 };
 
-/// How many times a receiver tries to reconnect before it gives up: one day, at one attempt per second.
-const RETRY_COUNT: u64 = 86_400;
+/// How many times a receiver with the policy's interval tries to reconnect: for one day, at one attempt per second.
+const RETRIES: &str = "86400";
+/// The number of retries with which MySQL 8.1 and later create a channel.
+const STOCK_RETRIES: &str = "10";
+/// The source accepts only encrypted connections.
+const TLS_DEMANDED: u32 = 3159;
 /// The source offers no TLS, or none that the replica accepts.
 const TLS_FAILED: u32 = 2026;
 /// The account or password is wrong, or the host is not allowed. 1698 and 4151 are MariaDB's. 1524 means
@@ -37,6 +45,14 @@ pub(in crate::executor::actions) struct ChannelSettings {
     tls_mode: ReplicationTls,
     /// Whether the source is known to offer no TLS.
     source_lacks_tls: bool,
+    /// Whether an unencrypted channel may switch to TLS if the source rejects it.
+    may_encrypt: bool,
+    was_encrypted: bool,
+    /// The options that an existing channel has, or that a new one gets.
+    setup: Option<ChannelSetup>,
+    is_new: bool,
+    /// The `SOURCE_BIND` of a sibling on the same host, and whether it is in use because the source rejected the host.
+    bind: Option<(String, bool)>,
 }
 
 impl ChannelSettings {
@@ -62,15 +78,39 @@ impl ChannelSettings {
             Some(source_access) => Some(source_access.offers_tls),
             None => executor.offers_tls(&source.source).await,
         };
-        let options_before = channels.known.tls_options(&run.target().address, &source.source);
+        let address = &run.target().address;
+        let setup = executor.about_channels(address, |known, member| match before {
+            Some(_) => known.own(member),
+            None => known.for_new_channel(member),
+        });
+        let options_before = match &setup {
+            Some(setup) => setup.tls.clone(),
+            None => channels.known.tls_options(address, &source.source),
+        };
         let known = TlsContext { offered, in_use: before.map(|channel| channel.tls), before: options_before };
+        let was_encrypted = known.in_use.or(setup.as_ref().map(|setup| setup.tls.is_some()));
+        let stays_plain = was_encrypted == Some(false)
+            && tls_mode == ReplicationTls::Preferred
+            && credentials.channel_options.is_empty()
+            && source_access.as_ref().is_none_or(|access| !access.demands_tls);
+        let bind = executor.about_channels(address, |known, member| {
+            known.bind_on_same_host(member).filter(|_| before.is_none())
+        });
         let proven =
             source_access.is_some_and(|source_access| source_access.replication.allows_replication());
         Ok(Self {
             sets_credentials: before.is_none(),
             account_is_verified: proven,
             account_fallback_tried: false,
-            tls: replication_tls::choose(tls_mode, &known, &credentials.channel_options),
+            tls: match stays_plain {
+                true => TlsChoice { on: Some(false), ..TlsChoice::default() },
+                false => replication_tls::choose(tls_mode, &known, &credentials.channel_options),
+            },
+            may_encrypt: stays_plain && offered == Some(true),
+            was_encrypted: was_encrypted == Some(true),
+            setup,
+            is_new: before.is_none(),
+            bind: bind.map(|address| (address, false)),
             tls_mode,
             source_lacks_tls: offered == Some(false),
             source: source.clone(),
@@ -100,14 +140,27 @@ impl ChannelSettings {
     /// Switches to a fallback for the receiver's `error`, if there is an unused one, and returns a note about
     /// it.
     pub(super) async fn fall_back(&mut self, error: u32) -> Option<&'static str> {
-        if DENIED.contains(&error) && !self.sets_credentials && !self.account_fallback_tried {
+        let is_denied = DENIED.contains(&error);
+        if let Some((_, is_used @ false)) = self.bind.as_mut().filter(|_| is_denied) {
+            *is_used = true;
+            return Some(
+                "the source rejected its address, so it now has the SOURCE_BIND of a sibling on its host",
+            );
+        }
+        if is_denied && !self.sets_credentials && !self.account_fallback_tried {
             self.account_fallback_tried = true;
             // If the source rejects the configured account too, the channel keeps retrying with its own.
             self.sets_credentials =
                 self.account_is_verified || self.executor.accepts_replica(&self.source.source).await;
-            return self
-                .sets_credentials
-                .then_some("the source rejected its replication account, so it now uses the configured one");
+            if self.sets_credentials {
+                return Some(
+                    "the source rejected its replication account, so it now uses the configured one",
+                );
+            }
+        }
+        if (is_denied || error == TLS_DEMANDED) && std::mem::take(&mut self.may_encrypt) {
+            self.tls = TlsChoice { on: Some(true), may_fall_back: true, ..TlsChoice::default() };
+            return Some("the source rejected its unencrypted connection, so it now uses TLS");
         }
         let encrypted = self.tls.on != Some(false);
         if error != TLS_FAILED || !encrypted || self.tls_mode != ReplicationTls::Preferred {
@@ -129,24 +182,20 @@ impl ChannelSettings {
     /// the start of the statement cannot reveal it.
     fn security_options(&self, profile: &Profile) -> Vec<String> {
         let prefix = option_prefix(profile);
-        let has_rsa_keys = profile.flavor == Flavor::MySql && !profile.is_before_mysql_8();
         let account = &self.credentials.replication;
         let mut parts = Vec::new();
         if let Some(on) = self.tls.on {
             parts.push(format!("{prefix}_SSL={}", u8::from(on)));
         }
-        // During an upgrade, the options may have been copied from a newer server.
-        for (name, value) in
-            self.tls.options.iter().filter(|(name, _)| has_rsa_keys || *name != "PUBLIC_KEY_PATH")
-        {
-            parts.push(match name.as_str() {
-                "SSL_VERIFY_SERVER_CERT" => format!("{prefix}_{name}={}", u8::from(value == "1")),
-                _ => format!("{prefix}_{name}={}", literal(value)),
-            });
-        }
-        if has_rsa_keys {
-            // Without TLS `caching_sha2_password` needs the source's RSA key.
+        parts.extend(tls_options(profile, &self.tls.options));
+        // Without TLS `caching_sha2_password` needs the source's RSA key.
+        let needs_key = !self.tls.on.unwrap_or(self.was_encrypted)
+            || self.is_new && self.option(GET_PUBLIC_KEY).is_some();
+        if needs_key && has_rsa_keys(profile) {
             parts.push(format!("GET_{prefix}_PUBLIC_KEY=1"));
+        }
+        if let Some((address, true)) = &self.bind {
+            parts.push(format!("{}={}", BIND.replace("SOURCE", prefix), literal(address)));
         }
         if self.sets_credentials {
             parts.push(format!("{prefix}_USER={}", literal(&account.user)));
@@ -155,19 +204,35 @@ impl ChannelSettings {
         parts
     }
 
-    /// Returns the options for the source's address, the heartbeat and reconnecting.
-    fn connection_options(&self, profile: &Profile) -> Vec<String> {
+    fn option(&self, keyword: &str) -> Option<&str> {
+        self.setup.as_ref()?.option(keyword)
+    }
+
+    /// Returns the options for the source's address, the heartbeat and reconnecting, and all others of a new channel.
+    fn connection_options(&self, profile: &Profile, by_gtid: bool) -> Vec<String> {
         let (options, prefix) = (&self.source, option_prefix(profile));
         let seconds = options.heartbeat_ms as f64 / 1000.0;
         let mut parts = vec![
             format!("{prefix}_HOST={}", literal(&options.source.host)),
             format!("{prefix}_PORT={}", options.source.port),
             format!("{prefix}_HEARTBEAT_PERIOD={seconds:.3}"),
-            format!("{prefix}_CONNECT_RETRY={}", options.connect_retry_s),
         ];
-        // MariaDB uses `--master-retry-count`. CHANGE MASTER has no such option before version 12.
-        parts
-            .extend((profile.flavor == Flavor::MySql).then(|| format!("{prefix}_RETRY_COUNT={RETRY_COUNT}")));
+        let blank = ChannelSetup::new("", options.source.clone(), "");
+        let mut named = self.setup.clone().filter(|_| self.is_new).unwrap_or(blank);
+        named.options.remove(GET_PUBLIC_KEY);
+        // The policy's default replaces only the servers' default interval, which is a minute.
+        if self.option(CONNECT_RETRY).is_none()
+            || options.connect_retry_s != Policy::default().connect_retry_s
+        {
+            named.options.insert(CONNECT_RETRY.to_owned(), options.connect_retry_s.to_string());
+            // MariaDB uses `--master-retry-count`.
+            if profile.flavor == Flavor::MySql
+                && self.option(RETRY_COUNT).is_none_or(|count| count == STOCK_RETRIES)
+            {
+                named.options.insert(RETRY_COUNT.to_owned(), RETRIES.to_owned());
+            }
+        }
+        parts.extend(setup_options(profile, &named, by_gtid));
         parts
     }
 
@@ -179,7 +244,7 @@ impl ChannelSettings {
         (file, position): (&str, u64),
     ) -> String {
         let prefix = option_prefix(profile);
-        let mut parts = self.connection_options(profile);
+        let mut parts = self.connection_options(profile, false);
         parts
             .extend([format!("{prefix}_LOG_FILE={}", literal(file)), format!("{prefix}_LOG_POS={position}")]);
         parts.push(match profile.flavor {
@@ -191,9 +256,14 @@ impl ChannelSettings {
     }
 
     /// Returns the complete statement for replicating by GTID.
-    pub(super) fn change_by_gtid(&self, profile: &Profile, name: &str, keep_applier: bool) -> String {
+    pub(in crate::executor::actions) fn change_by_gtid(
+        &self,
+        profile: &Profile,
+        name: &str,
+        keep_applier: bool,
+    ) -> String {
         let prefix = option_prefix(profile);
-        let mut parts = self.connection_options(profile);
+        let mut parts = self.connection_options(profile, true);
         match profile.flavor {
             Flavor::MySql if keep_applier => {}
             Flavor::MySql => parts.push(format!("{prefix}_AUTO_POSITION=1")),
@@ -207,6 +277,49 @@ impl ChannelSettings {
     pub(super) fn change_security_options(&self, profile: &Profile, name: &str) -> String {
         partial_statement(profile, name, self.security_options(profile), Some(self.source.heartbeat_ms))
     }
+}
+
+fn has_rsa_keys(profile: &Profile) -> bool {
+    profile.flavor == Flavor::MySql && !profile.is_before_mysql_8()
+}
+
+/// Returns the TLS options as they are written in a statement. During an upgrade, they may come from a newer server.
+pub(in crate::executor::actions) fn tls_options(profile: &Profile, options: &TlsOptions) -> Vec<String> {
+    let prefix = option_prefix(profile);
+    let known = options.iter().filter(|(name, _)| has_rsa_keys(profile) || *name != "PUBLIC_KEY_PATH");
+    let written = known.map(|(name, value)| match name.as_str() {
+        "SSL_VERIFY_SERVER_CERT" => format!("{prefix}_{name}={}", u8::from(value == "1")),
+        _ => format!("{prefix}_{name}={}", literal(value)),
+    });
+    written.collect()
+}
+
+/// Returns the other options of a channel as they are written in a statement, as far as the server's version and the way of
+/// positioning allow them.
+pub(in crate::executor::actions) fn setup_options(
+    profile: &Profile,
+    setup: &ChannelSetup,
+    by_gtid: bool,
+) -> Vec<String> {
+    let allowed = setup.set_options().filter(|(option, _)| match (option.keyword, profile.flavor) {
+        (RETRY_COUNT, Flavor::MariaDb) => profile.version.at_least((12, 0, 0)),
+        (keyword, _) => {
+            keyword != if by_gtid { ASSIGN_GTIDS } else { GTID_ONLY }
+                && profile.version.at_least(option.since)
+        }
+    });
+    let written = allowed.map(|(option, value)| {
+        let is_all = |is_allowed: fn(char) -> bool| value.chars().all(is_allowed);
+        let value = match option.syntax {
+            Syntax::Word | Syntax::Switch if is_all(|c| c.is_ascii_alphanumeric()) => value.to_owned(),
+            Syntax::Numbers if is_all(|c| c.is_ascii_digit() || ", ".contains(c)) => format!("({value})"),
+            Syntax::Account => <[String; 2]>::from(account_literals(value)).join("@"),
+            Syntax::Text if option.keyword == ASSIGN_GTIDS && value == "LOCAL" => value.to_owned(),
+            _ => literal(value),
+        };
+        format!("{}={value}", option.keyword.replace("SOURCE", option_prefix(profile)))
+    });
+    written.collect()
 }
 
 fn has_source_keywords(profile: &Profile) -> bool {

@@ -1,0 +1,53 @@
+//! The actions that were added after `Action` was released, which gains no variant. One travels inside a test write for
+//! epoch 0, which no cluster has.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Action, SourceOptions};
+use quorate_model::gtid::GtidSet;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum AddedAction {
+    /// Fetch the transactions that a crashed MariaDB primary has trimmed from its binlog. The report is `unmatched` if the
+    /// server may have lost them in another way.
+    RefetchTrimmed { channel: String, options: SourceOptions, trimmed: String },
+    /// Stop and remove the outside channel.
+    RemoveOutside,
+    /// Create the outside channel if it is missing, and start it unless an operator had stopped it.
+    StartOutside,
+}
+
+impl AddedAction {
+    pub(crate) fn refetch(channel: String, options: SourceOptions, trimmed: &GtidSet) -> Action {
+        Self::RefetchTrimmed { channel, options, trimmed: trimmed.to_string() }.into()
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::RefetchTrimmed { .. } => "refetch_trimmed",
+            Self::RemoveOutside => "remove_outside",
+            Self::StartOutside => "start_outside",
+        }
+    }
+}
+
+impl From<AddedAction> for Action {
+    fn from(added: AddedAction) -> Self {
+        Self::VerifyWrite {
+            recovery: serde_json::to_string(&added).expect("an action is serializable"),
+            epoch: 0,
+        }
+    }
+}
+
+impl Action {
+    /// Returns the added action that this one carries.
+    #[doc(hidden)]
+    pub fn added(&self) -> Option<AddedAction> {
+        match self {
+            Self::VerifyWrite { recovery, epoch: 0 } => serde_json::from_str(recovery).ok(),
+            _ => None,
+        }
+    }
+}

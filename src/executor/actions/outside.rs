@@ -1,0 +1,180 @@
+//! Stops, removes and starts the channel through which a primary is fed from outside its cluster.
+
+use super::{
+    fence,
+    point::change::{option_prefix, setup_options, statement, tls_options},
+    sessions,
+};
+use crate::{
+    core::step::StepEnd,
+    executor::batch::{BatchError, StepRun, done},
+    model::{
+        channel_setup::ChannelSetup,
+        facts::{Receiver, ServerFacts},
+        server::Flavor,
+    },
+    session::{Account, channel_setups, literal},
+};
+
+/// The name of the credentials for outside channels whose own name no set has.
+const OUTSIDE_SET: &str = "outside";
+
+/// Stops the channel, if the server has it. The applier stops first, because it could not finish a transaction that has
+/// arrived in part.
+async fn stop(run: &mut StepRun<'_>) -> Result<ServerFacts, StepEnd> {
+    let (facts, syntax) = (run.facts().await?, run.syntax()?);
+    let running = run.outside.clone().filter(|it| it.applier_running || it.receiver != Receiver::Stopped);
+    let Some(channel) = running else { return Ok(facts) };
+    let statements = ["SQL_THREAD", "IO_THREAD"].map(|thread| syntax.control("STOP", thread, &channel.name));
+    let facts = run.change_all(&statements).await?;
+    run.note(format!("stopped the channel from {}", channel.source));
+    Ok(facts)
+}
+
+/// Stops the channel on a primary that is being demoted. A MariaDB server then forgets the part of its position that no
+/// replica can get from it, and that the log has on record.
+pub(super) async fn demote(run: &mut StepRun<'_>) -> Result<ServerFacts, StepEnd> {
+    let facts = stop(run).await?;
+    let is_recorded =
+        run.options.outside_channel(&run.target().address).is_some_and(|it| it.progress.is_some());
+    let is_only_channel = run.outside.as_ref().is_some_and(|it| it.by_gtid) && facts.channels.is_empty();
+    if !(is_recorded && is_only_channel && facts.log_replica_updates) {
+        return Ok(facts);
+    }
+    match run.change(&["SET GLOBAL gtid_slave_pos=@@GLOBAL.gtid_binlog_pos".to_owned()]).await {
+        // The server is only compared more strictly then.
+        Err(BatchError::Statement(..)) => Ok(facts),
+        changed => changed.map_err(|failure| run.fail(failure)),
+    }
+}
+
+/// Fences the server, and then stops the channel. In the other order, an applier that waits for an acknowledgement would
+/// keep the fence away.
+pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
+    let mut end = fence::fence(run).await?;
+    if let StepEnd::Done(report) = &mut end {
+        report.facts = Some(Box::new(demote(run).await?));
+    }
+    Ok(end)
+}
+
+/// Removes the channel, if the server has it. The source will send again what is left in the relay log.
+pub(super) async fn remove(run: &mut StepRun<'_>) -> Result<ServerFacts, StepEnd> {
+    let facts = demote(run).await?;
+    let Some(channel) = run.outside.clone() else { return Ok(facts) };
+    let facts = run.change_all(&[run.syntax()?.reset_all(&channel.name)]).await?;
+    let (file, position) = &channel.executed_position;
+    run.note(format!(
+        "removed the channel from {}, which it had applied up to {file}:{position}",
+        channel.source
+    ));
+    Ok(facts)
+}
+
+/// Creates the channel on the primary if it is missing, and starts it unless an operator had stopped it.
+pub(super) async fn start(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
+    let record = run.options.outside_channel(&run.target().address);
+    let record = record.ok_or_else(|| run.refuse("the cluster has no outside channel"))?;
+    let (facts, syntax) = (sessions::kill_stale_sessions(run).await?, run.syntax()?);
+    let existing = run.outside.as_ref().map(|channel| channel.name.clone());
+    let name = existing.as_ref().unwrap_or(&record.setup.name);
+    let mut position = None;
+    if run.flavor() == Flavor::MariaDb && run.outside.as_ref().is_none_or(|channel| channel.by_gtid) {
+        let found = record.progress.as_ref().and_then(|progress| progress.position_for(&facts.executed));
+        let found =
+            found.ok_or_else(|| run.refuse("its position in the source's transactions is unknown"))?;
+        position = (!facts.executed.contains(&found))
+            .then(|| format!("SET GLOBAL gtid_slave_pos={}", literal(&found.to_string())));
+    }
+    if existing.is_none() {
+        if let Some(other) = facts.channel(name) {
+            return Err(run.refuse(format!("its channel of that name still points at {}", other.source)));
+        }
+        let account = account_for(run, &record.setup)?;
+        let filters = filter_statement(&record.setup).filter(|_| run.flavor() == Flavor::MySql);
+        let statements: Vec<String> =
+            [creation(run, &record.setup, &account)?].into_iter().chain(filters).collect();
+        run.change_all(&statements).await?;
+    }
+    // Without the same filters, it would apply what the shop has left out. MariaDB's come from its own variables.
+    let status = run.query(&syntax.status(name)).await?;
+    let found = status.first().and_then(|set| channel_setups::from_status(&set.first()?));
+    if found.is_none_or(|found| found.filters != record.setup.filters) {
+        if existing.is_none() {
+            run.change_all(&[syntax.reset_all(name)]).await?;
+        }
+        return Err(StepEnd::Refused { why: "it has other replication filters for that channel".to_owned() });
+    }
+    let start = (!record.is_stopped).then(|| syntax.control("START", "", name));
+    Ok(done(run.change_all(&position.into_iter().chain(start).collect::<Vec<_>>()).await?))
+}
+
+/// Returns the first replication account with the channel's user, among the set that is named like the channel, the set
+/// `outside` and the cluster's own.
+fn account_for(run: &StepRun<'_>, setup: &ChannelSetup) -> Result<Account, StepEnd> {
+    let sets = run.options.keyring.sets();
+    let named = [setup.name.as_str(), OUTSIDE_SET].into_iter().filter_map(|name| sets.get(name).cloned());
+    let mut accounts = named.chain([run.credentials()?]).map(|set| set.replication.clone());
+    accounts.find(|account| account.user == setup.user).ok_or_else(|| {
+        run.refuse(format!(
+            "the node has no password for `{}` (in `[credentials.{OUTSIDE_SET}.replication]`)",
+            setup.user
+        ))
+    })
+}
+
+/// Returns the statement that creates the channel. The password comes last, so that no error message quotes it.
+fn creation(run: &StepRun<'_>, setup: &ChannelSetup, account: &Account) -> Result<String, StepEnd> {
+    let profile = run.profile()?;
+    let prefix = option_prefix(&profile);
+    let mut parts = vec![
+        format!("{prefix}_HOST={}", literal(&setup.source.host)),
+        format!("{prefix}_PORT={}", setup.source.port),
+        match profile.flavor {
+            Flavor::MySql => format!("{prefix}_AUTO_POSITION=1"),
+            Flavor::MariaDb => "MASTER_USE_GTID=slave_pos".to_owned(),
+        },
+        format!("{prefix}_SSL={}", u8::from(setup.tls.is_some())),
+    ];
+    parts.extend(setup.tls.iter().flat_map(|options| tls_options(&profile, options)));
+    parts.extend(setup_options(&profile, &setup.for_another_host(), true));
+    parts.push(format!("{prefix}_USER={}", literal(&account.user)));
+    parts.push(format!("{prefix}_PASSWORD={}", literal(&account.password.expose())));
+    Ok(statement(&profile, &setup.name, &parts))
+}
+
+/// Returns the statement that gives a MySQL channel its filters. The server ignores those in its configuration for a channel
+/// that does not exist at its start.
+fn filter_statement(setup: &ChannelSetup) -> Option<String> {
+    let quoted = |name: &str| format!("`{}`", name.trim_matches(['(', ')']).replace('`', "``"));
+    let clause = |(filter, list): (&String, &String)| {
+        let entry = |entry: &str| match entry.split_once('.') {
+            _ if filter.contains("_wild_") => literal(entry),
+            Some((schema, table)) if filter.ends_with("_table") => {
+                format!("{}.{}", quoted(schema), quoted(table))
+            }
+            _ if filter != "replicate_rewrite_db" => quoted(entry),
+            _ if entry.starts_with('(') => format!("({}", quoted(entry)),
+            _ => format!("{})", quoted(entry)),
+        };
+        format!("{filter}=({})", list.split(',').map(entry).collect::<Vec<_>>().join(","))
+    };
+    let clauses = setup.filters.iter().map(clause).reduce(|all, more| format!("{all}, {more}"))?;
+    Some(format!("CHANGE REPLICATION FILTER {clauses} FOR CHANNEL {}", literal(&setup.name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_are_written_as_names_or_literals() {
+        let mut setup = ChannelSetup::new("old", "db:1".parse().unwrap(), "repl");
+        let filters =
+            [("do_db", "a,b`"), ("do_table", "a.t"), ("rewrite_db", "(a,b),(c,d)"), ("wild_do_table", "a.%")];
+        setup.filters = filters.map(|(name, list)| (format!("replicate_{name}"), list.to_owned())).into();
+        let expected = "CHANGE REPLICATION FILTER replicate_do_db=(`a`,`b```), replicate_do_table=(`a`.`t`), \
+            replicate_rewrite_db=((`a`,`b`),(`c`,`d`)), replicate_wild_do_table=('a.%') FOR CHANNEL 'old'";
+        assert_eq!(filter_statement(&setup).unwrap(), expected);
+    }
+}
