@@ -56,7 +56,7 @@ fn log() -> Log {
 }
 
 const FAILED: &str = "\
-reseed 13 of db4:3306 from db2:3306: failed after 25 ms
+reseed 13 of db4:3306 from db2:3306: failed after 30 ms
   the disk is full. db4:3306 has incomplete data and stays out of service; run
       `quorate reseed db4:3306` again
   the server is half-copied: it is never promoted and gets no readers
@@ -90,7 +90,7 @@ async fn a_half_copied_server_is_listed_and_labelled_and_cannot_be_confirmed() {
     let node = Fake::leading(log()).serve().await;
     let expected = "\
 ID  STARTED (UTC)     SERVER    DONOR     STATE   TOOK
-13  2026-11-22 00:00  db4:3306  db2:3306  failed  25 ms
+13  2026-11-22 00:00  db4:3306  db2:3306  failed  30 ms
 ";
     assert_eq!(run(node, &["reseeds", "orders"]).await.out, expected);
     let topology = run(node, &["topology", "orders"]).await.out;
