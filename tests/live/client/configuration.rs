@@ -151,7 +151,7 @@ pub async fn a_primary_that_trims_its_binlog_rejoins() {
     for is_back_first in [false, true] {
         until("a failover is safe", || env.group.at(1, &["plan", "orders"]).code == 0);
         let old = (1..=3).find(|n| env.has_primary(*n)).unwrap();
-        env.succeeds(&["recoveries-enabled", if is_back_first { "off" } else { "on" }]);
+        env.succeeds(&["recoveries-enabled", if is_back_first { "off" } else { "on" }, "--why", "test"]);
         let before: u64 = env.servers[old - 1].value(ROWS).await.unwrap().parse().unwrap();
         let mut writers = Vec::new();
         for _ in 0..4 {
