@@ -1,6 +1,7 @@
 //! Derives from the audit log which node may send which statements to which server, and when.
 
 mod operations;
+mod outside;
 pub mod reconciler;
 pub mod reseeds;
 
@@ -91,6 +92,7 @@ pub fn grants(
     grants.extend(canary_grants(evidence, events));
     grants.extend(operations::operations(events));
     grants.extend(reseeds::grants(evidence, events));
+    grants.extend(outside::grants(evidence, events));
     grants.extend(ownership_grant(events));
     grants.extend(reconciler::grants(evidence, events));
     grants.extend(self_demotion_grant(events));

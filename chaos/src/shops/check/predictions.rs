@@ -59,6 +59,8 @@ fn effects(now: &Snapshot, output: &Value) -> Vec<String> {
     let mut effects: Vec<String> =
         moves.map(|job| format!("{} below {}", job["server"], job["to"])).collect();
     let candidate = output["new_primary"].as_str().filter(|_| output["kind"] == "switchover");
+    // The plan of a drill is that of its first switchover.
+    let candidate = candidate.or(output["temporary_primary"].as_str());
     if let Some(member) = candidate.and_then(|address| now.member(now.at(address)?)) {
         effects.push(format!("promote a server with the rule {:?}", member.promotion_rule));
     }

@@ -167,6 +167,7 @@ impl Run<'_> {
         if blueprint.is_fed {
             self.add_second_source(&servers[0], true).await?;
             self.second_source.as_ref().context("no outside source")?.exec_unlogged(OUTSIDE_WRITER).await?;
+            servers[0].make_writable().await?;
             self.ledger.is_fed = true;
         }
         let mut policy: Vec<String> = blueprint.policy.iter().map(|&key| key.into()).collect();
