@@ -9,7 +9,7 @@
 //!   until the server has rejoined or becomes a candidate.
 //! - A topology operation, such as moving a replica, from its start to its end.
 //! - A reseed, on its recipient, from its start to its end.
-//! - The record of an outside channel, for moving that channel (`grants/outside.rs`).
+//! - The adoption of a cluster that is fed from outside, for moving that channel (`grants/outside.rs`).
 //! - The restart of a canary replica, by a single node.
 //! - The adoption of the cluster, for the reconciler's own statements (`grants/reconciler.rs`).
 //! - A step whose recorded outcome is *unknown*. Its statement may arrive late, after a partition or on a

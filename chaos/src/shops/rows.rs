@@ -167,7 +167,7 @@ const TOPOLOGY: &[Row] = &[
         },
     )
     .in_percent(20)
-    .without(&["pair", "positions", "multi-source", "restricted-applier"]),
+    .without(&["pair", "positions", "multi-source", "restricted-applier", "statement-format"]),
     row(Replica, "no-logged-updates", "does not log what it applies", unlogged),
     row(Replica, "no-binlog", "has no binlog", |shop, replica| {
         unlogged(shop, replica);

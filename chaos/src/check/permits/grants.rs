@@ -92,7 +92,7 @@ pub fn grants(
     grants.extend(canary_grants(evidence, events));
     grants.extend(operations::operations(events));
     grants.extend(reseeds::grants(evidence, events));
-    grants.extend(outside::grants(evidence, events));
+    grants.extend(outside::grants(evidence, events, statements));
     grants.extend(ownership_grant(events));
     grants.extend(reconciler::grants(evidence, events));
     grants.extend(self_demotion_grant(events));

@@ -165,7 +165,7 @@ impl Run<'_> {
 
         let servers = self.env.topology.servers.clone();
         if blueprint.is_fed {
-            self.add_second_source(&servers[0], true).await?;
+            self.add_second_source(&servers[0], "outside", true).await?;
             self.second_source.as_ref().context("no outside source")?.exec_unlogged(OUTSIDE_WRITER).await?;
             servers[0].make_writable().await?;
             self.ledger.is_fed = true;
@@ -209,7 +209,7 @@ impl Run<'_> {
         for plan in &blueprint.servers {
             if plan.has_second_source {
                 let has_gtids = plan.options.iter().all(|option| option != NO_GTIDS);
-                self.add_second_source(&servers[plan.number - 1], has_gtids).await?;
+                self.add_second_source(&servers[plan.number - 1], "west", has_gtids).await?;
             }
             if plan.has_local_write {
                 self.write_locally(plan.number, true).await?;
@@ -218,7 +218,7 @@ impl Run<'_> {
         Ok(true)
     }
 
-    async fn add_second_source(&mut self, replica: &Server, has_gtids: bool) -> Result<()> {
+    async fn add_second_source(&mut self, replica: &Server, channel: &str, has_gtids: bool) -> Result<()> {
         let domain = (replica.flavor() == Flavor::Mariadb).then_some("--gtid-domain-id=77");
         let mut options = because("each source needs its own GTID domain", domain);
         options.extend(because("its replica has no GTIDs", (!has_gtids).then_some(NO_GTIDS)));
@@ -228,7 +228,7 @@ impl Run<'_> {
             .admin(&["CREATE DATABASE west", "CREATE TABLE west.fed (id INT AUTO_INCREMENT PRIMARY KEY)"])
             .await?;
         let positioning = if has_gtids { Positioning::Gtid } else { Positioning::FileAndPosition };
-        replica.follow_by(positioning, &source, "west").await?;
+        replica.follow_by(positioning, &source, channel).await?;
         self.second_source = Some(source);
         Ok(())
     }
