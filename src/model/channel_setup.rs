@@ -33,7 +33,7 @@ pub struct ChannelSetup {
 pub enum ApplierRights {
     #[default]
     Sufficient,
-    /// Its `PRIVILEGE_CHECKS_USER` lacks a privilege.
+    /// The channel's `PRIVILEGE_CHECKS_USER` lacks a privilege.
     Lacking,
     /// Quorate's account cannot read the privileges of its `PRIVILEGE_CHECKS_USER`.
     Hidden,

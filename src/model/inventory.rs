@@ -37,7 +37,7 @@ impl FiltersAndEvents {
     }
 
     /// Returns whether the server is writable and has `event_scheduler=ON`, but no scheduler thread. Before MySQL
-    /// 8.0.26, the thread exits for good if an event becomes due under `super_read_only`.
+    /// 8.0.26, the thread exits if an event is due while `super_read_only` is on, and does not restart.
     #[doc(hidden)]
     pub fn has_dead_scheduler(&self) -> bool {
         self.events.iter().any(|event| event.name.is_empty())

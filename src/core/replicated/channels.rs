@@ -44,9 +44,9 @@ pub struct OutsideChannel {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct OutsideProgress {
-    /// Those in its binlog.
+    /// The outside transactions that are in the primary's binlog.
     pub logged: GtidSet,
-    /// Its `gtid_slave_pos`.
+    /// The primary's `gtid_slave_pos`, which also counts the transactions that it has not logged.
     pub applied: GtidSet,
 }
 

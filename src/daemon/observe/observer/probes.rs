@@ -344,7 +344,7 @@ fn cluster_channel_index(cluster: &Cluster, server: &ServerId, facts: &ServerFac
     facts.channels.iter().position(|other| other.name == channel.name)
 }
 
-/// Returns whether the server or a thread of a channel has been started anew, which a change of their options requires.
+/// Returns whether the server or a thread of a channel has restarted. Their options change only with a restart.
 fn may_be_reconfigured(before: &ServerFacts, now: &ServerFacts) -> bool {
     let has_restarted = |(before, now): (&Channel, &Channel)| {
         let was_stopped = before.receiver == Receiver::Stopped || !before.applier_running;
