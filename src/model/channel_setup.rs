@@ -6,13 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{address::Address, replication_tls::TlsOptions};
 
-/// One channel's configuration, without its password and its position.
+/// One channel's configuration, without its password and its progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ChannelSetup {
     pub name: String,
     pub source: Address,
     pub user: String,
+    /// Whether it is positioned by GTID, and not by file and offset. `None` if that is open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_gtid: Option<bool>,
     /// `None` if the channel is not encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsOptions>,
@@ -156,7 +159,7 @@ impl ChannelSetup {
     pub fn new(name: &str, source: Address, user: &str) -> Self {
         let (name, user) = (name.to_owned(), user.to_owned());
         let (options, filters, applier) = Default::default();
-        Self { name, source, user, tls: None, options, filters, applier }
+        Self { name, source, user, by_gtid: None, tls: None, options, filters, applier }
     }
 
     pub fn option(&self, keyword: &str) -> Option<&str> {

@@ -96,12 +96,21 @@ pub(crate) fn from_status(row: &Row<'_>) -> Option<ChannelSetup> {
     let name = if row.get("channel_name").is_some() { "channel_name" } else { "connection_name" };
     let mut setup =
         ChannelSetup::new(&row.sanitized(name, NAME_MAX), source, &row.sanitized("source_user", NAME_MAX));
+    setup.by_gtid = Some(uses_gtids(row));
     setup.tls = (row.switch("source_ssl_allowed") == Some(true)).then(|| tls_options(row));
     let filters = FILTERS.into_iter().filter(|name| row.non_empty(name).is_some());
     setup.filters =
         filters.map(|name| (name.to_owned(), filter_list(&row.sanitized(name, VALUE_MAX)))).collect();
     add_options(&mut setup, row);
     Some(setup)
+}
+
+/// Returns whether the channel in a row of the replication status is positioned by GTID.
+pub(super) fn uses_gtids(row: &Row<'_>) -> bool {
+    match row.get("using_gtid") {
+        Some(using) => !using.eq_ignore_ascii_case("no"),
+        None => row.switch("auto_position") == Some(true),
+    }
 }
 
 /// Sorts the entries of a filter, which two servers may list in different orders.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::guard;
 use crate::{
     replicated::{Decision, RecoveryKind, State},
     structure::{Cluster, Member, MemberState},
@@ -44,7 +45,7 @@ impl Channels<'_> {
         let setup =
             Some(setup).filter(|setup| !is_primary || self.cluster.member_at(&setup.source).is_some())?;
         let is_known = self.state.channel_setup(&member.server).is_some();
-        (member.state == MemberState::Normal || !is_known && member.state == MemberState::Replaced)
+        (guard::in_service(member).is_ok() || !is_known && member.state == MemberState::Replaced)
             .then_some(setup)
     }
 
@@ -70,6 +71,7 @@ impl Channels<'_> {
         let siblings = self.of_siblings(member);
         let first = &siblings.first()?.1;
         let mut shared = ChannelSetup::new(&member.channel, first.source.clone(), &first.user);
+        shared.by_gtid = first.by_gtid.filter(|_| siblings.iter().all(|(_, it)| it.by_gtid == first.by_gtid));
         shared.tls = siblings.iter().find_map(|(_, setup)| setup.tls.clone());
         for (option, value) in first.set_options().filter(|(option, _)| option.reach == Reach::Siblings) {
             if siblings.iter().all(|(_, setup)| setup.option(option.keyword) == Some(value)) {
@@ -102,7 +104,7 @@ impl Channels<'_> {
             Some(setup) => applier_obstacle(replica, &setup, (self.inspected)(replica), format.as_deref())
                 .map(WriteObstacle::Replica),
             None => (replica.channels > 0
-                && replica.state == MemberState::Normal
+                && guard::in_service(replica).is_ok()
                 && (self.inspected)(replica).is_none())
             .then(|| WriteObstacle::Unknown(replica.address.to_string())),
         });
@@ -129,6 +131,15 @@ impl Channels<'_> {
                 let account = setup.option(PRIVILEGE_CHECKS_USER)?;
                 Some(format!("{} will apply as {account}, like its siblings, and cannot replicate unless it has that account", old.address))
             }));
+        }
+        let by_position = |old: &&Member| self.own(old).is_some_and(|own| own.by_gtid == Some(false));
+        if let Some(old) = self.cluster.primary_member().filter(by_position)
+            && decision.special.by_position.is_none()
+        {
+            notes.push(format!(
+                "{} will replicate by GTID like the others, and not by position as before",
+                old.address
+            ));
         }
         let period_ms = self.state.policy_of(&self.cluster.id).heartbeat_ms;
         let pointed =

@@ -8,7 +8,7 @@ use crate::{
         Change, Decision, Job, JobKind, State,
         command::StartOperation,
         extension::AddedChange,
-        recovery::{Revoked, SpecialCases},
+        recovery::{ByPosition, Revoked, SpecialCases},
         state::RESUME_LEVEL,
     },
     step::ServerCommand,
@@ -23,6 +23,7 @@ use quorate_model::{
 use super::{
     applied::is_applied,
     arrange::Plan,
+    choose::by_position,
     compatibility,
     guard::{self, Chosen, Use},
     manual,
@@ -62,6 +63,8 @@ pub fn plan_recovery(
     else {
         return Ok(declaration);
     };
+    let by_position = works_by_position(state, cluster, facts);
+    let can_match = by_position && state.policy_of(&cluster.id).binlog_marks_ms > 0;
     let (mut siblings, mut left_alone) = (Vec::new(), Vec::new());
     let is_behind = |member: &&Member| {
         let channels = facts.get(&member.server).into_iter().flat_map(|facts| &facts.channels);
@@ -75,6 +78,7 @@ pub fn plan_recovery(
             cluster,
             (member, facts.get(&member.server)),
             (new, &facts[&new.server]),
+            can_match,
         ) {
             Some(why) => left_alone.push((member.server.clone(), why)),
             None => siblings.push(Revoked { target: member.target(), channel: member.channel.clone() }),
@@ -84,6 +88,19 @@ pub fn plan_recovery(
         format!("{} keeps its source: {why}", cluster.members[server].address)
     };
     declaration.warnings.extend(left_alone.iter().map(kept));
+    let by_gtid = facts[&new.server].gtid_on;
+    if let Some(old) = cluster.primary_member().filter(|_| by_position && !(by_gtid && can_match)) {
+        declaration.warnings.push(match by_gtid {
+            true => format!(
+                "{} will replicate by GTID, because no markers (binlog_marks_ms) show its position",
+                old.address
+            ),
+            false => format!(
+                "{} will be quarantined, because without GTIDs nothing shows that it has no more than {}",
+                old.address, new.address
+            ),
+        });
+    }
     let decision = Decision {
         candidate: new.target(),
         channel: new.channel.clone(),
@@ -101,6 +118,8 @@ pub fn plan_recovery(
         }],
         special: SpecialCases {
             left_alone,
+            // Nobody has noted the junction, so each server is matched by markers.
+            by_position: by_position.then(|| Box::new(ByPosition { by_gtid, ..ByPosition::default() })),
             is_history_rewritten: cluster.unresolved_rewind().is_some(),
             ..SpecialCases::default()
         },
@@ -112,12 +131,24 @@ pub fn plan_recovery(
     Ok(declaration)
 }
 
-/// Returns why a replica of the old primary is not pointed at the new one.
+/// Returns whether the servers are repointed by position, going by each member's channel or the last one that it had.
+fn works_by_position(state: &State, cluster: &Cluster, facts: &BTreeMap<ServerId, ServerFacts>) -> bool {
+    let uses_gtids = |member: &Member| {
+        let found = facts.get(&member.server).and_then(|facts| facts.channel(&member.channel));
+        found.map(|channel| channel.by_gtid).or_else(|| state.channel_setup(&member.server)?.by_gtid)
+    };
+    let ways: Vec<bool> = cluster.members.values().filter_map(uses_gtids).collect();
+    by_position::applies(state.policy_of(&cluster.id), &ways)
+}
+
+/// Returns why a replica of the old primary is not pointed at the new one. `can_match` says whether markers can place one
+/// that uses no GTIDs.
 fn attachment_obstacle(
     state: &State,
     cluster: &Cluster,
     (member, facts): (&Member, Option<&ServerFacts>),
     (new, new_facts): (&Member, &ServerFacts),
+    can_match: bool,
 ) -> Option<String> {
     let attach = Use::Attach { source: &new.server };
     if let Err(hold) = guard::may(state, cluster, (member, facts), attach, Chosen::Automatically) {
@@ -125,8 +156,8 @@ fn attachment_obstacle(
     }
     // The recovery tries a replica that was not read, and a rejoin task takes over if that fails.
     let facts = facts?;
-    if facts.channels.iter().any(|channel| channel.name == member.channel && !channel.by_gtid) {
-        return Some("without GTIDs, nothing shows where it must continue".to_owned());
+    if !can_match && facts.channels.iter().any(|channel| channel.name == member.channel && !channel.by_gtid) {
+        return Some("without GTIDs or markers, nothing shows where it must continue".to_owned());
     }
     compatibility::certain_failure(facts, new_facts).map(|why| why.to_string())
 }
@@ -268,6 +299,25 @@ mod tests {
         };
         assert!(matches!(declare(ahead, false), Err(Refusal::PossibleDataLoss { .. })));
         assert!(declare(ahead, true).is_ok());
+    }
+
+    #[test]
+    fn a_declaration_keeps_replicas_by_position_if_markers_can_place_them() {
+        let cluster = samples::cluster(Flavor::MariaDb, 3);
+        let clusters = [(cluster.id.clone(), cluster.clone())].into();
+        let mut state = State { clusters, ..samples::state() };
+        let mut facts: BTreeMap<_, _> = [2, 3].map(|n| (id(n), samples::facts(Flavor::MariaDb, n))).into();
+        facts.get_mut(&id(3)).unwrap().channels[0].by_gtid = false;
+        let new = facts.get_mut(&id(2)).unwrap();
+        (new.read_only, new.super_read_only, new.channels) = (false, None, Vec::new());
+        for (binlog_marks_ms, repointed) in [(1_000, 1), (0, 0)] {
+            state.policy.binlog_marks_ms = binlog_marks_ms;
+            let planned = plan_recovery(&state, &cluster, &cluster.members[&id(2)], &facts, false).unwrap();
+            let Some(AddedChange::DeclarePrimary { decision, .. }) = planned.change.added() else { panic!() };
+            assert_eq!((decision.special.by_position.is_some(), decision.siblings.len()), (true, repointed));
+            let is_named = planned.warnings.iter().any(|it| it.contains("will replicate by GTID"));
+            assert_eq!(is_named, binlog_marks_ms == 0, "{planned:?}");
+        }
     }
 
     #[test]

@@ -42,7 +42,8 @@ pub struct Follow {
     /// Whether the step waits until the receiver has connected.
     pub wait: bool,
     pub junction: Junction,
-    /// Whether a server without a channel gets one that uses GTIDs.
+    /// Whether GTIDs can place a server without a channel. It gets them unless it is known to replicate by position, and
+    /// that position is found.
     pub new_channel_by_gtid: bool,
 }
 

@@ -28,7 +28,14 @@ pub(super) async fn follow(run: &mut StepRun<'_>, request: &Follow) -> Result<St
     let (profile, syntax) = (run.profile()?, run.syntax()?);
     let facts = sessions::kill_stale_sessions(run).await?;
     let before = channel(&facts, name).cloned();
-    if before.as_ref().map_or(request.new_channel_by_gtid, |found| found.by_gtid) {
+    let remembered = || {
+        let way = run
+            .options
+            .about_channels(&run.target().address, |known, member| known.for_new_channel(member)?.by_gtid);
+        way.map(|by_gtid| by_gtid && facts.gtid_on)
+    };
+    let by_gtid = before.as_ref().map(|found| found.by_gtid).or_else(remembered);
+    if by_gtid.unwrap_or(request.new_channel_by_gtid) {
         return point::point(run, name, options, *semi_sync_replica, *wait).await;
     }
     let mut settings = ChannelSettings::choose(run, options, before.as_ref()).await?;
@@ -45,6 +52,10 @@ pub(super) async fn follow(run: &mut StepRun<'_>, request: &Follow) -> Result<St
         };
         let (file, position) = match matched {
             Ok(at) => at,
+            Err(why) if before.is_none() && request.new_channel_by_gtid => {
+                run.note(format!("it replicates by GTID instead of by position, because {why}"));
+                return point::point(run, name, options, *semi_sync_replica, *wait).await;
+            }
             Err(why) => return leave_unmatched(run, before, why).await,
         };
         statements.extend(admin_lockout::admit(&profile).filter(|_| before.is_none()));
@@ -120,7 +131,8 @@ async fn match_former_primary(
 ) -> Result<Match, StepEnd> {
     let facts = point::make_read_only(run, facts).await?;
     let Some(own) = request.junction.on(&run.target().address) else {
-        // The failover compared the binlogs of an intermediate source, so only GTIDs can show that it has nothing more.
+        // An operator promoted its successor, or the failover compared the binlogs of an intermediate source. Only GTIDs
+        // can show that it has nothing more.
         let address = &request.options.source;
         let new = source::read(run, address).await.map_err(|why| run.refuse(format!("{address} {why}")))?;
         return match facts.gtid_on && new.executed.contains(&facts.executed) {

@@ -7,7 +7,7 @@ use crate::{
         facts::{Channel, Receiver},
         text::{is_printable, sanitize_text},
     },
-    session::{ResultSet, Row, SessionError, dialect::Part},
+    session::{ResultSet, Row, SessionError, channel_setups, dialect::Part},
 };
 
 /// Columns that hold a replication filter (MySQL 8.4 manual, 15.7.7.35; MariaDB manual, SHOW REPLICA STATUS).
@@ -70,10 +70,6 @@ fn channel(
         .get(Part::Heartbeats)
         .and_then(|set: &ResultSet| set.rows().find(|row| row.get("channel_name") == Some(name)));
     let received = row.get("retrieved_gtid_set").or_else(|| row.get("gtid_io_pos")).unwrap_or_default();
-    let by_gtid = match row.get("using_gtid") {
-        Some(using) => !using.eq_ignore_ascii_case("no"),
-        None => row.switch("auto_position") == Some(true),
-    };
     let period_s: Option<f64> = match heartbeat {
         Some(row) => row.number("period_s"),
         None => row.number("replica_heartbeat_period"),
@@ -91,7 +87,7 @@ fn channel(
         applier_error: error(row, "last_sql_errno", "last_sql_error")
             .map(super::worker_errors::without_referral),
         received: results.gtids(received)?,
-        by_gtid,
+        by_gtid: channel_setups::uses_gtids(row),
         read_position: position(row, "source_log_file", "read_source_log_pos"),
         executed_position: position(row, "relay_source_log_file", "exec_source_log_pos"),
         lag_s: row.number("seconds_behind_source"),

@@ -31,7 +31,7 @@ use crate::{
 use quorate_model::{
     facts::{Channel, Receiver},
     gtid::GtidSet,
-    policy::TooFewAckers,
+    policy::{Policy, TooFewAckers},
     server::ServerId,
 };
 
@@ -138,6 +138,11 @@ fn suggests_restart(earlier: &Replica<'_>, later: &Replica<'_>) -> bool {
             || received(later.channel).1 <= EMPTY_BINLOG_BYTES)
 }
 
+/// Returns whether a change of primary works by position, given whether each replica uses GTIDs.
+pub(crate) fn applies(policy: &Policy, by_gtid: &[bool]) -> bool {
+    by_gtid.contains(&false) && (policy.failover_by_position || !by_gtid.contains(&true))
+}
+
 impl<'a> Positions<'a> {
     /// Returns the positions if the recovery works by them. Without the policy, only a switchover does that GTIDs
     /// could not carry out.
@@ -170,8 +175,8 @@ impl<'a> Positions<'a> {
                 || opening::wrote_unsynced(cluster)
                     && replicas.iter().any(|one| replicas.iter().any(|other| suggests_restart(one, other))))
             && replicas.iter().all(|replica| !inputs.facts[&replica.member.server].gtid_on);
-        let any = |by_gtid: bool| replicas.iter().any(|replica| replica.channel.by_gtid == by_gtid);
-        (any(false) && (is_allowed || !any(true))).then_some(Self {
+        let ways: Vec<bool> = replicas.iter().map(|replica| replica.channel.by_gtid).collect();
+        applies(state.policy_of(&cluster.id), &ways).then_some(Self {
             state,
             recovery,
             inputs,

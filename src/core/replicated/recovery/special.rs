@@ -64,7 +64,7 @@ pub struct SpecialCases {
 pub struct ByPosition {
     /// The replica from which the candidate first fetches what it lacks.
     pub donor: Option<super::Revoked>,
-    /// Whether the candidate's own channel uses GTIDs.
+    /// Whether the candidate's own channel uses GTIDs. After `set-primary`, whether the new primary has GTIDs.
     pub by_gtid: bool,
     /// Whether a replica has received more than the new primary will have.
     pub loses_received: bool,
