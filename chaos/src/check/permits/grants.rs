@@ -99,6 +99,7 @@ pub fn grants(
     grants.extend(recoveries.iter().filter_map(|recovery| follow_up_grant(evidence, recovery, events)));
     grants.extend(recoveries.iter().filter_map(|recovery| demotion_grant(evidence, recovery, events)));
     grants.extend(events.iter().filter_map(|event| declared_primary_grant(evidence, event)));
+    grants.extend(events.iter().filter_map(|event| leftover_receiver_grant(evidence, event, events)));
     grants
 }
 
@@ -126,6 +127,20 @@ fn declared_primary_grant(evidence: &Evidence, event: &Event) -> Option<Grant> {
         server: Some(evidence.number(event.server.as_deref()?)?),
         only: Some(is_channel_removal),
         ..Grant::any("the follow-up of set-primary".into(), event.time_ms, f64::INFINITY)
+    })
+}
+
+/// Returns the grant for stopping the IO thread of that old channel, which a restart starts again. It ends with the next
+/// change of primary.
+fn leftover_receiver_grant(evidence: &Evidence, event: &Event, events: &[Event]) -> Option<Grant> {
+    let removal = declared_primary_grant(evidence, event)?;
+    let next = events
+        .iter()
+        .find(|e| e.kind == "published" && e.index > event.index && e.recovery != event.recovery);
+    Some(Grant {
+        only: Some(|sql| is_channel_removal(&sql.replace("IO_THREAD", ""))),
+        to_ms: next.map_or(f64::INFINITY, |e| e.time_ms),
+        ..removal
     })
 }
 
