@@ -34,6 +34,25 @@ jobs:
           cargo chaos sim --tier a --seeds "$first..$((first + 100000))" --jobs "$(nproc)"
           cargo chaos sim --tier b --seeds "$first..$((first + 2000))" --jobs "$(nproc)"
 
+  shops:
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Run shops that no earlier run has drawn
+        run: |
+          scripts/setup install chaos && cargo chaos install
+          first=$((100000000 + GITHUB_RUN_NUMBER * 100))
+          cargo chaos shops --seeds "$first..$((first + 100))" --jobs 2 --no-reduce
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: shops
+          path: target/chaos/shops
+
   mutants:
     runs-on: ubuntu-latest
     timeout-minutes: 240

@@ -143,6 +143,10 @@ fn scenarios(list: &str, seed: u16, only_core: bool) -> Vec<(String, Place)> {
         let needs_seed = line.starts_with("run ") && !line.contains("--seed");
         let line = if needs_seed { format!("{line} --seed {seed}") } else { line.to_owned() };
         let place = |usual| if has_tag("alone") { Place::Last } else { usual };
+        if line.starts_with("fleet ") || line.starts_with("shops ") {
+            runs.extend(is_wanted.then(|| (line, place(Place::Shared))));
+            continue;
+        }
         for (flavor, usual) in [("mysql", Place::Mysql), ("mariadb", Place::Mariadb)] {
             if !is_wanted && !has_tag(&format!("core-{flavor}")) {
                 continue;
@@ -150,11 +154,10 @@ fn scenarios(list: &str, seed: u16, only_core: bool) -> Vec<(String, Place)> {
             let flag = format!("--flavor {flavor}");
             if line.contains(&flag) {
                 runs.push((line.clone(), place(usual)));
-            } else if !line.contains("--flavor") && !line.starts_with("fleet ") {
+            } else if !line.contains("--flavor") {
                 runs.push((format!("{line} {flag}"), place(usual)));
             }
         }
-        runs.extend((is_wanted && line.starts_with("fleet ")).then(|| (line.clone(), place(Place::Shared))));
     }
     runs
 }
@@ -178,13 +181,15 @@ mod tests {
 
     #[test]
     fn the_core_consists_of_the_tagged_runs() {
-        let list = "run a\nrun b # core\nrun c # core-mariadb alone\nfleet --servers 9";
+        let list =
+            "run a\nrun b # core\nrun c # core-mariadb alone\nfleet --servers 9\nshops a.toml # core alone";
         let expected = [
             ("run b --seed 7 --flavor mysql", Place::Mysql),
             ("run b --seed 7 --flavor mariadb", Place::Mariadb),
             ("run c --seed 7 --flavor mariadb", Place::Last),
+            ("shops a.toml", Place::Last),
         ];
         assert_eq!(scenarios(list, 7, true), expected.map(|(line, place)| (line.to_owned(), place)));
-        assert_eq!(scenarios(list, 7, false).len(), 7);
+        assert_eq!(scenarios(list, 7, false).len(), 8);
     }
 }
