@@ -73,8 +73,10 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
     if let Command::Explain { what } = &cli.verb
         && let Some((code, text)) = guide::lookup(what)
     {
-        return out
-            .print(|| serde_json::json!({"code": code, "text": text}), |_| format!("{code}\n\n{text}\n"));
+        return out.print_verbatim(
+            || serde_json::json!({"code": code, "text": text}),
+            || show::runbook::text(code, text, out.columns, out.paint),
+        );
     }
     let mut session = Session::new(&cli.connect)?;
     let session = &mut session;

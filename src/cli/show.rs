@@ -6,6 +6,7 @@ pub mod layout;
 pub mod lists;
 pub mod recovery;
 pub mod reseed;
+pub(super) mod runbook;
 pub mod servers;
 pub mod status;
 pub mod style;

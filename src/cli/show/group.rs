@@ -46,8 +46,9 @@ pub fn status(group: &pb::GroupStatus, paint: Style) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = group.nodes.iter().map(row).collect();
+    let [applied, incarnation] = ["APPLIED", "INCARNATION"].map(super::layout::optional);
     head + &table(
-        &["NODE", "ADDRESS", "ROLE", "VOTES", "APPLIED", "DATACENTER", "VERSION", "LEVEL", "INCARNATION"],
+        &["NODE", "ADDRESS", "ROLE", "VOTES", &applied, "DATACENTER", "VERSION", "LEVEL", &incarnation],
         &rows,
     ) + &group.upgrade.as_ref().map(upgrade).unwrap_or_default()
 }

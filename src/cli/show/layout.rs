@@ -1,6 +1,7 @@
 //! Lays out text output. Table columns are always padded. On a terminal the output is also made to fit: runs
-//! of similar lines are collapsed into a count, a domain suffix that all host names share is removed, and
-//! lines that are still too wide are wrapped. Output to a pipe or a file is never shortened or wrapped.
+//! of similar lines are collapsed into a count, a domain suffix that all host names share is removed, optional
+//! columns are left out, and lines that are still too wide are wrapped. Output to a pipe or a file is never
+//! shortened or wrapped.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +13,8 @@ pub const TABLE: char = '\u{1d}';
 pub const COLUMN: char = '\u{1f}';
 /// Separates two columns with a gap of one space.
 pub const NARROW_COLUMN: char = '\u{1e}';
+/// Ends the heading of a column that is left out if its table does not fit.
+const OPTIONAL: char = '\u{1c}';
 
 /// All layout markers. They must be removed from any text that is put into a cell.
 pub const MARKERS: [char; 3] = [TABLE, COLUMN, NARROW_COLUMN];
@@ -22,15 +25,25 @@ const SIMILAR_LINES_MAX: usize = 8;
 const SIMILAR_LINES_SHOWN: usize = 3;
 /// The extra indentation of a continuation line.
 const INDENT: usize = 4;
+/// The narrowest last column in which text is wrapped. With less room, it goes below its row.
+const WRAPPED_COLUMN_MIN: usize = 30;
 /// The width to which [`wrap`] wraps.
 const MAIL_COLUMNS: usize = 80;
 
+#[derive(Clone)]
 struct Line {
     /// Each cell's text, and the width of the gap that follows its column.
     cells: Vec<(String, usize)>,
     is_header: bool,
     /// The line reports how many lines were collapsed. It does not affect column widths.
     is_summary: bool,
+    /// The numbers of a header's optional columns.
+    optional: Vec<usize>,
+}
+
+/// Returns the heading of a column that a narrow terminal does without.
+pub(super) fn optional(heading: &str) -> String {
+    format!("{heading}{OPTIONAL}")
 }
 
 /// Lays out `text` for a terminal of the given width, or for a pipe if `columns` is `None`.
@@ -54,18 +67,20 @@ pub fn render(text: &str, columns: Option<usize>) -> String {
 
 fn parse_line(line: &str) -> Line {
     let begins = line.starts_with(TABLE);
-    let mut cells = vec![(String::new(), 0)];
+    let (mut cells, mut optional) = (vec![(String::new(), 0)], Vec::new());
     for c in line.trim_start_matches(TABLE).chars() {
+        let column = cells.len() - 1;
         let last = cells.last_mut().expect("a line starts with one cell");
         match c {
             COLUMN | NARROW_COLUMN => {
                 last.1 = if c == COLUMN { 2 } else { 1 };
                 cells.push((String::new(), 0));
             }
+            OPTIONAL if begins => optional.push(column),
             c => last.0.push(c),
         }
     }
-    Line { cells, is_header: begins, is_summary: false }
+    Line { cells, is_header: begins, is_summary: false, optional }
 }
 
 fn lay_out(lines: &[Line], max_width: Option<usize>) -> String {
@@ -106,9 +121,34 @@ fn lay_out_block(block: &[Line], max_width: Option<usize>, text: &mut String) {
             max_width.is_none_or(|max| width(&row(&line.cells[..kept.min(line.cells.len())])) <= max)
         })
     };
+    let header = block.first().filter(|line| line.is_header);
+    if let Some(max_width) = max_width.filter(|_| columns > 1 && !fits(columns)) {
+        let gap = |column: usize| block.iter().filter_map(|line| line.cells.get(column)).map(|it| it.1).max();
+        let start: usize = (0..columns - 1).map(|column| widths[column] + gap(column).unwrap_or(0)).sum();
+        let room = max_width.saturating_sub(start);
+        let dispensable = header.and_then(|header| header.optional.last());
+        if let Some(column) =
+            dispensable.filter(|column| **column == columns - 1 || room < WRAPPED_COLUMN_MIN)
+        {
+            return lay_out_block(&without_column(block, *column), Some(max_width), text);
+        }
+        if header.map_or(room >= WRAPPED_COLUMN_MIN, |header| width(&row(&header.cells)) <= max_width) {
+            for line in block {
+                let whole = row(&line.cells);
+                match line
+                    .cells
+                    .split_last()
+                    .filter(|_| line.cells.len() == columns && width(&whole) > max_width)
+                {
+                    Some(((last, _), others)) => push_long_row(&row(others), last, (start, max_width), text),
+                    None => push_wrapped(&whole, Some(max_width), text),
+                }
+            }
+            return;
+        }
+    }
     // Columns that do not fit are printed below each row: the last one on a line of its own, and the others
     // labelled with their headings. Without headings, only the last column can move.
-    let header = block.first().filter(|line| line.is_header);
     let kept_min = if header.is_some() { 1 } else { (columns - 1).max(1) };
     let kept = (kept_min..=columns).rev().find(|kept| fits(*kept)).unwrap_or(kept_min);
     for line in block {
@@ -135,6 +175,29 @@ fn lay_out_block(block: &[Line], max_width: Option<usize>, text: &mut String) {
     }
 }
 
+fn without_column(block: &[Line], column: usize) -> Vec<Line> {
+    let mut block = block.to_vec();
+    for line in block.iter_mut().filter(|line| column < line.cells.len()) {
+        line.cells.remove(column);
+        line.optional.retain(|other| *other != column);
+    }
+    block
+}
+
+/// Appends a row whose last cell does not fit. The cell is wrapped in its column, which begins at `start`, or else goes
+/// below the row.
+fn push_long_row(others: &str, last: &str, (start, max_width): (usize, usize), text: &mut String) {
+    let room = max_width.saturating_sub(start);
+    text.push_str(others);
+    if room >= WRAPPED_COLUMN_MIN && last.split(' ').all(|word| width(word) <= room) {
+        text.push_str(&" ".repeat(start.saturating_sub(width(others))));
+        push_words(last.split(' '), (start, start, max_width), text);
+    } else {
+        text.push('\n');
+        push_wrapped(&format!("{}{last}", " ".repeat(indentation(others) + INDENT)), Some(max_width), text);
+    }
+}
+
 fn indentation(text: &str) -> usize {
     text.len() - text.trim_start_matches(' ').len()
 }
@@ -154,14 +217,22 @@ fn push_wrapped(line: &str, max_width: Option<usize>, text: &mut String) {
         return;
     };
     let indent = indentation(line);
-    let mut used = indent;
-    text.extend(std::iter::repeat_n(' ', indent));
-    for (n, word) in line[indent..].split(' ').enumerate() {
+    text.push_str(&line[..indent]);
+    push_words(line[indent..].split(' '), (indent, indent + INDENT, max_width), text);
+}
+
+/// Continues a line of which `used` columns are taken, and indents each further line by `indent`.
+pub(super) fn push_words<'a>(
+    words: impl Iterator<Item = &'a str>,
+    (mut used, indent, max_width): (usize, usize, usize),
+    text: &mut String,
+) {
+    for (n, word) in words.enumerate() {
         let word_width = width(word);
-        if n > 0 && used + 1 + word_width > max_width && used > indent + INDENT {
+        if n > 0 && used + 1 + word_width > max_width && used > indent {
             text.push('\n');
-            text.extend(std::iter::repeat_n(' ', indent + INDENT));
-            used = indent + INDENT;
+            text.push_str(&" ".repeat(indent));
+            used = indent;
         } else if n > 0 {
             text.push(' ');
             used += 1;
@@ -188,7 +259,12 @@ fn collapse_similar(lines: Vec<Line>) -> Vec<Line> {
         if fold {
             let note =
                 format!("{}... and {more} similar lines (pipe to `cat` to see all)", " ".repeat(indent));
-            folded.push(Line { cells: vec![(note, 0)], is_header: false, is_summary: true });
+            folded.push(Line {
+                cells: vec![(note, 0)],
+                is_header: false,
+                is_summary: true,
+                optional: Vec::new(),
+            });
         }
     }
     folded
@@ -309,7 +385,7 @@ mod tests {
         let output = render(&text, Some(60));
         assert_eq!(
             output,
-            "SERVER    STATE\ndb1:3306  ok\n    it works\ndb2:3306  dead\n    replica db2:3306 does not answer: silent for 4 s\n\
+            "SERVER    STATE  WHAT\ndb1:3306  ok     it works\ndb2:3306  dead   replica db2:3306 does not answer: silent\n                 for 4 s\n\
              (host names end in .dc1.prod.example.com)\n"
         );
         assert!(output.lines().all(|line| width(line) <= 60));
@@ -324,6 +400,20 @@ mod tests {
             render(&text, Some(24)),
             "A VERY LONG ID\n7\n    primary: db1 -> db2\n    reason: crashed\n"
         );
+    }
+
+    #[test]
+    fn a_narrow_terminal_drops_optional_columns_and_moves_only_long_cells() {
+        let text = table(&[
+            ["STEP", &optional("NODE"), "OUTCOME"],
+            ["stop_receiver", "1", "done"],
+            ["fence", "1", "unknown: connection refused"],
+        ]);
+        assert!(render(&text, None).starts_with("STEP           NODE  OUTCOME\n"));
+        assert_eq!(render(&text, Some(48)), render(&text, None));
+        let expected =
+            "STEP           OUTCOME\nstop_receiver  done\nfence\n    unknown: connection refused\n";
+        assert_eq!(render(&text, Some(40)), expected);
     }
 
     #[test]

@@ -2,7 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{cluster_name, format_utc, or_dash, style::Style, table};
+use super::{
+    cluster_name, format_utc,
+    layout::{MARKERS, NARROW_COLUMN, optional},
+    or_dash,
+    style::Style,
+    table,
+};
 use crate::{
     cli::{
         duration::format_duration,
@@ -163,7 +169,7 @@ pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryCont
     }
     let mut line = |label: &str, value: &str| {
         if !value.is_empty() {
-            text.push_str(&format!("  {label:<13}{value}\n"));
+            text.push_str(&format!("  {label:<12}{NARROW_COLUMN}{}\n", value.replace(MARKERS, " ")));
         }
     };
     for problem in &context.problems_before {
@@ -241,7 +247,7 @@ pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryCont
             ]
         };
         let rows: Vec<Vec<String>> = record.steps.iter().map(row).collect();
-        text.push_str(&table(&["  AT", "STEP", "SERVER", "NODE", "TOOK", "OUTCOME"], &rows));
+        text.push_str(&table(&["  AT", "STEP", "SERVER", &optional("NODE"), "TOOK", "OUTCOME"], &rows));
     }
     text
 }
@@ -322,7 +328,10 @@ pub fn plan(plan: &pb::Plan, paint: Style) -> String {
     };
     let rows: Vec<Vec<String>> = plan.steps.iter().map(row).collect();
     if !rows.is_empty() {
-        text.push_str(&table(&["  STAGE", "PURPOSE", "STEP", "SERVER", "ACTION"], &rows));
+        text.push_str(&table(
+            &["  STAGE", &optional("PURPOSE"), &optional("STEP"), "SERVER", "ACTION"],
+            &rows,
+        ));
     }
     text
 }
