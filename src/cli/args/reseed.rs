@@ -16,7 +16,8 @@ changes.";
 #[command(group = ArgGroup::new("existing").conflicts_with_all(["from", "cluster", "discard_unsaved", "yes"]))]
 #[non_exhaustive]
 pub struct ReseedArgs {
-    /// Member whose data is replaced, or HOST:PORT of a new, empty server.
+    /// Member whose data is replaced, or HOST:PORT of a new, empty server; with --show, --follow or --cancel, also a
+    /// reseed's number.
     pub server: String,
     /// Member to copy from (default: a replica, or else the primary).
     #[arg(long, value_name = "DONOR")]

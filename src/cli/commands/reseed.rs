@@ -9,7 +9,6 @@ use super::{
     RESPONSE_BYTES_MAX, ask,
     follow::{Follower, POLL_MS},
     pages::Listing,
-    topology,
 };
 use crate::{
     cli::{
@@ -35,7 +34,7 @@ pub fn client(channel: Channel) -> ReseedsClient<Channel> {
 /// Runs `quorate reseed`.
 pub async fn run(session: &mut Session, out: &Printer, args: ReseedArgs) -> Result<(), CliError> {
     let mut reseed = if args.show || args.follow {
-        latest(session, &args.server).await?
+        find(session, &args.server).await?
     } else if args.cancel {
         cancel(session, &args.server).await?
     } else {
@@ -83,9 +82,14 @@ async fn start(session: &mut Session, out: &Printer, args: &ReseedArgs) -> Resul
     ask!(session, client, start_reseed, pb::StartReseedRequest { validate_only: false, ..request })
 }
 
-async fn cancel(session: &mut Session, server: &str) -> Result<pb::Reseed, CliError> {
+async fn cancel(session: &mut Session, name: &str) -> Result<pb::Reseed, CliError> {
+    let (server, reseed) = match name.parse() {
+        Ok(id) => (by_number(session, id).await?.address, id),
+        Err(_) => (name.to_owned(), 0),
+    };
     let request = pb::CancelReseedRequest {
-        server: server.to_owned(),
+        server,
+        reseed,
         request_id: session.request_id.clone(),
         by: session.by.clone(),
         ..Default::default()
@@ -93,31 +97,34 @@ async fn cancel(session: &mut Session, server: &str) -> Result<pb::Reseed, CliEr
     ask!(session, client, cancel_reseed, request)
 }
 
-/// Returns the newest reseed of a server.
-async fn latest(session: &mut Session, server: &str) -> Result<pb::Reseed, CliError> {
-    let stale = session.stale;
-    let cluster =
-        ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster: server.into(), stale })?;
-    let address = server.parse::<Address>().map_or_else(|_| server.to_owned(), |address| address.to_string());
-    let is_named = |member: &&pb::Member| {
-        let host = member.address.parse::<Address>().map(|address| address.host);
-        member.server == server || member.address == address || host.is_ok_and(|host| host == server)
-    };
-    let [member] = cluster.members.iter().filter(is_named).collect::<Vec<_>>()[..] else {
-        return Err(CliError::usage(format!("`{server}` does not name exactly one server; give HOST:PORT")));
-    };
-    let request = pb::ListReseedsRequest {
-        cluster: cluster.cluster.clone(),
-        limit: PAGE_MAX,
-        stale,
-        ..Default::default()
-    };
-    let reseeds = ask!(session, client, list_reseeds, request)?.reseeds;
-    let found =
-        reseeds.into_iter().find(|reseed| reseed.server == member.server || reseed.address == member.address);
-    found.ok_or_else(|| {
-        CliError::new(EXIT_FAILED, "NOT_FOUND", format!("{} has no reseed on record", member.address))
-    })
+async fn by_number(session: &mut Session, reseed: u64) -> Result<pb::Reseed, CliError> {
+    ask!(session, client, wait_reseed, pb::WaitReseedRequest { reseed, ..Default::default() })
+}
+
+/// Returns the reseed with that number, or the newest one of the server with that name. The server need not be a
+/// member any more.
+async fn find(session: &mut Session, name: &str) -> Result<pb::Reseed, CliError> {
+    if let Ok(id) = name.parse() {
+        return by_number(session, id).await;
+    }
+    let request = pb::ListReseedsRequest { limit: PAGE_MAX, stale: session.stale, ..Default::default() };
+    newest_of(ask!(session, client, list_reseeds, request)?.reseeds, name)
+}
+
+/// Returns the first reseed of the server that `name` stands for: its id, HOST:PORT, or a host that is unambiguous.
+fn newest_of(mut reseeds: Vec<pb::Reseed>, name: &str) -> Result<pb::Reseed, CliError> {
+    let address = name.parse::<Address>().map_or_else(|_| name.to_owned(), |address| address.to_string());
+    reseeds.retain(|reseed| {
+        let host = reseed.address.parse::<Address>().map(|address| address.host);
+        reseed.server == name || reseed.address == address || host.is_ok_and(|host| host == name)
+    });
+    match reseeds.first() {
+        None => Err(CliError::new(EXIT_FAILED, "NOT_FOUND", format!("{name} has no reseed on record"))),
+        Some(first) if first.server != name && reseeds.iter().any(|other| other.address != first.address) => {
+            Err(CliError::usage(format!("`{name}` does not name exactly one server; give HOST:PORT")))
+        }
+        Some(_) => Ok(reseeds.swap_remove(0)),
+    }
 }
 
 /// Waits until a reseed ends, and reports its progress on standard error.
@@ -174,4 +181,27 @@ pub async fn list(session: &mut Session, out: &Printer, args: ReseedsArgs) -> Re
         total_size: list.total_size,
     };
     listing.print(out, &page, json::derive_all, show::reseed::list)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_is_named_by_its_id_its_address_or_an_unambiguous_host() {
+        let reseeds =
+            [(9, "c", "db2:3307"), (8, "a", "db1:3307"), (7, "b", "db2:3308"), (6, "a", "db1:3307")].map(
+                |(id, server, address)| pb::Reseed {
+                    id,
+                    server: server.into(),
+                    address: address.into(),
+                    ..Default::default()
+                },
+            );
+        for (name, id) in
+            [("a", Some(8)), ("db1", Some(8)), ("db2:3308", Some(7)), ("db2", None), ("db3", None)]
+        {
+            assert_eq!(newest_of(reseeds.to_vec(), name).ok().map(|reseed| reseed.id), id, "{name}");
+        }
+    }
 }
