@@ -116,8 +116,9 @@ fn add_certificate(files: &mut NewFiles, dir: &Path, [cert, key]: FileNames, ca:
 
 fn next_steps(setup: &Setup) -> String {
     let mut steps = vec![
-        "Add the fragment for its version to each server's my.cnf, and restart it:\n     \
-         my-mysql.cnf (8.0 and later), my-mysql57.cnf or my-mariadb.cnf"
+        "Add the fragment for its version to each replica's my.cnf, and restart it:\n     \
+         my-mysql.cnf (8.0 and later), my-mysql57.cnf or my-mariadb.cnf\n   \
+         Leave the primary running. It gets its fragment after the switchover below."
             .to_owned(),
         "On each primary, run the SQL file for its version as an administrator:\n     \
          accounts-mysql.sql (8.0 and later), accounts-mysql57.sql or\n     accounts-mariadb.sql"
@@ -157,8 +158,10 @@ fn next_steps(setup: &Setup) -> String {
          export QUORATE_TLS_CERT=\"$PWD/admin/cert.pem\"\n     \
          export QUORATE_TLS_KEY=\"$PWD/admin/key.pem\"\n     \
          quorate nodes status\n     quorate recoveries-enabled observe --why 'first set-up'\n     \
-         quorate discover HOST:3306 --alias NAME\n     quorate check NAME\n     \
-         quorate drill NAME   # once applications can follow a new primary\n     \
+         quorate discover HOST:3306 --alias NAME\n     \
+         quorate switchover NAME   # once applications can follow a new primary\n     \
+         quorate check NAME        # after you have restarted the old primary\n     \
+         quorate drill NAME\n     \
          quorate recoveries-enabled on"
     ));
     steps.push("Keep this directory safe and off the nodes: ca.key can issue certificates\n   for any node or admin.".into());

@@ -38,8 +38,8 @@ const COMMON: &str = "\
 #report_host = db1.example
 #report_port = 3306
 
-# Until Quorate manages the cluster, run SET GLOBAL read_only=OFF on the primary
-# after each restart.
+# A primary that restarts stays read-only until Quorate makes it writable. Before
+# failovers are on, switch over first, or run SET GLOBAL read_only=OFF yourself.
 read_only = ON
 sync_binlog = 1
 innodb_flush_log_at_trx_commit = 1
