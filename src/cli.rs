@@ -132,7 +132,12 @@ fn parse_with(command: clap::Command) -> Cli {
 }
 
 fn try_parse(mut command: clap::Command) -> Result<Cli, clap::Error> {
-    let matches = command.try_get_matches_from_mut(std::env::args_os())?;
+    let mut words: Vec<_> = std::env::args_os().collect();
+    if matches!(&words[..], [_, help, all] if (help == "help" || help == "--help") && all == "--all") {
+        command = args::listing_all(command);
+        words.pop();
+    }
+    let matches = command.try_get_matches_from_mut(words)?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
     if let (Command::Init(init), Some((_, of_init))) = (&mut cli.verb, matches.subcommand()) {
         init.read_credentials(of_init);

@@ -17,7 +17,10 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Parser, Subcommand, value_parser};
 
-pub(super) use self::{applicable::check_applicable, help::parser};
+pub(super) use self::{
+    applicable::check_applicable,
+    help::{listing_all, parser},
+};
 pub use self::{
     arrange::{ArrangeCommand, DrainArgs, ReplicaAction, RunFlags, Switch},
     drill::{DrillArgs, DrillsArgs},

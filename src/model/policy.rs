@@ -250,7 +250,7 @@ pub struct Policy {
     #[serde(skip_serializing_if = "is_default")]
     pub second_step: SecondStep,
     /// A node that has had no leader for this long makes a primary read-only if it is [on the same side of a
-    /// partition](../learn/failover.md#who-is-promoted). `silence_ms` must be at least 500 ms longer; 0: never.
+    /// partition](../deploy/datacenters.md#when-a-datacenter-is-cut-off). `silence_ms` must be at least 500 ms longer; 0: never.
     /// Default 0.
     #[serde(skip_serializing_if = "is_default")]
     pub demote_isolated_ms: u64,

@@ -147,7 +147,7 @@ pub enum ArrangeCommand {
     },
     /// Enable or disable semi-synchronous replication.
     #[command(
-        after_help = "`on` enables the replica side on every direct replica, which restarts its IO thread, \
+        after_help = "`on` enables the replica side on the direct replicas that a failover can use, which restarts their IO threads, \
              and then the source side on the primary. It raises the timeout to its maximum (49 days), \
              makes commits wait even while no replica is connected, and sets the wait point to \
              AFTER_SYNC. Quorate restores these settings after restarts and failovers. On MySQL 8.0 and later it \

@@ -19,6 +19,16 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Run Quorate", &["init", "certificate", "serve", "proxy", "nodes", "support-bundle", "completions", "manpages"]),
 ];
 
+/// The subcommands of a normal week, which `--help` lists.
+#[rustfmt::skip]
+const EVERYDAY: &[(&str, &[&str])] = &[
+    ("Monitor clusters", &["status", "topology", "problems", "explain", "events"]),
+    ("Prepare for a failure", &["check", "plan", "semi-sync", "drill"]),
+    ("Fail over and switch over", &["switchover", "failover", "recoveries", "recovery", "ack"]),
+    ("Maintain and repair servers", &["drain", "return", "errant", "reseed"]),
+    ("Set up", &["init", "discover", "policy", "nodes"]),
+];
+
 /// Example command lines, without the leading `quorate`. The help of a subcommand shows those that start with
 /// its name.
 const EXAMPLES: &[&str] = &[
@@ -130,6 +140,7 @@ const EXAMPLES: &[&str] = &[
     "reseed db1:3306 --from db3:3306",
     "reseed db5:3306 --cluster orders",
     "reseed db1:3306 --cancel",
+    "reseed 4711 --show",
     "reseeds orders",
     "retire db3:3306",
     "return db2:3306",
@@ -160,10 +171,10 @@ const GLOBAL_OPTIONS_HINT: &str = "`quorate --help` lists the global options, su
 /// Returns the command-line parser with its complete help.
 pub fn parser() -> clap::Command {
     let root = Cli::command();
-    let template = format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}Global options:\n{{options}}{{after-help}}",
-        grouped_subcommands(&root)
-    );
+    let others =
+        root.get_subcommands().count() - EVERYDAY.iter().map(|(_, names)| names.len()).sum::<usize>();
+    let hint = format!("`quorate help --all` also lists the other {others} commands.\n\n");
+    let template = template(&(grouped_subcommands(&root, EVERYDAY) + &hint));
     // clap copies a global option into every subcommand that does not define it. Defining hidden copies keeps
     // these options from burying a subcommand's own options and examples.
     let globals: Vec<Arg> =
@@ -171,10 +182,22 @@ pub fn parser() -> clap::Command {
     root.help_template(template).mut_subcommands(|command| with_examples(command, "").args(&globals))
 }
 
-fn grouped_subcommands(root: &clap::Command) -> String {
-    let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+/// Returns the parser with every subcommand in its help.
+pub fn listing_all(parser: clap::Command) -> clap::Command {
+    let template = template(&grouped_subcommands(&parser, GROUPS));
+    parser.help_template(template)
+}
+
+fn template(subcommands: &str) -> String {
+    format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{subcommands}Global options:\n{{options}}{{after-help}}"
+    )
+}
+
+fn grouped_subcommands(root: &clap::Command, groups: &[(&str, &[&str])]) -> String {
+    let width = groups.iter().flat_map(|(_, names)| *names).map(|name| name.len()).max().unwrap_or(0);
     let mut text = String::new();
-    for (heading, names) in GROUPS {
+    for (heading, names) in groups {
         let _ = writeln!(text, "{heading}:");
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
@@ -231,9 +254,21 @@ mod tests {
     }
 
     #[test]
+    fn the_help_lists_the_everyday_commands_and_says_how_to_see_all() {
+        let (short, long) =
+            (parser().render_help().to_string(), listing_all(parser()).render_help().to_string());
+        let listed = |help: &str| {
+            let lists = |name: &str| help.contains(&format!("\n  {name}  "));
+            Cli::command().get_subcommands().filter(|command| lists(command.get_name())).count()
+        };
+        assert_eq!((listed(&short), listed(&long)), (22, Cli::command().get_subcommands().count()));
+        assert!(short.contains("`quorate help --all`"), "{short}");
+    }
+
+    #[test]
     fn the_list_of_subcommands_and_the_examples_fit_80_columns() {
         let examples: String = EXAMPLES.iter().map(|example| format!("  quorate {example}\n")).collect();
-        let text = grouped_subcommands(&Cli::command()) + &examples;
+        let text = grouped_subcommands(&Cli::command(), GROUPS) + &examples;
         let too_wide: Vec<&str> = text.lines().filter(|line| line.len() > 80).collect();
         assert!(too_wide.is_empty(), "{too_wide:#?}");
     }

@@ -98,7 +98,7 @@ pub enum OnDeadSource {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ackers {
-    /// Enable semi-sync on more replicas if too few acknowledge, and never disable it.
+    /// Enable semi-sync on more replicas if too few acknowledge, and disable it only on those that a failover cannot use.
     #[default]
     Enough,
     /// Keep exactly as many as a commit waits for, choosing the preferred replicas.

@@ -44,7 +44,7 @@ export const DESCRIPTIONS = {
   on_dead_source: "What to do with the replicas of a dead intermediate source. `move`: move them to another source. `tell`: only report the problem.",
   moves_at_once: "Maximum number of servers that one operation changes in parallel.",
   ask_first: "A pre-failover hook that can veto an automatic failover.",
-  semi_sync_ackers: "How Quorate manages which replicas acknowledge semi-sync commits. `enough`: enable semi-sync on more replicas if too few acknowledge, and never disable it. `exact`: keep exactly as many as a commit waits for, choosing the preferred replicas. `as_they_are`: leave the replicas as they are configured.",
+  semi_sync_ackers: "How Quorate manages which replicas acknowledge semi-sync commits. `enough`: enable semi-sync on more replicas if too few acknowledge, and disable it only on those that a failover cannot use. `exact`: keep exactly as many as a commit waits for, choosing the preferred replicas. `as_they_are`: leave the replicas as they are configured.",
   on_read_only_primary: "What to do about a primary that is unexpectedly read-only. `tell`: only report it. `open`: make it writable, if it has lost nothing and no other server is writable.",
   regions: "Region of each datacenter: `{\"dc1\": \"eu\", \"dc2\": \"eu\", \"dc3\": \"us\"}`.",
   allow_other_region: "Allow promoting a server outside the old primary's region.",

@@ -53,7 +53,8 @@ fn usage(path: &str, command: &Command) -> String {
 /// groups of commands and the examples.
 fn help(path: &str) -> String {
     let mut program = process::Command::new(env!("CARGO_BIN_EXE_quorate"));
-    program.args(path.split_whitespace()).arg("--help").env("COLUMNS", "100").env("NO_COLOR", "1");
+    let flag = (!path.starts_with("--help")).then_some("--help");
+    program.args(path.split_whitespace().chain(flag)).env("COLUMNS", "100").env("NO_COLOR", "1");
     let output = program.output().unwrap();
     assert!(output.status.success(), "`{path} --help` failed");
     String::from_utf8(output.stdout).unwrap()
@@ -61,7 +62,7 @@ fn help(path: &str) -> String {
 
 /// Returns the headings of the main help, each with the names of its subcommands.
 fn groups() -> Vec<(String, Vec<String>)> {
-    let help = help("");
+    let help = help("--help --all");
     let (listing, _) = help.split_once("\nGlobal options:").unwrap();
     let name = |line: &str| line.split_whitespace().next().unwrap().to_owned();
     let groups = listing.split("\n\n").filter_map(|group| group.split_once(":\n"));

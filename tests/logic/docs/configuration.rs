@@ -15,7 +15,14 @@ use crate::docs::{
 
 const PAGE: &str = "docs/reference/configuration.md";
 
-/// The policy keys by topic, in the order of the page.
+/// The policy keys that depend on the shop, and come first on the page.
+const DECISIONS: &str = "datacenters regions allow_other_datacenter allow_other_region allow_known_loss on_too_few_ackers \
+    unprotected_silence_ms block_for_ms failover_by_position auto_reseed_after_ms spared_accounts sinks";
+
+const OTHER_KEYS: &str = "\n### Keys to leave alone\n\nThe defaults of these keys suit most shops. Change one only when a page of this \
+    manual or a runbook tells you to.\n";
+
+/// All policy keys by topic, in the order of the page.
 const TOPICS: &[(&str, &str)] = &[
     (
         "Failure detection",
@@ -113,9 +120,14 @@ fn the_policy_keys_are_current() {
     fields.extend(items(&read("src/model/policy/added.rs"), "AddedPolicy"));
     assert_eq!(fields.len(), defaults.len(), "each key is a field");
     let mut text = String::new();
-    for (topic, names) in TOPICS {
-        writeln!(text, "\n### {topic}\n").unwrap();
-        for name in names.split_whitespace() {
+    for (topic, names) in [&("Keys to decide", DECISIONS)].into_iter().chain(TOPICS) {
+        let is_first = text.is_empty();
+        if *topic == TOPICS[0].0 {
+            text += OTHER_KEYS;
+        }
+        writeln!(text, "\n{} {topic}\n", if is_first { "###" } else { "####" }).unwrap();
+        let is_decision = |name: &&str| DECISIONS.split_whitespace().any(|other| other == *name);
+        for name in names.split_whitespace().filter(|name| is_decision(name) == is_first) {
             let at = fields.iter().position(|field| field.name == name);
             let field = fields.remove(at.unwrap_or_else(|| panic!("`{name}` is unknown or listed twice")));
             let default = match &defaults[&field.name] {

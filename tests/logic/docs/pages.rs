@@ -54,6 +54,8 @@ fn every_documented_command_parses() {
             };
             if let Err(error) = Cli::try_parse_from(&words)
                 && !only_named
+                // The program handles this before it parses its arguments.
+                && command != "quorate help --all"
                 && error.exit_code() != 0
             {
                 invalid.push(format!("{page}: `{command}`: {error}"));
