@@ -87,7 +87,9 @@ pub fn next<'a>(
             old.address
         ),
         None if found.is_none() && !record.by_gtid => {
-            "it uses no GTIDs. A switchover's steps show how far the old primary had applied it".to_owned()
+            "it uses no GTIDs. After a switchover, the recovery's steps show its position. After a failover, only the new \
+             primary's data does, because the old primary may have applied more"
+                .to_owned()
         }
         None if !facts.writable() && !cluster.is_read_only_by_request() => {
             "the primary is not writable yet".to_owned()
@@ -133,7 +135,7 @@ pub fn not_moved(cluster: &Cluster, record: OutsideChannel, why: &str) -> Outsid
         u8::from(setup.tls.is_some()),
         position.replace("SOURCE", p)
     );
-    let (mut statements, start) = match cluster.flavor {
+    let (statements, start) = match cluster.flavor {
         Flavor::MySql => (
             format!("CHANGE REPLICATION SOURCE TO {options} FOR CHANNEL {name}"),
             format!("START REPLICA FOR CHANNEL {name}"),
@@ -143,9 +145,10 @@ pub fn not_moved(cluster: &Cluster, record: OutsideChannel, why: &str) -> Outsid
     let mut others: Vec<String> =
         setup.set_options().map(|(it, value)| format!("{}={value}", in_flavor(it.keyword))).collect();
     others.extend(setup.tls.iter().flatten().map(|(option, value)| format!("{p}_{option}={value}")));
-    if !others.is_empty() {
-        statements += &format!(" (the channel also had {})", others.join(", "));
-    }
+    let had = match others.is_empty() {
+        true => String::new(),
+        false => format!(" The channel also had {}.", others.join(", ")),
+    };
     let mut needed: Vec<String> =
         setup.filters.iter().map(|(filter, list)| format!("{filter}={list}")).collect();
     let progress = record.progress.as_ref().filter(|it| !it.logged.contains(&it.applied));
@@ -155,7 +158,7 @@ pub fn not_moved(cluster: &Cluster, record: OutsideChannel, why: &str) -> Outsid
         false => format!(". Start it only with {}", needed.join(" and ")),
     };
     let trouble = format!(
-        "the channel from the outside source {} does not run on {}, because {why}. To set it up there: {statements}{then}",
+        "the channel from the outside source {} does not run on {}, because {why}.{had} To set it up there: {statements}{then}",
         setup.source,
         primary.unwrap_or_default()
     );
