@@ -11,7 +11,10 @@ use crate::{
         recovery::{ByPosition, Revoked, SpecialCases},
         state::RESUME_LEVEL,
     },
-    step::ServerCommand,
+    step::{
+        ServerCommand,
+        position::{self, Junction, order},
+    },
     structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinCause},
 };
 use quorate_model::{
@@ -63,8 +66,11 @@ pub fn plan_recovery(
     else {
         return Ok(declaration);
     };
-    let by_position = works_by_position(state, cluster, facts);
-    let can_match = by_position && state.policy_of(&cluster.id).binlog_marks_ms > 0;
+    let warnings = &mut declaration.warnings;
+    let by_position = works_by_position(state, cluster, facts)
+        .then(|| positions(cluster, new, facts, accepts_loss, warnings));
+    let by_position = by_position.transpose()?;
+    let has_markers = state.policy_of(&cluster.id).binlog_marks_ms > 0;
     let (mut siblings, mut left_alone) = (Vec::new(), Vec::new());
     let is_behind = |member: &&Member| {
         let channels = facts.get(&member.server).into_iter().flat_map(|facts| &facts.channels);
@@ -73,12 +79,18 @@ pub fn plan_recovery(
         member.server != new.server && guard::in_service(member).is_ok() && source == cluster.primary.as_ref()
     };
     for member in cluster.members.values().filter(is_behind) {
+        let channel = facts.get(&member.server).and_then(|facts| facts.channel(&member.channel));
+        if channel.is_some_and(|channel| !channel.by_gtid) && !(has_markers && by_position.is_some()) {
+            // It is not left behind, because a rejoin task could only stop it.
+            let why = "without GTIDs or markers, nothing shows where it must continue";
+            warnings.push(format!("{} keeps its source: {why}", member.address));
+            continue;
+        }
         match attachment_obstacle(
             state,
             cluster,
             (member, facts.get(&member.server)),
             (new, &facts[&new.server]),
-            can_match,
         ) {
             Some(why) => left_alone.push((member.server.clone(), why)),
             None => siblings.push(Revoked { target: member.target(), channel: member.channel.clone() }),
@@ -88,18 +100,15 @@ pub fn plan_recovery(
         format!("{} keeps its source: {why}", cluster.members[server].address)
     };
     declaration.warnings.extend(left_alone.iter().map(kept));
-    let by_gtid = facts[&new.server].gtid_on;
-    if let Some(old) = cluster.primary_member().filter(|_| by_position && !(by_gtid && can_match)) {
-        declaration.warnings.push(match by_gtid {
-            true => format!(
-                "{} will replicate by GTID, because no markers (binlog_marks_ms) show its position",
-                old.address
-            ),
-            false => format!(
-                "{} will be quarantined, because without GTIDs nothing shows that it has no more than {}",
-                old.address, new.address
-            ),
-        });
+    if let Some((old, found)) = cluster.primary_member().zip(by_position.as_ref()) {
+        let is_placed = found.junction.on(&old.address) != Some(&position::UNKNOWN);
+        let fate = match found.by_gtid {
+            true => (!has_markers)
+                .then_some("will replicate by GTID, because no markers (binlog_marks_ms) show its position"),
+            false => (!has_markers || !is_placed)
+                .then_some("will be quarantined, because nothing shows where it must continue"),
+        };
+        declaration.warnings.extend(fate.map(|fate| format!("{} {fate}", old.address)));
     }
     let decision = Decision {
         candidate: new.target(),
@@ -118,8 +127,7 @@ pub fn plan_recovery(
         }],
         special: SpecialCases {
             left_alone,
-            // Nobody has noted the junction, so each server is matched by markers.
-            by_position: by_position.then(|| Box::new(ByPosition { by_gtid, ..ByPosition::default() })),
+            by_position: by_position.map(Box::new),
             is_history_rewritten: cluster.unresolved_rewind().is_some(),
             ..SpecialCases::default()
         },
@@ -141,25 +149,65 @@ fn works_by_position(state: &State, cluster: &Cluster, facts: &BTreeMap<ServerId
     by_position::applies(state.policy_of(&cluster.id), &ways)
 }
 
-/// Returns why a replica of the old primary is not pointed at the new one. `can_match` says whether markers can place one
-/// that uses no GTIDs.
+/// Returns where the new primary has left the old one's binlogs, which only its stopped channel shows. Refuses if a replica has
+/// received more. The new primary's own position at that moment is not known, so each server is matched by markers.
+fn positions(
+    cluster: &Cluster,
+    new: &Member,
+    facts: &BTreeMap<ServerId, ServerFacts>,
+    accepts_loss: bool,
+    warnings: &mut Vec<String>,
+) -> Result<ByPosition, Refusal> {
+    let mut found = ByPosition { by_gtid: facts[&new.server].gtid_on, ..ByPosition::default() };
+    let Some(old) = cluster.primary_member() else { return Ok(found) };
+    let channel = |member: &Member| {
+        facts.get(&member.server)?.channel_from(&old.identity, &old.address, &member.channel)
+    };
+    let left_at = channel(new).map(|channel| &channel.executed_position).filter(|(file, _)| !file.is_empty());
+    found.junction = Junction {
+        coordinates: vec![(old.target(), left_at.cloned().unwrap_or(position::UNKNOWN))],
+        written: None,
+    };
+    for member in cluster.members.values().filter(|member| guard::in_service(member).is_ok()) {
+        let Some(received) = channel(member).filter(|channel| !channel.by_gtid).map(position::received)
+        else {
+            continue;
+        };
+        let (address, name) = (&member.address, &new.address);
+        match left_at {
+            None => {
+                warnings.push(format!("{address} may have received more than {name}, whose channel is gone"))
+            }
+            Some(at) if order(received) > order(at) => {
+                let why = format!(
+                    "{address} has received up to {}:{}, but {name} has applied only up to {}:{}",
+                    received.0, received.1, at.0, at.1
+                );
+                if !accepts_loss {
+                    return Err(Refusal::PossibleDataLoss { why: format!("{why}; see --accept-loss") });
+                }
+                found.loses_received = true;
+                warnings.push(why);
+            }
+            Some(_) => {}
+        }
+    }
+    Ok(found)
+}
+
+/// Returns why a replica of the old primary is not pointed at the new one.
 fn attachment_obstacle(
     state: &State,
     cluster: &Cluster,
     (member, facts): (&Member, Option<&ServerFacts>),
     (new, new_facts): (&Member, &ServerFacts),
-    can_match: bool,
 ) -> Option<String> {
     let attach = Use::Attach { source: &new.server };
     if let Err(hold) = guard::may(state, cluster, (member, facts), attach, Chosen::Automatically) {
         return Some(hold.to_string());
     }
     // The recovery tries a replica that was not read, and a rejoin task takes over if that fails.
-    let facts = facts?;
-    if !can_match && facts.channels.iter().any(|channel| channel.name == member.channel && !channel.by_gtid) {
-        return Some("without GTIDs or markers, nothing shows where it must continue".to_owned());
-    }
-    compatibility::certain_failure(facts, new_facts).map(|why| why.to_string())
+    compatibility::certain_failure(facts?, new_facts).map(|why| why.to_string())
 }
 
 /// Returns the declaration, and the transactions that the operator gives up.
@@ -317,7 +365,17 @@ mod tests {
             assert_eq!((decision.special.by_position.is_some(), decision.siblings.len()), (true, repointed));
             let is_named = planned.warnings.iter().any(|it| it.contains("will replicate by GTID"));
             assert_eq!(is_named, binlog_marks_ms == 0, "{planned:?}");
+            assert_eq!(decision.special.left_alone, []);
         }
+
+        let mut stopped = Channel { receiver: Receiver::Stopped, ..facts[&id(3)].channels[0].clone() };
+        stopped.read_position = stopped.executed_position.clone();
+        facts.get_mut(&id(3)).unwrap().channels[0].read_position =
+            (stopped.read_position.0.clone(), u64::MAX);
+        facts.get_mut(&id(2)).unwrap().channels.push(stopped);
+        let declare =
+            |accepts_loss| plan_recovery(&state, &cluster, &cluster.members[&id(2)], &facts, accepts_loss);
+        assert!(matches!(declare(false), Err(Refusal::PossibleDataLoss { .. })) && declare(true).is_ok());
     }
 
     #[test]

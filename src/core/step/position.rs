@@ -14,6 +14,9 @@ pub struct Junction {
     pub written: Option<GtidSet>,
 }
 
+/// The coordinates of a junction that is not known. Everything lies beyond them.
+pub(crate) const UNKNOWN: Coordinates = (String::new(), 0);
+
 impl Junction {
     pub fn on(&self, address: &Address) -> Option<&Coordinates> {
         self.coordinates.iter().find(|(server, _)| server.address == *address).map(|(_, at)| at)

@@ -130,25 +130,29 @@ async fn match_former_primary(
     facts: ServerFacts,
 ) -> Result<Match, StepEnd> {
     let facts = point::make_read_only(run, facts).await?;
-    let Some(own) = request.junction.on(&run.target().address) else {
-        // An operator promoted its successor, or the failover compared the binlogs of an intermediate source. Only GTIDs
-        // can show that it has nothing more.
-        let address = &request.options.source;
-        let new = source::read(run, address).await.map_err(|why| run.refuse(format!("{address} {why}")))?;
-        return match facts.gtid_on && new.executed.contains(&facts.executed) {
-            true => pseudo_gtid::match_on(run, &facts, (address, &request.junction)).await,
-            false => Ok(Err("its position at the time of the promotion is not known".into())),
-        };
+    let (address, junction) = (&request.options.source, &request.junction);
+    let own = junction.on(&run.target().address).filter(|(file, _)| !file.is_empty());
+    let why = match own {
+        Some(own) if pseudo_gtid::ends_at(run, own).await? => {
+            return match junction.on(address) {
+                Some(at) => Ok(Ok(at.clone())),
+                None => pseudo_gtid::match_on(run, &facts, (address, junction)).await,
+            };
+        }
+        Some((file, position)) => format!(
+            "its binlogs do not end at {file}:{position}, where the new primary took over, so client writes may be lost"
+        ),
+        None => "its position at the time of the promotion is not known".to_owned(),
     };
-    if !pseudo_gtid::ends_at(run, own).await? {
-        return Ok(Err(format!(
-            "its binlogs do not end at {}:{}, where the new primary took over, so client writes may be lost",
-            own.0, own.1
-        )));
+    // The position of a candidate that used GTIDs may be too early. There is none if the failover compared the binlogs of an
+    // intermediate source, or if an operator has removed the channel. Only GTIDs can then show that it has nothing more.
+    if own.is_some() && !request.new_channel_by_gtid {
+        return Ok(Err(why));
     }
-    match request.junction.on(&request.options.source) {
-        Some(at) => Ok(Ok(at.clone())),
-        None => pseudo_gtid::match_on(run, &facts, (&request.options.source, &request.junction)).await,
+    let new = source::read(run, address).await.map_err(|why| run.refuse(format!("{address} {why}")))?;
+    match facts.gtid_on && new.executed.contains(&facts.executed) {
+        true => pseudo_gtid::match_on(run, &facts, (address, junction)).await,
+        false => Ok(Err(why)),
     }
 }
 
