@@ -56,7 +56,7 @@ pub struct Config {
     /// Raft timing profile; must be the same on all nodes. Default lan.
     #[serde(default)]
     pub profile: Profile,
-    /// This node's datacenter, for display.
+    /// This node's datacenter. Readiness uses it to tell whether a quorum would survive that datacenter's loss.
     #[serde(default)]
     pub datacenter: Option<String>,
     /// The nodes that form the group by themselves, each as `ID=HOST:PORT` of its node port. Must be the same

@@ -24,7 +24,7 @@ A listener is written ADDRESS=CLUSTER[:replicas][,OPTION...]
     tls-cert=FILE       certificate that clients see (default: self-signed)
     tls-key=FILE        private key of that certificate
     server-ca=FILE      CA of the servers' certificates
-    server-verify=MODE  identity (default with a CA), ca or none
+    server-verify=MODE  identity (default with TLS), ca or none
     any-version         also move sessions on untested server versions";
 
 /// Arguments of `quorate proxy`.
