@@ -8,6 +8,8 @@ pub mod admission;
 pub mod applied;
 pub mod arrange;
 #[doc(hidden)]
+pub mod binlog_gap;
+#[doc(hidden)]
 pub mod binlog_match;
 pub mod canary;
 #[doc(hidden)]

@@ -60,10 +60,19 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         Some(AddedAction::RefetchTrimmed { channel, options, trimmed }) => {
             return trimmed::refetch(run, &channel, &options, &trimmed).await;
         }
-        Some(AddedAction::RemoveOutside) => return Ok(done(outside::remove(run).await?)),
+        Some(AddedAction::RemoveOutside) => {
+            let facts = outside::remove(run).await?;
+            run.note("this server may have applied more of it than the primary has");
+            return Ok(done(facts));
+        }
         Some(AddedAction::StartOutside) => return outside::start(run).await,
         Some(_) => return Err(run.refuse("this action is unknown")),
         None => {}
+    }
+    match action {
+        Action::Point { options, .. } => source::check_has_no_gap(run, &options.source).await?,
+        Action::PointByPosition(request) => source::check_has_no_gap(run, &request.options.source).await?,
+        _ => {}
     }
     if run.options.outside_channel(&run.target().address).is_some() {
         // An applier writes despite read-only, and a replica has one source.

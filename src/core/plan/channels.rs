@@ -135,6 +135,7 @@ impl Channels<'_> {
         let by_position = |old: &&Member| self.own(old).is_some_and(|own| own.by_gtid == Some(false));
         if let Some(old) = self.cluster.primary_member().filter(by_position)
             && decision.special.by_position.is_none()
+            && !self.state.policy_of(&self.cluster.id).failover_by_position
         {
             notes.push(format!(
                 "{} will replicate by GTID like the others, and not by position as before",

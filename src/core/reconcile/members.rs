@@ -11,7 +11,7 @@ use super::{
 use crate::{
     analysis::observation::ProbeResult,
     legacy::QUERY_ALERT,
-    plan::channels,
+    plan::{binlog_gap, channels},
     replicated::{Change, EventKind, audit::EventSubject, extension::AddedChange, state::RESUME_LEVEL},
     structure::{
         Cluster, Member, MemberState,
@@ -163,6 +163,22 @@ pub(super) fn channel_options(cx: &Context<'_>) -> Vec<Finding> {
     }
     let change = AddedChange::RecordChannels { cluster: cx.cluster.id.clone(), setups: setups.clone() };
     vec![Finding::new(Task::Propose(change.into())).version(setups)]
+}
+
+/// Finds members whose binlogs have another gap than the one on record.
+pub(super) fn binlog_gaps(cx: &Context<'_>) -> Vec<Finding> {
+    let read: Vec<&ServerFacts> = cx.fresh.values().map(AsRef::as_ref).collect();
+    let all = (read.len() == cx.cluster.members.len()).then_some(&read[..]);
+    let changed = |(server, facts): (&ServerId, &ServerFacts)| {
+        let recorded = cx.state.binlog_gap(server);
+        let gap = binlog_gap::observe(cx.cluster, recorded, facts, all);
+        (gap.as_ref() != recorded && cx.state.feature_level >= RESUME_LEVEL).then(|| {
+            let change =
+                AddedChange::RecordGap { cluster: cx.cluster.id.clone(), server: server.clone(), gap };
+            Finding::new(Task::Propose(change.into())).about(server).version(recorded)
+        })
+    };
+    cx.fresh.iter().map(|(server, facts)| (server, facts.as_ref())).filter_map(changed).collect()
 }
 
 /// Finds MariaDB members at whose address a server with another identity answers.

@@ -308,6 +308,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::always(Pacing::record("report an unclear primary").after(FRESH_MS).once(), primary::unclear),
     Rule::always(Pacing::record("record changed members"), members::changed),
     Rule::always(Pacing::record("record the options of the channels"), members::channel_options),
+    Rule::always(Pacing::record("record a gap in a server's binlogs"), members::binlog_gaps),
     Rule::always(Pacing::record("record replicas without a source").after(2_000), members::detached),
     Rule::always(Pacing::record("recognise a server").backoff(60_000, 60_000), members::other_identity)
         .then(members::recognise),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use crate::structure::Cluster;
+use crate::{plan::binlog_gap::BinlogGap, structure::Cluster};
 use quorate_model::{
     address::Address,
     channel_setup::ChannelSetup,
@@ -135,6 +135,11 @@ impl State {
     #[doc(hidden)]
     pub fn channel_setup(&self, server: &ServerId) -> Option<&ChannelSetup> {
         self.indexes.extension().channels.get(server)
+    }
+
+    #[doc(hidden)]
+    pub fn binlog_gap(&self, server: &ServerId) -> Option<&BinlogGap> {
+        self.indexes.extension().gaps.get(server)
     }
 
     #[doc(hidden)]

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     mutant::AddedMutant,
+    plan::binlog_gap::BinlogGap,
     structure::{Cluster, Durability},
 };
 use quorate_model::{
@@ -55,6 +56,16 @@ pub(super) struct Extension {
     pub channels: BTreeMap<ServerId, ChannelSetup>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub outside: BTreeMap<ClusterId, OutsideChannel>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub gaps: BTreeMap<ServerId, BinlogGap>,
+}
+
+impl Extension {
+    /// Removes the records of a server that is no longer a member.
+    pub fn forget(&mut self, server: &ServerId) {
+        self.channels.remove(server);
+        self.gaps.remove(server);
+    }
 }
 
 /// The added part of a recovery's record.
@@ -98,6 +109,8 @@ pub enum AddedChange {
     RecordComparison { recovery: u64, finding: Finding },
     /// Records the options of some members' channels.
     RecordChannels { cluster: ClusterId, setups: BTreeMap<ServerId, ChannelSetup> },
+    /// Replaces or ends the record of the gap in a member's binlogs.
+    RecordGap { cluster: ClusterId, server: ServerId, gap: Option<BinlogGap> },
     /// Replaces or ends the record of a cluster's outside channel.
     RecordOutside {
         cluster: ClusterId,
@@ -123,6 +136,7 @@ impl AddedChange {
             Self::RecordFence { .. } => "record_fence",
             Self::RecordComparison { .. } => "record_comparison",
             Self::RecordChannels { .. } => "record_channels",
+            Self::RecordGap { .. } => "record_gap",
             Self::RecordOutside { .. } => "record_outside",
         }
     }

@@ -3,6 +3,10 @@
 use tokio::time::Instant;
 
 use crate::{
+    core::{
+        plan::binlog_gap::{self, BinlogGap},
+        step::StepEnd,
+    },
     executor::batch::StepRun,
     model::{
         address::Address,
@@ -28,6 +32,28 @@ pub(super) async fn read(run: &mut StepRun<'_>, address: &Address) -> Result<Ser
         Some(read) => read.map_err(|why| format!("cannot be read ({why})")),
         None => Err("does not respond".to_owned()),
     }
+}
+
+/// Refuses a new source if the target needs transactions from a gap in its binlogs.
+pub(super) async fn check_has_no_gap(run: &mut StepRun<'_>, address: &Address) -> Result<(), StepEnd> {
+    let options = run.options.clone();
+    let Some(gap) = options.about_channels(address, |known, it| known.state.binlog_gap(&it.server).cloned())
+    else {
+        return Ok(());
+    };
+    let facts = run.facts().await?;
+    if facts.channels.iter().any(|channel| channel.source == *address) {
+        return Ok(());
+    }
+    let end = match gap {
+        BinlogGap::Until(end) => Some(end),
+        BinlogGap::Open => {
+            let source = read(run, address).await.map_err(|why| run.refuse(format!("{address} {why}")))?;
+            options.about_channels(address, |known, _| Some(binlog_gap::end(known.cluster, &source)))
+        }
+    };
+    let obstacle = end.and_then(|end| binlog_gap::obstacle(&end, &facts));
+    obstacle.map_or(Ok(()), |why| Err(run.refuse(format!("{address} {why}"))))
 }
 
 /// Checks that a MariaDB source can send a channel's unapplied relay log again. The error text is meant to follow its

@@ -7,6 +7,7 @@ use super::{ActionResult, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequenc
 use crate::{
     plan::{
         acker_placement,
+        binlog_gap::{self, BinlogGap},
         guard::{self, Hold},
         manual::{self, ManualState},
         rejoin::{
@@ -153,6 +154,12 @@ impl Rejoin {
             );
         }
         self.reason_to_wait(state, returned).map_or(Ok(()), Err)?;
+        // Its present source may still send what it needs, so its receiver must not be stopped yet.
+        if let Some(BinlogGap::Until(end)) = state.binlog_gap(&self.primary.server)
+            && let Some(why) = binlog_gap::obstacle(end, returned).filter(|_| !self.keeps_its_source())
+        {
+            return Err(format!("{} {why}", self.primary.address));
+        }
         // An earlier leader's session could still send a statement.
         Ok((
             Phase::SessionsKilled,
@@ -331,9 +338,19 @@ impl Rejoin {
         let point = Action::Point { channel, options, semi_sync_replica, wait: true };
         actions.push_back(match self.by_position(state) {
             Some(found) => NextAction::run(server, found.translate(point), MATCH_TIMEOUT_MS),
+            // The others use GTIDs, but a former primary may have replicated by position.
+            None if self.has_replicated_by_position(state) && returned.channels.is_empty() => {
+                let unplaced = ByPosition { by_gtid: true, ..ByPosition::default() };
+                NextAction::run(server, unplaced.translate(point), MATCH_TIMEOUT_MS)
+            }
             None => NextAction::run(server, point, POINT_TIMEOUT_MS),
         });
         actions
+    }
+
+    fn has_replicated_by_position(&self, state: &State) -> bool {
+        state.policy_of(&self.order.cluster).failover_by_position
+            && state.channel_setup(&self.order.target.server).is_some_and(|own| own.by_gtid == Some(false))
     }
 
     /// Returns the name of the channel through which the server is to replicate.

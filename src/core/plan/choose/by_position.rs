@@ -175,7 +175,10 @@ impl<'a> Positions<'a> {
                 || opening::wrote_unsynced(cluster)
                     && replicas.iter().any(|one| replicas.iter().any(|other| suggests_restart(one, other))))
             && replicas.iter().all(|replica| !inputs.facts[&replica.member.server].gtid_on);
-        let ways: Vec<bool> = replicas.iter().map(|replica| replica.channel.by_gtid).collect();
+        let mut ways: Vec<bool> = replicas.iter().map(|replica| replica.channel.by_gtid).collect();
+        if is_allowed && recovery.kind == RecoveryKind::Switchover {
+            ways.extend(state.channel_setup(&recovery.old_primary.server).and_then(|own| own.by_gtid));
+        }
         applies(state.policy_of(&cluster.id), &ways).then_some(Self {
             state,
             recovery,

@@ -64,6 +64,10 @@ pub const TABLES: &[Table] = &[
         ("a replica has been inspected", |w| inspect_channel(w, ""), "record_channels"),
         ("the channel leads to another cluster", |w| inspect_channel(w, "west"), NOTHING),
     ]),
+    ("record a gap in a server's binlogs", &[
+        ("a MariaDB replica does not log", |w| { w.cluster().flavor = Flavor::MariaDb; w.facts(3).log_replica_updates = false; }, "record_gap"),
+        ("MySQL lists such transactions as purged", |w| w.facts(3).log_replica_updates = false, NOTHING),
+    ]),
     ("record changed members", &[
         ("a replica was moved by hand", |w| w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)], "db3:3306 replicates from db2:3306"),
         ("the probe began before the last switchover ended", |w| { w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)]; w.observation(3).asked_ms = Some(9); }, NOTHING),

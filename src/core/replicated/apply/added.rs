@@ -44,6 +44,15 @@ impl State {
                 self.indexes.extension_mut().channels.extend(setups);
                 Ok(Applied::default())
             }
+            AddedChange::RecordGap { cluster, server, gap } => {
+                let is_member = self.cluster_mut(cluster)?.members.contains_key(server);
+                let gaps = &mut self.indexes.extension_mut().gaps;
+                match gap.clone().filter(|_| is_member) {
+                    Some(gap) => gaps.insert(server.clone(), gap),
+                    None => gaps.remove(server),
+                };
+                Ok(Applied::default())
+            }
             AddedChange::RecordOutside { cluster: id, channel, is_standby, text } => {
                 // The first record precedes the adoption, so that no rule ever sees the channel.
                 if let Some(cluster) = self.clusters.get_mut(id).filter(|_| *is_standby) {

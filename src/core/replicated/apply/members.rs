@@ -272,7 +272,7 @@ impl State {
         self.rules.remove(server);
         self.tags.remove(server);
         self.confirmed.remove(server);
-        self.indexes.extension_mut().channels.remove(server);
+        self.indexes.extension_mut().forget(server);
         let address = member.address.to_string();
         let text = format!("removed {address} from the cluster");
         self.audit(context, EventKind::Forgotten, Some(id), Some(address), None, text);
@@ -305,7 +305,7 @@ impl State {
             self.rules.remove(&server);
             self.tags.remove(&server);
             self.confirmed.remove(&server);
-            self.indexes.extension_mut().channels.remove(&server);
+            self.indexes.extension_mut().forget(&server);
         }
         self.audit(context, EventKind::Forgotten, Some(id), None, None, text);
         Ok(Applied::default())

@@ -14,6 +14,7 @@ impl State {
                 Some(
                     AddedChange::DeclarePrimary { cluster, .. }
                     | AddedChange::RecordChannels { cluster, .. }
+                    | AddedChange::RecordGap { cluster, .. }
                     | AddedChange::RecordOutside { cluster, .. },
                 ) => Some(cluster),
                 Some(AddedChange::SetPolicy { .. }) => {
