@@ -3,20 +3,8 @@
 //! A server that has replicated without `log_slave_updates` lacks those transactions in its binlogs. MySQL lists them as
 //! purged, and rejects a replica that needs them. MariaDB sends what follows, so the replica would silently skip them.
 
-use serde::{Deserialize, Serialize};
-
-use crate::structure::Cluster;
+use crate::{replicated::channels::BinlogGap, structure::Cluster};
 use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
-
-/// The part of the cluster's history that a member has applied without logging it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum BinlogGap {
-    /// The member was last seen replicating without logging.
-    Open,
-    /// The gap ends at this position, or before it.
-    Until(GtidSet),
-}
 
 /// Returns what the record of a member should be, given its facts and those of all members, if all were read.
 pub fn observe(

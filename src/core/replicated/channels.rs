@@ -1,5 +1,5 @@
-//! The records of replication channels: each member's own options, and the channel through which a primary is fed from
-//! outside its cluster.
+//! The records of replication channels: each member's own options, what it has applied without logging, and the channel
+//! through which a primary is fed from outside its cluster.
 //!
 //! The *outside channel* is removed from every reading of a server, so that all other rules see an ordinary primary.
 
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use crate::{plan::binlog_gap::BinlogGap, structure::Cluster};
+use crate::structure::Cluster;
 use quorate_model::{
     address::Address,
     channel_setup::ChannelSetup,
@@ -16,6 +16,17 @@ use quorate_model::{
     gtid::GtidSet,
     server::{ClusterId, ServerId},
 };
+
+/// The part of the cluster's history that a member has applied without logging it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[doc(hidden)]
+pub enum BinlogGap {
+    /// The member was last seen replicating without logging.
+    Open,
+    /// The gap ends at this position, or before it.
+    Until(GtidSet),
+}
 
 /// The record of a cluster's outside channel.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -12,14 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Change, Decision, State,
-    channels::OutsideChannel,
+    channels::{BinlogGap, OutsideChannel},
     loss::{FenceReading, Finding},
     problems::{ProblemChange, ProblemHistory, RecordedProblem},
     state::RESUME_LEVEL,
 };
 use crate::{
     mutant::AddedMutant,
-    plan::binlog_gap::BinlogGap,
     structure::{Cluster, Durability},
 };
 use quorate_model::{

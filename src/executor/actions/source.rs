@@ -3,10 +3,7 @@
 use tokio::time::Instant;
 
 use crate::{
-    core::{
-        plan::binlog_gap::{self, BinlogGap},
-        step::StepEnd,
-    },
+    core::{plan::binlog_gap, replicated::channels::BinlogGap, step::StepEnd},
     executor::batch::StepRun,
     model::{
         address::Address,

@@ -6,8 +6,7 @@ use std::{collections::VecDeque, mem};
 use super::{ActionResult, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequence, SequenceContext, facts};
 use crate::{
     plan::{
-        acker_placement,
-        binlog_gap::{self, BinlogGap},
+        acker_placement, binlog_gap,
         guard::{self, Hold},
         manual::{self, ManualState},
         rejoin::{
@@ -16,7 +15,7 @@ use crate::{
         },
         succession,
     },
-    replicated::{Change, Decision, State, recovery::ByPosition},
+    replicated::{Change, Decision, State, channels::BinlogGap, recovery::ByPosition},
     step::{Action, SourceOptions, StepReport, added::AddedAction},
     structure::{
         MemberState, Target,
