@@ -81,7 +81,7 @@ pub enum NextAction {
 /// The servers that the leader must read before a turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadScope {
-    /// The recipient and the primary.
+    /// The recipient, the donor and the primary.
     Recipient,
     /// The recipient with its plugins and tables, and the primary.
     Tables,

@@ -62,7 +62,10 @@ impl ReseedMachine {
         if delay_s == 0 || channel.delay_s != delay_s {
             self.wait_until_caught_up(turn, facts, primary_facts)?;
         }
-        if turn.has_marker(primary_facts) && !turn.has_marker(facts) {
+        // A marker that the replicas could not have applied is on the primary alone.
+        let donor = turn.readings.members.get(&turn.reseed.donor.server);
+        let is_expected = turn.has_marker(primary_facts) && donor.is_none_or(|donor| turn.has_marker(donor));
+        if is_expected && !turn.has_marker(facts) {
             return Err(fail(
                 "the copy lacks the cluster's ownership marker, so it is not the cluster's data",
             ));

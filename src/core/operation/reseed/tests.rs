@@ -497,7 +497,7 @@ fn a_bad_copy_stays_out_of_service() {
             |w| {
                 w.fixture.state.group_id = Some("0a".into());
                 let marker = w.fixture.state.ownership_marker(&ClusterId("c".into()));
-                w.fixture.facts(1).claims = Some(vec![marker.unwrap()]);
+                (1..=3).for_each(|n| w.fixture.facts(n).claims = Some(vec![marker.clone().unwrap()]));
             },
             "ownership marker",
         ),

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Reads what `scope` names. `recipient` need not be a member yet, and `donor` matters only for
-/// [`ReadScope::Clone`].
+/// [`ReadScope::Clone`] and [`ReadScope::Recipient`].
 ///
 /// The slow readings come first, so that the recipient's is fresh when a copy starts. The primary comes last.
 pub async fn read(
@@ -66,8 +66,10 @@ async fn read_with_errors(
     let others = || cluster.members.values().filter(|member| member.address != *recipient);
     let first: Vec<&Member> = match scope {
         ReadScope::Cluster => others().filter(|m| m.state == MemberState::Normal && !is_primary(m)).collect(),
-        ReadScope::Clone => others().filter(|member| Some(&member.address) == donor).collect(),
-        ReadScope::Recipient | ReadScope::Tables | ReadScope::Nothing => Vec::new(),
+        ReadScope::Clone | ReadScope::Recipient => {
+            others().filter(|member| Some(&member.address) == donor).collect()
+        }
+        ReadScope::Tables | ReadScope::Nothing => Vec::new(),
     };
     let mut inspected = Vec::new();
     if matches!(scope, ReadScope::Cluster | ReadScope::Tables) {
