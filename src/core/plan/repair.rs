@@ -23,7 +23,7 @@ pub fn plan(state: &State, topology: &ClusterTopology<'_>, code: Code) -> Option
         Code::LockedSemiSyncPrimary | Code::PrimaryWithTooFewAckers => {
             let description =
                 format!("commits on {name} lack acknowledgements: enable semi-sync on more replicas");
-            (more_ackers(state, topology, facts), description)
+            (more_ackers(state, topology, facts, code == Code::LockedSemiSyncPrimary), description)
         }
         Code::PrimaryWithTooManyAckers => {
             let description = format!(
@@ -43,12 +43,19 @@ pub fn plan(state: &State, topology: &ClusterTopology<'_>, code: Code) -> Option
 }
 
 /// Returns the jobs that switch on as many replicas as are missing. The primary keeps counting a frozen
-/// acker, so the replicas' own facts are counted as well.
-fn more_ackers(state: &State, topology: &ClusterTopology<'_>, facts: &ServerFacts) -> Vec<Job> {
+/// acker, so the replicas' own facts are counted as well. An acker that is cut off from the primary looks connected on
+/// both sides, and only `commits_hang` shows that one is missing.
+fn more_ackers(
+    state: &State,
+    topology: &ClusterTopology<'_>,
+    facts: &ServerFacts,
+    commits_hang: bool,
+) -> Vec<Job> {
     let semi = &facts.semi_sync;
     let (Some(acks), Some(clients)) = (semi.source_wait_for, semi.source_clients) else { return Vec::new() };
     let view = enough::view(state, topology);
     let missing = (acks as usize).saturating_sub(view.ackers().count().min(clients as usize));
+    let missing = missing.max(usize::from(commits_hang && semi.source_waiting > Some(0)));
     view.choose(Occasion::CommitsWait { missing }).enable.iter().map(|replica| replica.job(true)).collect()
 }
 
