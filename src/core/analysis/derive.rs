@@ -176,6 +176,11 @@ impl<'a> PrimaryView<'a> {
         following
             .filter_map(|replica| {
                 let facts = replica.facts.filter(|_| replica.applied)?;
+                // A co-primary's latest writes may have reached the primary since the co-primary was read.
+                let from_replica = primary.channel_from(&facts.identity, &replica.member.address, "");
+                if from_replica.is_some_and(|channel| channel.replicates()) {
+                    return None;
+                }
                 let lost = facts.executed.missing_own_writes(&facts.identity, &primary.executed);
                 (!lost.is_empty()).then_some((replica, lost))
             })

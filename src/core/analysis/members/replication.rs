@@ -13,7 +13,7 @@ use quorate_model::facts::{Channel, Receiver};
 const TOO_MANY_CONNECTIONS: u32 = 1040;
 /// How long the IO thread must have received nothing. A shorter silence can be caused by a busy source or
 /// network.
-const STALLED_AFTER_MS: u64 = 5_000;
+pub(super) const STALLED_AFTER_MS: u64 = 5_000;
 
 pub(super) const ROWS: &[MemberRow] = &[
     MemberRow {
@@ -59,19 +59,29 @@ pub(super) const ROWS: &[MemberRow] = &[
         repair: Repair::Nothing,
         describes: "a replica reports no error, but gets no new writes",
         applies: |s| {
-            let is_replica = !s.is_primary && !s.recovery_runs && s.source.is_some();
+            // An operation that restarts the IO thread waits for the same connection.
+            let is_being_changed = if is_connecting(s) { s.primary_may_change } else { s.recovery_runs };
+            let is_replica = !s.is_primary && !is_being_changed && s.source.is_some();
             is_replica && s.source_answers && s.receiver_silent_ms >= Some(STALLED_AFTER_MS)
         },
         says: |s| {
-            format!(
-                "{} reports a running IO thread, but has received nothing for {}: check its relay log disk, \
-                 relay_log_space_limit and the network to its source",
-                s.title(),
-                format_duration(s.receiver_silent_ms.unwrap_or(0))
-            )
+            let (replica, time) = (s.title(), format_duration(s.receiver_silent_ms.unwrap_or(0)));
+            match is_connecting(s) {
+                true => format!(
+                    "{replica} has been connecting to its source for {time}: check the network between them"
+                ),
+                false => format!(
+                    "{replica} reports a running IO thread, but has received nothing for {time}: check its relay log disk, \
+                     relay_log_space_limit and the network to its source"
+                ),
+            }
         },
     },
 ];
+
+fn is_connecting(s: &ServerView<'_>) -> bool {
+    s.channel.is_some_and(|channel| channel.receiver == Receiver::Connecting)
+}
 
 /// Returns whether the server has one of the problems `BrokenReplica` and `StoppedReplica`.
 pub(super) fn is_halted(s: &ServerView<'_>) -> bool {

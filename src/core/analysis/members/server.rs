@@ -123,7 +123,7 @@ impl<'a> ServerView<'a> {
                 .replicas_of(&member.server)
                 .filter(|replica| receiver_silent_ms(view, replica).is_some())
                 .count(),
-            receiver_silent_ms: receiver_silent_ms(view, member),
+            receiver_silent_ms: receiver_silent_ms(view, member).or_else(|| connecting_ms(view, member)),
             ack_wait_ms: facts.and_then(|_| {
                 let observation = view.observations.get(&member.server)?;
                 Some(observation.answered_ms?.saturating_sub(observation.ack_wait_since_ms?))
@@ -205,6 +205,16 @@ fn responding_replicas<'a>(view: &View<'a>, member: &Member) -> Vec<(&'a ServerF
 fn receiver_silent_ms(view: &View<'_>, member: &Member) -> Option<u64> {
     let channel = view.cluster.channel_of(member, current_facts(view, member)?)?;
     receiver::silent_for_ms(view.observations.get(&member.server)?, channel)
+}
+
+/// Returns how long an IO thread has been connecting without an error, once that is too long. If its packets are dropped,
+/// the first error can take minutes.
+fn connecting_ms(view: &View<'_>, member: &Member) -> Option<u64> {
+    let channel = view.cluster.channel_of(member, current_facts(view, member)?)?;
+    let seen = view.observations.get(&member.server)?;
+    let for_ms = seen.answered_ms?.saturating_sub(seen.source_lost_ms?);
+    let is_waiting = channel.receiver == Receiver::Connecting && channel.receiver_error.is_none();
+    (is_waiting && for_ms >= super::replication::STALLED_AFTER_MS).then_some(for_ms)
 }
 
 fn access<'a>(view: &View<'a>, member: &Member) -> Option<&'a Access> {
