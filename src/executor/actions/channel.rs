@@ -74,7 +74,11 @@ pub(super) async fn stop(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, S
     let Some(found) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
     };
-    let would_lose = run.flavor() == Flavor::MariaDb && found.applier_running && !is_applied(&facts, found);
+    // A running receiver may add to the relay log until it has stopped.
+    let may_get_more = found.receiver != Receiver::Stopped && found.by_gtid && found.delay_s == 0;
+    let would_lose = run.flavor() == Flavor::MariaDb
+        && found.applier_running
+        && (may_get_more || !is_applied(&facts, found));
     if would_lose && !has_delayed_relay_log(&facts, found) {
         let by_gtid = found.by_gtid;
         receiver::stop(run, name).await?;

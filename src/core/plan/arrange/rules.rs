@@ -12,7 +12,7 @@ use super::{
 use crate::mutant::{Mutant, is_injected};
 use crate::{
     plan::{
-        applied::{has_delayed_relay_log, is_applied, stop_would_strand},
+        applied::{has_delayed_relay_log, is_applied, start_would_lose, stop_would_strand},
         compatibility,
         guard::{self, Hold},
         manual,
@@ -214,6 +214,10 @@ pub fn check_detach(replica: &TopologyEntry<'_>) -> Result<(), String> {
              `quorate delay {address} 0s`, or stop it where it is with `quorate replica stop \
              {address}`",
             channel.delay_s
+        )),
+        ([channel], _) if start_would_lose(facts.identity.flavor, facts, channel) => Err(format!(
+            "{address} is stopped with unapplied relay log, which it cannot apply without its source. Run `quorate \
+             replica start {address}` first"
         )),
         ([channel], _) => {
             stop_would_strand(facts, channel).map_or(Ok(()), |why| Err(format!("{address}: {why}")))
