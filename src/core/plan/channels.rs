@@ -142,6 +142,14 @@ impl Channels<'_> {
                 old.address
             ));
         }
+        let paired = member(&decision.candidate.server)
+            .filter(|it| self.cluster.desired.partner_of(&it.server).is_some());
+        if let Some(candidate) = paired.filter(by_position) {
+            notes.push(format!(
+                "{} will replicate by GTID from now on, because a co-primary's channel needs that",
+                candidate.address
+            ));
+        }
         let period_ms = self.state.policy_of(&self.cluster.id).heartbeat_ms;
         let pointed =
             decision.siblings.iter().chain(&decision.ackers).filter_map(|it| member(&it.target.server));

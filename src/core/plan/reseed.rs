@@ -162,6 +162,14 @@ pub fn plan(
             start.member.address
         )
     }));
+    let channel = facts.and_then(|facts| facts.channel(&start.member.channel));
+    let by_gtid = channel.map(|it| it.by_gtid).or_else(|| state.channel_setup(&start.member.server)?.by_gtid);
+    warnings.extend((by_gtid == Some(false)).then(|| {
+        format!(
+            "{} will replicate by GTID instead of by position, because that is how a copy is placed",
+            start.member.address
+        )
+    }));
     warnings.extend(may_hide_errant.map(|_| reused_gtids_text(&start.member.address)));
     Ok(ReseedPlan { start, is_new_server: known.is_none(), unsaved, donors: considered, steps, warnings })
 }
