@@ -40,6 +40,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(700);
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two actions of a step, in which Quorate can notice the first.
 const BETWEEN_ACTIONS: Duration = Duration::from_secs(3);
+/// Readiness calls an applier blocked after 2 s without progress, which it sees between two probes and in whole seconds.
+const REPORT_NOTICED: Duration = Duration::from_secs(5);
 /// The time for which a lagging replica receives nothing before the next action.
 const LAG: Duration = Duration::from_millis(800);
 /// A shop that takes longer is considered hung.
@@ -159,7 +161,12 @@ impl<'a> Run<'a> {
         let (last, earlier) = step.actions.split_last().expect("a step has an action");
         for action in earlier {
             self.act(action, None).await?;
-            sleep(if matches!(action, Action::Fault(Fault::Lag, _)) { LAG } else { BETWEEN_ACTIONS }).await;
+            let pause = match action {
+                Action::Fault(Fault::Lag, _) => LAG,
+                Action::Fault(Fault::Report, _) => REPORT_NOTICED,
+                _ => BETWEEN_ACTIONS,
+            };
+            sleep(pause).await;
         }
         if step.second_fault.is_none() && is_failure_of_primary(last) && self.latest.writes_flow {
             self.observe(Depth::UnderLoad).await;
@@ -233,6 +240,7 @@ impl<'a> Run<'a> {
 
     fn record(&mut self, outcome: commands::Outcome) {
         self.result.commands += 1;
+        self.ledger.switched_to_gtids.extend(outcome.switched_to_gtids);
         match outcome.is_done {
             true => self.record_command(&outcome.args),
             false => self.result.refused_commands += 1,

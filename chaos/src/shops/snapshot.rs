@@ -191,6 +191,8 @@ pub struct Ledger {
     pub read_only_since_ms: Option<f64>,
     /// Whether the operator has set up a co-primary pair.
     pub is_paired: bool,
+    /// Servers of which a plan has said that they will use GTIDs instead of positions.
+    pub switched_to_gtids: BTreeSet<usize>,
     /// Whether the first primary had a channel from outside the cluster.
     pub is_fed: bool,
     /// Servers on which an administrator has changed rows.

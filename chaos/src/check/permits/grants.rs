@@ -350,11 +350,12 @@ fn rejoin_grants(evidence: &Evidence, recoveries: &[Value], events: &[Event]) ->
     let mut grants = Vec::new();
     for (at, event) in events.iter().enumerate() {
         let record = recoveries.iter().find(|r| r["id"].as_u64() == event.recovery);
-        let record = record.filter(|r| r["kind"] != "switchover");
         let target = match event.kind.as_str() {
             "ordered" => event.server.as_deref(),
             "alert" => replaced_by_operator(event),
-            "published" => record.and_then(|r| r["old_primary"].as_str()),
+            "published" => {
+                record.filter(|r| r["kind"] != "switchover").and_then(|r| r["old_primary"].as_str())
+            }
             "recovery_ended" => {
                 record.filter(|r| r["state"] == "failed").and_then(|r| r["new_primary"].as_str())
             }

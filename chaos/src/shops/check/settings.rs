@@ -22,6 +22,8 @@ const CHANGING_VARIABLES: [&str; 12] = [
 const HOST_OPTION: &str = "Bind";
 /// The option that Quorate's policy sets, with the policy's default.
 const POLICY_OPTION: (&str, &str) = ("Connect_Retry", "1");
+/// The ways to say that a channel uses GTIDs.
+const BY_GTID: [(&str, &str); 2] = [("Auto_Position", "1"), ("Using_Gtid", "Slave_Pos")];
 /// How long a write that was sent before `read-only on` returned may still arrive.
 const IN_FLIGHT_MS: f64 = 100.0;
 
@@ -60,7 +62,10 @@ pub fn channels(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let changed = |server: &ServerState| {
         let found = &server.channel().filter(|channel| channel.runs())?.options;
         let given = ledger.given.get(&server.number)?.channel.as_ref().unwrap_or(&shared);
-        let text = describe(changes(given, found).filter(|(name, _, now)| (*name, *now) != POLICY_OPTION))?;
+        let has_been_paired = ledger.is_paired && ledger.primaries.contains(&server.number);
+        let may_use_gtids = has_been_paired || ledger.switched_to_gtids.contains(&server.number);
+        let is_expected = |change| change == POLICY_OPTION || may_use_gtids && BY_GTID.contains(&change);
+        let text = describe(changes(given, found).filter(|(name, _, now)| !is_expected((*name, *now))))?;
         Some(Violation::of(server, "settings/channel", format!("replicates with {text}")))
     };
     now.servers.iter().filter_map(changed).collect()

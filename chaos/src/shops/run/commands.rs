@@ -82,10 +82,17 @@ impl Run<'_> {
             }
         };
         group.long_transactions.resume();
+        let text = plan.as_ref().map(|plan| plan.output.to_string()).unwrap_or_default();
+        let named = self
+            .latest
+            .servers
+            .iter()
+            .filter(|it| text.contains(&format!("{} will replicate by GTID", it.address)));
+        let switched_to_gtids = named.map(|server| server.number).collect();
         let plan = plan.filter(|plan| !is_disturbed && !is_momentary(plan) && !is_momentary(&run));
         let violation =
             plan.and_then(|plan| predictions::dry_run(&self.latest, &words.join(" "), &plan, &run));
-        Ok(Outcome { args, is_done: run.refusal.is_none(), violation })
+        Ok(Outcome { args, is_done: run.refusal.is_none(), violation, switched_to_gtids })
     }
 
     /// Runs a command. During a reseed, it also restarts the recipient as systemd would.
@@ -145,4 +152,6 @@ pub struct Outcome {
     pub args: Vec<String>,
     pub is_done: bool,
     pub violation: Option<Violation>,
+    /// The servers of which its dry run has said that they will use GTIDs instead of positions.
+    pub switched_to_gtids: Vec<usize>,
 }

@@ -75,7 +75,8 @@ impl Run<'_> {
         let mut states = join_all(servers.iter().zip(&mut self.sessions).map(read)).await;
         if let Some(at) = primary.filter(|at| states[*at].facts.is_some()) {
             // The primary is read again, so that what a replica has just received from it is not errant.
-            let of_primary = gtids(self.env.topology.flavor, &mut self.sessions[at]).await.ok().flatten();
+            let of_primary =
+                logged_gtids(self.env.topology.flavor, &mut self.sessions[at]).await.ok().flatten();
             for facts in states.iter_mut().filter_map(|state| state.facts.as_mut()) {
                 let sets = facts.gtids.as_ref().zip(of_primary.as_ref());
                 facts.has_errant_gtids = sets.map(|(own, primary)| !is_subset(own, primary));
@@ -241,6 +242,21 @@ async fn gtids(flavor: Flavor, db: &mut Db) -> Result<Option<String>> {
         Flavor::Mariadb => "SELECT @@global.gtid_binlog_state",
     };
     Ok(db.value(query).await?)
+}
+
+/// Like [`gtids`], with the commits that wait for an acknowledgement. MySQL has sent those, but does not list them as executed.
+async fn logged_gtids(flavor: Flavor, db: &mut Db) -> Result<Option<String>> {
+    if flavor == Flavor::Mariadb {
+        return gtids(flavor, db).await;
+    }
+    let owned = db.value("SELECT @@global.gtid_owned").await?.unwrap_or_default();
+    // Each number is followed by `#` and the id of its session.
+    let owned = owned.split_inclusive([':', ',']).map(|part| match part.split_once('#') {
+        Some((number, rest)) => format!("{number}{}", rest.trim_start_matches(|c: char| c.is_ascii_digit())),
+        None => part.to_owned(),
+    });
+    let all = format!("CONCAT(@@global.gtid_executed, ',{}')", owned.collect::<String>());
+    Ok(db.value(&format!("SELECT IF(@@global.gtid_mode='ON', GTID_SUBTRACT({all}, ''), NULL)")).await?)
 }
 
 /// Returns whether `other` has every GTID of `own`. Both are MySQL's GTID sets or MariaDB's binlog states.
