@@ -173,9 +173,12 @@ impl Rejoin {
             manual::of(state, cluster, &self.order.target.server, Some(returned))
                 == Some(ManualState::Stopped)
         });
+        // Matching a channel by position applies its relay log first. Pointing one that uses GTIDs does not.
+        let is_matched =
+            self.by_position(state).is_some() && returned.channels.iter().all(|channel| !channel.by_gtid);
         match is_stopped {
             true => Some("an operator has stopped its replication; start it on the server".into()),
-            false if self.by_position(state).is_some() || self.is_in_place(returned) => None,
+            false if is_matched || self.is_in_place(returned) => None,
             false => rejoin::reason_to_wait(&self.order, returned),
         }
     }

@@ -2,7 +2,10 @@
 
 use super::{rejoin::Rejoin, *};
 use crate::{
-    replicated::{Job, JobKind, Recovery, recovery::Waiver},
+    replicated::{
+        Decision, Job, JobKind, Recovery,
+        recovery::{SpecialCases, Waiver},
+    },
     samples::{self, id},
     step::{CoordinatePair, ServerCommand},
     structure::{
@@ -272,6 +275,33 @@ fn a_broken_replica_of_mariadb_keeps_its_receiver() {
         _ => reports(ServerFacts { executed: received.clone(), ..samples::facts(Flavor::MariaDb, n) }),
     });
     assert!(trace[0].starts_with("failed: its SQL thread has failed"), "{trace:?}");
+}
+
+#[test]
+fn a_replica_with_gtids_applies_its_relay_log_before_it_rejoins_after_a_recovery_by_position() {
+    let mut returned = samples::facts(Flavor::MariaDb, 3);
+    returned.channels[0].received = GtidSet::parse(Flavor::MariaDb, "0-1-9000").unwrap();
+    let special = SpecialCases { by_position: Some(Box::default()), ..SpecialCases::default() };
+    let primary = samples::member(Flavor::MariaDb, 2).target();
+    let decision = Decision {
+        candidate: primary.clone(),
+        channel: String::new(),
+        must_hold: GtidSet::empty(Flavor::MariaDb),
+        lost: GtidSet::empty(Flavor::MariaDb),
+        semi_sync_acks: None,
+        unprotected: None,
+        ackers: Vec::new(),
+        siblings: Vec::new(),
+        considered: Vec::new(),
+        special,
+    };
+    let mut state = state();
+    state.recoveries.insert(0, Recovery { decision: Some(decision), ..samples::recovery(Flavor::MariaDb) });
+    let mut rejoin = Rejoin::new(RejoinTask { cause: RejoinCause::LeftBehind, ..samples::order(3) }, primary);
+    let context = SequenceContext { state: &state, ms: 0 };
+    rejoin.next(Ok(StepReport::default()), &context).unwrap();
+    let why = rejoin.next(reports(returned), &context).err();
+    assert_eq!(why.as_deref(), Some("it has not applied its whole relay log yet"));
 }
 
 #[test]
