@@ -20,6 +20,9 @@ pub fn is_applied(facts: &ServerFacts, channel: &Channel) -> bool {
     }
 }
 
+/// The lag, in seconds, from which a replica has a backlog. Less is in flight on any busy cluster.
+pub(crate) const LAGGING_S: u64 = 2;
+
 /// The errors of an applier that was stopped or killed inside a transaction: MySQL's for a parallel applier,
 /// MySQL's and MariaDB's for non-transactional changes, and an interrupted statement or connection.
 const STOPPED_IN_TRANSACTION: [u32; 5] = [1756, 13_117, 1593, 1317, 1927];

@@ -37,6 +37,7 @@ use self::{
     ackers::is_acker, by_position::Positions, eligibility::eligible, explain::explain, last_resort::Drawbacks,
 };
 use super::{
+    applied::{LAGGING_S, is_applied},
     compatibility::Incompatibility,
     watermarks::{self, Watermarks},
 };
@@ -110,9 +111,6 @@ pub(crate) struct Setbacks {
     pub failed_ackers: BTreeSet<ServerId>,
 }
 
-/// The lag, in seconds, from which a replica is ranked after the others in a switchover.
-const SWITCHOVER_LAG_S: u64 = 2;
-
 struct Candidate<'a> {
     member: &'a Member,
     facts: &'a ServerFacts,
@@ -162,7 +160,12 @@ impl Candidate<'_> {
 
     /// Returns whether the candidate's lag is unknown, or large enough to prolong a switchover.
     fn lags(&self) -> bool {
-        self.lag_s.is_none_or(|lag| lag >= SWITCHOVER_LAG_S)
+        self.lag_s.is_none_or(|lag| lag >= LAGGING_S)
+    }
+
+    /// Returns whether the candidate lags and has relay log left, which a lock may keep it from applying.
+    fn has_backlog(&self) -> bool {
+        self.lag_s >= Some(LAGGING_S) && !is_applied(self.facts, self.channel)
     }
 
     /// Returns how many replicas would stop, and whether others might.
@@ -435,8 +438,8 @@ fn best<'a, 'b>(
             c.drawbacks.weight(),
             c.stranded.len() + c.incompatibility().0,
             c.incompatibility().1,
-            // A catch-up prolongs the outage. A server that is merely preferred takes over in a second step.
-            c.catch_up.is_some(),
+            // A catch-up or a backlog prolongs the outage. A server that is merely preferred takes over in a second step.
+            (c.catch_up.is_some(), c.has_backlog()),
             c.rule,
             state.is_datacenter_avoided(
                 state.datacenter_of(&c.member.address).as_ref(),

@@ -1,11 +1,18 @@
-//! Decides whether replacing a primary that responds but cannot commit would help.
+//! Decides whether a failover would help although the primary responds, for example because it cannot commit.
 //!
 //! Fencing such a primary disconnects its readers and may make it abort, and it may recover by itself. So this is
 //! decided from the probes before the failover starts, and more strictly than for a dead primary (P7).
 
-use super::readiness::{self, Probes};
+use super::{
+    choose::DecisionInputs,
+    readiness::{self, Probes},
+};
 use crate::mutant::{Mutant, is_injected};
-use crate::{refusal::Refusal, replicated::State, structure::Cluster};
+use crate::{
+    refusal::Refusal,
+    replicated::{Decision, State},
+    structure::Cluster,
+};
 use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
 
 /// Returns why the primary must stay: the failover would be refused, would give up semi-sync, or would lose a
@@ -52,6 +59,18 @@ pub fn refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refu
             decision.candidate.address
         ),
     })
+}
+
+/// Returns why an operator's failover must not fence a primary that takes writes: they would stop until the candidate
+/// is no longer blocked.
+#[doc(hidden)]
+pub fn blocked_successor(decision: &Decision, inputs: &DecisionInputs, probes: &Probes) -> Option<Refusal> {
+    let candidate = &decision.candidate;
+    let lock = inputs.held_off.get(&candidate.server).map(|why| format!("on {}, {why}", candidate.address));
+    let why = lock.or_else(|| Some(readiness::blocked_applier(decision, probes)?.to_string()))?;
+    Some(Refusal::Invalid(format!(
+        "the primary is alive and writable, and {why}. Wait, end the session that blocks it, or choose another replica"
+    )))
 }
 
 fn count_beyond(held: &GtidSet, missing: &GtidSet) -> u64 {

@@ -196,10 +196,9 @@ fn answer(
         false => state.check_start(&start).err().filter(|refusal| !is_consequence(refusal)),
     };
     let setbacks = Setbacks { failed_ackers: aftermath.slow_to_repoint(), ..Setbacks::default() };
-    let paused = aftermath.paused();
     let (of_promotion, unmatchable) = match decide(state, cluster, start, aftermath, &setbacks) {
         Ok(decision) => (
-            missing_grant(&decision, probes).or_else(|| all_paused(&decision, &paused)),
+            missing_grant(&decision, probes).or_else(|| blocked_applier(&decision, probes)),
             unmatchable(&decision, probes),
         ),
         Err(refusal) => (Some(Cause::Refused(refusal)), Vec::new()),
@@ -290,12 +289,12 @@ fn decide(
     )
 }
 
-/// Returns the obstacle if neither the candidate nor a replica that could take its place is applying its relay log.
-fn all_paused(decision: &Decision, paused: &BTreeSet<ServerId>) -> Option<Cause> {
-    let mut replicas =
-        [&decision.candidate].into_iter().chain(decision.siblings.iter().map(|sibling| &sibling.target));
+/// Returns the obstacle if the candidate is not applying its relay log.
+pub(super) fn blocked_applier(decision: &Decision, probes: &Probes) -> Option<Cause> {
     let candidate = decision.candidate.address.clone();
-    replicas.all(|replica| paused.contains(&replica.server)).then_some(Cause::AppliersBlocked { candidate })
+    aftermath::paused(probes)
+        .contains(&decision.candidate.server)
+        .then_some(Cause::AppliersBlocked { candidate })
 }
 
 fn missing_grant(decision: &Decision, probes: &Probes) -> Option<Cause> {

@@ -77,6 +77,9 @@ fn why_ranked_lower(
     if let (None, Some(catch_up)) = (&chosen.catch_up, &other.catch_up) {
         return format!("it lacks {}", catch_up.missing);
     }
+    if let Some(lag) = other.lag_s.filter(|_| other.has_backlog() && !chosen.has_backlog()) {
+        return format!("it lags by {lag} s");
+    }
     if other.rule != chosen.rule {
         return format!("its promotion rule is {}, and the chosen server's is {}", other.rule, chosen.rule);
     }

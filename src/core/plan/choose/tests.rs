@@ -248,6 +248,16 @@ fn completeness_comes_first_then_version_then_rule_then_datacenter_then_what_is_
 }
 
 #[test]
+fn a_preferred_replica_with_a_backlog_does_not_keep_the_failover_waiting() {
+    let mut case = Case::new();
+    case.set_rule(4, PromotionRule::Prefer);
+    case.facts(4).executed = set(&format!("{PRIMARY}:1-7"));
+    assert_eq!(case.chosen(), id(4));
+    case.channel(4).lag_s = Some(5);
+    assert_eq!((case.chosen(), case.reason_for(4)), (id(2), "it lags by 5 s".to_owned()));
+}
+
+#[test]
 fn patch_versions_do_not_affect_the_ranking() {
     let mut case = Case::new();
     case.set_rule(2, PromotionRule::Prefer);

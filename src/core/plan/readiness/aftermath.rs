@@ -116,31 +116,9 @@ impl<'a> Aftermath<'a> {
     /// Returns the blocked replicas, which would not follow a new primary in time to acknowledge its commits. Only a MySQL
     /// replica with GTIDs can change its source before it has applied its relay log.
     pub(super) fn slow_to_repoint(&self) -> BTreeSet<ServerId> {
-        self.applying_nothing(BLOCKED_S, |facts, channel| {
+        applying_nothing(self.probes, BLOCKED_S, |facts, channel| {
             facts.identity.flavor == Flavor::MariaDb || !channel.by_gtid
         })
-    }
-
-    /// Returns the replicas that have a backlog and apply nothing, so that a failover would have to wait for them.
-    pub(super) fn paused(&self) -> BTreeSet<ServerId> {
-        self.applying_nothing(PAUSED_S, |_, _| true)
-    }
-
-    fn applying_nothing(&self, for_s: u64, counts: fn(&ServerFacts, &Channel) -> bool) -> BTreeSet<ServerId> {
-        let is_blocked = |seen: &Observation| {
-            let since_ms =
-                seen.last_advance.as_ref().map(|advance| advance.at_ms).or(seen.watched_since_ms)?;
-            let facts = seen.facts.as_deref()?;
-            let lags = |channel: &Channel| {
-                counts(facts, channel) && channel.delay_s == 0 && channel.lag_s >= Some(for_s)
-            };
-            Some(
-                seen.answered_ms?.saturating_sub(since_ms) >= for_s * 1_000
-                    && facts.channels.iter().any(lags),
-            )
-        };
-        let blocked = self.probes.observations.iter().filter(|(_, seen)| is_blocked(seen) == Some(true));
-        blocked.map(|(server, _)| server.clone()).collect()
     }
 
     fn finding_from(&self, observations: &BTreeMap<ServerId, Observation>) -> Finding {
@@ -167,6 +145,28 @@ impl<'a> Aftermath<'a> {
         }
         inputs
     }
+}
+
+/// Returns the replicas that have a backlog and apply nothing, so that a failover would have to wait for them.
+pub(super) fn paused(probes: &Probes) -> BTreeSet<ServerId> {
+    applying_nothing(probes, PAUSED_S, |_, _| true)
+}
+
+fn applying_nothing(
+    probes: &Probes,
+    for_s: u64,
+    counts: fn(&ServerFacts, &Channel) -> bool,
+) -> BTreeSet<ServerId> {
+    let is_blocked = |seen: &Observation| {
+        let since_ms = seen.last_advance.as_ref().map(|advance| advance.at_ms).or(seen.watched_since_ms)?;
+        let facts = seen.facts.as_deref()?;
+        let lags = |channel: &Channel| {
+            counts(facts, channel) && channel.delay_s == 0 && channel.lag_s >= Some(for_s)
+        };
+        Some(seen.answered_ms?.saturating_sub(since_ms) >= for_s * 1_000 && facts.channels.iter().any(lags))
+    };
+    let blocked = probes.observations.iter().filter(|(_, seen)| is_blocked(seen) == Some(true));
+    blocked.map(|(server, _)| server.clone()).collect()
 }
 
 /// Gives a connected replica the transactions that are on their way to it.

@@ -45,9 +45,7 @@ pub enum Cause {
         node_list(nodes)
     )]
     NoElectableNode { nodes: Vec<u64> },
-    #[error(
-        "the failover would wait for {candidate}, which like every other replica has a backlog and applies nothing"
-    )]
+    #[error("the failover would wait for {candidate}, which has a backlog and applies nothing")]
     AppliersBlocked { candidate: Address },
 }
 

@@ -10,6 +10,7 @@ use crate::{
 };
 use quorate_model::{
     facts::Receiver,
+    gtid::GtidSet,
     policy::PromotionRule,
     server::{ClusterId, Flavor},
 };
@@ -207,10 +208,20 @@ fn a_blocked_replica_is_not_counted_on_as_the_only_acker() {
 }
 
 #[test]
+fn a_replica_that_cannot_be_promoted_does_not_make_up_for_a_blocked_candidate() {
+    let mut fixture = Fixture::new(Flavor::MariaDb, 3);
+    fixture.facts(3).channels[0].delay_s = 60;
+    fixture.facts(2).channels[0].lag_s = Some(3);
+    fixture.probes.observations.get_mut(&id(2)).unwrap().watched_since_ms = Some(NOW_MS - 3_000);
+    assert_eq!(reasons(&fixture.readiness().primary_loss), ["APPLIERS_BLOCKED"]);
+}
+
+#[test]
 fn a_cluster_is_not_ready_while_no_replica_applies_anything() {
     let mut fixture = Fixture::new(Flavor::MariaDb, 3);
     for (n, expected) in [(2, &[][..]), (3, &["APPLIERS_BLOCKED"])] {
-        fixture.facts(n).channels[0].lag_s = Some(3);
+        let channel = &mut fixture.facts(n).channels[0];
+        (channel.lag_s, channel.received) = (Some(3), GtidSet::parse(Flavor::MariaDb, "0-1-9000").unwrap());
         fixture.probes.observations.get_mut(&id(n)).unwrap().watched_since_ms = Some(NOW_MS - 3_000);
         assert_eq!(reasons(&fixture.readiness().primary_loss), expected);
     }

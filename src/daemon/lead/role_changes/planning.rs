@@ -10,7 +10,9 @@ use crate::{
     api::backend::{Failure, PlanView, RoleChange},
     core::{
         analysis::checks,
-        plan::{channels::Channels, choose::DecisionInputs, manual, preview, revoked, switchover},
+        plan::{
+            channels::Channels, choose::DecisionInputs, live_primary, manual, preview, revoked, switchover,
+        },
         refusal::Refusal,
         replicated::{Decision, RecoveryKind, State, recovery::Waiver},
         step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
@@ -19,7 +21,7 @@ use crate::{
     daemon::{
         base::watermarks,
         lead::leader::{replication_group_reason, start},
-        observe::observer::ProbeSnapshot,
+        observe::observer::{ProbeSnapshot, readiness},
     },
     executor::Permit,
     model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
@@ -60,12 +62,13 @@ impl RoleChanges {
         }
         let snapshot = self.observer.views().get(&request.cluster).unwrap_or_default();
         // These run concurrently because a switchover waits for all of them.
-        let ((mut inputs, mut warnings), lock_checks, all_blockers) = futures::future::join3(
-            self.read_decision_inputs(&cluster, &snapshot.seen),
-            self.check_replica_locks(&cluster, request.kind),
-            self.blockers(&cluster, request),
-        )
-        .await;
+        let ((mut inputs, is_primary_writable, mut warnings), lock_checks, all_blockers) =
+            futures::future::join3(
+                self.read_decision_inputs(&cluster, &snapshot.seen),
+                self.check_replica_locks(&cluster, request),
+                self.blockers(&cluster, request),
+            )
+            .await;
         lock_checks.iter().for_each(|(server, end)| inputs.record_lock_check(server, end));
         let preview_request = self.preview_request(&cluster, request, &inputs);
         let (decision, mut refused_by, stages) = self.node.read(|state| {
@@ -101,6 +104,10 @@ impl RoleChanges {
             }
         } else if let Ok(decision) = &decision {
             refused_by.extend(self.missing_grant_refusal(&decision.candidate, &snapshot.seen).await);
+            if is_primary_writable && request.waived.contains(&Waiver::Verdict) {
+                let probes = readiness::probes(snapshot.seen.clone());
+                refused_by.extend(live_primary::blocked_successor(decision, &inputs, &probes));
+            }
         }
         let (not_stopped_by_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
             all_blockers.into_iter().partition(|b| b.kind == PREPARED_XA || b.kind == UNSEEN_EVENTS);
@@ -141,7 +148,7 @@ impl RoleChanges {
         ))
     }
 
-    /// Reads the members' current GTID sets and facts for the plan.
+    /// Reads the members' current GTID sets and facts for the plan, and whether the primary is writable.
     ///
     /// The primary is read first, because between two probes a busy primary gets hundreds of transactions
     /// ahead of what its replicas last reported. A replica that does not respond now is not a candidate,
@@ -150,7 +157,7 @@ impl RoleChanges {
         &self,
         cluster: &Cluster,
         snapshot: &ProbeSnapshot,
-    ) -> (DecisionInputs, Vec<String>) {
+    ) -> (DecisionInputs, bool, Vec<String>) {
         let mut inputs = DecisionInputs { facts: BTreeMap::new(), ..snapshot.sets.clone() };
         // A watermark that is newer than a reading would look like lost transactions.
         for watermarks in watermarks::fetch_from_peers(&self.node, &cluster.id).await {
@@ -183,17 +190,19 @@ impl RoleChanges {
             }
             inputs.facts.insert(server, facts);
         }
+        let is_primary_writable = primary.as_ref().is_some_and(ServerFacts::writable);
         inputs.old_primary = primary.map(|facts| facts.executed).or(inputs.old_primary);
-        (inputs, warnings)
+        (inputs, is_primary_writable, warnings)
     }
 
     /// Checks for each replica whether a lock would block making it writable. A replica that does not respond
     /// in time counts as not blocked.
-    async fn check_replica_locks(&self, cluster: &Cluster, kind: RecoveryKind) -> Vec<(ServerId, StepEnd)> {
+    async fn check_replica_locks(&self, cluster: &Cluster, request: &RoleChange) -> Vec<(ServerId, StepEnd)> {
+        let has_time = request.kind == RecoveryKind::Switchover || request.waived.contains(&Waiver::Verdict);
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
         let checks = replicas.map(async |member| {
             let read = || self.read_only_step(Step::new(member.target(), Action::ReadFacts), READ_TIMEOUT);
-            (member.server.clone(), wait_for_lock_release(kind, read, |time| self.node.sleep(time)).await)
+            (member.server.clone(), wait_for_lock_release(has_time, read, |time| self.node.sleep(time)).await)
         });
         futures::future::join_all(checks).await
     }
@@ -385,10 +394,10 @@ impl RoleChanges {
     }
 }
 
-/// Repeats `read` until it reports no lock or the grace period is over. A failover reads only once: it has no
-/// time to spare, and waits for its candidate later anyway.
+/// Repeats `read` until it reports no lock or the grace period is over. The failover of a dead primary has no
+/// time to spare and reads only once. It waits for its candidate later anyway.
 async fn wait_for_lock_release<F: Future<Output = StepEnd>, S: Future<Output = ()>>(
-    kind: RecoveryKind,
+    has_time: bool,
     read: impl Fn() -> F,
     sleep: impl Fn(Duration) -> S,
 ) -> StepEnd {
@@ -396,7 +405,7 @@ async fn wait_for_lock_release<F: Future<Output = StepEnd>, S: Future<Output = (
     loop {
         let end = read().await;
         let is_blocked = matches!(&end, StepEnd::Done(report) if report.held_off.is_some());
-        if !is_blocked || kind != RecoveryKind::Switchover || Instant::now() >= until {
+        if !is_blocked || !has_time || Instant::now() >= until {
             return end;
         }
         sleep(LOCK_POLL_INTERVAL).await;
@@ -528,8 +537,10 @@ mod tests {
             StepEnd::Done(StepReport { held_off, ..StepReport::default() })
         };
         let StepEnd::Done(report) =
-            wait_for_lock_release(kind, read_facts, |time| tokio::time::sleep_until(Instant::now() + time))
-                .await
+            wait_for_lock_release(kind == RecoveryKind::Switchover, read_facts, |time| {
+                tokio::time::sleep_until(Instant::now() + time)
+            })
+            .await
         else {
             panic!("the step should succeed")
         };
