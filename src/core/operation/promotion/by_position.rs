@@ -114,15 +114,22 @@ impl PromotionMachine {
             return Vec::new();
         }
         let waited_ms = context.now_ms.saturating_sub(self.stage_entered_ms);
+        // Until a position is in the log, the candidate can be replaced like one with GTIDs.
+        let is_replaceable = self.drain.search == Search::DrainCandidate(None) && !self.is_switchover();
         let next = match end {
             StepEnd::Done(report) => self.continue_search(report, context),
             StepEnd::Unknown { .. } if self.may_wait_for_drain(waited_ms) => {
                 self.drain.retry_at_ms = Some(context.now_ms + RETRY_MS);
+                self.drain.was_refused = is_replaceable;
                 return Vec::new();
             }
-            end => Err(format!(
-                "the binlog position of the candidate was not found within {waited_ms} ms ({end})"
-            )),
+            end => {
+                let why = format!(
+                    "the binlog position of the candidate was not found within {waited_ms} ms ({end})"
+                );
+                let next = is_replaceable.then(|| self.propose_next_candidate(why.clone(), context));
+                next.flatten().ok_or(why)
+            }
         };
         next.map_or_else(|why| self.start_undo(why, context), |effect| vec![effect])
     }

@@ -50,7 +50,7 @@ pub(super) struct DrainState {
     /// When to repeat the drain, if it was refused, blocked by a lock or followed by `TakeBack`.
     pub(super) retry_at_ms: Option<u64>,
     /// The last drain was refused, so the candidate is read before the next one.
-    was_refused: bool,
+    pub(super) was_refused: bool,
     /// The candidate may still receive from a candidate that was taken back, whose acker it was.
     may_receive: bool,
     /// When to recheck the other replicas that were blocked by a lock.
@@ -272,7 +272,7 @@ impl PromotionMachine {
     /// Proposes another candidate. Returns `None` if no other replica is eligible.
     pub(super) fn propose_next_candidate(&mut self, why: String, context: &Context<'_>) -> Option<Effect> {
         // The junction in the log is this candidate's way back.
-        if self.by_position().is_some() {
+        if self.by_position().is_some_and(|found| !found.junction.coordinates.is_empty()) {
             return None;
         }
         // Choose relative to this machine's current decision, which equals the committed one.
@@ -304,6 +304,7 @@ impl PromotionMachine {
             && (!self.commit.taken_back.is_empty() || self.ackers.moved.contains(&next.candidate.server))
             && !self.is_fed_by_intermediate_source(&next.candidate.server, context);
         (self.decision, self.drain.catch_up) = (Some(next), Progress::NotStarted);
+        self.drain.search = super::by_position::Search::Start;
         vec![self.drain_step(context)]
     }
 }
