@@ -18,6 +18,8 @@ use crate::{
 
 /// Interval between two reads of threads that are starting.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a replica is read while it applies what it had received when its receiver stopped.
+const APPLY_POLLS: u32 = 100;
 
 /// Starts both threads and waits until they are running.
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
@@ -136,6 +138,14 @@ pub(super) async fn discard_relay_log(run: &mut StepRun<'_>, name: &str) -> Resu
     if facts.semi_sync.replica_enabled == Some(true) {
         let end = receiver::stop(run, name).await?;
         facts = end.facts().cloned().unwrap_or(facts);
+        for _ in 0..APPLY_POLLS {
+            if !channel(&facts, name).is_some_and(|found| found.applier_running && !is_applied(&facts, found))
+            {
+                break;
+            }
+            run.sleep(POLL_INTERVAL).await;
+            facts = run.facts().await?;
+        }
     }
     let Some(found) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));

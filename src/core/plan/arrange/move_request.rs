@@ -5,7 +5,7 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    plan::placement,
+    plan::{applied::LAGGING_S, placement},
     refusal::Refusal,
     replicated::{Job, JobKind, OperationStatus, State},
 };
@@ -139,9 +139,9 @@ pub fn edges(
             Ok((Edges::from([(server.clone(), above), (source, server.clone())]), description))
         }
         MoveRequest::Drain { servers } => {
-            // A replica that the switchover could not reach is pointed at the new primary when it returns.
+            // A replica that the switchover could not reach or repoint is left to its rejoin task.
             let follows_later = |entry: &TopologyEntry<'_>| {
-                entry.facts.is_none()
+                (entry.facts.is_none() || state.rejoin_task_of(&entry.member.server).is_some())
                     && placement::why_left_behind(state, topology.cluster, entry.member).is_some()
             };
             let all = servers
@@ -259,6 +259,8 @@ fn regroup(topology: &ClusterTopology<'_>, of: &ServerId) -> Result<(Edges, Stri
     };
     let rank = |entry: &TopologyEntry<'_>| {
         let missing = match (topology.primary(), entry.facts) {
+            // Transactions in flight would make the choice differ from that of its dry run.
+            _ if entry.cluster_channel().and_then(|it| it.lag_s).is_some_and(|lag| lag < LAGGING_S) => 0,
             (Some(primary), Some(facts)) => facts.executed.count_missing(&primary.executed),
             _ => u64::MAX,
         };

@@ -5,7 +5,10 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    plan::{applied::is_applied, placement},
+    plan::{
+        applied::{LAGGING_S, is_applied},
+        placement,
+    },
     refusal::Refusal,
     replicated::{
         Job, JobKind, State,
@@ -251,7 +254,7 @@ fn check_source_can_resend(topology: &ClusterTopology<'_>, entry: &TopologyEntry
     }
     let keeps_acknowledged = entry.facts.zip(entry.cluster_channel()).is_some_and(|(facts, channel)| {
         facts.semi_sync.replica_enabled == Some(true)
-            && !channel.applier_running
+            && (!channel.applier_running || channel.lag_s >= Some(LAGGING_S))
             && !is_applied(facts, channel)
     });
     if keeps_acknowledged {
