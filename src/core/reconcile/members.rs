@@ -79,7 +79,11 @@ fn differences(cx: &Context<'_>, of_detached: bool) -> Vec<Finding> {
             (None, _) => return None,
         };
         let is_former = |source: &ServerId| {
-            cluster.members.get(source).is_some_and(|it| it.state == MemberState::Replaced)
+            let left_by = cx.state.left_behind_by(&cluster.id, cluster.epoch, &member.server);
+            left_by
+                .and_then(|id| cx.state.recoveries.get(&id))
+                .is_some_and(|it| it.old_primary.server == *source)
+                || cluster.members.get(source).is_some_and(|it| it.state == MemberState::Replaced)
         };
         let is_detached = !cx.is_primary(&member.server)
             && (member.channels > 0 && observed.channels == 0
