@@ -24,6 +24,7 @@ const CIRCUMSTANCES: Table = &[
     (2, "backup REPLICA"),
     (2, "write REPLICA"),
     (2, "drift REPLICA"),
+    (1, "log-updates replicas"),
     (1, "kill REPLICA"),
     (1, "blind followers"),
     (1, "kill followers"),

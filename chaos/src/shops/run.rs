@@ -7,7 +7,7 @@ mod observe;
 mod setup;
 
 use super::{
-    applications::{Applications, DRIFT_TABLE},
+    applications::{Application, Applications, DRIFT_TABLE},
     blueprint::Blueprint,
     check::{AFTER_EACH_STEP, AT_REST, Check, Violation},
     result::{Finding, ShopResult},
@@ -123,6 +123,11 @@ impl<'a> Run<'a> {
     async fn execute(&mut self, shop: &Shop, blueprint: &Blueprint) -> Result<()> {
         self.ledger.has_slow_heartbeats =
             shop.settings.iter().any(|setting| setting.to_string().starts_with("stock-heartbeats"));
+        self.ledger.forbids_known_loss = blueprint.policy.contains(&"allow_known_loss=false");
+        self.ledger.has_passing_locks = blueprint
+            .applications
+            .iter()
+            .any(|it| matches!(it, Application::Reports(_) | Application::Backups(_)));
         if !self.adopt(blueprint).await? {
             (self.result.ended_in_refusal, self.result.is_setup_refused) = (true, true);
             return Ok(());
@@ -273,7 +278,12 @@ impl<'a> Run<'a> {
         {
             let injected = self.injected.borrow();
             (ledger.outages, ledger.lagging) = (injected.outages.clone(), injected.lagging.clone());
-            ledger.reporting.clone_from(&injected.reporting);
+            ledger.locked.clone_from(&injected.locked);
+            for (_, given) in ledger.given.iter_mut().filter(|(number, _)| injected.logging.contains(number))
+            {
+                let names = ["log_slave_updates", "log_replica_updates"];
+                given.variables.extend(names.map(|name| (name.into(), "ON".into())));
+            }
             ledger.changed_locally = &injected.written | &injected.drifted;
             ledger.drifted_tables = injected.drifted.iter().map(|_| DRIFT_TABLE.to_owned()).collect();
         }

@@ -172,6 +172,10 @@ pub struct Ledger {
     pub heartbeat_writer: Option<usize>,
     /// Whether a replica may notice a silent source only when its connection times out.
     pub has_slow_heartbeats: bool,
+    /// Whether the policy has `allow_known_loss=false`.
+    pub forbids_known_loss: bool,
+    /// Whether an application takes and releases locks on a replica every few seconds.
+    pub has_passing_locks: bool,
     /// When the current step began, and the cluster then.
     pub step_began_ms: f64,
     pub before_step: Snapshot,
@@ -185,8 +189,8 @@ pub struct Ledger {
     pub stopped: BTreeSet<usize>,
     /// Replicas that are cut off from their source.
     pub lagging: BTreeSet<usize>,
-    /// Replicas whose applier waits for a report's lock.
-    pub reporting: BTreeSet<usize>,
+    /// Replicas whose applier may wait for the lock of a report or a backup.
+    pub locked: BTreeSet<usize>,
     /// Since when the operator wants the primary to be read-only.
     pub read_only_since_ms: Option<f64>,
     /// Whether the operator has set up a co-primary pair.

@@ -60,6 +60,8 @@ pub enum Fault {
     Report,
     /// A backup holds the global read lock during the step
     Backup,
+    /// A replica that does not log what it applies is restarted, and does so from then on
+    LogUpdates,
     /// The replica is promoted by hand, and `set-primary` records that
     Promote,
 }

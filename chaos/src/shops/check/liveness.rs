@@ -110,7 +110,7 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             || waits_for_source
             || now.is_in_downtime(replica)
             || [&ledger.stopped, &ledger.lagging, &ledger.unmatchable].iter().any(|it| it.contains(&number))
-            || (ledger.reporting.contains(&number)
+            || (ledger.locked.contains(&number)
                 && source.is_some_and(|it| ledger.primaries.contains(&it.number)))
             || (!ledger.changed_locally.is_empty() && replica.channel().is_some_and(|it| it.applier_failed))
             || ledger.changed_locally.contains(&number);

@@ -17,7 +17,8 @@ pub fn readiness(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let is_replaced = now.primary().is_some_and(|it| it.number != primary.number);
     // An obstacle that is only information may be temporary.
     let fault = readiness.obstacles.iter().find(|obstacle| obstacle.severity.as_deref() == Some("warning"));
-    if readiness.ready && !is_replaced {
+    let may_lack_writes = ledger.forbids_known_loss && !ledger.lagging.is_empty();
+    if readiness.ready && !is_replaced && !may_lack_writes {
         let text = "was not replaced, although the cluster was ready just before it failed";
         violations.push(Violation::of(primary, "predictions/ready-but-not-replaced", text));
     }

@@ -23,6 +23,8 @@ const WITHOUT_DRY_RUN: [&str; 6] =
     ["downtime", "maintenance", "recoveries-enabled", "promotion-rule", "nodes", "ack"];
 /// Reasons that describe the moment rather than the cluster, so that a dry run cannot foresee them.
 const MOMENTARY: [&str; 5] = ["LONG_STATEMENT", "NO_LEADER", "NO_QUORUM", "FATE_UNKNOWN", "NO_ANSWER"];
+/// The reasons with which a locked or lagging candidate is refused.
+const OF_LOCKS: [&str; 2] = ["NO_SAFE_CANDIDATE", "INVALID_ARGUMENT"];
 
 impl Run<'_> {
     /// Runs `quorate --json` against the nodes that can be reached, and returns its exit code and both outputs.
@@ -90,6 +92,11 @@ impl Run<'_> {
             .filter(|it| text.contains(&format!("{} will replicate by GTID", it.address)));
         let switched_to_gtids = named.map(|server| server.number).collect();
         let plan = plan.filter(|plan| !is_disturbed && !is_momentary(plan) && !is_momentary(&run));
+        let may_be_locked = |answer: &Answer| {
+            self.ledger.has_passing_locks
+                && answer.refusal.as_ref().is_some_and(|it| OF_LOCKS.contains(&&*it.0))
+        };
+        let plan = plan.filter(|plan| !may_be_locked(plan) && !may_be_locked(&run));
         let violation =
             plan.and_then(|plan| predictions::dry_run(&self.latest, &words.join(" "), &plan, &run));
         Ok(Outcome { args, is_done: run.refusal.is_none(), violation, switched_to_gtids })

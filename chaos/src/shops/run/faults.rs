@@ -208,7 +208,22 @@ impl Run<'_> {
                 let session = server.hold(if fault == Fault::Report { REPORT } else { BACKUP }).await?;
                 let mut injected = self.injected.borrow_mut();
                 injected.locks.push(session);
-                injected.reporting.extend((fault == Fault::Report).then_some(number));
+                injected.locked.insert(number);
+            }
+            Fault::LogUpdates => {
+                let has_binlog = !server.settings_as_options().contains(&"--skip-log-bin".to_owned());
+                if has_binlog && self.latest.server(number).facts.as_ref().is_some_and(|it| !it.logs_updates)
+                {
+                    begin_outage(false);
+                    server.shut_down().await?;
+                    let option = match server.flavor() {
+                        Flavor::Mysql => "--log-replica-updates=ON",
+                        Flavor::Mariadb => "--log-slave-updates=ON",
+                    };
+                    server.add_options("an administrator has enabled it", [option]);
+                    self.injected.borrow_mut().logging.insert(number);
+                    self.revive_server(server).await?;
+                }
             }
             Fault::Promote => self.promote_by_hand(server).await?,
             Fault::Blind => {}
@@ -343,7 +358,7 @@ impl Run<'_> {
         for number in std::mem::take(&mut injected.cut_off) {
             injected.end_outage(number);
         }
-        (injected.locks, injected.lagging, injected.reporting, injected.blind_nodes) = Default::default();
+        (injected.locks, injected.lagging, injected.locked, injected.blind_nodes) = Default::default();
         self.env.group.nodes.iter().for_each(|node| node.come_back());
         self.note("the network heals, and locks are released".into());
         Ok(true)
@@ -378,7 +393,7 @@ pub struct Injected {
     blind_nodes: BTreeSet<u64>,
     killed_nodes: BTreeSet<u64>,
     pub lagging: BTreeSet<usize>,
-    pub reporting: BTreeSet<usize>,
+    pub locked: BTreeSet<usize>,
     pub outages: Vec<Outage>,
     /// Each server whose clock has stepped back, and when.
     pub clock_steps: Vec<(usize, f64)>,
@@ -386,6 +401,8 @@ pub struct Injected {
     pub written: BTreeSet<usize>,
     /// Servers with an unlogged local change.
     pub drifted: BTreeSet<usize>,
+    /// Servers on which an administrator has enabled `log_replica_updates`.
+    pub logging: BTreeSet<usize>,
 }
 
 impl Injected {
