@@ -310,6 +310,10 @@ impl Decision {
     /// candidate must have everything that the previous one needed (P6). Without it, the known loss must not
     /// grow.
     pub fn check_no_further_loss(&self, before: &Self, semi_sync: bool) -> Result<(), String> {
+        // By position, the GTID sets are not known yet.
+        if self.special.by_position.as_ref().is_some_and(|found| found.loses_received) {
+            return Err(format!("another replica has received more than {}", self.candidate.address));
+        }
         let missing = match semi_sync {
             true => before.must_hold.subtract(&self.must_hold),
             false => self.lost.subtract(&before.lost),

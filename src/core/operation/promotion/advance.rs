@@ -248,8 +248,9 @@ impl PromotionMachine {
                     false => self.start_drain(context),
                 }
             }
+            Stage::Drain if self.drain.next_candidate.is_some() => self.on_next_candidate_committed(context),
             Stage::Drain if self.by_position().is_some() => self.on_junction_committed(context),
-            Stage::Drain => self.on_next_candidate_committed(context),
+            Stage::Drain => Vec::new(),
             Stage::Commit if self.commit.direct == DirectPromotion::AwaitingDecision => {
                 (self.recovery.phase, self.commit.direct) = (Phase::Decided, DirectPromotion::AwaitingIntent);
                 Vec::new()

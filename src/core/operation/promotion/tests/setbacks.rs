@@ -43,6 +43,26 @@ fn too_few_ackers_applies_when_the_only_acker_cannot_be_connected() {
 }
 
 #[test]
+fn a_candidate_by_position_is_replaced_only_by_a_replica_that_has_received_as_much() {
+    for (others_have, next) in [(900, Some("db3")), (500, None)] {
+        let mut world = World::new(RecoveryKind::Failover, None);
+        world.state.policy.failover_by_position = true;
+        for n in 2..=4 {
+            let channel = &mut world.facts.get_mut(&id(n)).unwrap().channels[0];
+            let at = ("binlog.000001".to_owned(), if n == 2 { 900 } else { others_have });
+            (channel.by_gtid, channel.read_position, channel.executed_position) = (false, at.clone(), at);
+        }
+        let drain = Action::DrainByPosition { channel: String::new(), until: None }.name();
+        fail(&mut world, &[drain], 2);
+        let effects = world.feed(Event::Begin { resumed: false });
+        world.settle(effects);
+        let drained: Vec<&str> =
+            world.trace.iter().filter_map(|entry| Some(entry.strip_prefix(drain)?.trim())).collect();
+        assert_eq!((drained.first(), drained.get(1).copied()), (Some(&"db2"), next), "{:?}", world.trace);
+    }
+}
+
+#[test]
 fn a_candidate_that_dies_while_it_applies_is_replaced_at_once() {
     for semi_sync in [None, Some((1, vec![id(2), id(3), id(4)]))] {
         let mut world = World::new(RecoveryKind::Failover, semi_sync);
