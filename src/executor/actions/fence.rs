@@ -49,7 +49,7 @@ fn read_only_on(profile: &Profile, lock_wait_s: u64) -> Vec<String> {
     vec![format!("SET SESSION lock_wait_timeout={}", lock_wait_s.max(1)), switch.to_owned()]
 }
 
-fn is_fenced(facts: &ServerFacts) -> bool {
+pub(super) fn is_fenced(facts: &ServerFacts) -> bool {
     facts.read_only && facts.super_read_only != Some(false)
 }
 

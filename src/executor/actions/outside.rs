@@ -3,7 +3,7 @@
 use super::{
     fence,
     point::change::{option_prefix, setup_options, statement, tls_options},
-    sessions,
+    semi_sync, sessions,
 };
 use crate::{
     core::step::StepEnd,
@@ -48,19 +48,34 @@ pub(super) async fn demote(run: &mut StepRun<'_>) -> Result<ServerFacts, StepEnd
     }
 }
 
+/// Like [`demote`], on a server whose semi-sync replicas may be gone. A commit of the applier would keep it from ever
+/// stopping, so semi-sync is off meanwhile. That must wait for the fence.
+async fn demote_former_primary(run: &mut StepRun<'_>) -> Result<ServerFacts, StepEnd> {
+    let facts = run.facts().await?;
+    let could_wait = facts.semi_sync.source_enabled == Some(true)
+        && run.outside.as_ref().is_some_and(|channel| channel.applier_running);
+    let Some(names) = run.profile()?.semi_source.filter(|_| could_wait) else { return demote(run).await };
+    if !fence::is_fenced(&facts) {
+        return Err(run.refuse("it has not been fenced yet"));
+    }
+    semi_sync::disable_behind_fence(run).await?;
+    demote(run).await?;
+    run.change_all(&[format!("SET GLOBAL {}_enabled=ON", names.source())]).await
+}
+
 /// Fences the server, and then stops the channel. In the other order, an applier that waits for an acknowledgement would
 /// keep the fence away.
 pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     let mut end = fence::fence(run).await?;
     if let StepEnd::Done(report) = &mut end {
-        report.facts = Some(Box::new(demote(run).await?));
+        report.facts = Some(Box::new(demote_former_primary(run).await?));
     }
     Ok(end)
 }
 
 /// Removes the channel, if the server has it. The source will send again what is left in the relay log.
 pub(super) async fn remove(run: &mut StepRun<'_>) -> Result<ServerFacts, StepEnd> {
-    let facts = demote(run).await?;
+    let facts = demote_former_primary(run).await?;
     let Some(channel) = run.outside.clone() else { return Ok(facts) };
     let facts = run.change_all(&[run.syntax()?.reset_all(&channel.name)]).await?;
     let (file, position) = &channel.executed_position;

@@ -130,6 +130,19 @@ pub(super) async fn disable(run: &mut StepRun<'_>, waiting: WaitingCommits) -> R
     }
 }
 
+/// Disables the source side of a fenced server, on which the applier may wait. Only MariaDB's fence lets privileged
+/// clients commit.
+pub(super) async fn disable_behind_fence(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
+    if run.flavor() == Flavor::MySql {
+        return disable(run, WaitingCommits::Release).await.map(drop);
+    }
+    release_applier(run).await?;
+    if run.facts().await?.semi_sync.source_enabled == Some(true) {
+        disable(run, WaitingCommits::Refuse).await?;
+    }
+    Ok(())
+}
+
 /// Restores the source side's settings after a promotion was rolled back. It is always disabled first, which
 /// is safe because only the applier's commits can be waiting on a read-only server.
 pub(super) async fn restore(run: &mut StepRun<'_>, before: &SemiSync) -> Result<StepEnd, StepEnd> {
