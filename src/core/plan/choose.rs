@@ -123,8 +123,7 @@ struct Candidate<'a> {
     rule: PromotionRule,
     /// Future replicas whose version or settings keep them from replicating from the candidate.
     incompatible: Vec<(&'a Member, Incompatibility)>,
-    /// Future replicas that could not replicate from the candidate, because it has purged binlogs that they
-    /// need.
+    /// Future replicas that could not replicate from the candidate, because its binlogs lack what they need.
     stranded: Vec<String>,
     /// The candidate's source, if that is not the old primary.
     intermediate_source: Option<&'a Member>,
@@ -191,7 +190,7 @@ impl Candidate<'_> {
     fn purge_warning(&self) -> Option<String> {
         let replicas = self.stranded.join(", ");
         (!replicas.is_empty())
-            .then(|| format!("it has purged binlogs that {replicas} would need to replicate from it"))
+            .then(|| format!("its binlogs lack transactions that {replicas} would need to replicate from it"))
     }
 
     /// Returns all warnings about the candidate, each preceded by a semicolon.

@@ -175,7 +175,7 @@ pub(super) fn binlog_gaps(cx: &Context<'_>) -> Vec<Finding> {
     let all = (read.len() == cx.cluster.members.len()).then_some(&read[..]);
     let changed = |(server, facts): (&ServerId, &ServerFacts)| {
         let recorded = cx.state.binlog_gap(server);
-        let gap = binlog_gap::observe(cx.cluster, recorded, facts, all);
+        let gap = binlog_gap::observe(cx.state, cx.cluster, recorded, facts, all);
         (gap.as_ref() != recorded && cx.state.feature_level >= RESUME_LEVEL).then(|| {
             let change =
                 AddedChange::RecordGap { cluster: cx.cluster.id.clone(), server: server.clone(), gap };

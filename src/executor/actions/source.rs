@@ -46,7 +46,9 @@ pub(super) async fn check_has_no_gap(run: &mut StepRun<'_>, address: &Address) -
         BinlogGap::Until(end) => Some(end),
         BinlogGap::Open => {
             let source = read(run, address).await.map_err(|why| run.refuse(format!("{address} {why}")))?;
-            options.about_channels(address, |known, _| Some(binlog_gap::end(known.cluster, &source)))
+            options.about_channels(address, |known, _| {
+                Some(binlog_gap::end(known.state, known.cluster, &source))
+            })
         }
     };
     let obstacle = end.and_then(|end| binlog_gap::obstacle(&end, &facts));

@@ -155,7 +155,7 @@ pub(super) fn eligible<'a>(
     held.merge(&implied);
     let incompatible = incompatible(cluster, recovery, member, facts, inputs);
     let purged_errant = errant::purged(state, recovery, inputs, facts);
-    let stranded = stranded(cluster, recovery, member, facts, purged_errant.as_ref(), inputs);
+    let stranded = stranded(state, cluster, recovery, member, facts, purged_errant.as_ref(), inputs);
     let intermediate_source = second_tier::source(cluster, recovery, member);
     let drawbacks = Drawbacks::default();
     let lag_s = inputs.lags.get(&member.server).copied().or(channel.lag_s);

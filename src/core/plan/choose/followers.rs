@@ -3,8 +3,11 @@
 use super::{DecisionInputs, is_sibling};
 use crate::{
     mutant::AddedMutant,
-    plan::compatibility::{self, Incompatibility},
-    replicated::recovery::Recovery,
+    plan::{
+        binlog_gap,
+        compatibility::{self, Incompatibility},
+    },
+    replicated::{State, channels::BinlogGap, recovery::Recovery},
     structure::{Cluster, Member},
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet};
@@ -27,9 +30,10 @@ pub(super) fn incompatible<'a>(
         .collect()
 }
 
-/// Returns the future replicas of `member` that lack transactions which it has purged, and so cannot
+/// Returns the future replicas of `member` that lack transactions which it has purged or never logged, and so cannot
 /// replicate from it.
 pub(super) fn stranded(
+    state: &State,
     cluster: &Cluster,
     recovery: &Recovery,
     member: &Member,
@@ -39,12 +43,20 @@ pub(super) fn stranded(
 ) -> Vec<String> {
     // MariaDB's purged set is read only in an inventory. Using it would make a dry run choose differently
     // from the real failover.
-    let Some(purged @ GtidSet::MySql(_)) = &facts.purged else { return Vec::new() };
-    let purged = &skipped.map_or_else(|| purged.clone(), |skipped| purged.subtract(skipped));
+    let purged = facts.purged.as_ref().filter(|purged| matches!(purged, GtidSet::MySql(_)));
+    let purged =
+        purged.map(|purged| skipped.map_or_else(|| purged.clone(), |skipped| purged.subtract(skipped)));
+    let gap_end = state.binlog_gap(&member.server).map(|gap| match gap {
+        BinlogGap::Until(end) => end.clone(),
+        BinlogGap::Open => binlog_gap::end(state, cluster, facts),
+    });
     let followers =
         cluster.members.values().filter(|m| m.server != member.server && is_sibling(cluster, recovery, m));
     let lacks = |m: &&Member| {
-        inputs.facts.get(&m.server).is_some_and(|replica| !replica.executed_or_received().contains(purged))
+        inputs.facts.get(&m.server).is_some_and(|replica| {
+            purged.as_ref().is_some_and(|purged| !replica.executed_or_received().contains(purged))
+                || gap_end.as_ref().is_some_and(|end| binlog_gap::obstacle(end, replica).is_some())
+        })
     };
     followers.filter(lacks).map(|m| m.address.to_string()).collect()
 }

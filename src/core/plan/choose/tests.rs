@@ -417,10 +417,17 @@ fn the_candidate_that_strands_fewer_replicas_is_preferred() {
     case.facts(2).purged = Some(set(&format!("{PRIMARY}:1-8")));
     case.facts(3).purged = Some(set(&format!("{PRIMARY}:1-5")));
     assert_eq!(case.chosen(), id(3));
-    assert_eq!(case.reason_for(2), "it has purged binlogs that db4:3306 would need to replicate from it");
+    assert_eq!(
+        case.reason_for(2),
+        "its binlogs lack transactions that db4:3306 would need to replicate from it"
+    );
     case.facts(3).purged = Some(set(&format!("{PRIMARY}:1-7")));
     assert_eq!(case.chosen(), id(2), "both have the same drawback");
-    assert!(case.reason_for(2).contains("it has purged binlogs that db4:3306"), "{}", case.reason_for(2));
+    assert!(
+        case.reason_for(2).contains("its binlogs lack transactions that db4:3306"),
+        "{}",
+        case.reason_for(2)
+    );
 }
 
 /// Transactions that db3 wrote as an earlier primary, and that the others have too, are not errant.
