@@ -15,7 +15,7 @@ use crate::{
         },
         succession,
     },
-    replicated::{Change, Decision, State, channels::BinlogGap, recovery::ByPosition},
+    replicated::{Change, Decision, EventKind, State, channels::BinlogGap, recovery::ByPosition},
     step::{Action, SourceOptions, StepReport, added::AddedAction},
     structure::{
         MemberState, Target,
@@ -39,6 +39,8 @@ pub struct Rejoin {
     phase: Phase,
     /// The command that records the comparison once the server has rejoined, which by position is its last part.
     comparison: Option<Change>,
+    /// The alert that the server now replicates by GTID, although it should have kept positions.
+    switched_to_gtids: Option<Change>,
 }
 
 /// The action that was requested last.
@@ -100,7 +102,10 @@ impl Sequence for Rejoin {
                 Err(failure) if actions.is_empty() => {
                     (Phase::NotPointed(failure.why), NextAction::read(server))
                 }
-                last => last.map(|_| self.join(actions))?,
+                last => {
+                    self.switched_to_gtids = self.switch_alert(context.state, &last?);
+                    self.join(actions)
+                }
             },
             Phase::NotPointed(why) => match facts(last).ok().as_ref().and_then(rejoin::permanent_refusal) {
                 Some(why) => self.quarantine(String::new(), why),
@@ -120,7 +125,7 @@ impl Sequence for Rejoin {
 impl Rejoin {
     /// Creates an attempt for the server that `order` names.
     pub fn new(order: RejoinTask, primary: Target) -> Self {
-        Self { order, primary, phase: Phase::Start, comparison: None }
+        Self { order, primary, phase: Phase::Start, comparison: None, switched_to_gtids: None }
     }
 
     /// Returns whether the server is a replica that was merely found writable. It keeps its current source.
@@ -271,8 +276,7 @@ impl Rejoin {
                 quarantine(Some(&errant), origin::explain(&self.order, &known, returned).into())
             }
             Comparison::Lost { why } => {
-                let cluster =
-                    cluster.filter(|_| self.by_position(state).is_none() && !self.keeps_its_source());
+                let cluster = cluster.filter(|_| !self.keeps_its_source());
                 let Some(trimmed) =
                     cluster.and_then(|it| rejoin::trimmed(it, &self.order, returned, &primary))
                 else {
@@ -355,6 +359,21 @@ impl Rejoin {
             && state.channel_setup(&self.order.target.server).is_some_and(|own| own.by_gtid == Some(false))
     }
 
+    /// Returns the alert for a server whose new channel uses GTIDs, because no position could be found for it.
+    fn switch_alert(&self, state: &State, pointed: &StepReport) -> Option<Change> {
+        let own_way = state.channel_setup(&self.order.target.server).and_then(|own| own.by_gtid);
+        let of_successor = self.by_position(state).filter(|_| self.order.cause == RejoinCause::Replaced);
+        let had_gtids = own_way.or(of_successor.map(|found| found.by_gtid))?;
+        let has_gtids = pointed.facts.as_ref()?.channels.iter().any(|channel| channel.by_gtid);
+        let address = &self.order.target.address;
+        (has_gtids && !had_gtids).then(|| Change::Note {
+            kind: EventKind::Alert,
+            cluster: Some(self.order.cluster.clone()),
+            server: Some(address.to_string()),
+            text: format!("{address} now replicates by GTID, because nothing showed its binlog position"),
+        })
+    }
+
     /// Returns the name of the channel through which the server is to replicate.
     fn channel(&self, state: &State, returned: &ServerFacts) -> String {
         let member =
@@ -381,7 +400,7 @@ impl Rejoin {
             Some(next) => (Phase::Joining(actions), next),
             None => {
                 let end = Change::AdvanceOrder { order: self.order.id, stage: RejoinTaskStage::Rejoined };
-                record(self.comparison.iter().cloned().chain([end]).collect())
+                record(self.comparison.iter().chain(&self.switched_to_gtids).cloned().chain([end]).collect())
             }
         }
     }
