@@ -14,6 +14,7 @@ use quorate_model::{
     facts::{Channel, Receiver, ServerFacts},
     gtid::GtidSet,
     policy::Policy,
+    server::{Flavor, ServerId},
 };
 
 /// Returns the reasons not to start. `inputs` has the facts of the candidate and of its siblings.
@@ -26,7 +27,8 @@ pub fn refusals(
     let Some(candidate) = inputs.facts.get(&decision.candidate.server) else { return Vec::new() };
     let older = older_replicas(decision, (primary, candidate), inputs);
     let reasons = [
-        lag(decision, candidate, inputs, policy),
+        lag(decision, inputs, policy),
+        lagging_ackers(decision, inputs, policy),
         stopped_replicas(decision, (primary, candidate), inputs),
         older.filter(|_| !waived.contains(&Waiver::OlderReplicas)),
     ];
@@ -50,16 +52,34 @@ pub fn has_received(before: &ServerFacts, after: &ServerFacts, channel: &str) ->
     progress(before) != progress(after)
 }
 
-/// A server also reports lag just after it has applied an old transaction, so it must have relay log left.
-fn lag(
-    decision: &Decision,
-    candidate: &ServerFacts,
-    inputs: &DecisionInputs,
-    policy: &Policy,
-) -> Option<String> {
-    let channel = candidate.channel(&decision.channel).filter(|channel| !is_applied(candidate, channel))?;
-    let lag_s = inputs.lags.get(&decision.candidate.server).copied().or(channel.lag_s)?;
-    (lag_s.saturating_mul(1_000) > policy.switchover_pause_ms).then(|| {
+/// Returns a replica's lag if it exceeds the write pause. A server also reports lag just after it has applied an old
+/// transaction, so it must have relay log left.
+fn excess_lag_s(server: &ServerId, channel: &str, inputs: &DecisionInputs, policy: &Policy) -> Option<u64> {
+    let facts = inputs.facts.get(server)?;
+    let channel = facts.channel(channel).filter(|channel| !is_applied(facts, channel))?;
+    let lag_s = inputs.lags.get(server).copied().or(channel.lag_s)?;
+    (channel.delay_s == 0 && lag_s.saturating_mul(1_000) > policy.switchover_pause_ms).then_some(lag_s)
+}
+
+/// A MariaDB replica must apply its relay log before it can connect to the candidate.
+fn lagging_ackers(decision: &Decision, inputs: &DecisionInputs, policy: &Policy) -> Option<String> {
+    let ackers = decision.ackers.iter().filter(|acker| acker.target.identity.flavor == Flavor::MariaDb);
+    let lagging: Vec<_> = ackers
+        .filter_map(|acker| {
+            Some((acker, excess_lag_s(&acker.target.server, &acker.channel, inputs, policy)?))
+        })
+        .collect();
+    let (acker, lag_s) = lagging.first()?;
+    (decision.ackers.len() - lagging.len() < decision.semi_sync_acks? as usize).then(|| {
+        format!(
+            "{} must acknowledge the new primary's commits, but lags by {lag_s} s. Wait until it has caught up",
+            acker.target.address
+        )
+    })
+}
+
+fn lag(decision: &Decision, inputs: &DecisionInputs, policy: &Policy) -> Option<String> {
+    excess_lag_s(&decision.candidate.server, &decision.channel, inputs, policy).map(|lag_s| {
         format!(
             "{} lags by {lag_s} s, and writes may pause for only {} ms (switchover_pause_ms). Wait until it has \
              caught up, or choose another replica",
@@ -115,7 +135,6 @@ mod tests {
         plan::readiness::{fixture::Fixture, predicted_decision},
         samples,
     };
-    use quorate_model::server::Flavor;
 
     /// Returns the refusals after `change` has edited the primary, the candidate and its sibling.
     fn refused(change: impl Fn([&mut ServerFacts; 3])) -> String {
