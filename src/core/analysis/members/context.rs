@@ -37,8 +37,10 @@ fn cut_off<'a>(view: &View<'a>, server: &ServerView<'a>) -> Option<String> {
         let above = source.filter(|source| view.cluster.primary.as_ref() != Some(&source.server))?;
         let above = ServerView::new(view, None, above);
         let is_lost = !receives && matches!(above.presence, ServerReachability::Away { .. });
+        let waits_to_rejoin = above.order.is_some()
+            && above.channel.is_some_and(|channel| channel.receiver == Receiver::Stopped);
         // A move stops replication on purpose, but may fail to get the replica away from a lost source.
-        if is_lost || !server.recovery_runs && replication::is_halted(&above) {
+        if is_lost || !server.recovery_runs && (waits_to_rejoin || replication::is_halted(&above)) {
             // A downtime announces that the replicas below it fall behind.
             return above.downtime.is_none().then(|| {
                 let state = if is_lost { "unreachable" } else { "not replicating" };
