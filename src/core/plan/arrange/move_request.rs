@@ -141,7 +141,9 @@ pub fn edges(
         MoveRequest::Drain { servers } => {
             // A replica that the switchover could not reach or repoint is left to its rejoin task.
             let follows_later = |entry: &TopologyEntry<'_>| {
-                (entry.facts.is_none() || state.rejoin_task_of(&entry.member.server).is_some())
+                // Such a task leaves a replica by position where it is, if it still replicates there.
+                let stays = entry.cluster_channel().is_some_and(|it| !it.by_gtid && it.replicates());
+                (entry.facts.is_none() || !stays && state.rejoin_task_of(&entry.member.server).is_some())
                     && placement::why_left_behind(state, topology.cluster, entry.member).is_some()
             };
             let all = servers
