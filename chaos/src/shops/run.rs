@@ -7,7 +7,7 @@ mod observe;
 mod setup;
 
 use super::{
-    applications::{Application, Applications, DRIFT_TABLE},
+    applications::{Applications, DRIFT_TABLE},
     blueprint::Blueprint,
     check::{AFTER_EACH_STEP, AT_REST, Check, Violation},
     result::{Finding, ShopResult},
@@ -30,6 +30,8 @@ use tokio::time::sleep;
 
 /// The bound within which every check must hold after an action.
 const SETTLE_WITHIN: Duration = Duration::from_secs(25);
+/// How long that bound starts again at rest, whenever a replica that is catching up changes its tables.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(120);
 /// The servers' default of `replica_net_timeout`.
 const NET_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the cluster is watched after an action even if every check holds.
@@ -41,7 +43,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two actions of a step, in which Quorate can notice the first.
 const BETWEEN_ACTIONS: Duration = Duration::from_secs(3);
 /// Readiness calls an applier blocked after 2 s without progress, which it sees between two probes and in whole seconds.
-const REPORT_NOTICED: Duration = Duration::from_secs(5);
+/// It takes about 4 s to learn what another node can reach.
+const READINESS_NOTICES: Duration = Duration::from_secs(5);
 /// The time for which a lagging replica receives nothing before the next action.
 const LAG: Duration = Duration::from_millis(800);
 /// A shop that takes longer is considered hung.
@@ -121,13 +124,12 @@ impl<'a> Run<'a> {
     }
 
     async fn execute(&mut self, shop: &Shop, blueprint: &Blueprint) -> Result<()> {
-        self.ledger.has_slow_heartbeats =
-            shop.settings.iter().any(|setting| setting.to_string().starts_with("stock-heartbeats"));
-        self.ledger.forbids_known_loss = blueprint.policy.contains(&"allow_known_loss=false");
-        self.ledger.has_passing_locks = blueprint
-            .applications
-            .iter()
-            .any(|it| matches!(it, Application::Reports(_) | Application::Backups(_)));
+        let has = |name| shop.settings.iter().any(|setting| setting.row.name == name);
+        self.ledger.has_slow_heartbeats = has("stock-heartbeats");
+        self.ledger.forbids_known_loss = has("no-known-loss");
+        self.ledger.trims_binlogs = has("init-rpl-role");
+        self.ledger.has_temporary_tables = has("temporary-tables");
+        self.ledger.has_passing_locks = has("reports") || has("backups");
         if !self.adopt(blueprint).await? {
             (self.result.ended_in_refusal, self.result.is_setup_refused) = (true, true);
             return Ok(());
@@ -168,7 +170,7 @@ impl<'a> Run<'a> {
             self.act(action, None).await?;
             let pause = match action {
                 Action::Fault(Fault::Lag, _) => LAG,
-                Action::Fault(Fault::Report, _) => REPORT_NOTICED,
+                Action::Fault(Fault::Report | Fault::Backup | Fault::Blind, _) => READINESS_NOTICES,
                 _ => BETWEEN_ACTIONS,
             };
             sleep(pause).await;
@@ -273,6 +275,8 @@ impl<'a> Run<'a> {
                 .edges
                 .extend(now.servers.iter().filter_map(|server| Some((server.number, server.source()?))));
         }
+        let mut problems = now.status.iter().flat_map(|status| &status.problems);
+        ledger.has_lacked_markers |= problems.any(|it| it.code == "OwnWritesSuspended");
         let unmatchable = now.status.iter().flat_map(|status| &status.readiness.unmatchable);
         ledger.unmatchable.extend(unmatchable.filter_map(|address| Some(now.at(address)?.number)));
         {
@@ -307,9 +311,20 @@ impl<'a> Run<'a> {
     /// was reported before is not waited for again.
     async fn settle(&mut self, checks: &[Check], depth: Depth) {
         self.last_action = Instant::now();
+        let began = self.last_action;
+        let checksums = |now: &Snapshot| -> Vec<_> {
+            now.servers.iter().map(|server| server.facts.as_ref().map(|it| it.checksums.clone())).collect()
+        };
         loop {
             sleep(POLL_INTERVAL).await;
+            let before = checksums(&self.latest);
             self.observe(depth).await;
+            if depth == Depth::AtRest
+                && checksums(&self.latest) != before
+                && began.elapsed() < CATCH_UP_WITHIN
+            {
+                self.last_action = Instant::now();
+            }
             let now = &self.latest;
             let violations = checks.iter().flat_map(|check| check(now, &self.ledger));
             let violations: Vec<Violation> = violations.filter(|it| !self.result.has(it)).collect();
@@ -370,6 +385,9 @@ impl<'a> Run<'a> {
         let checks = if is_writable && !self.latest.writes_flow { &AT_REST[1..] } else { AT_REST };
         self.env.client().pause_writes(true).await;
         let _ = self.env.primary().app(READ_TIMEOUT).exec("UPDATE app.control SET is_open=FALSE").await;
+        if let Some(source) = self.second_source.as_ref().filter(|_| self.ledger.is_fed) {
+            let _ = source.admin(&["SET GLOBAL event_scheduler=OFF"]).await;
+        }
         self.settle(checks, Depth::AtRest).await;
     }
 

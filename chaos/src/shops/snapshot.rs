@@ -72,6 +72,8 @@ pub struct Channel {
     pub applier_runs: bool,
     pub applier_failed: bool,
     pub error: String,
+    /// How far it has read its source's binlogs.
+    pub received: (String, u64),
     pub is_delayed: bool,
     pub ignored_tables: Vec<String>,
     pub options: Options,
@@ -174,6 +176,12 @@ pub struct Ledger {
     pub has_slow_heartbeats: bool,
     /// Whether the policy has `allow_known_loss=false`.
     pub forbids_known_loss: bool,
+    /// Whether the servers have `init_rpl_role=SLAVE`.
+    pub trims_binlogs: bool,
+    /// Whether an application uses temporary tables.
+    pub has_temporary_tables: bool,
+    /// Whether Quorate has reported that it writes no markers.
+    pub has_lacked_markers: bool,
     /// Whether an application takes and releases locks on a replica every few seconds.
     pub has_passing_locks: bool,
     /// When the current step began, and the cluster then.

@@ -15,6 +15,7 @@ pub fn tables(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             replica.facts.as_ref().filter(|_| now.is_in_service(replica) && now.follows_primary(replica))?;
         let is_compared = |table: &&String| {
             *table != LOCAL_WRITES_TABLE
+                && (ledger.is_fed || !table.starts_with("west."))
                 && !ledger.drifted_tables.contains(*table)
                 && !facts.channels.iter().any(|channel| channel.ignored_tables.contains(table))
         };

@@ -1,11 +1,11 @@
 //! Checks that the cluster comes back without an operator wherever that is safe.
 
 use super::Violation;
-use crate::shops::snapshot::{Ledger, ServerState, Snapshot};
+use crate::shops::snapshot::{Channel, Ledger, ServerState, Snapshot};
 
 /// How long after its restart an acker cannot vouch for what it acknowledged before. The manual says 5 s and a
 /// probe.
-const RESTART_DOUBT_MS: f64 = 8_000.0;
+pub(super) const RESTART_DOUBT_MS: f64 = 8_000.0;
 
 /// Requires writes if a reachable server may be the primary and has every acknowledged write.
 pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
@@ -24,10 +24,11 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         Some(facts) if facts.is_writable => {
             Some(Violation::of(primary, "liveness/commits-hang", "is writable, but acknowledges no write"))
         }
+        Some(_) if has_trimmed(now, ledger) && has_unread_ackers(now, ledger, primary) => None,
         Some(_) => {
             Some(Violation::of(primary, "liveness/stays-read-only", "has every write, but stays read-only"))
         }
-        None if has_unread_ackers(now, ledger, primary) => None,
+        None if has_unread_ackers(now, ledger, primary) || waits_for_locked_replica(now, ledger) => None,
         None => {
             now.replicas().find(|it| now.may_be_promoted(it, ledger) && has_every_write(it)).map(|replica| {
                 let text = format!("has every write, but does not replace {primary}");
@@ -36,6 +37,22 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         }
     };
     violation.into_iter().collect()
+}
+
+/// Returns whether the primary has lost the end of its binlog in a restart, as the shop has configured it to.
+fn has_trimmed(now: &Snapshot, ledger: &Ledger) -> bool {
+    let mut problems = now.status.iter().flat_map(|status| &status.problems);
+    ledger.trims_binlogs && problems.any(|it| it.code == "HistoryRewritten")
+}
+
+/// Returns whether a locked replica has received more of a failed primary than every candidate that is free.
+pub(super) fn waits_for_locked_replica(now: &Snapshot, ledger: &Ledger) -> bool {
+    let furthest = |is_locked: bool| {
+        let replicas = now.replicas().filter(|it| ledger.locked.contains(&it.number) == is_locked);
+        let candidates = replicas.filter(|it| now.may_be_promoted(it, ledger));
+        candidates.filter_map(|it| Some(it.channel()?.received.clone())).max()
+    };
+    furthest(false).is_some() && furthest(true) > furthest(false)
 }
 
 /// Returns whether a recovery has passed its point of no return without publishing, and its candidate is down.
@@ -106,7 +123,7 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             is_broken || now.is_in_downtime(source)
         });
         let is_excused = may_be_ahead
-            || has_crashed_without_gtids(replica, ledger)
+            || has_failed_after_crash(replica, ledger)
             || waits_for_source
             || now.is_in_downtime(replica)
             || [&ledger.stopped, &ledger.lagging, &ledger.unmatchable].iter().any(|it| it.contains(&number))
@@ -132,11 +149,13 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     now.replicas().filter(is_stranded).map(violation).collect()
 }
 
-/// Returns whether a MariaDB replica's applier has failed after a crash, which can cost it its position.
-fn has_crashed_without_gtids(replica: &ServerState, ledger: &Ledger) -> bool {
+/// Returns whether an applier has failed after a restart, which costs it its temporary tables, and on MariaDB can cost
+/// it its position.
+fn has_failed_after_crash(replica: &ServerState, ledger: &Ledger) -> bool {
     let has_crashed = ledger.outages.iter().any(|it| it.server == replica.number && !it.is_pause);
-    has_crashed
-        && replica.channel().is_some_and(|channel| {
-            channel.applier_failed && channel.options.get("Using_Gtid").is_some_and(|mode| mode == "No")
-        })
+    let has_lost_state = |channel: &Channel| {
+        channel.options.get("Using_Gtid").is_some_and(|mode| mode == "No")
+            || ledger.has_temporary_tables && channel.error.contains("'app.scratch' doesn't exist")
+    };
+    has_crashed && replica.channel().is_some_and(|channel| channel.applier_failed && has_lost_state(channel))
 }

@@ -1,7 +1,10 @@
 //! Checks that what Quorate predicts then happens.
 
-use super::Violation;
-use crate::shops::snapshot::{Ledger, Prediction, Snapshot};
+use super::{
+    Violation,
+    liveness::{RESTART_DOUBT_MS, waits_for_locked_replica},
+};
+use crate::shops::snapshot::{Ledger, Outage, Prediction, Snapshot};
 use serde_json::Value;
 
 /// Compares readiness just before the primary's failure with the outcome.
@@ -16,9 +19,15 @@ pub fn readiness(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let primary = now.server(*primary);
     let is_replaced = now.primary().is_some_and(|it| it.number != primary.number);
     // An obstacle that is only information may be temporary.
-    let fault = readiness.obstacles.iter().find(|obstacle| obstacle.severity.as_deref() == Some("warning"));
+    let mut faults =
+        readiness.obstacles.iter().filter(|obstacle| obstacle.severity.as_deref() == Some("warning"));
+    let has_just_restarted = |it: &Outage| {
+        !it.is_pause && it.to_ms.is_finite() && it.to_ms + RESTART_DOUBT_MS > ledger.step_began_ms
+    };
+    let is_doubt_ending = ledger.outages.iter().any(has_just_restarted);
+    let fault = faults.find(|obstacle| !(is_doubt_ending && obstacle.reason == "POSSIBLE_DATA_LOSS"));
     let may_lack_writes = ledger.forbids_known_loss && !ledger.lagging.is_empty();
-    if readiness.ready && !is_replaced && !may_lack_writes {
+    if readiness.ready && !is_replaced && !may_lack_writes && !waits_for_locked_replica(now, ledger) {
         let text = "was not replaced, although the cluster was ready just before it failed";
         violations.push(Violation::of(primary, "predictions/ready-but-not-replaced", text));
     }

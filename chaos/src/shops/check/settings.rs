@@ -63,7 +63,12 @@ pub fn channels(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let found = &server.channel().filter(|channel| channel.runs())?.options;
         let given = ledger.given.get(&server.number)?.channel.as_ref().unwrap_or(&shared);
         let has_been_paired = ledger.is_paired && ledger.primaries.contains(&server.number);
-        let may_use_gtids = has_been_paired || ledger.switched_to_gtids.contains(&server.number);
+        let may_lack_position = ledger.trims_binlogs || ledger.has_lacked_markers;
+        let is_reported =
+            now.events_about(server, "alert").any(|it| it.text.contains("now replicates by GTID"));
+        let may_use_gtids = has_been_paired
+            || may_lack_position && is_reported
+            || ledger.switched_to_gtids.contains(&server.number);
         let is_expected = |change| change == POLICY_OPTION || may_use_gtids && BY_GTID.contains(&change);
         let text = describe(changes(given, found).filter(|(name, _, now)| !is_expected((*name, *now))))?;
         Some(Violation::of(server, "settings/channel", format!("replicates with {text}")))

@@ -199,6 +199,12 @@ impl Reader<'_> {
                 applier_runs: status.applier == "Yes",
                 applier_failed: status.applier != "Yes" && cell(row, "Last_SQL_Errno") != "0",
                 error: status.error,
+                received: (
+                    cell(row, "Source_Log_File") + &cell(row, "Master_Log_File"),
+                    (cell(row, "Read_Source_Log_Pos") + &cell(row, "Read_Master_Log_Pos"))
+                        .parse()
+                        .unwrap_or(0),
+                ),
                 is_delayed: cell(row, "SQL_Delay") != "0",
                 ignored_tables: cell(row, "Replicate_Ignore_Table")
                     .split_terminator(',')
@@ -230,7 +236,8 @@ async fn with_next_start(flavor: Flavor, mut variables: Options, db: &mut Db) ->
 }
 
 async fn checksums(db: &mut Db) -> Result<BTreeMap<String, String>> {
-    let query = "SELECT CONCAT('app.', TABLE_NAME) FROM information_schema.TABLES WHERE TABLE_SCHEMA='app'";
+    let query = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES \
+        WHERE TABLE_SCHEMA IN ('app', 'west')";
     let tables = db.column(query).await?.join(", ");
     let rows = db.named_rows(&format!("CHECKSUM TABLE {tables}")).await?;
     Ok(rows.iter().map(|row| (cell(row, "Table"), cell(row, "Checksum"))).collect())

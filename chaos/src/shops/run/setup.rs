@@ -130,8 +130,17 @@ async fn replicate(topology: &Topology, blueprint: &Blueprint, heartbeat: Durati
         server
             .admin(&[&flavor.change_source_by(positioning, &host, source.port, heartbeat, channel)])
             .await?;
+        let mut period = format!("MASTER_HEARTBEAT_PERIOD={}", heartbeat.as_secs_f64());
         for option in &plan.channel_options {
-            let option = option.replace("{host}", &server.host.ip.to_string());
+            let mut option = option.replace("{host}", &server.host.ip.to_string());
+            // MariaDB resets the heartbeat period in every change that does not name it.
+            if flavor == Flavor::Mariadb {
+                if option.starts_with("MASTER_HEARTBEAT_PERIOD") {
+                    period.clone_from(&option);
+                } else {
+                    option = format!("{option}, {period}");
+                }
+            }
             server.admin(&[&flavor.change_channel(channel, &option)]).await?;
         }
         server.admin(&[&flavor.start_replica(channel)]).await?;
