@@ -55,7 +55,7 @@ use quorate_model::{
     facts::{Channel, ServerFacts},
     gtid::GtidSet,
     policy::PromotionRule,
-    server::ServerId,
+    server::{Flavor, ServerId},
 };
 
 /// The facts from which the candidate is chosen: what was read from the replicas after their receivers were
@@ -162,9 +162,12 @@ impl Candidate<'_> {
         self.lag_s.is_none_or(|lag| lag >= LAGGING_S)
     }
 
-    /// Returns whether the candidate lags and has relay log left, which a lock may keep it from applying.
+    /// Returns whether the candidate lags and has relay log left, which a lock may keep it from applying. MariaDB
+    /// reports no lag once its source is gone, so a prediction must not use the lag either.
     fn has_backlog(&self) -> bool {
-        self.lag_s >= Some(LAGGING_S) && !is_applied(self.facts, self.channel)
+        self.facts.identity.flavor == Flavor::MySql
+            && self.lag_s >= Some(LAGGING_S)
+            && !is_applied(self.facts, self.channel)
     }
 
     /// Returns how many replicas would stop, and whether others might.
