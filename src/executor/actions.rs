@@ -45,7 +45,10 @@ pub(super) use self::{
     sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection},
 };
 use super::batch::{StepRun, done};
-use crate::core::step::{Action, ServerCommand, StepEnd, added::AddedAction};
+use crate::{
+    core::step::{Action, ServerCommand, StepEnd, added::AddedAction},
+    model::server::Flavor,
+};
 
 /// Runs one action and returns its result.
 pub(super) async fn run(run: &mut StepRun<'_>, action: &Action) -> StepEnd {
@@ -83,6 +86,9 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
             | Action::PointByPosition(_)
             | Action::Tend(ServerCommand::PointAt { .. }) => {
                 outside::remove(run).await?;
+            }
+            Action::Tend(ServerCommand::ReleaseCommits { held }) if run.flavor() == Flavor::MariaDb => {
+                return outside::release_commits(run, held).await;
             }
             Action::Tend(ServerCommand::Pair { .. }) => {
                 return Err(run.refuse("a primary that is fed from outside cannot have a co-primary"));

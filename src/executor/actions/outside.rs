@@ -11,6 +11,7 @@ use crate::{
     model::{
         channel_setup::ChannelSetup,
         facts::{Receiver, ServerFacts},
+        gtid::GtidSet,
         server::Flavor,
     },
     session::{Account, channel_setups, literal},
@@ -18,6 +19,8 @@ use crate::{
 
 /// The name of the credentials for outside channels whose own name no set has.
 const OUTSIDE_SET: &str = "outside";
+/// How often an applier is read after a kill that may have hit it.
+const APPLIER_EXIT_POLLS: u32 = 40;
 
 /// Stops the channel, if the server has it. The applier stops first, because it could not finish a transaction that has
 /// arrived in part.
@@ -84,6 +87,24 @@ pub(super) async fn remove(run: &mut StepRun<'_>) -> Result<ServerFacts, StepEnd
         channel.source
     ));
     Ok(facts)
+}
+
+/// Releases the commits that wait on the primary. The kill that releases a commit of the outside channel also ends its
+/// applier, which is therefore started again.
+pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
+    run.facts().await?;
+    let was_running = run.outside.as_ref().is_some_and(|channel| channel.applier_running);
+    let end = semi_sync::release_commits(run, held).await?;
+    for _ in (0..APPLIER_EXIT_POLLS).filter(|_| was_running) {
+        let Some(channel) = run.outside.clone().filter(|it| it.receiver != Receiver::Stopped) else { break };
+        if !channel.applier_running {
+            let start = run.syntax()?.control("START", "SQL_THREAD", &channel.name);
+            return Ok(done(run.change_all(&[start]).await?));
+        }
+        run.sleep(sessions::KILL_POLL_INTERVAL).await;
+        run.facts().await?;
+    }
+    Ok(end)
 }
 
 /// Creates the channel on the primary if it is missing, and starts it unless an operator had stopped it.
