@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    replicated::{State, channels::OutsideChannel},
+    replicated::{State, channels::OutsideChannel, recovery::StepResult},
     structure::{Cluster, Member},
 };
 use quorate_model::{
@@ -72,7 +72,10 @@ pub fn next<'a>(
     let found = recorded.find(cluster, &primary.server, facts);
     match found {
         None if is_undisturbed => return Next::End,
-        Some(channel) if is_undisturbed || !is_stopped(channel) => {
+        Some(channel)
+            if is_undisturbed
+                || !(is_stopped(channel) || may_change && may_be_stopping(state, cluster, &record)) =>
+        {
             let (by_gtid, is_stopped, trouble) =
                 (channel.by_gtid, is_stopped(channel), trouble(primary, channel));
             return Next::Record(OutsideChannel { by_gtid, is_stopped, trouble, ..settled });
@@ -97,6 +100,19 @@ pub fn next<'a>(
         None => return Next::Start(primary, settled),
     };
     Next::Record(not_moved(cluster, record, &why))
+}
+
+/// Returns whether the last recovery may have left a stop of the primary's channel behind, which takes effect once the
+/// applier is no longer blocked.
+fn may_be_stopping(state: &State, cluster: &Cluster, record: &OutsideChannel) -> bool {
+    let last = state.recoveries_of(&cluster.id).next_back();
+    let Some(last) = last.filter(|it| record.holder.as_ref() == Some(&it.old_primary.server)) else {
+        return false;
+    };
+    let address = last.old_primary.address.to_string();
+    let is_open =
+        last.steps.iter().any(|step| step.server == address && step.result() == StepResult::Unknown);
+    is_open && !record.is_stopped && record.former.is_empty()
 }
 
 fn is_stopped(channel: &Channel) -> bool {
@@ -168,7 +184,10 @@ pub fn not_moved(cluster: &Cluster, record: OutsideChannel, why: &str) -> Outsid
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::samples::{self, id};
+    use crate::{
+        replicated::StepRecord,
+        samples::{self, id},
+    };
     use quorate_model::channel_setup::ChannelSetup;
 
     /// Returns the facts of server `n`, with a channel from server 9 whose threads run, or not.
@@ -224,5 +243,25 @@ mod tests {
             [record.clone(), stopped].map(|it| OutsideChannel { checked_after: Some(7), ..it });
         assert!(matches!(on_primary(&running, Some(false)), Next::Start(..)));
         assert!(matches!(on_primary(&stopped, Some(false)), Next::Start(_, it) if it.is_stopped));
+    }
+
+    #[test]
+    fn a_stop_with_an_unknown_result_is_not_taken_for_an_operators() {
+        for (result, restarts) in [(StepResult::Done, false), (StepResult::Unknown, true)] {
+            let (mut state, cluster, record) = fed();
+            let mut recovery = samples::recovery(Flavor::MySql);
+            recovery.steps.push(StepRecord {
+                step: "make_read_only".into(),
+                server: samples::address(1).to_string(),
+                node: 1,
+                outcome: String::new(),
+                at_ms: 0,
+                took_ms: 0,
+                result: Some(result),
+            });
+            state.recoveries.insert(recovery.id, recovery);
+            let next = next(&state, &cluster, &record, &[(id(1), facts(1, Some(true)))].into());
+            assert_eq!(matches!(next, Next::Start(..)), restarts, "{next:?}");
+        }
     }
 }

@@ -58,8 +58,12 @@ async fn demote_former_primary(run: &mut StepRun<'_>) -> Result<ServerFacts, Ste
     let could_wait = facts.semi_sync.source_enabled == Some(true)
         && run.outside.as_ref().is_some_and(|channel| channel.applier_running);
     let Some(names) = run.profile()?.semi_source.filter(|_| could_wait) else { return demote(run).await };
-    if !fence::is_fenced(&facts) {
+    if !facts.read_only {
         return Err(run.refuse("it has not been fenced yet"));
+    }
+    // A restart can leave `read_only` without `super_read_only`.
+    if !fence::is_fenced(&facts) {
+        fence::fence(run).await?;
     }
     semi_sync::disable_behind_fence(run).await?;
     demote(run).await?;
@@ -71,7 +75,13 @@ async fn demote_former_primary(run: &mut StepRun<'_>) -> Result<ServerFacts, Ste
 pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     let mut end = fence::fence(run).await?;
     if let StepEnd::Done(report) = &mut end {
-        report.facts = Some(Box::new(demote_former_primary(run).await?));
+        let after = demote_former_primary(run).await?;
+        let own = |facts: &ServerFacts| facts.executed.written_by(&facts.identity);
+        // A privileged account may have committed while semi-sync was off, which the fence has not measured.
+        if report.facts.as_deref().map(own) != Some(own(&after)) {
+            report.incomplete_transaction = None;
+        }
+        report.facts = Some(Box::new(after));
     }
     Ok(end)
 }
@@ -111,7 +121,9 @@ pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Re
 pub(super) async fn start(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     let record = run.options.outside_channel(&run.target().address);
     let record = record.ok_or_else(|| run.refuse("the cluster has no outside channel"))?;
-    let (facts, syntax) = (sessions::kill_stale_sessions(run).await?, run.syntax()?);
+    sessions::kill_stale_sessions(run).await?;
+    // An earlier stop may still be waiting for the applier, and would otherwise take effect after this start.
+    let (facts, syntax) = (stop(run).await?, run.syntax()?);
     let existing = run.outside.as_ref().map(|channel| channel.name.clone());
     let name = existing.as_ref().unwrap_or(&record.setup.name);
     let mut position = None;
