@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use super::{fence::admin_lockout, point::change::ChannelSettings, receiver::channel, semi_sync, sessions};
 use crate::{
-    core::step::{SourceOptions, StepEnd, StepReport},
+    core::{
+        plan::rejoin::FATAL_SOURCE_ERRORS,
+        step::{SourceOptions, StepEnd, StepReport},
+    },
     executor::batch::{StepRun, done},
     model::{facts::Receiver, gtid::GtidSet, server::Flavor},
     session::{ResultSet, literal},
@@ -80,8 +83,8 @@ pub(super) async fn refetch(
         Vec::from_iter(channel(&run.facts().await?, name).map(|_| syntax.control("STOP", "", name)));
     restore.push(switch(is("is_strict"), is("acknowledges")));
     let facts = run.change_all(&restore).await?;
-    if !fetched? {
-        return Ok(unmatched("its SQL thread has skipped them or failed"));
+    if let Err(why) = fetched? {
+        return Ok(unmatched(why));
     }
     run.note(format!(
         "fetched the transactions up to {trimmed}, which its crash had trimmed from its binlog"
@@ -93,20 +96,27 @@ fn unmatched(why: &str) -> StepEnd {
     StepEnd::Done(StepReport { unmatched: Some(why.into()), ..StepReport::default() })
 }
 
-/// Returns whether the server has logged the transactions by the time that its applier stops. Its `gtid_slave_pos` would
-/// also include skipped ones.
-async fn wait_until_logged(run: &mut StepRun<'_>, name: &str, trimmed: &GtidSet) -> Result<bool, StepEnd> {
+/// Waits until the server has logged the transactions, or returns why it never will. Its `gtid_slave_pos` would also
+/// include skipped ones.
+async fn wait_until_logged(
+    run: &mut StepRun<'_>,
+    name: &str,
+    trimmed: &GtidSet,
+) -> Result<Result<(), &'static str>, StepEnd> {
     loop {
         let facts = run.facts().await?;
         let sets = run.query("SELECT @@gtid_binlog_state").await?;
         let logged = sets.first().and_then(|set| GtidSet::parse(Flavor::MariaDb, set.first()?.only()?).ok());
         if logged.is_some_and(|logged| logged.contains(trimmed)) {
-            return Ok(true);
+            return Ok(Ok(()));
         }
         let Some(found) = channel(&facts, name).filter(|found| found.applier_running) else {
-            return Ok(false);
+            return Ok(Err("its SQL thread has skipped them or failed"));
         };
         match found.receiver_error.as_ref().filter(|_| found.receiver != Receiver::Running) {
+            Some((code, _)) if FATAL_SOURCE_ERRORS.contains(code) => {
+                return Ok(Err("the primary's binlogs no longer have them"));
+            }
             Some((code, text)) => return Err(run.unknown(format!("the IO thread failed: {text} ({code})"))),
             None if run.time_left() < RESERVE => {
                 return Err(run.unknown(format!("it is still fetching {trimmed}")));

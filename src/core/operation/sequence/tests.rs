@@ -9,7 +9,7 @@ use crate::{
     samples::{self, id},
     step::{CoordinatePair, ServerCommand},
     structure::{
-        CanaryCheck,
+        CanaryCheck, Target,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
 };
@@ -24,11 +24,19 @@ fn state() -> State {
 /// `answer` receives the server's number and returns the result of the step.
 fn run_sequence(
     sequence: &mut dyn Sequence,
+    answer: impl FnMut(u32, &Action) -> ActionResult,
+) -> Vec<String> {
+    run_in(&state(), sequence, answer)
+}
+
+fn run_in(
+    state: &State,
+    sequence: &mut dyn Sequence,
     mut answer: impl FnMut(u32, &Action) -> ActionResult,
 ) -> Vec<String> {
-    let (state, mut ms, mut trace, mut last) = (state(), 0, Vec::new(), Ok(StepReport::default()));
+    let (mut ms, mut trace, mut last) = (0, Vec::new(), Ok(StepReport::default()));
     loop {
-        let next = sequence.next(last, &SequenceContext { state: &state, ms });
+        let next = sequence.next(last, &SequenceContext { state, ms });
         last = Ok(StepReport::default());
         match next {
             Ok(NextAction::Run(Step { target, action, .. }, _)) => {
@@ -277,26 +285,49 @@ fn a_broken_replica_of_mariadb_keeps_its_receiver() {
     assert!(trace[0].starts_with("failed: its SQL thread has failed"), "{trace:?}");
 }
 
-#[test]
-fn a_replica_with_gtids_applies_its_relay_log_before_it_rejoins_after_a_recovery_by_position() {
-    let mut returned = samples::facts(Flavor::MariaDb, 3);
-    returned.channels[0].received = GtidSet::parse(Flavor::MariaDb, "0-1-9000").unwrap();
-    let special = SpecialCases { by_position: Some(Box::default()), ..SpecialCases::default() };
-    let primary = samples::member(Flavor::MariaDb, 2).target();
+/// Returns the state after a failover by position to `primary`.
+fn after_failover_by_position(flavor: Flavor, primary: &Target) -> State {
     let decision = Decision {
         candidate: primary.clone(),
         channel: String::new(),
-        must_hold: GtidSet::empty(Flavor::MariaDb),
-        lost: GtidSet::empty(Flavor::MariaDb),
+        must_hold: GtidSet::empty(flavor),
+        lost: GtidSet::empty(flavor),
         semi_sync_acks: None,
         unprotected: None,
         ackers: Vec::new(),
         siblings: Vec::new(),
         considered: Vec::new(),
-        special,
+        special: SpecialCases { by_position: Some(Box::default()), ..SpecialCases::default() },
     };
     let mut state = state();
-    state.recoveries.insert(0, Recovery { decision: Some(decision), ..samples::recovery(Flavor::MariaDb) });
+    state.recoveries.insert(0, Recovery { decision: Some(decision), ..samples::recovery(flavor) });
+    state
+}
+
+#[test]
+fn an_alert_is_recorded_if_a_former_primary_rejoins_by_gtid_instead_of_by_position() {
+    for by_gtid in [false, true] {
+        let primary = samples::member(Flavor::MySql, 1).target();
+        let state = after_failover_by_position(Flavor::MySql, &primary);
+        let trace = run_in(&state, &mut Rejoin::new(samples::order(3), primary), |n, action| {
+            let mut facts = facts_up_to(n, 9);
+            match action {
+                Action::PointByPosition(_) => facts.channels[0].by_gtid = by_gtid,
+                _ => facts.channels.clear(),
+            }
+            reports(facts)
+        });
+        assert_eq!(trace.last().unwrap(), "Rejoined", "{trace:?}");
+        assert_eq!(trace.contains(&"note".to_owned()), by_gtid, "{trace:?}");
+    }
+}
+
+#[test]
+fn a_replica_with_gtids_applies_its_relay_log_before_it_rejoins_after_a_recovery_by_position() {
+    let mut returned = samples::facts(Flavor::MariaDb, 3);
+    returned.channels[0].received = GtidSet::parse(Flavor::MariaDb, "0-1-9000").unwrap();
+    let primary = samples::member(Flavor::MariaDb, 2).target();
+    let state = after_failover_by_position(Flavor::MariaDb, &primary);
     let mut rejoin = Rejoin::new(RejoinTask { cause: RejoinCause::LeftBehind, ..samples::order(3) }, primary);
     let context = SequenceContext { state: &state, ms: 0 };
     rejoin.next(Ok(StepReport::default()), &context).unwrap();
