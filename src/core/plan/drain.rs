@@ -28,6 +28,9 @@ use quorate_model::{
 /// How long a drain waits for its servers to leave the record of ackers.
 const LEAVE_RECORD_MS: u64 = 5_000;
 
+/// How long a drain waits for the replicas that its switchover has left to a rejoin task.
+const REJOIN_MS: u64 = 10_000;
+
 /// The next action of a drain.
 #[derive(Debug, Clone, PartialEq)]
 pub enum DrainAction {
@@ -117,8 +120,18 @@ impl<'a> DrainView<'a> {
             {
                 DrainAction::SwitchOver { request_id: self.request("switchover").0 }
             }
+            _ if self.awaits_rejoin(cluster, now_ms) => DrainAction::Wait,
             _ => DrainAction::Move { request_id: self.request("move").0 },
         }
+    }
+
+    /// Returns whether the switchover has just left a replica behind. It cannot be moved while its task lasts, and
+    /// the task may leave it where it is.
+    fn awaits_rejoin(&self, cluster: &Cluster, now_ms: u64) -> bool {
+        let is_recent = |it: &&Recovery| it.ended_ms.is_some_and(|at| now_ms.saturating_sub(at) < REJOIN_MS);
+        self.switchover().filter(is_recent).is_some_and(|switchover| {
+            self.state.rejoin_tasks_of(&cluster.id).any(|task| task.recovery == switchover.id)
+        })
     }
 
     /// Returns the request that moves the replicas off the servers, or back.
