@@ -28,7 +28,7 @@ use quorate_model::{
 /// What the log shows about a replaced server.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Circumstances {
-    /// The failover was forced with `--waive loss`.
+    /// An operator accepted a loss, in a forced failover or in `set-primary`.
     pub is_loss_waived: bool,
     /// The server was the candidate of a failed recovery, and had ackers of its own.
     pub was_candidate: bool,
@@ -173,7 +173,9 @@ pub(crate) fn comparison(
 /// Returns the sentence that says whether clients may have seen the errant transactions commit, and why.
 pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &ServerFacts) -> &'static str {
     match task.cause {
-        _ if known.is_loss_waived => "client writes may be lost: the failover was forced with `--waive loss`",
+        _ if known.is_loss_waived => {
+            "client writes may be lost: an operator accepted that when the primary was replaced"
+        }
         RejoinCause::Writable => {
             "client writes may be lost: they were written directly on this replica, by clients while it was \
              writable or by a tool that runs FLUSH, ANALYZE or OPTIMIZE"
