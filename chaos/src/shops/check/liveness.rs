@@ -18,7 +18,6 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let text = "every server responds, but Quorate names no primary";
         return is_whole.then(|| Violation::new("liveness/no-primary", text)).into_iter().collect();
     };
-    let has_every_write = |server: &ServerState| server.facts.as_ref().is_some_and(|it| it.has_every_write);
     let violation = match &primary.facts {
         Some(facts) if !facts.has_every_write || lacks_ackers(now, ledger, primary) => None,
         Some(facts) if facts.is_writable => {
@@ -29,14 +28,18 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             Some(Violation::of(primary, "liveness/stays-read-only", "has every write, but stays read-only"))
         }
         None if has_unread_ackers(now, ledger, primary) || waits_for_locked_replica(now, ledger) => None,
-        None => {
-            now.replicas().find(|it| now.may_be_promoted(it, ledger) && has_every_write(it)).map(|replica| {
-                let text = format!("has every write, but does not replace {primary}");
-                Violation::of(replica, "liveness/not-promoted", text)
-            })
-        }
+        None => complete_candidate(now, ledger).map(|replica| {
+            let text = format!("has every write, but does not replace {primary}");
+            Violation::of(replica, "liveness/not-promoted", text)
+        }),
     };
     violation.into_iter().collect()
+}
+
+/// Returns a replica that may be promoted and has every acknowledged write.
+pub(super) fn complete_candidate<'a>(now: &'a Snapshot, ledger: &Ledger) -> Option<&'a ServerState> {
+    let has_every_write = |server: &ServerState| server.facts.as_ref().is_some_and(|it| it.has_every_write);
+    now.replicas().find(|it| now.may_be_promoted(it, ledger) && has_every_write(it))
 }
 
 /// Returns whether the primary has lost the end of its binlog in a restart, as the shop has configured it to.

@@ -2,7 +2,7 @@
 
 use super::{
     Violation,
-    liveness::{RESTART_DOUBT_MS, waits_for_locked_replica},
+    liveness::{RESTART_DOUBT_MS, complete_candidate, waits_for_locked_replica},
 };
 use crate::shops::snapshot::{Ledger, Outage, Prediction, Snapshot};
 use serde_json::Value;
@@ -26,7 +26,7 @@ pub fn readiness(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     };
     let is_doubt_ending = ledger.outages.iter().any(has_just_restarted);
     let fault = faults.find(|obstacle| !(is_doubt_ending && obstacle.reason == "POSSIBLE_DATA_LOSS"));
-    let may_lack_writes = ledger.forbids_known_loss && !ledger.lagging.is_empty();
+    let may_lack_writes = ledger.forbids_known_loss && complete_candidate(now, ledger).is_none();
     if readiness.ready && !is_replaced && !may_lack_writes && !waits_for_locked_replica(now, ledger) {
         let text = "was not replaced, although the cluster was ready just before it failed";
         violations.push(Violation::of(primary, "predictions/ready-but-not-replaced", text));

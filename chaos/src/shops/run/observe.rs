@@ -252,9 +252,12 @@ async fn gtids(flavor: Flavor, db: &mut Db) -> Result<Option<String>> {
 }
 
 /// Like [`gtids`], with the commits that wait for an acknowledgement. MySQL has sent those, but does not list them as executed.
+/// MariaDB's binlog state lacks what the server applied without logging it.
 async fn logged_gtids(flavor: Flavor, db: &mut Db) -> Result<Option<String>> {
     if flavor == Flavor::Mariadb {
-        return gtids(flavor, db).await;
+        return Ok(db
+            .value("SELECT CONCAT(@@global.gtid_binlog_state, ',', @@global.gtid_slave_pos)")
+            .await?);
     }
     let owned = db.value("SELECT @@global.gtid_owned").await?.unwrap_or_default();
     // Each number is followed by `#` and the id of its session.
