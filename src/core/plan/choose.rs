@@ -109,6 +109,8 @@ pub(crate) struct Setbacks {
     pub drained: BTreeSet<ServerId>,
     /// Replicas that could not be pointed at the present candidate as its ackers.
     pub failed_ackers: BTreeSet<ServerId>,
+    /// Candidates that did not apply their relay log in time. They have a backlog, whatever lag they report.
+    pub overdue: BTreeSet<ServerId>,
 }
 
 struct Candidate<'a> {
@@ -116,6 +118,7 @@ struct Candidate<'a> {
     facts: &'a ServerFacts,
     channel: &'a Channel,
     lag_s: Option<u64>,
+    is_overdue: bool,
     /// The executed and received transactions that the server reports.
     reported: GtidSet,
     /// The reported transactions, plus those that its GTID position implies (MariaDB).
@@ -165,9 +168,10 @@ impl Candidate<'_> {
     /// Returns whether the candidate lags and has relay log left, which a lock may keep it from applying. MariaDB
     /// reports no lag once its source is gone, so a prediction must not use the lag either.
     fn has_backlog(&self) -> bool {
-        self.facts.identity.flavor == Flavor::MySql
-            && self.lag_s >= Some(LAGGING_S)
-            && !is_applied(self.facts, self.channel)
+        self.is_overdue
+            || self.facts.identity.flavor == Flavor::MySql
+                && self.lag_s >= Some(LAGGING_S)
+                && !is_applied(self.facts, self.channel)
     }
 
     /// Returns how many replicas would stop, and whether others might.
@@ -242,7 +246,8 @@ pub(crate) fn decide_after(
     let mut candidates = Vec::new();
     for member in cluster.members.values().filter(|m| m.server != recovery.old_primary.server) {
         match eligible(state, cluster, recovery, member, inputs, positions.is_some()) {
-            Ok(candidate) => candidates.push(candidate),
+            Ok(candidate) => candidates
+                .push(Candidate { is_overdue: setbacks.overdue.contains(&member.server), ..candidate }),
             Err(why) => considered.push(not_chosen(member, why.to_string())),
         }
     }

@@ -49,7 +49,7 @@ impl std::fmt::Display for PromotionRule {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainPolicy {
-    /// Wait up to `drain_max_ms`, then abort.
+    /// Wait up to `drain_max_ms`, then abort. An equal replica that had already applied more is promoted instead.
     #[default]
     Wait,
     /// Promote another replica if that loses no more data (with semi-sync: no acknowledged write), and

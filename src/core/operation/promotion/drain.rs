@@ -7,6 +7,7 @@
 //!
 //! Waiting helps only a candidate that is still applying. The candidate is therefore read before a failed drain is
 //! repeated, and is replaced if it does not respond, its applier has failed, or a restart has cost it its relay log.
+//! It is also replaced if it has missed the deadline without getting as far as the next candidate was at the start.
 
 use crate::{
     mutant::AddedMutant,
@@ -21,9 +22,9 @@ use crate::{
         Change,
         recovery::{Decision, PassedOver, Recovery},
     },
-    step::{Action, StepEnd},
+    step::{Action, StepEnd, position::order},
 };
-use quorate_model::{gtid::GtidSet, policy::DrainPolicy, server::ServerId};
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::DrainPolicy, server::ServerId};
 
 /// Delay before retrying a drain that was refused, for example because the applier is broken.
 const DRAIN_RETRY_MS: u64 = 1_000;
@@ -174,7 +175,8 @@ impl PromotionMachine {
         let is_awaited = end.facts().is_none() && AddedMutant::DeadCandidateAwaited.is_injected();
         let Some(Failure { how, is_final }) = self.candidate_failure(end, context).filter(|_| !is_awaited)
         else {
-            return vec![self.drain_step(context)];
+            let next = end.facts().and_then(|facts| self.replace_if_behind(facts, context));
+            return vec![next.unwrap_or_else(|| self.drain_step(context))];
         };
         self.setbacks.drained.remove(&candidate.server);
         match self.propose_next_candidate(format!("it {how}"), context) {
@@ -184,6 +186,32 @@ impl PromotionMachine {
             }
             None => vec![self.drain_step(context)],
         }
+    }
+
+    /// Ranks the candidate as one with a backlog, and proposes the replica that then comes first if that was further
+    /// before the deadline than the candidate is now. A lock that blocks only the applier may show in no other way.
+    fn replace_if_behind(&mut self, facts: &ServerFacts, context: &Context<'_>) -> Option<Effect> {
+        let (current, limit_ms) = (self.current_decision(), self.policy.drain_deadline_ms);
+        // A drain ends shortly before its deadline, and much earlier only if it is refused or interrupted.
+        if context.now_ms.saturating_sub(self.stage_entered_ms) < limit_ms / 2 {
+            return None;
+        }
+        let mut setbacks = self.setbacks.clone();
+        setbacks.overdue.insert(current.candidate.server);
+        let first = choose::decide_after(context.state, &self.recovery, &self.inputs, &setbacks).ok()?;
+        let own = facts.channel(&current.channel)?;
+        let other = self.inputs.facts.get(&first.candidate.server)?.channel(&first.channel)?;
+        if other.source != own.source || order(&other.executed_position) <= order(&own.executed_position) {
+            return None;
+        }
+        let before = std::mem::replace(&mut self.setbacks, setbacks);
+        let why =
+            format!("it did not apply its relay log within {limit_ms} ms, and another replica is further");
+        let next = self.propose_next_candidate(why, context);
+        if next.is_none() {
+            self.setbacks = before;
+        }
+        next
     }
 
     fn candidate_failure(&self, end: &StepEnd, context: &Context<'_>) -> Option<Failure> {

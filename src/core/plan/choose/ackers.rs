@@ -16,7 +16,7 @@ use crate::{
     },
     structure::{Cluster, Member, starts::WriteMode},
 };
-use quorate_model::policy::TooFewAckers;
+use quorate_model::{policy::TooFewAckers, server::Flavor};
 
 /// Returns whether the member is a recorded acker of the old primary, and was read.
 pub(super) fn is_acker(recovery: &Recovery, inputs: &DecisionInputs, member: &Member) -> bool {
@@ -76,6 +76,8 @@ pub(super) fn assign(
             && !decision.special.ahead.contains(server)
             && !setbacks.unresponsive.contains(server)
             && !setbacks.failed_ackers.contains(server)
+            // MariaDB applies its relay log before it is repointed.
+            && !(setbacks.overdue.contains(server) && cluster.flavor == Flavor::MariaDb)
     };
     let usable = siblings.iter().filter(is_usable);
     let (mut ackers, mut others): (Vec<&Member>, Vec<&Member>) =

@@ -164,6 +164,7 @@ pub(super) fn eligible<'a>(
         facts,
         channel,
         lag_s,
+        is_overdue: false,
         reported,
         held,
         rule: state.rule_of(&member.server),

@@ -1,7 +1,8 @@
 //! Tests of a candidate that does not apply its relay log in time.
 
 use super::*;
-use quorate_model::policy::DrainPolicy;
+use crate::{replicated::state::Rule, structure::Suspension};
+use quorate_model::policy::{DrainPolicy, PromotionRule};
 
 fn slow() -> StepEnd {
     StepEnd::Unknown { why: "still applying".into() }
@@ -88,7 +89,7 @@ fn requested_candidate_is_awaited() {
 }
 
 #[test]
-fn wait_and_refuse_policies_never_replace_the_candidate() {
+fn wait_and_refuse_policies_keep_a_candidate_that_is_not_behind() {
     let mut waiting = world(DrainPolicy::Wait, false);
     assert!(!run_until(&mut waiting, "next_candidate", 40));
     waiting.ends.clear();
@@ -99,6 +100,26 @@ fn wait_and_refuse_policies_never_replace_the_candidate() {
     assert!(refusing.run(false));
     assert_eq!(refusing.recovery().ending, Some(Ending::Cancelled));
     assert_eq!(promoted(&refusing), Some(id(1)));
+}
+
+#[test]
+fn preferred_candidate_is_replaced_if_it_stays_behind_another_replica() {
+    for (other_applied, is_in_downtime, primary) in [(7, false, 2), (10, false, 3), (10, true, 2)] {
+        let mut world = world(DrainPolicy::Wait, false);
+        for (n, applied) in [(2, 7), (3, other_applied), (4, 7)] {
+            let mut replica = facts(n, &format!("{OLD}:1-{applied}"), &format!("{OLD}:1-10"));
+            replica.channels[0].executed_position.1 = applied;
+            world.facts.insert(id(n), replica);
+        }
+        let downtime = Suspension { by: "t".into(), why: "new disks".into(), until_ms: u64::MAX };
+        world.state.downtimes.extend(is_in_downtime.then_some((id(3), downtime)));
+        world.state.rules.insert(id(2), Rule { rule: PromotionRule::Prefer, by: "t".into(), until_ms: None });
+        assert!(!run_until(&mut world, "next_candidate", 20), "it has until the deadline");
+        assert!(world.trace.contains(&"drain db2".to_owned()), "{:?}", world.trace);
+        world.now_ms += world.state.policy.drain_deadline_ms - 500;
+        run_to_end(&mut world);
+        assert_eq!(world.recovery().decision.as_ref().unwrap().candidate.server, id(primary));
+    }
 }
 
 /// A broken applier is polled at an interval, not in a tight loop.
