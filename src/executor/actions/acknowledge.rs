@@ -7,7 +7,7 @@ use super::{
     sessions, silent_source,
 };
 use crate::{
-    core::{step::StepEnd, structure::desired::StoppedThreads},
+    core::{plan::applied::stop_would_strand, step::StepEnd, structure::desired::StoppedThreads},
     executor::batch::{StepRun, done},
     model::{facts::Receiver, server::Flavor},
 };
@@ -41,6 +41,10 @@ pub(super) async fn set(run: &mut StepRun<'_>, name: &str, on: bool) -> Result<S
     }
     if run.flavor() == Flavor::MariaDb && StoppedThreads::observed(&facts).applier {
         return Err(run.refuse("its SQL thread is stopped, and restarting the IO thread would start it"));
+    }
+    if let Some(why) = channel(&facts, name).filter(|_| on).and_then(|found| stop_would_strand(&facts, found))
+    {
+        return Err(run.refuse(why));
     }
     if run.flavor() == Flavor::MariaDb && channel(&facts, name).is_some_and(|found| !found.applier_running) {
         // These steps protect the relay log of a failed applier.

@@ -7,6 +7,7 @@ use crate::{
     plan::{
         acker_placement,
         ackers::{self, Occasion, Replica, View},
+        applied::stop_would_strand,
         arrange::{ClusterTopology, Plan, TopologyEntry},
         guard::{self, Chosen, Use},
     },
@@ -89,10 +90,17 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
 /// Returns the connected replicas of the primary, as the planner of ackers needs them.
 pub(crate) fn view<'a>(state: &'a State, topology: &ClusterTopology<'a>) -> View<'a> {
     let ConnectedReplicas { acknowledging, silent } = ConnectedReplicas::select(state, topology, |_| true);
+    // Enabling a replica restarts its receiver.
+    let can_restart = |entry: &&TopologyEntry<'_>| {
+        entry
+            .facts
+            .zip(entry.cluster_channel())
+            .is_none_or(|(facts, it)| stop_would_strand(facts, it).is_none())
+    };
     let all = acknowledging
         .into_iter()
         .map(|entry| (entry, true))
-        .chain(silent.into_iter().map(|entry| (entry, false)));
+        .chain(silent.into_iter().filter(can_restart).map(|entry| (entry, false)));
     View {
         state,
         cluster: topology.cluster,

@@ -11,7 +11,7 @@ use crate::{
     samples::{self, id},
     structure::{Cluster, Suspension},
 };
-use quorate_model::{facts::ServerFacts, policy::Ackers, server::Flavor};
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::Ackers, server::Flavor};
 
 type Facts = BTreeMap<ServerId, ServerFacts>;
 
@@ -195,4 +195,17 @@ fn no_drain_leaves_only_local_replicas_to_acknowledge() {
     assert_contains(switched(&drain(&[1, 2]), ["a", "a", "b", "b"], across), refusal);
     assert!(!switched(&drain(&[1]), ["a", "a", "b", "b"], across).contains(refusal));
     assert!(!switched(&drain(&[1, 2]), ["a", "a", "b", "c"], across).contains(refusal));
+}
+
+#[test]
+fn a_mariadb_replica_whose_receiver_could_not_start_again_is_not_enabled() {
+    let (state, cluster) = (samples::state(), samples::cluster(Flavor::MariaDb, 3));
+    let mut facts: Facts = (1..=3).map(|n| (id(n), samples::facts(Flavor::MariaDb, n))).collect();
+    facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(false));
+    let broken = &mut facts.get_mut(&id(2)).unwrap().channels[0];
+    broken.received = GtidSet::parse(Flavor::MariaDb, "0-1-9000").unwrap();
+    (broken.applier_running, broken.applier_error) = (false, Some((1062, "twice".into())));
+    let choice =
+        view(&state, &ClusterTopology::new(&cluster, &facts)).choose(Occasion::CommitsWait { missing: 2 });
+    assert_eq!(choice.enable.iter().map(Replica::server).collect::<Vec<_>>(), [&id(3)]);
 }
