@@ -7,6 +7,7 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
+    plan::guard,
     refusal::Refusal,
     replicated::{Job, JobKind},
     step::ServerCommand,
@@ -23,6 +24,7 @@ const ADOPTED_MAX: u64 = 1_000;
 /// longer errant.
 pub fn plan_adopt(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> Result<Vec<Job>, Refusal> {
     let (primary, set) = primary_and_errant(topology, entry)?;
+    check_origin(topology, entry, &set)?;
     match GtidSet::empty(Flavor::MySql).count_missing(&set) {
         0 => Ok(Vec::new()),
         number if number > ADOPTED_MAX => Err(Refusal::Invalid(format!(
@@ -35,6 +37,30 @@ pub fn plan_adopt(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> 
             deed: JobKind::Tend { chore: ServerCommand::CommitEmpty { set }, back: None },
         }]),
     }
+}
+
+/// Refuses transactions whose GTIDs also matter elsewhere. A former primary that has written them would rejoin with other
+/// rows than the primary's, and those of the outside source would never be applied.
+fn check_origin(
+    topology: &ClusterTopology<'_>,
+    entry: &TopologyEntry<'_>,
+    set: &GtidSet,
+) -> Result<(), Refusal> {
+    let (cluster, address) = (topology.cluster, &entry.member.address);
+    let mut absent = cluster
+        .members
+        .values()
+        .filter(|it| it.server != entry.member.server && guard::in_service(it).is_err());
+    let why = match absent.find(|it| !set.written_by(&it.identity).is_empty()) {
+        Some(writer) => {
+            format!("{} wrote them and is out of service, so decide about that server first", writer.address)
+        }
+        None if topology.is_fed && !cluster.written_elsewhere(set).is_empty() => {
+            "they may come from the outside source, and the primary would then skip them".to_owned()
+        }
+        None => return Ok(()),
+    };
+    Err(Refusal::Invalid(format!("cannot adopt the transactions of {address} ({set}): {why}")))
 }
 
 /// Plans resetting the server's executed GTID set to one without the errant GTIDs. This deletes its binlogs.

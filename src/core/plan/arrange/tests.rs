@@ -264,6 +264,24 @@ fn errant_gtids_are_not_removed_from_a_source_or_if_they_would_be_resent() {
 }
 
 #[test]
+fn transactions_of_an_absent_primary_or_the_outside_source_are_not_adopted() {
+    for (writer, is_fed, is_adopted) in
+        [(2, true, true), (3, false, false), (9, false, true), (9, true, false)]
+    {
+        let mut cluster = samples::cluster(Flavor::MySql, 3);
+        cluster.members.get_mut(&samples::id(3)).unwrap().state = MemberState::Replaced;
+        let mut facts: BTreeMap<_, _> =
+            (1..=2).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
+        facts.get_mut(&samples::id(2)).unwrap().executed =
+            samples::set(&format!("{}:1", samples::id(writer)));
+        let mut topology = ClusterTopology::new(&cluster, &facts);
+        topology.is_fed = is_fed;
+        let plan = errant::plan_adopt(&topology, topology.entry(&samples::id(2)).unwrap());
+        assert_eq!(plan.is_ok_and(|jobs| !jobs.is_empty()), is_adopted, "{writer}");
+    }
+}
+
+#[test]
 fn only_a_replica_with_gtids_fetches_its_relay_log_again() {
     let (cluster, mut facts) = random_topology(&mut 1, 2);
     for by_gtid in [true, false] {
