@@ -265,7 +265,7 @@ fn stage_event(task: &RejoinTask, is_failed_candidate: bool) -> (EventKind, Stri
             (EventKind::Rejoined, format!("{address} is read-only again, and stays in service"))
         }
         RejoinTaskStage::Rejoined => {
-            (EventKind::Rejoined, format!("{address}, {role}, was pointed at the primary"))
+            (EventKind::Rejoined, format!("{address}, {role}, has rejoined the cluster"))
         }
     }
 }
