@@ -40,8 +40,21 @@ pub fn add_server_options(flavor: Flavor, shape: &mut TopologySpec) {
 pub fn install_tools(flavor: Flavor) -> Result<PathBuf> {
     match flavor {
         Flavor::Mysql => install::unpacked_program(&Bundle::of(flavor), "mysqlbinlog"),
-        Flavor::Mariadb => install::unpacked_program(&Bundle::mariadb_backup(), "mariadb-binlog"),
+        Flavor::Mariadb => {
+            mariadb_backup()?;
+            install::unpacked_program(&Bundle::mariadb_backup(), "mariadb-binlog")
+        }
     }
+}
+
+/// Installs the `mariadb-backup` of the servers' version, if there is a bundle for it.
+fn mariadb_backup() -> Result<Option<PathBuf>> {
+    let bundle = match install::ensure(Flavor::Mariadb)?.release.number {
+        [10, 11, _] => Bundle::mariadb_backup(),
+        [11, 8, _] => Bundle::mariadb_backup_11_8(),
+        _ => return Ok(None),
+    };
+    install::unpacked_program(&bundle, "mariadb-backup").map(Some)
 }
 
 /// Returns the rows of the clients' table that the real `mysqlbinlog` or `mariadb-binlog` finds in a file.
@@ -74,15 +87,8 @@ impl DatabaseHosts {
         let dir = run_dir.path().join(format!("{name}-hosts"));
         std::fs::create_dir_all(&dir)?;
         if flavor == Flavor::Mariadb {
-            let bundle = match install::ensure(flavor)?.release.number {
-                [10, 11, _] => Bundle::mariadb_backup(),
-                [11, 8, _] => Bundle::mariadb_backup_11_8(),
-                _ => {
-                    let why = "mariadb-backup is installed only for MariaDB 10.11 and 11.8";
-                    return Err(HarnessError::Skipped(why.into()).into());
-                }
-            };
-            let program = install::unpacked_program(&bundle, "mariadb-backup")?;
+            let why = "mariadb-backup is installed only for MariaDB 10.11 and 11.8";
+            let program = mariadb_backup()?.ok_or(HarnessError::Skipped(why.into()))?;
             std::os::unix::fs::symlink(program.parent().context("no directory")?, dir.join("bin"))?;
             std::fs::write(dir.join("ssh"), SSH)?;
         }
