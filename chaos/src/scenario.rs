@@ -18,6 +18,7 @@ mod datacenters;
 mod desired_state;
 mod disks;
 mod drills;
+mod floor;
 mod frozen;
 mod group;
 mod haproxy;
@@ -79,6 +80,7 @@ use std::time::Duration;
 
 const MODULES: &[&[Scenario]] = &[
     primary_faults::ALL,
+    floor::ALL,
     random_fault::ALL,
     frozen::ALL,
     readiness::ALL,

@@ -36,6 +36,12 @@ pub const ALL: &[Scenario] = &[
     )
     .in_namespaces()
     .with_two_writers(),
+    Scenario::new("semi-sync-partition", "Like `partition-primary`, with semi-sync", |env| {
+        Box::pin(partition(env))
+    })
+    .in_namespaces()
+    .with_two_writers()
+    .with_topology(TopologySpec::enable_semi_sync),
     Scenario::new(
         "power-off",
         "M4: the primary's machine loses power, in one variant together with the leader's",
