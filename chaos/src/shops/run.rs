@@ -12,7 +12,7 @@ use super::{
     check::{AFTER_EACH_STEP, AT_REST, Check, Violation},
     result::{Finding, ShopResult},
     shop::Shop,
-    snapshot::{Ledger, Prediction, Snapshot},
+    snapshot::{Ledger, Prediction, ServerState, Snapshot},
     story::{Action, CLUSTER, Fault, Moment, Step, Target},
 };
 use crate::{
@@ -269,6 +269,18 @@ impl<'a> Run<'a> {
         let primaries = published.filter_map(|event| now.at(event.server.as_ref()?)).chain(now.primary());
         ledger.primaries.extend(primaries.map(|server| server.number));
         ledger.primaries.dedup();
+        let before = &ledger.before_step;
+        let is_down = |it: &ServerState| now.server(it.number).is_down;
+        if before.primary().is_some_and(|old| is_down(old) && ledger.primaries.last() != Some(&old.number)) {
+            let fits = |it: &ServerState| {
+                it.facts.as_ref().is_some_and(|facts| facts.logs_only_statements)
+                    && before.may_be_promoted(it, ledger)
+                    && !before.is_in_downtime(it)
+                    && !is_down(it)
+            };
+            let has_fitting = before.replicas().any(fits);
+            ledger.had_to_promote_row_format |= !has_fitting;
+        }
         self.env.primary = now.primary().map_or(self.env.primary, |primary| primary.number);
         if now.status.as_ref().is_some_and(|status| status.recovery.is_none()) {
             ledger

@@ -43,6 +43,7 @@ pub struct Facts {
     pub is_writable: bool,
     /// Whether it writes what it applies to a binlog.
     pub logs_updates: bool,
+    pub logs_only_statements: bool,
     /// How many acknowledgements its commits wait for; 0 without semi-sync.
     pub acks_needed: usize,
     /// Its executed GTIDs; `None` if they are off.
@@ -180,6 +181,8 @@ pub struct Ledger {
     pub trims_binlogs: bool,
     /// Whether an application uses temporary tables.
     pub has_temporary_tables: bool,
+    /// Whether a failed primary was replaced while no candidate with `binlog_format=STATEMENT` was available.
+    pub had_to_promote_row_format: bool,
     /// Whether Quorate has reported that it writes no markers.
     pub has_lacked_markers: bool,
     /// Whether an application takes and releases locks on a replica every few seconds.

@@ -18,12 +18,14 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let text = "every server responds, but Quorate names no primary";
         return is_whole.then(|| Violation::new("liveness/no-primary", text)).into_iter().collect();
     };
+    let has_no_successor =
+        || has_unread_ackers(now, ledger, primary) || complete_candidate(now, ledger).is_none();
     let violation = match &primary.facts {
         Some(facts) if !facts.has_every_write || lacks_ackers(now, ledger, primary) => None,
         Some(facts) if facts.is_writable => {
             Some(Violation::of(primary, "liveness/commits-hang", "is writable, but acknowledges no write"))
         }
-        Some(_) if has_trimmed(now, ledger) && has_unread_ackers(now, ledger, primary) => None,
+        Some(_) if has_trimmed(now, ledger) && has_no_successor() => None,
         Some(_) => {
             Some(Violation::of(primary, "liveness/stays-read-only", "has every write, but stays read-only"))
         }
@@ -48,14 +50,20 @@ fn has_trimmed(now: &Snapshot, ledger: &Ledger) -> bool {
     ledger.trims_binlogs && problems.any(|it| it.code == "HistoryRewritten")
 }
 
-/// Returns whether a locked replica has received more of a failed primary than every candidate that is free.
+/// Returns whether a locked replica has received more of a failed primary than every candidate that is free and
+/// no last resort.
 pub(super) fn waits_for_locked_replica(now: &Snapshot, ledger: &Ledger) -> bool {
+    let is_last_resort =
+        |it: &ServerState| ledger.changed_locally.contains(&it.number) || now.is_in_downtime(it);
     let furthest = |is_locked: bool| {
         let replicas = now.replicas().filter(|it| ledger.locked.contains(&it.number) == is_locked);
-        let candidates = replicas.filter(|it| now.may_be_promoted(it, ledger));
+        let candidates =
+            replicas.filter(|it| now.may_be_promoted(it, ledger) && (is_locked || !is_last_resort(it)));
         candidates.filter_map(|it| Some(it.channel()?.received.clone())).max()
     };
-    furthest(false).is_some() && furthest(true) > furthest(false)
+    let has_free_candidate =
+        now.replicas().any(|it| now.may_be_promoted(it, ledger) && !ledger.locked.contains(&it.number));
+    has_free_candidate && furthest(true) > furthest(false)
 }
 
 /// Returns whether a recovery has passed its point of no return without publishing, and its candidate is down.
@@ -76,6 +84,7 @@ fn lacks_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool 
             && !now.is_in_downtime(replica)
             && !ledger.stopped.contains(&replica.number)
             && !ledger.lagging.contains(&replica.number)
+            && !replica.channel().is_some_and(|it| it.applier_failed && it.options.contains_key("Using_Gtid"))
             && (!status.durability.across_datacenters || datacenter(replica) != datacenter(primary))
     };
     let needed = primary.facts.as_ref().map_or(0, |facts| facts.acks_needed).max(status.durability.acks);
@@ -127,6 +136,10 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         });
         let is_excused = may_be_ahead
             || has_failed_after_crash(replica, ledger)
+            || (ledger.had_to_promote_row_format
+                && facts.logs_only_statements
+                && replica.channel().is_some_and(|it| it.applier_failed))
+            || (!now.is_in_service(replica) && was_adopted(now, replica))
             || waits_for_source
             || now.is_in_downtime(replica)
             || [&ledger.stopped, &ledger.lagging, &ledger.unmatchable].iter().any(|it| it.contains(&number))
@@ -150,6 +163,12 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         Violation::of(replica, format!("liveness/replica-{kind}"), text)
     };
     now.replicas().filter(is_stranded).map(violation).collect()
+}
+
+/// Returns whether the operator has adopted the errant transactions of a server, which `quorate confirm` must follow.
+fn was_adopted(now: &Snapshot, server: &ServerState) -> bool {
+    let words = format!("commit empty transactions for the errant GTIDs of {}", server.address);
+    now.events.iter().any(|event| event.kind == "operation_ended" && event.text.contains(&words))
 }
 
 /// Returns whether an applier has failed after a restart, which costs it its temporary tables, and on MariaDB can cost

@@ -140,7 +140,7 @@ impl Reader<'_> {
         let wanted = match self.depth {
             Depth::AtRest => "",
             Depth::UnderLoad => {
-                " WHERE Variable_name RLIKE '^(log_bin|log_slave_updates|event_scheduler|rpl_semi_sync_.*)$'"
+                " WHERE Variable_name RLIKE '^(binlog_format|log_bin|log_slave_updates|event_scheduler|rpl_semi_sync_.*)$'"
             }
         };
         let rows = db.named_rows(&format!("SHOW GLOBAL VARIABLES{wanted}")).await?;
@@ -157,6 +157,7 @@ impl Reader<'_> {
         Ok(Facts {
             is_writable: db.value(flavor.read_only_query()).await?.is_some_and(|value| value == "0"),
             logs_updates,
+            logs_only_statements: variables.get("binlog_format").is_some_and(|it| it == "STATEMENT"),
             acks_needed: if waits { count.and_then(|(_, value)| value.parse().ok()).unwrap_or(1) } else { 0 },
             gtids: gtids(flavor, db).await?,
             has_errant_gtids: None,
