@@ -19,7 +19,7 @@ export const DESCRIPTIONS = {
   revoke_deadline_ms: "Timeout for stopping the replicas' IO threads, and for each attempt to fence the old primary. MySQL needs 2 s to stop an IO thread that is connecting to an unresponsive host. If no replica could be promoted otherwise, such stops get another 2500 ms, or 500 ms once the first has finished.",
   fence_deadline_ms: "How long a failover waits for the old primary to be fenced; after that, fencing continues in the background. A failover on which all nodes agree does not wait for fences that hang, because each node has just failed to reach the primary. A stall of the leader does not count.",
   drain_deadline_ms: "How long a candidate may take to apply its relay log.",
-  drain_policy: "What to do when the candidate misses `drain_deadline_ms`. `wait`: wait up to `drain_max_ms`, then abort. `next_candidate`: promote another replica if that loses no more data (with semi-sync: no acknowledged write), and otherwise wait. `refuse`: abort at once.",
+  drain_policy: "What to do when the candidate misses `drain_deadline_ms`. `wait`: wait up to `drain_max_ms`, then abort. An equal replica that had already applied more is promoted instead. `next_candidate`: promote another replica if that loses no more data (with semi-sync: no acknowledged write), and otherwise wait. `refuse`: abort at once.",
   drain_max_ms: "Maximum total time that one recovery waits for candidates to apply their relay logs; at least `drain_deadline_ms`.",
   allow_known_loss: "Fail over an asynchronous cluster even if transactions are known to be lost.",
   verify_by_write: "Verify a new primary with a test write in the schema `quorate`.",
