@@ -54,14 +54,9 @@ pub(super) fn assign(
         decision.special.unread_retired = unread.map(|member| member.address.clone()).collect();
     }
     let is_placed = |member: &Member| acker_placement::is_allowed(state, cluster, candidate.member, member);
-    // Pointing such a replica is refused, so every attempt that needs it would be rolled back. Only an ordinary
-    // switchover has a writable primary to return to.
-    let is_urgent = recovery.kind != RecoveryKind::Switchover
-        || state.failed_promotions(cluster).any(|(_, failed)| failed.candidate == decision.candidate)
-            && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly);
+    // Pointing such a replica fails, so every attempt that needs it would be rolled back.
     let is_stranded = |member: &Member| {
-        let facts = inputs.facts.get(&member.server).filter(|_| is_urgent);
-        facts.is_some_and(|facts| {
+        inputs.facts.get(&member.server).is_some_and(|facts| {
             facts.channels.iter().any(|channel| stop_would_strand(facts, channel).is_some())
         })
     };
@@ -104,6 +99,9 @@ pub(super) fn assign(
     ackers.extend(choice.enable.iter().map(|replica| replica.member));
     // A resumed switchover has no writable primary to return to. Instead of being refused, it leaves the candidate
     // read-only until the old primary can acknowledge (`Decision::lacks_ackers`).
+    let is_urgent = recovery.kind != RecoveryKind::Switchover
+        || state.failed_promotions(cluster).any(|(_, failed)| failed.candidate == decision.candidate)
+            && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly);
     let policy = state.policy_of(&recovery.cluster);
     let old_primary = siblings.iter().filter(|member| member.server == recovery.old_primary.server);
     let late = old_primary.filter(|member| {

@@ -577,7 +577,7 @@ fn policy_decides_whether_to_promote_with_too_few_ackers() {
 }
 
 #[test]
-fn a_failover_does_not_depend_on_an_acker_that_cannot_be_repointed() {
+fn a_promotion_does_not_depend_on_an_acker_that_cannot_be_repointed() {
     let mut case = Case::mariadb([(2, "0-1-10", "0-1-10"), (3, "0-1-9", "0-1-10"), (4, "0-1-10", "0-1-10")]);
     case.inputs.old_primary = Some(maria("0-1-10"));
     case.semi_sync(1, &[2, 3]);
@@ -586,7 +586,10 @@ fn a_failover_does_not_depend_on_an_acker_that_cannot_be_repointed() {
     assert_eq!(case.decide().unwrap().ackers[0].target.server, id(3));
     let channel = &mut case.facts(3).channels[0];
     (channel.applier_running, channel.applier_error) = (false, Some((1062, "Duplicate entry".into())));
-    assert_eq!(case.decide().unwrap_err().reason(), "TOO_FEW_ACKERS");
+    for kind in [RecoveryKind::Failover, RecoveryKind::Switchover] {
+        case.recovery.kind = kind;
+        assert_eq!(case.decide().unwrap_err().reason(), "TOO_FEW_ACKERS", "{kind:?}");
+    }
 }
 
 #[test]
