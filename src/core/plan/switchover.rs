@@ -9,6 +9,10 @@ use super::{
 use crate::{
     refusal::Refusal,
     replicated::{Decision, recovery::Waiver},
+    step::{
+        Coordinates,
+        position::{order, received},
+    },
 };
 use quorate_model::{
     facts::{Channel, Receiver, ServerFacts},
@@ -27,6 +31,7 @@ pub fn refusals(
     let Some(candidate) = inputs.facts.get(&decision.candidate.server) else { return Vec::new() };
     let older = older_replicas(decision, (primary, candidate), inputs);
     let reasons = [
+        disconnected_candidate(decision, candidate),
         lag(decision, inputs, policy),
         lagging_ackers(decision, inputs, policy),
         stopped_replicas(decision, (primary, candidate), inputs),
@@ -42,6 +47,14 @@ pub fn waits_for(added: &GtidSet, replica: &ServerFacts, channel: &str) -> bool 
         channel.receiver == Receiver::Running && !channel.filtered && is_applied(replica, channel)
     };
     replica.channel(channel).is_some_and(is_idle) && !replica.executed_or_received().contains(added)
+}
+
+/// Like [`waits_for`], for a replica that replicates by position from a primary whose binlogs have reached `end`.
+#[doc(hidden)]
+pub fn waits_for_position(end: &Coordinates, replica: &ServerFacts, channel: &str) -> bool {
+    replica
+        .channel(channel)
+        .is_some_and(|channel| channel.receiver == Receiver::Running && order(received(channel)) < order(end))
 }
 
 /// Returns whether a replica has got an event or a heartbeat between two readings.
@@ -74,6 +87,17 @@ fn lagging_ackers(decision: &Decision, inputs: &DecisionInputs, policy: &Policy)
         format!(
             "{} must acknowledge the new primary's commits, but lags by {lag_s} s. Wait until it has caught up",
             acker.target.address
+        )
+    })
+}
+
+/// A switchover by position waits for the candidate's IO thread, and does not start it.
+fn disconnected_candidate(decision: &Decision, candidate: &ServerFacts) -> Option<String> {
+    let channel = candidate.channel(&decision.channel).filter(|_| decision.special.by_position.is_some())?;
+    (channel.receiver != Receiver::Running).then(|| {
+        format!(
+            "{0} does not receive from the primary. Run `quorate replica start {0}`, or choose another replica",
+            decision.candidate.address
         )
     })
 }
@@ -138,9 +162,14 @@ mod tests {
 
     /// Returns the refusals after `change` has edited the primary, the candidate and its sibling.
     fn refused(change: impl Fn([&mut ServerFacts; 3])) -> String {
+        refused_by(false, change)
+    }
+
+    fn refused_by(is_by_position: bool, change: impl Fn([&mut ServerFacts; 3])) -> String {
         let mut fixture = Fixture::new(Flavor::MySql, 3);
-        let decision =
+        let mut decision =
             predicted_decision(&fixture.state, fixture.cluster(), &fixture.probes).unwrap().unwrap();
+        decision.special.by_position = is_by_position.then(Box::default);
         let mut servers = [2; 3].map(|n| fixture.facts(n).clone());
         change(servers.each_mut());
         let [primary, candidate, sibling] = servers;
@@ -209,5 +238,26 @@ mod tests {
         replica.channels[0].read_position.1 += 1;
         replica.channels[0].received.merge(&added);
         assert!(!waits_for(&added, &replica, "") && has_received(&before, &replica, ""));
+    }
+
+    #[test]
+    fn a_switchover_by_position_needs_a_candidate_that_receives() {
+        for (is_by_position, receiver, is_refused) in [
+            (true, Receiver::Stopped, true),
+            (true, Receiver::Running, false),
+            (false, Receiver::Stopped, false),
+        ] {
+            let why =
+                refused_by(is_by_position, |[_, candidate, _]| candidate.channels[0].receiver = receiver);
+            assert_eq!(why.contains("does not receive"), is_refused, "{why}");
+        }
+    }
+
+    #[test]
+    fn a_replica_waits_for_a_position_until_it_has_received_it() {
+        let replica = samples::facts(Flavor::MySql, 2);
+        let (file, offset) = received(&replica.channels[0]).clone();
+        assert!(waits_for_position(&(file.clone(), offset + 1), &replica, ""));
+        assert!(!waits_for_position(&(file, offset), &replica, ""));
     }
 }

@@ -235,15 +235,16 @@ impl RoleChanges {
         snapshot: &ProbeSnapshot,
         inputs: &DecisionInputs,
     ) -> Option<Refusal> {
-        let primary = snapshot.observations.get(cluster.primary.as_ref()?)?;
-        let mut added = inputs.old_primary.as_ref()?.position().subtract(&primary.facts.as_ref()?.executed);
-        let advance = primary
-            .last_advance
-            .iter()
-            .filter(|it| snapshot.now_ms.saturating_sub(it.at_ms) < RECENT_WRITE_MS);
-        advance.for_each(|advance| added.merge(&advance.added));
         let (address, before) = (&decision.candidate.address, inputs.facts.get(&decision.candidate.server)?);
-        if !switchover::waits_for(&added, before, &decision.channel) {
+        let is_waiting = if before.channel(&decision.channel)?.by_gtid {
+            let added = recent_writes(cluster, snapshot, inputs)?;
+            switchover::waits_for(&added, before, &decision.channel)
+        } else {
+            let read = Step::new(cluster.primary_member()?.target(), Action::ReadPosition);
+            let StepEnd::Done(report) = self.read_only_step(read, READ_TIMEOUT).await else { return None };
+            switchover::waits_for_position(&report.stand?.written, before, &decision.channel)
+        };
+        if !is_waiting {
             return None;
         }
         let (until, servers) = (Instant::now() + READ_TIMEOUT, &self.node.ports.servers);
@@ -392,6 +393,16 @@ impl RoleChanges {
         let permit = Permit::new("preflight", index, term, Instant::now(), within);
         servers.run(permit, step, until.saturating_duration_since(Instant::now())).await
     }
+}
+
+/// Returns the GTIDs that the primary has added lately.
+fn recent_writes(cluster: &Cluster, snapshot: &ProbeSnapshot, inputs: &DecisionInputs) -> Option<GtidSet> {
+    let primary = snapshot.observations.get(cluster.primary.as_ref()?)?;
+    let mut added = inputs.old_primary.as_ref()?.position().subtract(&primary.facts.as_ref()?.executed);
+    let advance =
+        primary.last_advance.iter().filter(|it| snapshot.now_ms.saturating_sub(it.at_ms) < RECENT_WRITE_MS);
+    advance.for_each(|advance| added.merge(&advance.added));
+    Some(added)
 }
 
 /// Repeats `read` until it reports no lock or the grace period is over. The failover of a dead primary has no
