@@ -17,7 +17,11 @@ use crate::{
         position::{self, Follow, order},
     },
     executor::batch::{StepRun, done},
-    model::facts::{Channel, Receiver, ServerFacts},
+    model::{
+        address::Address,
+        facts::{Channel, Receiver, ServerFacts},
+        server::Flavor,
+    },
 };
 
 /// The coordinates on the new source, or why there are none.
@@ -52,7 +56,7 @@ pub(super) async fn follow(run: &mut StepRun<'_>, request: &Follow) -> Result<St
         };
         let (file, position) = match matched {
             Ok(at) => at,
-            Err(why) if before.is_none() && request.new_channel_by_gtid => {
+            Err(why) if before.is_none() && can_place_by_gtid(run, request).await? => {
                 run.note(format!("it replicates by GTID instead of by position, because {why}"));
                 return point::point(run, name, options, *semi_sync_replica, *wait).await;
             }
@@ -149,11 +153,33 @@ async fn match_former_primary(
     if own.is_some() && !request.new_channel_by_gtid {
         return Ok(Err(why));
     }
-    let new = source::read(run, address).await.map_err(|why| run.refuse(format!("{address} {why}")))?;
-    match facts.gtid_on && new.executed.contains(&facts.executed) {
+    match has_nothing_more(run, &facts, address).await? {
         true => pseudo_gtid::match_on(run, &facts, (address, junction)).await,
         false => Ok(Err(why)),
     }
+}
+
+/// Returns whether GTIDs can place a former primary whose position was not found. MySQL's can whatever the replicas use.
+async fn can_place_by_gtid(run: &mut StepRun<'_>, request: &Follow) -> Result<bool, StepEnd> {
+    if request.new_channel_by_gtid {
+        return Ok(true);
+    }
+    let facts = run.facts().await?;
+    Ok(facts.identity.flavor == Flavor::MySql
+        && has_nothing_more(run, &facts, &request.options.source).await?)
+}
+
+/// Returns whether GTIDs show that `source` has every transaction of the server with these `facts`.
+async fn has_nothing_more(
+    run: &mut StepRun<'_>,
+    facts: &ServerFacts,
+    source: &Address,
+) -> Result<bool, StepEnd> {
+    if !facts.gtid_on {
+        return Ok(false);
+    }
+    let new = source::read(run, source).await.map_err(|why| run.refuse(format!("{source} {why}")))?;
+    Ok(new.gtid_on && new.executed.contains(&facts.executed))
 }
 
 /// Starts again what this step has stopped, and reports whether a retry could succeed.
