@@ -345,9 +345,11 @@ impl MemberView<'_> {
                 let is_fed = |ahead: &GtidSet| {
                     self.state.is_some_and(|it| it.from_outside(self.cluster, primary_facts, ahead) == *ahead)
                 };
+                // Heartbeats too can be the reason for a quarantine.
+                let is_in_service = member.state == MemberState::Normal;
                 ahead_of(facts, primary_facts)
                     .filter(|ahead| !is_fed(ahead))
-                    .filter(|ahead| !heartbeats::explain(ahead, primary_facts, inspected))
+                    .filter(|ahead| !(is_in_service && heartbeats::explain(ahead, primary_facts, inspected)))
             }
             _ => None,
         };
