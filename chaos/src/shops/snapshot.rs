@@ -46,6 +46,8 @@ pub struct Facts {
     pub logs_only_statements: bool,
     /// How many acknowledgements its commits wait for; 0 without semi-sync.
     pub acks_needed: usize,
+    /// Whether the replica side of semi-sync is on.
+    pub acknowledges: bool,
     /// Its executed GTIDs; `None` if they are off.
     pub gtids: Option<String>,
     /// Whether it has GTIDs that the primary lacks; `None` if that is unknown.

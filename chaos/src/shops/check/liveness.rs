@@ -108,8 +108,21 @@ fn has_unread_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> 
                 && (acker.is_down || !it.is_pause)
         })
     };
-    let ackers = status.durability.ackers.iter().filter_map(|address| now.at(address));
-    status.durability.acks > 0 && ackers.filter(is_unread).count() >= status.durability.acks
+    // `status` names no ackers of a cluster that fails over by position, so the servers' own settings count too.
+    let before = &ledger.before_step;
+    let is_acker = |server: &&ServerState| {
+        let earlier = before.servers.iter().find(|it| it.number == server.number);
+        status.durability.ackers.contains(&server.address)
+            || status.durability.acks == 0
+                && earlier.is_some_and(|it| {
+                    it.source() == Some(primary.number) && it.facts.as_ref().is_some_and(|it| it.acknowledges)
+                })
+    };
+    let acks = match status.durability.acks {
+        0 => before.primary().and_then(|it| it.facts.as_ref()).map_or(0, |facts| facts.acks_needed),
+        recorded => recorded,
+    };
+    acks > 0 && now.servers.iter().filter(is_acker).filter(is_unread).count() >= acks
 }
 
 /// Requires that an application's pool writes again when other clients do.

@@ -66,7 +66,8 @@ impl Run<'_> {
             self.applications.as_ref().and_then(|it| it.last_pool_write()).map(|at| at >= since);
         let required = (!writes_flow && depth == Depth::UnderLoad).then(|| self.required_writes());
 
-        let reader = Reader { addresses: &addresses, depth, required: required.as_ref() };
+        let last_writer = acks.iter().max_by_key(|ack| ack.at).map(|ack| ack.server);
+        let reader = Reader { addresses: &addresses, depth, required: required.as_ref(), last_writer };
         let read = async |(server, db): (&std::sync::Arc<Server>, &mut Db)| {
             let is_down = is_down[server.number - 1];
             let facts = if is_down { None } else { reader.facts(server, db).await.ok() };
@@ -132,6 +133,8 @@ struct Reader<'a> {
     depth: Depth,
     /// The writes to look for.
     required: Option<&'a BTreeSet<i64>>,
+    /// The server that acknowledged the last write.
+    last_writer: Option<usize>,
 }
 
 impl Reader<'_> {
@@ -159,6 +162,7 @@ impl Reader<'_> {
             logs_updates,
             logs_only_statements: variables.get("binlog_format").is_some_and(|it| it == "STATEMENT"),
             acks_needed: if waits { count.and_then(|(_, value)| value.parse().ok()).unwrap_or(1) } else { 0 },
+            acknowledges: is_on("rpl_semi_sync_replica_enabled") || is_on("rpl_semi_sync_slave_enabled"),
             gtids: gtids(flavor, db).await?,
             has_errant_gtids: None,
             has_only_heartbeats: false,
@@ -166,7 +170,12 @@ impl Reader<'_> {
             running_events: if is_on("event_scheduler") { events.len() } else { 0 },
             local_writes_of: origins.iter().filter_map(|number| number.parse().ok()).collect(),
             has_every_write: match self.required {
-                Some(required) => required.is_subset(&held_writes(server).await?),
+                Some(required) => match held_writes(server).await {
+                    Ok(held) => required.is_subset(&held),
+                    // A DDL statement that waits for an acknowledgement locks the table.
+                    Err(_) if self.last_writer == Some(server.number) => true,
+                    Err(error) => return Err(error),
+                },
                 None => false,
             },
             checksums: if self.depth == Depth::AtRest { checksums(db).await? } else { BTreeMap::new() },
