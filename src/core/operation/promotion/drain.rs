@@ -188,8 +188,8 @@ impl PromotionMachine {
         }
     }
 
-    /// Ranks the candidate as one with a backlog, and proposes the replica that then comes first if that was further
-    /// before the deadline than the candidate is now. A lock that blocks only the applier may show in no other way.
+    /// Proposes the best replica that was further before the deadline than the candidate is now, and ranks those above
+    /// it as having a backlog. A lock that blocks only the applier may show in no other way.
     fn replace_if_behind(&mut self, facts: &ServerFacts, context: &Context<'_>) -> Option<Effect> {
         let (current, limit_ms) = (self.current_decision(), self.policy.drain_deadline_ms);
         // A drain ends shortly before its deadline, and much earlier only if it is refused or interrupted.
@@ -198,11 +198,16 @@ impl PromotionMachine {
         }
         let mut setbacks = self.setbacks.clone();
         setbacks.overdue.insert(current.candidate.server);
-        let first = choose::decide_after(context.state, &self.recovery, &self.inputs, &setbacks).ok()?;
         let own = facts.channel(&current.channel)?;
-        let other = self.inputs.facts.get(&first.candidate.server)?.channel(&first.channel)?;
-        if other.source != own.source || order(&other.executed_position) <= order(&own.executed_position) {
-            return None;
+        loop {
+            let first = choose::decide_after(context.state, &self.recovery, &self.inputs, &setbacks).ok()?;
+            let other = self.inputs.facts.get(&first.candidate.server)?.channel(&first.channel)?;
+            if other.source == own.source && order(&other.executed_position) > order(&own.executed_position) {
+                break;
+            }
+            if !setbacks.overdue.insert(first.candidate.server) {
+                return None;
+            }
         }
         let before = std::mem::replace(&mut self.setbacks, setbacks);
         let why =
@@ -243,7 +248,8 @@ impl PromotionMachine {
     fn may_give_up_candidate(&self, context: &Context<'_>) -> bool {
         let mut without = self.inputs.clone();
         without.facts.remove(&self.current_decision().candidate.server);
-        let recovery = Recovery { decision: None, ..self.recovery.clone() };
+        let mut recovery = Recovery { decision: None, ..self.recovery.clone() };
+        recovery.passed_over.retain(|passed| !self.setbacks.overdue.contains(&passed.server));
         context.now_ms.saturating_sub(self.stage_entered_ms) >= self.policy.drain_deadline_ms
             && choose::decide(context.state, &recovery, &without).is_ok()
     }

@@ -122,6 +122,29 @@ fn preferred_candidate_is_replaced_if_it_stays_behind_another_replica() {
     }
 }
 
+/// Returns a failover in which db2 and db3 are preferred, and only db4 has applied its relay log.
+fn two_preferred_are_behind() -> World {
+    let mut world = world(DrainPolicy::Wait, false);
+    for (n, applied) in [(2, 7), (3, 7), (4, 10)] {
+        let mut replica = facts(n, &format!("{OLD}:1-{applied}"), &format!("{OLD}:1-10"));
+        replica.channels[0].executed_position.1 = applied;
+        world.facts.insert(id(n), replica);
+    }
+    for n in [2, 3] {
+        world.state.rules.insert(id(n), Rule { rule: PromotionRule::Prefer, by: "t".into(), until_ms: None });
+    }
+    world
+}
+
+#[test]
+fn a_second_blocked_candidate_does_not_hide_a_replica_that_is_further() {
+    let mut world = two_preferred_are_behind();
+    assert!(!run_until(&mut world, "next_candidate", 20));
+    world.now_ms += world.state.policy.drain_deadline_ms - 500;
+    run_to_end(&mut world);
+    assert_eq!(promoted(&world), Some(id(4)));
+}
+
 /// A broken applier is polled at an interval, not in a tight loop.
 #[test]
 fn refused_drain_is_retried_after_a_delay() {
