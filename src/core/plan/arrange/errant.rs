@@ -11,6 +11,7 @@ use crate::{
     refusal::Refusal,
     replicated::{Job, JobKind},
     step::ServerCommand,
+    structure::{Member, MemberState},
 };
 use quorate_model::{
     gtid::GtidSet,
@@ -39,26 +40,35 @@ pub fn plan_adopt(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> 
     }
 }
 
-/// Refuses transactions whose GTIDs also matter elsewhere. A former primary that has written them would rejoin with other
-/// rows than the primary's, and those of the outside source would never be applied.
+/// Refuses transactions whose GTIDs also matter elsewhere. A former primary that has written them, or a replica that got
+/// them from it, would rejoin with other rows than the primary's. Those of another source would never be applied.
 fn check_origin(
     topology: &ClusterTopology<'_>,
     entry: &TopologyEntry<'_>,
     set: &GtidSet,
 ) -> Result<(), Refusal> {
     let (cluster, address) = (topology.cluster, &entry.member.address);
-    let mut absent = cluster
-        .members
-        .values()
-        .filter(|it| it.server != entry.member.server && guard::in_service(it).is_err());
-    let why = match absent.find(|it| !set.written_by(&it.identity).is_empty()) {
-        Some(writer) => {
-            format!("{} wrote them and is out of service, so decide about that server first", writer.address)
-        }
-        None if topology.is_fed && !cluster.written_elsewhere(set).is_empty() => {
-            "they may come from the outside source, and the primary would then skip them".to_owned()
-        }
-        None => return Ok(()),
+    let others = || cluster.members.values().filter(|it| it.server != entry.member.server);
+    let writer =
+        others().find(|it| guard::in_service(it).is_err() && !set.written_by(&it.identity).is_empty());
+    let may_hold_them = |it: &&Member| {
+        let facts = topology.entry(&it.server).ok().and_then(|other| other.facts);
+        !matches!(it.state, MemberState::Quarantined { .. })
+            && facts.is_none_or(|facts| set.subtract(&facts.executed_or_received()) != *set)
+    };
+    let is_lost = guard::in_service(entry.member).is_err() && !set.is_empty();
+    let has_other_source = topology.is_fed || entry.member.channels > 1;
+    let why = if let Some(writer) = writer {
+        format!("{} wrote them and is out of service, so decide about that server first", writer.address)
+    } else if let Some(holder) = others().find(may_hold_them).filter(|_| is_lost) {
+        format!(
+            "{} may have them too, and would keep their rows unnoticed. Decide about that server first",
+            holder.address
+        )
+    } else if has_other_source && !cluster.written_elsewhere(set).is_empty() {
+        "they may come from a source outside the cluster, and would then be skipped".to_owned()
+    } else {
+        return Ok(());
     };
     Err(Refusal::Invalid(format!("cannot adopt the transactions of {address} ({set}): {why}")))
 }
