@@ -90,22 +90,20 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
 /// Returns the connected replicas of the primary, as the planner of ackers needs them.
 pub(crate) fn view<'a>(state: &'a State, topology: &ClusterTopology<'a>) -> View<'a> {
     let ConnectedReplicas { acknowledging, silent } = ConnectedReplicas::select(state, topology, |_| true);
-    // Enabling a replica restarts its receiver.
-    let can_restart = |entry: &&TopologyEntry<'_>| {
-        entry
-            .facts
-            .zip(entry.cluster_channel())
-            .is_none_or(|(facts, it)| stop_would_strand(facts, it).is_none())
-    };
     let all = acknowledging
         .into_iter()
         .map(|entry| (entry, true))
-        .chain(silent.into_iter().filter(can_restart).map(|entry| (entry, false)));
+        .chain(silent.into_iter().filter(|entry| can_restart(entry)).map(|entry| (entry, false)));
     View {
         state,
         cluster: topology.cluster,
         replicas: all.map(|(entry, on)| replica(topology, entry, on)).collect(),
     }
+}
+
+/// Returns whether a replica's receiver can be restarted, which enabling or repointing it does.
+fn can_restart(entry: &TopologyEntry<'_>) -> bool {
+    entry.facts.zip(entry.cluster_channel()).is_none_or(|(facts, it)| stop_would_strand(facts, it).is_none())
 }
 
 pub(super) fn replica<'a>(
@@ -181,7 +179,9 @@ fn fewest_left(
     let connected = ConnectedReplicas::collect(state, topology).acknowledging;
     let acknowledges =
         |server: &ServerId| topology.source_of(server) == Some(primary) && topology.acknowledges(server);
-    let dependable = connected.into_iter().filter(|replica| is_dependable(state, topology, replica));
+    let dependable = connected.into_iter().filter(|replica| {
+        is_dependable(state, topology, replica) && (can_restart(replica) || !drained.contains(primary))
+    });
     let mut left: BTreeSet<&ServerId> = dependable.map(|replica| &replica.member.server).collect();
     let mut counts = Vec::new();
     for stage in &plan.stages {
@@ -210,7 +210,7 @@ fn left_after_promotion(state: &State, topology: &ClusterTopology<'_>, drained: 
         !drained.contains(server) && topology.cluster.desired.ackers.get(server) != Some(&false)
     });
     let mut replicas = [acknowledging, silent].concat();
-    replicas.retain(|replica| is_dependable(state, topology, replica));
+    replicas.retain(|replica| is_dependable(state, topology, replica) && can_restart(replica));
     let remote = |successor: &&TopologyEntry<'_>| {
         let others = replicas.iter().filter(|other| other.member.server != successor.member.server);
         others.filter(|other| !acker_placement::may_be_local(state, successor.member, other.member)).count()

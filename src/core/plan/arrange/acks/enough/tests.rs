@@ -209,3 +209,16 @@ fn a_mariadb_replica_whose_receiver_could_not_start_again_is_not_enabled() {
         view(&state, &ClusterTopology::new(&cluster, &facts)).choose(Occasion::CommitsWait { missing: 2 });
     assert_eq!(choice.enable.iter().map(Replica::server).collect::<Vec<_>>(), [&id(3)]);
 }
+
+#[test]
+fn draining_the_primary_does_not_count_on_an_acker_that_cannot_be_repointed() {
+    let request = ChangeRequest::Edges(MoveRequest::Drain { servers: vec![id(1)] });
+    let result = plan_as_text(&request, |_, facts| {
+        let broken = facts_of_server_4(facts);
+        broken.identity.flavor = Flavor::MariaDb;
+        let channel = &mut broken.channels[0];
+        channel.received = samples::set(&format!("{}:1-9000", id(1)));
+        (channel.applier_running, channel.applier_error) = (false, Some((1062, "twice".into())));
+    });
+    assert!(result.contains("1 servers would be left"), "{result}");
+}
