@@ -112,7 +112,7 @@ impl<'a> View<'a> {
                     restored => enable(restored),
                 }
             }
-            Occasion::CommitsWait { missing } => spare(missing, &has_one_source),
+            Occasion::CommitsWait { missing } => spare(missing, &|_| true),
             Occasion::Leaving { missing } => {
                 spare(missing, &|replica| policy != Ackers::AsTheyAre && self.is_spare(replica))
             }
@@ -147,8 +147,10 @@ impl<'a> View<'a> {
         self.replicas.iter().copied().filter(|replica| replica.acknowledges && !replica.is_too_close)
     }
 
+    /// Returns the replicas that could be enabled.
     fn silent(&self) -> impl Iterator<Item = Replica<'a>> {
-        self.replicas.iter().copied().filter(|replica| !replica.acknowledges && !replica.is_too_close)
+        let silent = self.replicas.iter().copied().filter(|replica| !replica.acknowledges);
+        silent.filter(|replica| !replica.is_too_close && has_one_source(replica))
     }
 
     fn policy(&self) -> Ackers {
@@ -169,7 +171,7 @@ impl<'a> View<'a> {
 
     /// Returns whether a replica may be enabled without an operator's request, while no commit is waiting.
     fn is_spare(&self, replica: &Replica<'_>) -> bool {
-        self.is_dependable(replica) && has_one_source(replica) && self.wanted(replica) != Some(false)
+        self.is_dependable(replica) && self.wanted(replica) != Some(false)
     }
 
     /// Returns whether a replica should not acknowledge while others can.
@@ -265,7 +267,8 @@ impl<'a> View<'a> {
 }
 
 /// Chooses for an operator who makes commits wait for `acks` replicas. That overrides the policy and the desired state.
-pub(super) fn requested(replicas: Vec<Replica<'_>>, acks: usize) -> Choice<'_> {
+pub(super) fn requested(mut replicas: Vec<Replica<'_>>, acks: usize) -> Choice<'_> {
+    replicas.retain(|it| it.acknowledges || has_one_source(it));
     let has_enough =
         acks > 0 && replicas.iter().filter(|it| !it.is_too_close && !it.is_dead_end).count() >= acks;
     let (disable, enable) =
@@ -273,6 +276,7 @@ pub(super) fn requested(replicas: Vec<Replica<'_>>, acks: usize) -> Choice<'_> {
     Choice { enable, disable, kept: Vec::new() }
 }
 
+/// Semi-sync works with only one source. Enabling it on a replica with several stops its IO threads.
 fn has_one_source(replica: &Replica<'_>) -> bool {
     replica.member.channels <= 1
 }

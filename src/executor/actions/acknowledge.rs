@@ -17,6 +17,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Changes the setting and restarts a running receiver, because the change takes effect only when it
 /// reconnects.
+///
+/// A server has one flag that says whether its receivers expect semi-sync packets, and each start or stop of a receiver
+/// sets it. A second receiver then fails on its next packet. So the setting is never enabled on a server with several
+/// sources, and disabling it restarts all receivers.
 pub(super) async fn set(run: &mut StepRun<'_>, name: &str, on: bool) -> Result<StepEnd, StepEnd> {
     let mut profile = run.profile()?;
     if profile.semi_replica.is_none() {
@@ -34,6 +38,9 @@ pub(super) async fn set(run: &mut StepRun<'_>, name: &str, on: bool) -> Result<S
         )));
     };
     let facts = sessions::kill_stale_sessions(run).await?;
+    if on && facts.channels.len() > 1 {
+        return Err(run.refuse("it has several sources, and semi-sync works with only one"));
+    }
     let is_receiving = channel(&facts, name).is_some_and(|found| found.receiver != Receiver::Stopped);
     let switch = format!("SET GLOBAL {}_enabled={}", names.replica(), if on { "ON" } else { "OFF" });
     if !is_receiving {
@@ -54,8 +61,16 @@ pub(super) async fn set(run: &mut StepRun<'_>, name: &str, on: bool) -> Result<S
     } else {
         // One round trip, so that the start runs even if this node dies. The next leader could not tell the stop
         // from an operator's.
-        let mut statements = silent_source::stop_statements(run, &facts, name)?;
-        statements.extend([switch, run.syntax()?.control("START", "IO_THREAD", name)]);
+        // MariaDB would delete the relay log of a channel whose SQL thread is stopped.
+        let (syntax, is_mysql) = (run.syntax()?, run.flavor() == Flavor::MySql);
+        let receiving = facts.channels.iter().filter(|found| found.receiver != Receiver::Stopped);
+        let receiving = receiving.filter(|found| is_mysql || found.applier_running);
+        let mut statements = Vec::new();
+        for found in receiving.clone() {
+            statements.extend(silent_source::stop_statements(run, &facts, &found.name)?);
+        }
+        statements.push(switch);
+        statements.extend(receiving.map(|found| syntax.control("START", "IO_THREAD", &found.name)));
         run.change_all(&statements).await?;
     }
     let mut facts = run.facts().await?;

@@ -177,6 +177,15 @@ fn semi_sync_across_datacenters_switches_off_the_replicas_that_may_be_local() {
 }
 
 #[test]
+fn a_replica_with_several_sources_is_never_enabled() {
+    let all_have_two = |cluster: &mut Cluster, facts: &mut Facts| {
+        (2..=4).for_each(|n| cluster.members.get_mut(&id(n)).unwrap().channels = 2);
+        facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(false));
+    };
+    assert_contains(switched(&ChangeRequest::SemiSync(1), [""; 4], all_have_two), "only 0 replicas");
+}
+
+#[test]
 fn plain_semi_sync_ends_that_mode_and_recommends_it() {
     let request = ChangeRequest::SemiSync(1);
     assert_contains(switched(&request, ["a", "a", "b", "c"], across), "[+2] Some(false)");
