@@ -103,7 +103,7 @@ pub(super) fn guard_against_waiting(run: &StepRun<'_>, names: SemiSyncNames) -> 
 /// clients as successful.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WaitingCommits {
-    /// Refuse the step if any commit is waiting.
+    /// Refuse the step if a client's commit is waiting. The applier's has no client to mislead.
     Refuse,
     /// Let them complete asynchronously, like all later commits. Used when that was requested.
     Release,
@@ -122,10 +122,17 @@ pub(super) async fn disable(run: &mut StepRun<'_>, waiting: WaitingCommits) -> R
     let statements = [guard_against_waiting(run, names), off];
     match run.change(&statements).await {
         Ok(after) => Ok(done(after)),
-        Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => Err(run.refuse(
-            "commits are waiting for an acknowledgement, and disabling semi-sync would confirm \
-                 them without one",
-        )),
+        Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {
+            release_applier(run).await?;
+            let after = run.facts().await?;
+            match after.semi_sync.source_enabled {
+                Some(false) => Ok(done(after)),
+                _ => Err(run.refuse(
+                    "commits are waiting for an acknowledgement, and disabling semi-sync would confirm \
+                     them without one",
+                )),
+            }
+        }
         Err(failure) => Err(run.fail(failure)),
     }
 }
@@ -133,14 +140,11 @@ pub(super) async fn disable(run: &mut StepRun<'_>, waiting: WaitingCommits) -> R
 /// Disables the source side of a fenced server, on which the applier may wait. Only MariaDB's fence lets privileged
 /// clients commit.
 pub(super) async fn disable_behind_fence(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
-    if run.flavor() == Flavor::MySql {
-        return disable(run, WaitingCommits::Release).await.map(drop);
-    }
-    release_applier(run).await?;
-    if run.facts().await?.semi_sync.source_enabled == Some(true) {
-        disable(run, WaitingCommits::Refuse).await?;
-    }
-    Ok(())
+    let waiting = match run.flavor() {
+        Flavor::MySql => WaitingCommits::Release,
+        Flavor::MariaDb => WaitingCommits::Refuse,
+    };
+    disable(run, waiting).await.map(drop)
 }
 
 /// Restores the source side's settings after a promotion was rolled back. It is always disabled first, which
@@ -207,7 +211,7 @@ pub(super) async fn disable_on_replica(run: &mut StepRun<'_>) -> Result<StepEnd,
 }
 
 /// Disables the source side if the applier, and no client, waits for an acknowledgement. That happens on a
-/// replica whose own configuration enables the source side. The waiting applier also holds a lock that blocks
+/// replica whose own configuration enables the source side, and on a former primary with a co-primary. The waiting applier also holds a lock that blocks
 /// `read_only`.
 pub(super) async fn release_applier(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
     let profile = run.profile()?;
