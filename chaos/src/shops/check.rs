@@ -56,6 +56,7 @@ pub const AFTER_EACH_STEP: &[Check] = &[
     problems::no_needless_failover,
     settings::channels,
     settings::outside_channel,
+    settings::second_sources,
     settings::roles,
 ];
 

@@ -164,6 +164,10 @@ impl<'a> Run<'a> {
     async fn take(&mut self, step: &Step) -> Result<()> {
         self.note(format!("STEP {step}"));
         (self.ledger.step_began_ms, self.ledger.before_step) = (wall::now(), self.latest.clone());
+        let ackers = self.latest.servers.iter().filter(|server| {
+            server.facts.as_ref().is_some_and(|facts| facts.acknowledges && facts.channels.len() > 1)
+        });
+        self.ledger.multi_source_ackers.extend(ackers.map(|server| server.number));
         self.env.topology.servers.iter().try_for_each(|server| server.preserve_binlogs())?;
         let (last, earlier) = step.actions.split_last().expect("a step has an action");
         for action in earlier {
@@ -270,6 +274,9 @@ impl<'a> Run<'a> {
         ledger.primaries.extend(primaries.map(|server| server.number));
         ledger.primaries.dedup();
         let before = &ledger.before_step;
+        if before.primary().is_some_and(|old| ledger.primaries.last() != Some(&old.number)) {
+            ledger.stopped_in_promotion.extend(&ledger.stopped);
+        }
         let is_down = |it: &ServerState| now.server(it.number).is_down;
         if before.primary().is_some_and(|old| is_down(old) && ledger.primaries.last() != Some(&old.number)) {
             let fits = |it: &ServerState| {

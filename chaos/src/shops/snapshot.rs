@@ -72,6 +72,7 @@ pub struct Channel {
     /// The number of its source; `None` for a server outside the cluster.
     pub source: Option<usize>,
     pub receiver_runs: bool,
+    pub receiver_failed: bool,
     pub applier_runs: bool,
     pub applier_failed: bool,
     pub error: String,
@@ -200,6 +201,8 @@ pub struct Ledger {
     pub edges: BTreeSet<(usize, usize)>,
     /// Replicas that the operator has stopped or detached.
     pub stopped: BTreeSet<usize>,
+    /// Those that were stopped or detached in a step that changed the primary.
+    pub stopped_in_promotion: BTreeSet<usize>,
     /// Replicas that are cut off from their source.
     pub lagging: BTreeSet<usize>,
     /// Replicas whose applier may wait for the lock of a report or a backup.
@@ -210,6 +213,8 @@ pub struct Ledger {
     pub is_paired: bool,
     /// Servers of which a plan has said that they will use GTIDs instead of positions.
     pub switched_to_gtids: BTreeSet<usize>,
+    /// Replicas that had several sources and the replica side of semi-sync when a step began.
+    pub multi_source_ackers: BTreeSet<usize>,
     /// Whether the first primary had a channel from outside the cluster.
     pub is_fed: bool,
     /// Servers on which an administrator has changed rows.

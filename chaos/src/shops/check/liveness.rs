@@ -84,6 +84,7 @@ fn lacks_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool 
             && !now.is_in_downtime(replica)
             && !ledger.stopped.contains(&replica.number)
             && !ledger.lagging.contains(&replica.number)
+            && replica.facts.as_ref().is_none_or(|it| it.acknowledges || it.channels.len() <= 1)
             && !replica.channel().is_some_and(|it| it.applier_failed && it.options.contains_key("Using_Gtid"))
             && (!status.durability.across_datacenters || datacenter(replica) != datacenter(primary))
     };

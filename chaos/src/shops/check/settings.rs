@@ -94,6 +94,18 @@ pub fn outside_channel(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     now.servers.iter().filter_map(misplaced).collect()
 }
 
+/// Requires that a replica still receives from its source in another cluster.
+pub fn second_sources(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+    let broken = |server: &ServerState| {
+        let facts = server.facts.as_ref().filter(|_| !ledger.multi_source_ackers.contains(&server.number))?;
+        let mut channels = facts.channels.iter().filter(|_| facts.channels.len() > 1);
+        let failed = channels.find(|channel| channel.source.is_none() && channel.receiver_failed)?;
+        let text = format!("no longer receives from its second source: {}", failed.error);
+        Some(Violation::of(server, "settings/second-source", text))
+    };
+    now.servers.iter().filter_map(broken).collect()
+}
+
 /// Requires what belongs to the role of the primary: the operator's `read-only on`, the scheduled events, and no
 /// source that the operator did not give it.
 pub fn roles(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {

@@ -63,6 +63,7 @@ impl Run<'_> {
             !server.is_full_copy()
                 || self.ledger.last_outage(number).is_some()
                 || self.ledger.primaries.contains(&number)
+                || self.ledger.stopped_in_promotion.contains(&number)
                 || self.ledger.changed_locally.contains(&number)
         };
         evidence.cut_off = now.servers.iter().filter(cannot_donate).map(|server| server.number).collect();

@@ -206,6 +206,7 @@ impl Reader<'_> {
             Channel {
                 source: self.addresses.iter().position(|address| *address == status.source).map(|at| at + 1),
                 receiver_runs: status.receiver == "Yes",
+                receiver_failed: status.receiver == "No" && cell(row, "Last_IO_Errno") != "0",
                 applier_runs: status.applier == "Yes",
                 applier_failed: status.applier != "Yes" && cell(row, "Last_SQL_Errno") != "0",
                 error: status.error,
