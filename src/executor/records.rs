@@ -59,7 +59,7 @@ impl ExecutorContext {
     /// Returns the record of the outside channel, if the server at `address` may have that.
     pub(super) fn outside_channel(&self, address: &Address) -> Option<OutsideChannel> {
         self.about_channels(address, |channels, member| {
-            let outside = channels.state.outside_channel(&channels.cluster.id)?;
+            let outside = channels.state.outside_record(&channels.cluster.id)?;
             outside.concerns(channels.cluster, &member.server).then(|| outside.clone())
         })
     }

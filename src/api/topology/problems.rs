@@ -119,7 +119,7 @@ fn lacks_log((node, evidence): (u64, String)) -> pb::Problem {
 fn channel_problems(state: &State, id: &ClusterId) -> Option<Vec<pb::Problem>> {
     let cluster = state.clusters.get(id)?;
     let primary = cluster.primary_member()?;
-    let outside = state.outside_channel(id).and_then(|channel| channel.trouble.clone());
+    let outside = state.outside_record(id).and_then(|channel| channel.trouble.clone());
     let suspended = match (Channels { state, cluster, inspected: &|_| None }).write_obstacle(primary) {
         Some(WriteObstacle::Replica(why)) => Some(format!("Quorate writes nothing to the cluster: {why}")),
         _ => None,

@@ -38,7 +38,7 @@ pub enum WriteObstacle {
 impl Channels<'_> {
     /// Returns the channel that this node last saw on a member in service. A copy has its donor's channel for a while.
     pub fn seen(&self, member: &Member) -> Option<ChannelSetup> {
-        let outside = self.state.outside_channel(&self.cluster.id).map(|it| &it.setup.source);
+        let outside = self.state.outside_record(&self.cluster.id).map(|it| &it.setup.source);
         let mut setups = (self.inspected)(member)?.channel_setups().into_iter();
         let setup = setups.find(|setup| setup.name == member.channel && Some(&setup.source) != outside)?;
         let is_primary = self.cluster.primary.as_ref() == Some(&member.server);

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use super::applied::is_applied;
 use crate::{
+    refusal::Refusal,
     replicated::{State, channels::OutsideChannel, recovery::StepResult},
     structure::{Cluster, Member},
 };
@@ -31,8 +33,10 @@ pub enum Next<'a> {
     Start(&'a Member, OutsideChannel),
     /// Bring the record up to date, unless it is.
     Record(OutsideChannel),
-    /// An operator has removed the channel.
-    End,
+    /// Record that an operator has removed the channel from the primary.
+    End(OutsideChannel),
+    /// Delete the record, because no server has the channel any more.
+    Forget,
 }
 
 /// Returns the next action. The readings must be newer than the cluster's last recovery.
@@ -60,6 +64,9 @@ pub fn next<'a>(
     if let Some(member) = former().find(|member| may_change && channel_on(&member.server).is_some()) {
         return Next::Remove(member);
     }
+    if record.is_ended {
+        return if record.former.is_empty() { Next::Forget } else { Next::Record(record) };
+    }
     let Some(Reading::Facts(facts)) = readings.get(&primary.server) else { return Next::Record(record) };
     let last_recovery = state.last_recovery_id(&cluster.id);
     let is_undisturbed = record.holder.is_some() && record.checked_after == last_recovery;
@@ -71,14 +78,17 @@ pub fn next<'a>(
     };
     let found = recorded.find(cluster, &primary.server, facts);
     match found {
-        None if is_undisturbed => return Next::End,
+        None if is_undisturbed => {
+            return Next::End(OutsideChannel { is_ended: true, holder: None, ..settled });
+        }
         Some(channel)
             if is_undisturbed
                 || !(is_stopped(channel) || may_change && may_be_stopping(state, cluster, &record)) =>
         {
             let (by_gtid, is_stopped, trouble) =
                 (channel.by_gtid, is_stopped(channel), trouble(primary, channel));
-            return Next::Record(OutsideChannel { by_gtid, is_stopped, trouble, ..settled });
+            let acknowledges = facts.semi_sync.replica_enabled == Some(true);
+            return Next::Record(OutsideChannel { by_gtid, is_stopped, trouble, acknowledges, ..settled });
         }
         _ => {}
     }
@@ -113,6 +123,24 @@ fn may_be_stopping(state: &State, cluster: &Cluster, record: &OutsideChannel) ->
     let is_open =
         last.steps.iter().any(|step| step.server == address && step.result() == StepResult::Unknown);
     is_open && !record.is_stopped && record.former.is_empty()
+}
+
+/// Refuses a switchover while the primary's relay log has transactions that the outside source may never send again.
+/// Moving the channel deletes that relay log.
+pub fn switchover_refusal(
+    cluster: &Cluster,
+    record: &OutsideChannel,
+    primary: &ServerFacts,
+) -> Option<Refusal> {
+    let channel = record.find(cluster, cluster.primary.as_ref()?, primary)?;
+    let is_cut_off = channel.receiver != Receiver::Running && channel.receiver_error.is_some();
+    (is_cut_off && !is_applied(primary, channel)).then(|| {
+        Refusal::Invalid(format!(
+            "the primary has lost the outside source {}, and a switchover would delete what it has received from there \
+             and not applied. Let it apply that, or remove the channel",
+            channel.source
+        ))
+    })
 }
 
 fn is_stopped(channel: &Channel) -> bool {
@@ -236,13 +264,38 @@ mod tests {
         let (state, cluster, record) = fed();
         let on_primary = |record, runs| next(&state, &cluster, record, &[(id(1), facts(1, runs))].into());
         assert_eq!(on_primary(&record, Some(true)), Next::Record(record.clone()));
-        assert_eq!(on_primary(&record, None), Next::End);
+        assert!(matches!(on_primary(&record, None), Next::End(_)));
         let Next::Record(stopped) = on_primary(&record, Some(false)) else { panic!() };
         assert!(stopped.is_stopped && stopped.trouble.is_some());
         let [running, stopped] =
             [record.clone(), stopped].map(|it| OutsideChannel { checked_after: Some(7), ..it });
         assert!(matches!(on_primary(&running, Some(false)), Next::Start(..)));
         assert!(matches!(on_primary(&stopped, Some(false)), Next::Start(_, it) if it.is_stopped));
+    }
+
+    #[test]
+    fn a_former_primary_loses_the_channel_after_the_migration_has_ended() {
+        let (state, cluster, mut record) = fed();
+        record.former.insert(id(2));
+        let with =
+            |record, old| next(&state, &cluster, record, &[(id(1), facts(1, None)), (id(2), old)].into());
+        let Next::End(ended) = with(&record, Reading::Refused) else { panic!() };
+        assert_eq!(with(&ended, Reading::Refused), Next::Record(ended.clone()));
+        assert_eq!(with(&ended, facts(2, Some(true))), Next::Remove(&cluster.members[&id(2)]));
+        assert_eq!(with(&ended, facts(2, None)), Next::Forget);
+    }
+
+    #[test]
+    fn a_switchover_keeps_the_relay_log_of_a_lost_source() {
+        let (_, cluster, record) = fed();
+        for (is_lost, has_backlog) in [(true, true), (true, false), (false, true)] {
+            let Reading::Facts(mut primary) = facts(1, Some(false)) else { panic!() };
+            primary.executed = samples::set(&format!("{}:1-5", id(9).0));
+            primary.channels[0].received =
+                samples::set(&format!("{}:1-{}", id(9).0, 5 + u8::from(has_backlog)));
+            primary.channels[0].receiver_error = is_lost.then(|| (2003, "refused".into()));
+            assert_eq!(switchover_refusal(&cluster, &record, &primary).is_some(), is_lost && has_backlog);
+        }
     }
 
     #[test]

@@ -48,6 +48,12 @@ pub struct OutsideChannel {
     pub progress: Option<OutsideProgress>,
     /// MariaDB: whether its source writes in the cluster's own GTID domain.
     pub shares_domain: bool,
+    /// Whether its holder has the replica side of semi-sync on.
+    #[serde(default)]
+    pub acknowledges: bool,
+    /// Whether an operator has removed it from the primary. The record stays until the former primaries have lost it too.
+    #[serde(default)]
+    pub is_ended: bool,
 }
 
 /// The outside source's transactions on a MariaDB primary. Its replicas know nothing of those that came with a dump, or that
@@ -77,9 +83,19 @@ impl OutsideProgress {
 impl OutsideChannel {
     /// Returns the record of a channel that has been found on the primary.
     pub fn new(primary: ServerId, checked_after: Option<u64>, setup: ChannelSetup, by_gtid: bool) -> Self {
-        let (holder, (former, is_stopped, trouble, progress, shares_domain)) =
-            (Some(primary), Default::default());
-        Self { setup, by_gtid, holder, former, checked_after, is_stopped, trouble, progress, shares_domain }
+        Self {
+            setup,
+            by_gtid,
+            holder: Some(primary),
+            former: BTreeSet::new(),
+            checked_after,
+            is_stopped: false,
+            trouble: None,
+            progress: None,
+            shares_domain: false,
+            acknowledges: false,
+            is_ended: false,
+        }
     }
 
     /// The query for [`Self::note_positions`].
@@ -109,7 +125,7 @@ impl OutsideChannel {
 
     /// Returns whether a server may have the channel. On any other, a channel from the same source is the operator's.
     pub fn concerns(&self, cluster: &Cluster, server: &ServerId) -> bool {
-        [&cluster.primary, &self.holder].iter().any(|it| it.as_ref() == Some(server))
+        !self.is_ended && [&cluster.primary, &self.holder].iter().any(|it| it.as_ref() == Some(server))
             || self.former.contains(server)
     }
 
@@ -153,8 +169,15 @@ impl State {
         self.indexes.extension().gaps.get(server)
     }
 
+    /// Returns the channel that feeds a cluster.
     #[doc(hidden)]
     pub fn outside_channel(&self, cluster: &ClusterId) -> Option<&OutsideChannel> {
+        self.outside_record(cluster).filter(|record| !record.is_ended)
+    }
+
+    /// Returns the record of an outside channel, even if only former primaries still have it.
+    #[doc(hidden)]
+    pub fn outside_record(&self, cluster: &ClusterId) -> Option<&OutsideChannel> {
         self.indexes.extension().outside.get(cluster)
     }
 
@@ -174,7 +197,7 @@ impl State {
     pub fn take_outside_channel(&self, address: &Address, facts: &mut ServerFacts) -> Option<Channel> {
         self.fed_clusters().next()?;
         let (cluster, member) = self.member_at(address)?;
-        self.outside_channel(&cluster.id)?.take_from(cluster, &member.server, facts)
+        self.outside_record(&cluster.id)?.take_from(cluster, &member.server, facts)
     }
 
     /// Returns those of the transactions that have come through the outside channel. Like the primary's own, they may be

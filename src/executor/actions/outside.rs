@@ -153,8 +153,12 @@ pub(super) async fn start(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
         }
         return Err(StepEnd::Refused { why: "it has other replication filters for that channel".to_owned() });
     }
+    // A former acker would otherwise confirm the outside source's commits in place of that source's own replicas.
+    let would_acknowledge = !record.acknowledges && facts.semi_sync.replica_enabled == Some(true);
+    let replica_side = run.profile()?.semi_replica.filter(|_| would_acknowledge);
+    let switch = replica_side.map(|names| format!("SET GLOBAL {}_enabled=OFF", names.replica()));
     let start = (!record.is_stopped).then(|| syntax.control("START", "", name));
-    Ok(done(run.change_all(&position.into_iter().chain(start).collect::<Vec<_>>()).await?))
+    Ok(done(run.change_all(&position.into_iter().chain(switch).chain(start).collect::<Vec<_>>()).await?))
 }
 
 /// Returns the first replication account with the channel's user, among the set that is named like the channel, the set

@@ -117,9 +117,12 @@ pub async fn the_outside_channel_follows_the_primary(flavor: Flavor) {
     };
     fed(&env, 3, "1").await;
     env.adopt();
+    env.succeeds(&["semi-sync", "on", "orders"]);
 
     env.switch_over(2);
     fed(&env, 1, "2").await;
+    assert_eq!(env.servers[1].facts().await.semi_sync.replica_enabled, Some(false));
+    env.succeeds(&["semi-sync", "off", "orders"]);
     assert_eq!(env.servers[0].facts().await.channels.len(), 1);
 
     until("all members are healthy", || env.is_healthy());

@@ -119,7 +119,7 @@ impl Procedure for Runner {
     async fn turn(&mut self, _: Duration) -> Turn {
         let node = self.leading.node.clone();
         let (position, records) = node.read(|state| {
-            let records = state.clusters.get(&self.cluster).zip(state.outside_channel(&self.cluster));
+            let records = state.clusters.get(&self.cluster).zip(state.outside_record(&self.cluster));
             (self.position(state), records.map(|(cluster, record)| (cluster.clone(), record.clone())))
         });
         self.seen = position;
@@ -140,8 +140,11 @@ impl Procedure for Runner {
         let source = &recorded.setup.source;
         let record = match next {
             None => return Turn::Waiting,
-            Some(Next::End) => {
-                return self.record(None, format!("an operator has removed the channel from {source}")).await;
+            Some(Next::Forget) => return self.record(None, String::new()).await,
+            Some(Next::End(record)) => {
+                return self
+                    .record(Some(record), format!("an operator has removed the channel from {source}"))
+                    .await;
             }
             Some(Next::Record(mut record)) => {
                 self.refresh(&cluster, &mut record, cluster.primary.as_ref().and_then(|it| readings.get(it)))

@@ -11,7 +11,8 @@ use crate::{
     core::{
         analysis::checks,
         plan::{
-            channels::Channels, choose::DecisionInputs, live_primary, manual, preview, revoked, switchover,
+            channels::Channels, choose::DecisionInputs, live_primary, manual, outside_channel, preview,
+            revoked, switchover,
         },
         refusal::Refusal,
         replicated::{Decision, RecoveryKind, State, recovery::Waiver},
@@ -97,6 +98,7 @@ impl RoleChanges {
                 refused_by
                     .extend(self.silent_receiver_refusal(&cluster, decision, &snapshot.seen, &inputs).await);
             }
+            refused_by.extend(self.outside_channel_refusal(&cluster).await);
             let candidate = decision.as_ref().ok().map(|decision| &decision.candidate.server);
             for (server, becomes_primary) in [(Some(&old_primary), false), (candidate, true)] {
                 let member = server.and_then(|server| cluster.members.get(server));
@@ -225,6 +227,13 @@ impl RoleChanges {
         }
         let why = checks::would_fail(&access, becomes_primary).into_iter();
         why.map(|why| Refusal::Invalid(format!("{}: {why}", member.address))).collect()
+    }
+
+    async fn outside_channel_refusal(&self, cluster: &Cluster) -> Option<Refusal> {
+        let record = self.node.read(|state| state.outside_channel(&cluster.id).cloned())?;
+        let primary =
+            self.node.ports.servers.read_all_channels(&cluster.primary_member()?.address).await.ok()?;
+        outside_channel::switchover_refusal(cluster, &record, &primary)
     }
 
     /// Returns a refusal if the primary's last transactions do not reach the candidate. Writes would pause in vain.

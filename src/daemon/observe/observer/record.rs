@@ -68,7 +68,7 @@ impl ClusterRecord {
             policy_when_gone,
             downtimes: downtimes.map(|(server, downtime)| (server.clone(), downtime.clone())).collect(),
             orders: state.rejoin_tasks_of(&cluster.id).map(|task| (task.id, task.clone())).collect(),
-            outside: state.outside_channel(&cluster.id).cloned().map(Box::new),
+            outside: state.outside_record(&cluster.id).cloned().map(Box::new),
             is_contested: cluster.slot.is_some()
                 || cluster.witness.as_ref().is_some_and(|canary_check| !canary_check.answered)
                 || logged.any(contests),

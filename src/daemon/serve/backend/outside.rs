@@ -54,6 +54,9 @@ impl NodeBackend {
             let holder = cluster.member_at(&primary.address)?.server.clone();
             let last_recovery = self.raft.read(|state| state.last_recovery_id(&cluster.id));
             let mut record = OutsideChannel::new(holder, last_recovery, setup, channel.by_gtid);
+            let former = self.raft.read(|state| Some(state.outside_record(&cluster.id)?.former.clone()));
+            record.former = former.unwrap_or_default();
+            record.acknowledges = facts.semi_sync.replica_enabled == Some(true);
             if found.flavor == Flavor::MariaDb {
                 let row = servers.query(&primary.address, OutsideChannel::POSITIONS).await.ok()?;
                 record.note_positions(&cluster, channel, &row)?;

@@ -5,6 +5,8 @@ use crate::gather::general_log::is_changing;
 
 /// The channel's name in the shops, as it appears in statements.
 const CHANNEL: &str = "'outside'";
+const REPLICA_SIDE_OFF: [&str; 2] =
+    ["SET GLOBAL rpl_semi_sync_replica_enabled=OFF", "SET GLOBAL rpl_semi_sync_slave_enabled=OFF"];
 
 /// In a cluster that has the channel, it may be removed from any server, and started on the published primary.
 pub fn grants(evidence: &Evidence, events: &[Event], statements: &[Statement]) -> Vec<Grant> {
@@ -23,7 +25,10 @@ pub fn grants(evidence: &Evidence, events: &[Event], statements: &[Statement]) -
         let to_ms = terms.peek().map_or(f64::INFINITY, |next| next.time_ms);
         grants.extend(number(began).map(|server| Grant {
             server: Some(server),
-            only: Some(|sql| consists_of(sql, &["CHANGE ", "START "])),
+            only: Some(|sql| {
+                let mut rest = sql.split(';').filter(|part| !REPLICA_SIDE_OFF.contains(&part.trim()));
+                rest.all(|part| consists_of(part, &["CHANGE ", "START "]))
+            }),
             ..Grant::any("the start of the outside channel".into(), began.time_ms, to_ms)
         }));
     }
