@@ -93,8 +93,7 @@ impl Hosts {
         let output = command.output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(code) && error.contains(reason), "{reason}: {output:?}");
-        let is_on_a_host = error.contains("127.0.0.1: ");
-        assert_eq!(error.contains("untouched\n"), code != FAILED && is_on_a_host, "{error}");
+        assert_eq!(error.contains("untouched\n"), code != FAILED, "{error}");
         assert_eq!(self.recipient.value("SELECT MAX(v) FROM app.t").await.as_deref(), Some("7"), "{reason}");
         assert!(self.recipient.data().join("app/t.ibd").exists(), "{reason}");
     }
@@ -150,7 +149,7 @@ async fn a_copy_that_cannot_succeed_erases_nothing() {
     assert!(output.status.success() && !hosts.recipient.data().join(".quorate-copy").exists(), "{output:?}");
 
     hosts.recipient.sql("SET GLOBAL read_only=OFF").await;
-    hosts.expect(hosts.command().arg("--delete-first"), FAILED, "is writable or has replicas").await;
+    hosts.expect(hosts.command().arg("--delete-first"), REFUSED, "is writable or has replicas").await;
     hosts.recipient.sql("SET GLOBAL read_only=ON").await;
     hosts.expect(hosts.command().arg("--delete-first"), FAILED, "'false' failed").await;
 

@@ -30,6 +30,8 @@ const WITHOUT_QUORUM_MS: u64 = 30_000;
 const EXIT_PERMANENT: i32 = 2;
 /// The exit status with which a command that has changed nothing says that another attempt may succeed.
 const EXIT_UNTOUCHED: i32 = 3;
+/// From this exit status on, a program could not be run or was killed.
+const EXIT_CANNOT_RUN: i32 = 126;
 /// The file name of the shipped command. No other program is known to take `--check`.
 const SHIPPED_COMMAND: &str = "copy-mariadb";
 /// How long the command's checks may take. A backup begins by opening every table.
@@ -62,6 +64,16 @@ impl CommandOutput {
     fn proves_untouched(&self, ended: &Result<ExitStatus, String>) -> bool {
         let code = ended.as_ref().ok().and_then(ExitStatus::code);
         self.is_untouched && matches!(code, Some(EXIT_PERMANENT | EXIT_UNTOUCHED))
+    }
+
+    /// Returns why a trial has failed. An older copy of the command merely rejects `--check`, which is no failure.
+    fn obstacle(self, ended: Result<ExitStatus, String>) -> Option<String> {
+        match ended {
+            _ if self.proves_untouched(&ended) => Some(self.last_line),
+            Ok(status) if status.code().is_some_and(|code| code < EXIT_CANNOT_RUN) => None,
+            Ok(status) => Some(format!("the command ended with {status}. {}", self.last_line)),
+            Err(why) => Some(why),
+        }
     }
 }
 
@@ -139,7 +151,7 @@ pub(super) async fn try_command(
     };
     let mut output = CommandOutput::default();
     let ended = supervised::run(program, |line: &str| output.add(line), stop).await;
-    output.proves_untouched(&ended).then_some(output.last_line)
+    output.obstacle(ended)
 }
 
 /// Runs the configured copy command, and reports its progress and its result.
@@ -225,6 +237,21 @@ mod tests {
                 "{line} {code}"
             );
             assert!(!output.proves_untouched(&Err("killed".into())));
+        }
+    }
+
+    #[test]
+    fn a_command_that_cannot_run_fails_its_trial() {
+        let exited = |code: i32| Ok(ExitStatus::from_raw(code << 8));
+        let killed = Ok(ExitStatus::from_raw(9));
+        for (ended, fails) in [
+            (exited(0), false),
+            (exited(2), false),
+            (exited(127), true),
+            (killed, true),
+            (Err("no such file".into()), true),
+        ] {
+            assert_eq!(CommandOutput::default().obstacle(ended.clone()).is_some(), fails, "{ended:?}");
         }
     }
 
