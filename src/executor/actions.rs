@@ -17,6 +17,7 @@ mod delay;
 mod errant;
 mod events;
 mod fence;
+mod filters;
 mod follow;
 mod outside;
 mod ownership;

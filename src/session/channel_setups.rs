@@ -14,8 +14,10 @@ use crate::model::{
 
 /// The longest account name or channel name that is kept.
 const NAME_MAX: usize = 255;
-/// The longest path, cipher list or filter that is kept (MySQL stores 511 characters of a path).
+/// The longest path or cipher list that is kept (MySQL stores 511 characters of a path).
 const VALUE_MAX: usize = 1_024;
+/// The longest list of a filter that is kept whole.
+pub(crate) const FILTER_MAX: usize = 16_384;
 
 /// The TLS columns of a channel's status, each with the option that sets it on a new channel (both flavors).
 const TLS_OPTIONS: [(&str, &str); 10] = [
@@ -100,7 +102,7 @@ pub(crate) fn from_status(row: &Row<'_>) -> Option<ChannelSetup> {
     setup.tls = (row.switch("source_ssl_allowed") == Some(true)).then(|| tls_options(row));
     let filters = FILTERS.into_iter().filter(|name| row.non_empty(name).is_some());
     setup.filters =
-        filters.map(|name| (name.to_owned(), filter_list(&row.sanitized(name, VALUE_MAX)))).collect();
+        filters.map(|name| (name.to_owned(), filter_list(&row.sanitized(name, FILTER_MAX)))).collect();
     add_options(&mut setup, row);
     Some(setup)
 }

@@ -26,6 +26,8 @@ pub struct ServerPlan {
     pub options: Vec<String>,
     /// Options of `CHANGE REPLICATION SOURCE` or `CHANGE MASTER`. `{host}` stands for the server's own address.
     pub channel_options: Vec<&'static str>,
+    /// Statements that follow the creation of its channel.
+    pub channel_statements: Vec<&'static str>,
     pub by_position: bool,
     pub format: Format,
     /// Whether its applier accepts only row events.
@@ -103,6 +105,7 @@ impl Blueprint {
             by_position: false,
             format: if flavor == Flavor::Mysql { Format::Row } else { Format::Mixed },
             needs_rows: false,
+            channel_statements: Vec::new(),
             can_be_source: true,
             has_second_source: false,
             has_local_write: false,

@@ -103,6 +103,7 @@ const OTHER_COMMANDS: Table = &[
     (1, "quorate purge-logs primary"),
     (1, "quorate errant REPLICA --adopt"),
     (2, "quorate reseed former --yes"),
+    (1, "quorate reseed REPLICA --yes"),
     (1, "quorate nodes transfer-leader"),
     (1, "release"),
 ];

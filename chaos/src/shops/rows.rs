@@ -242,6 +242,17 @@ const SETTINGS: &[Row] = &[
 
 const CHANNELS: &[Row] = &[
     row(Cluster, "named-channel", "the channels have a name", |shop, _| shop.channel_name = "main"),
+    row(Replica, "channel-filter", "its named channel ignores one table", |shop, replica| {
+        shop.channel_name = "main";
+        shop.add_option(replica, "--replicate-ignore-table=main:app.cache");
+        for server in shop.each(replica) {
+            let filter = "CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE=(app.cache) FOR CHANNEL 'main'";
+            server.channel_statements.push(filter);
+            server.can_be_source = false;
+        }
+    })
+    .only_on(Mysql)
+    .in_percent(6),
     row(AnyServers, "retries", "other limits for reconnecting", |shop, servers| {
         let retries = shop.pick("SOURCE_CONNECT_RETRY=2, SOURCE_RETRY_COUNT=5000", "MASTER_CONNECT_RETRY=2");
         shop.add_channel_option(servers, retries);

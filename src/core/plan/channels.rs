@@ -66,6 +66,10 @@ impl Channels<'_> {
             let dropped: Vec<_> = own.set_options().map(|(option, _)| option).collect();
             let dropped = dropped.into_iter().filter(|option| matches!(option.reach, Reach::Nowhere(_)));
             dropped.for_each(|option| drop(own.options.remove(option.keyword)));
+            // A server with filters is not promoted, so unless a reseed has removed its channel, those on record are out of date.
+            if !self.state.reseeds.values().any(|reseed| reseed.server == member.server) {
+                own.filters.clear();
+            }
             return Some(own);
         }
         let siblings = self.of_siblings(member);

@@ -129,6 +129,7 @@ pub(super) async fn point(
     statements.extend(admin_lockout::admit(&profile).filter(|_| becomes_replica));
     statements.extend(gtid_slave_pos(run.flavor(), options, &facts));
     statements.push(settings.change_by_gtid(&profile, name, keep_applier));
+    statements.extend(settings.restore_filters(&profile, name));
     statements.extend(transactions_writable(run));
     statements.push(syntax.control("START", "", name));
     if wait {

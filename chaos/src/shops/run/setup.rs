@@ -143,6 +143,7 @@ async fn replicate(topology: &Topology, blueprint: &Blueprint, heartbeat: Durati
             }
             server.admin(&[&flavor.change_channel(channel, &option)]).await?;
         }
+        server.admin(&plan.channel_statements).await?;
         server.admin(&[&flavor.start_replica(channel)]).await?;
         topology.wait_follows(&server, &source, REPLICATE_WITHIN).await
     };

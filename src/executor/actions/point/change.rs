@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     core::step::{SourceOptions, StepEnd},
-    executor::{ExecutorContext, batch::StepRun},
+    executor::{ExecutorContext, actions::filters::filter_statement, batch::StepRun},
     model::{
         channel_setup::{
             ASSIGN_GTIDS, BIND, CONNECT_RETRY, ChannelSetup, GET_PUBLIC_KEY, GTID_ONLY, RETRY_COUNT, Syntax,
@@ -271,6 +271,14 @@ impl ChannelSettings {
         }
         parts.extend(self.security_options(profile));
         statement(profile, name, &parts)
+    }
+
+    /// Returns the statement that gives a new channel the filters which MySQL removed with the earlier one.
+    pub(super) fn restore_filters(&self, profile: &Profile, name: &str) -> Option<String> {
+        let has_channel_filters = profile.flavor == Flavor::MySql && !profile.is_before_mysql_8();
+        filter_statement(
+            self.setup.as_ref().filter(|it| self.is_new && has_channel_filters && it.name == name)?,
+        )
     }
 
     /// Returns the statement that changes only the TLS and credential options of an existing channel.
