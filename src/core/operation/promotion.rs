@@ -211,6 +211,7 @@ enum StepPurpose {
     Junction,
     Drain,
     RecheckCandidate,
+    ReadProgress,
     CatchUp,
     EndIncomplete,
     Acker,

@@ -119,8 +119,14 @@ impl PromotionMachine {
                 return self.on_unfence_step_ended(&running.step, end, began_ms, context);
             }
             StepPurpose::Undo => return self.on_undo_step_ended(&running.step, &end, began_ms, context),
-            // This read repeats while the recovery waits, so it is left out of the history.
+            // These reads repeat while the recovery waits, so they are left out of the history.
             StepPurpose::RecheckCandidate => return self.on_candidate_rechecked(&end, context),
+            StepPurpose::ReadProgress => {
+                self.drain
+                    .progress
+                    .extend(end.facts().map(|facts| (running.step.target.server, facts.clone())));
+                return Vec::new();
+            }
             _ => {}
         }
         if running.purpose == StepPurpose::Fence {
@@ -176,7 +182,10 @@ impl PromotionMachine {
             StepPurpose::ReturnAcker => self.on_acker_return_ended(&running.step, &end, context),
             StepPurpose::RemoveOldChannel => self.on_old_channel_removal_ended(&end, context),
             StepPurpose::Repoint => self.on_repoint_step_ended(&server, &running.step.action, end, context),
-            StepPurpose::Undo | StepPurpose::UnfenceOldPrimary | StepPurpose::RecheckCandidate => {
+            StepPurpose::Undo
+            | StepPurpose::UnfenceOldPrimary
+            | StepPurpose::RecheckCandidate
+            | StepPurpose::ReadProgress => {
                 unreachable!("these steps are handled above")
             }
         };

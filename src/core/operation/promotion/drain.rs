@@ -7,7 +7,9 @@
 //!
 //! Waiting helps only a candidate that is still applying. The candidate is therefore read before a failed drain is
 //! repeated, and is replaced if it does not respond, its applier has failed, or a restart has cost it its relay log.
-//! It is also replaced if it has missed the deadline without getting as far as the next candidate was at the start.
+//! It is also replaced if it has missed the deadline without getting as far as the next candidate was before it.
+
+use std::collections::BTreeMap;
 
 use crate::{
     mutant::AddedMutant,
@@ -15,7 +17,7 @@ use crate::{
         Context, Effect, PromotionMachine, Stage, StepPurpose, catch_up::Progress, stages::SHORT_TIMEOUT_MS,
     },
     plan::{
-        applied::{applier_failure, has_lost_relay_log},
+        applied::{applier_failure, has_lost_relay_log, is_applied},
         choose, next_candidate,
     },
     replicated::{
@@ -56,6 +58,8 @@ pub(super) struct DrainState {
     may_receive: bool,
     /// When to recheck the other replicas that were blocked by a lock.
     recheck_blocked_at_ms: u64,
+    /// Later readings of the replicas that had relay log to apply when the candidate was chosen.
+    pub(super) progress: BTreeMap<ServerId, ServerFacts>,
     /// The last step result while waiting for the candidate, kept so that repeats are recorded only once.
     pub(super) last_result: Option<String>,
 }
@@ -175,8 +179,14 @@ impl PromotionMachine {
         let is_awaited = end.facts().is_none() && AddedMutant::DeadCandidateAwaited.is_injected();
         let Some(Failure { how, is_final }) = self.candidate_failure(end, context).filter(|_| !is_awaited)
         else {
-            let next = end.facts().and_then(|facts| self.replace_if_behind(facts, context));
-            return vec![next.unwrap_or_else(|| self.drain_step(context))];
+            // A drain ends shortly before its deadline, and much earlier only if it is refused or interrupted.
+            if context.now_ms.saturating_sub(self.stage_entered_ms) < self.policy.drain_deadline_ms / 2 {
+                return vec![self.drain_step(context)];
+            }
+            return match end.facts().and_then(|facts| self.replace_if_behind(facts, context)) {
+                Some(next) => vec![next],
+                None => self.read_progress().into_iter().chain([self.drain_step(context)]).collect(),
+            };
         };
         self.setbacks.drained.remove(&candidate.server);
         match self.propose_next_candidate(format!("it {how}"), context) {
@@ -192,16 +202,12 @@ impl PromotionMachine {
     /// it as having a backlog. A lock that blocks only the applier may show in no other way.
     fn replace_if_behind(&mut self, facts: &ServerFacts, context: &Context<'_>) -> Option<Effect> {
         let (current, limit_ms) = (self.current_decision(), self.policy.drain_deadline_ms);
-        // A drain ends shortly before its deadline, and much earlier only if it is refused or interrupted.
-        if context.now_ms.saturating_sub(self.stage_entered_ms) < limit_ms / 2 {
-            return None;
-        }
         let mut setbacks = self.setbacks.clone();
         setbacks.overdue.insert(current.candidate.server);
         let own = facts.channel(&current.channel)?;
         loop {
             let first = choose::decide_after(context.state, &self.recovery, &self.inputs, &setbacks).ok()?;
-            let other = self.inputs.facts.get(&first.candidate.server)?.channel(&first.channel)?;
+            let other = self.last_reading(&first.candidate.server)?.channel(&first.channel)?;
             if other.source == own.source && order(&other.executed_position) > order(&own.executed_position) {
                 break;
             }
@@ -217,6 +223,26 @@ impl PromotionMachine {
             self.setbacks = before;
         }
         next
+    }
+
+    fn last_reading(&self, server: &ServerId) -> Option<&ServerFacts> {
+        self.drain.progress.get(server).or(self.inputs.facts.get(server))
+    }
+
+    /// Reads the other replicas that had relay log left, because whatever held them up may have ended.
+    fn read_progress(&mut self) -> Vec<Effect> {
+        let (candidate, mut others) =
+            (self.current_decision().candidate.server, self.recovery.revoked.clone());
+        others.retain(|other| {
+            let has_backlog = self.last_reading(&other.target.server).is_some_and(|facts| {
+                facts.channel(&other.channel).is_some_and(|channel| !is_applied(facts, channel))
+            });
+            has_backlog && other.target.server != candidate && !self.is_running(StepPurpose::ReadProgress)
+        });
+        let targets = others.into_iter().map(|other| other.target);
+        targets
+            .map(|it| self.run(StepPurpose::ReadProgress, it, Action::ReadFacts, SHORT_TIMEOUT_MS))
+            .collect()
     }
 
     fn candidate_failure(&self, end: &StepEnd, context: &Context<'_>) -> Option<Failure> {

@@ -145,6 +145,20 @@ fn a_second_blocked_candidate_does_not_hide_a_replica_that_is_further() {
     assert_eq!(promoted(&world), Some(id(4)));
 }
 
+#[test]
+fn a_replica_that_catches_up_later_replaces_a_blocked_candidate() {
+    let mut world = two_preferred_are_behind();
+    let caught_up = world.facts[&id(4)].clone();
+    let blocked = world.facts.get_mut(&id(4)).unwrap();
+    blocked.executed = facts(4, &format!("{OLD}:1-7"), "").executed;
+    blocked.channels[0].executed_position.1 = 7;
+    assert!(!run_until(&mut world, "next_candidate", 20));
+    world.facts.insert(id(4), caught_up);
+    world.now_ms += world.state.policy.drain_deadline_ms - 500;
+    run_to_end(&mut world);
+    assert_eq!(promoted(&world), Some(id(4)));
+}
+
 /// A broken applier is polled at an interval, not in a tight loop.
 #[test]
 fn refused_drain_is_retried_after_a_delay() {
