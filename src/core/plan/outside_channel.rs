@@ -133,11 +133,10 @@ pub fn switchover_refusal(
     primary: &ServerFacts,
 ) -> Option<Refusal> {
     let channel = record.find(cluster, cluster.primary.as_ref()?, primary)?;
-    let is_cut_off = channel.receiver != Receiver::Running && channel.receiver_error.is_some();
-    (is_cut_off && !is_applied(primary, channel)).then(|| {
+    (channel.receiver != Receiver::Running && !is_applied(primary, channel)).then(|| {
         Refusal::Invalid(format!(
-            "the primary has lost the outside source {}, and a switchover would delete what it has received from there \
-             and not applied. Let it apply that, or remove the channel",
+            "the primary is not connected to the outside source {}, and a switchover would delete what it has received \
+             from there and not applied. Let it apply that, or remove the channel",
             channel.source
         ))
     })
@@ -289,11 +288,10 @@ mod tests {
     fn a_switchover_keeps_the_relay_log_of_a_lost_source() {
         let (_, cluster, record) = fed();
         for (is_lost, has_backlog) in [(true, true), (true, false), (false, true)] {
-            let Reading::Facts(mut primary) = facts(1, Some(false)) else { panic!() };
+            let Reading::Facts(mut primary) = facts(1, Some(!is_lost)) else { panic!() };
             primary.executed = samples::set(&format!("{}:1-5", id(9).0));
             primary.channels[0].received =
                 samples::set(&format!("{}:1-{}", id(9).0, 5 + u8::from(has_backlog)));
-            primary.channels[0].receiver_error = is_lost.then(|| (2003, "refused".into()));
             assert_eq!(switchover_refusal(&cluster, &record, &primary).is_some(), is_lost && has_backlog);
         }
     }

@@ -97,6 +97,10 @@ pub(super) async fn remove(run: &mut StepRun<'_>) -> Result<ServerFacts, StepEnd
         "removed the channel from {}, which it had applied up to {file}:{position}",
         channel.source
     ));
+    let unapplied = channel.received.subtract(&facts.executed);
+    if !unapplied.is_empty() {
+        run.note(format!("its relay log also had {unapplied}, which the source must send again"));
+    }
     Ok(facts)
 }
 
