@@ -3,6 +3,7 @@
 
 use std::{process::ExitStatus, time::Duration};
 
+use rustix::fs::{Access, access};
 use tokio::sync::watch;
 
 use super::ReseedContext;
@@ -136,15 +137,18 @@ async fn prepare_command(
 }
 
 /// Lets the shipped command make its checks, and returns why it would not copy. It gets no token, without which it
-/// never copies.
+/// never copies. Any other command must only be executable.
 pub(super) async fn try_command(
     context: &ReseedContext,
     cluster: String,
     donor: Target,
     recipient: Target,
 ) -> Option<String> {
-    let prepared = prepare_command(context, cluster, donor, recipient).await;
-    let (mut program, _sessions) = prepared.filter(|(program, _)| program.path.ends_with(SHIPPED_COMMAND))?;
+    let (mut program, _sessions) = prepare_command(context, cluster, donor, recipient).await?;
+    if !program.path.ends_with(SHIPPED_COMMAND) {
+        let error = access(&program.path, Access::EXEC_OK).err()?;
+        return Some(format!("{} cannot be run: {error}", program.path.display()));
+    }
     program.arguments.push("--check".to_owned());
     let stop = async {
         context.node.within(TRIAL_TIMEOUT, context.wait_for(|reseed| reseed.cancelled_by.is_some())).await;
