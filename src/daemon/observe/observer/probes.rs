@@ -181,6 +181,10 @@ impl Observer {
             if watched.watch.confirmed != watched.confirmed && last_facts.is_some() {
                 watched.probe.inventory_now();
             }
+            // So may a restarted one, also in the sync settings, which only an inventory reads.
+            if last_facts.as_ref().is_some_and(|last| facts.uptime_s < last.uptime_s) {
+                watched.probe.inventory_without_inspection();
+            }
             if cluster.slot.is_none()
                 && last_facts.as_ref().is_some_and(|last| may_be_reconfigured(last, facts))
             {
