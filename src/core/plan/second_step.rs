@@ -90,6 +90,10 @@ pub fn preceding_failover<'a>(state: &'a State, cluster: &Cluster, own_name: &st
     if state.policy_of(&cluster.id).second_step == SecondStep::Leave || cluster.slot.is_some() {
         return None;
     }
+    // A drain makes and reports its own switchover.
+    if state.drains.values().any(|drain| drain.holds(&cluster.id)) {
+        return None;
+    }
     let is_cancelled_attempt = |recovery: &&Recovery| {
         recovery.ending == Some(Ending::Cancelled) && recovery.requested_by.as_deref() == Some(own_name)
     };
