@@ -21,6 +21,13 @@ pub fn sanitize_text(text: &str, max_chars: usize) -> String {
     sanitized
 }
 
+/// Returns a number with its noun, such as `1 cluster` or `2 clusters`.
+#[doc(hidden)]
+pub fn count(number: impl std::fmt::Display, noun: &str) -> String {
+    let number = number.to_string();
+    format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
+}
+
 /// Returns whether a character is safe to print: it is neither a control character nor invisible.
 pub fn is_printable(c: char) -> bool {
     // Direction marks and invisible characters (Unicode 16, general category Cf), and line and paragraph

@@ -102,7 +102,7 @@ async fn manage_topology_with_cli(flavor: Flavor) {
     let plan = group.json(1, &["plan", "orders"]);
     assert!(plan["blocked_by"].as_array().unwrap().is_empty() && !plan["new_primary"].is_null(), "{plan}");
     let explained = group.at(1, &["explain", "orders"]);
-    assert!(explained.out.contains("no failure confirmed: no quorum"), "{}", explained.out);
+    assert!(explained.out.contains("no failure confirmed: 0 of"), "{}", explained.out);
 
     let to = env.address(3);
     let dry = group.json(1, &["switchover", "orders", "--to", &to, "--dry-run"]);

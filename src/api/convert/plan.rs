@@ -11,6 +11,7 @@ use crate::{
         step::{Action, Step},
         structure::Cluster,
     },
+    model::text::count,
     proto::v1 as pb,
 };
 
@@ -84,7 +85,7 @@ fn action_text(action: &Action) -> String {
         Action::PointByPosition(follow) => format!("replicate from {}", follow.options.source),
         Action::Point { options, .. } => format!("replicate from {}", options.source),
         Action::EnableSemiSyncSource { acks } => {
-            format!("enable semi-sync as source, waiting for {acks} acknowledgements")
+            format!("enable semi-sync as source, waiting for {}", count(acks, "acknowledgement"))
         }
         Action::DisableSemiSyncSource => "disable semi-sync as source".into(),
         Action::RestoreSemiSyncSource { .. } => "restore its previous semi-sync source settings".into(),

@@ -8,10 +8,7 @@ use std::{io::IsTerminal as _, time::Duration};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
-use self::{
-    file::ListedServer,
-    report::{Report, count},
-};
+use self::{file::ListedServer, report::Report};
 use super::{ask, topology};
 use crate::{
     cli::{
@@ -20,6 +17,7 @@ use crate::{
         error::{CliError, EXIT_FAILED},
         json, show,
     },
+    model::text::count,
     proto::v1 as pb,
 };
 

@@ -10,7 +10,7 @@ pub fn status(group: &pb::GroupStatus, paint: Style) -> String {
     }
     if !group.initialised {
         return format!(
-            "node {} of group {} is not initialised. If it has `peers`, its log says what it\nis waiting for. \
+            "node {} of group {} is not initialised.\nIf it has `peers`, its log says what it is waiting for.\n\
              Otherwise run `quorate nodes init 1=HOST:PORT ...`.\n",
             group.answered_by, group.group
         );

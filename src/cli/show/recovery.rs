@@ -396,7 +396,9 @@ pub fn explain(explanation: &pb::ExplainResponse, paint: Style) -> String {
     let agreement = explanation.agreement.clone().unwrap_or_default();
     let agreed =
         if agreement.agreed { paint.bad("failure confirmed") } else { paint.good("no failure confirmed") };
-    text.push_str(&format!("\nagreement\n  {agreed}: {}\n", agreement.text));
+    // Here, "no quorum" would read as if the nodes had lost theirs.
+    let votes = agreement.text.trim_start_matches("no quorum: ");
+    text.push_str(&format!("\nagreement\n  {agreed}: {votes}\n"));
     text.push_str("\nobstacles to an automatic recovery\n");
     if explanation.against.is_empty() && explanation.recovery.is_none() {
         text.push_str("  none\n");

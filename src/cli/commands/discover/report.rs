@@ -11,6 +11,7 @@ use crate::{
         error::CliError,
         show::{cluster_name, style::Style},
     },
+    model::text::count,
     proto::v1 as pb,
 };
 
@@ -166,9 +167,4 @@ impl Report {
         }
         lines.join("\n") + "\n"
     }
-}
-
-/// Returns a number with its noun, such as `1 cluster` or `2 clusters`.
-pub fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

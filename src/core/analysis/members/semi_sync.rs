@@ -15,6 +15,7 @@ use crate::{
 use quorate_model::{
     facts::{Receiver, SemiSync},
     policy::Ackers,
+    text::count,
 };
 
 pub(super) const ROWS: &[MemberRow] = &[
@@ -30,12 +31,14 @@ pub(super) const ROWS: &[MemberRow] = &[
         },
         says: |s| {
             let waiting = primary_settings(s).and_then(|semi| semi.source_waiting).unwrap_or_default();
+            let (are, have) = if waiting == 1 { ("is", "has") } else { ("are", "have") };
+            let waiting = count(waiting, "commit");
             match too_few(s) {
                 Some(_) => {
-                    format!("{waiting} commits on {} are blocked: each {}", s.title(), ack_counts_text(s))
+                    format!("{waiting} on {} {are} blocked: each {}", s.title(), ack_counts_text(s))
                 }
                 None => format!(
-                    "{waiting} commits on {} have waited {} for an acknowledgement: its semi-sync \
+                    "{waiting} on {} {have} waited {} for an acknowledgement: its semi-sync \
                      replicas are connected, but too few of them respond",
                     s.title(),
                     format_duration(s.ack_wait_ms.unwrap_or_default())

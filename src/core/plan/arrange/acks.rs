@@ -18,7 +18,7 @@ use crate::{
     step::ServerCommand,
     structure::desired::SemiSyncGoal,
 };
-use quorate_model::server::Flavor;
+use quorate_model::{server::Flavor, text::count};
 
 /// Plans the jobs that make commits wait for `acks` acknowledgements. Zero switches semi-sync off.
 pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> {
@@ -36,9 +36,10 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
         let available = replicas.len();
         let location = if topology.is_across_datacenters() { " outside its datacenter" } else { "" };
         return invalid(format!(
-            "commits on {} would wait for {acks} acknowledgements, but only {available} replicas{location} \
-             can acknowledge",
-            primary.address
+            "commits on {} would wait for {}, but only {}{location} can acknowledge",
+            primary.address,
+            count(acks, "acknowledgement"),
+            count(available, "replica")
         ));
     }
     if topology.cluster.flavor == Flavor::MariaDb && acks > 1 {

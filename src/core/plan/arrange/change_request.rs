@@ -15,6 +15,7 @@ use crate::{
 use quorate_model::{
     facts::ServerFacts,
     server::{ClusterId, ServerId},
+    text::count,
 };
 
 /// An operator's request, with server names resolved to IDs.
@@ -182,11 +183,11 @@ fn plan_request(
         }
         ChangeRequest::SemiSync(0) => (acks::plan(topology, 0)?, "switch semi-sync off".to_owned()),
         ChangeRequest::SemiSync(acks) => {
-            (acks::plan(topology, *acks)?, format!("semi-sync with {acks} acknowledgements"))
+            (acks::plan(topology, *acks)?, format!("semi-sync with {}", count(acks, "acknowledgement")))
         }
         ChangeRequest::SemiSyncAcrossDatacenters(acks) => (
             acks::plan(topology, *acks)?,
-            format!("semi-sync with {acks} acknowledgements from other datacenters"),
+            format!("semi-sync with {} from other datacenters", count(acks, "acknowledgement")),
         ),
     })
 }

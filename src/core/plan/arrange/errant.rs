@@ -135,7 +135,7 @@ fn primary_and_errant(
     if topology.cluster.flavor == Flavor::MariaDb {
         return invalid(format!(
             "MariaDB does not track individual GTIDs, so errant transactions cannot be adopted or removed; rebuild \
-             {address} from a backup of the primary"
+             the server with `quorate reseed {address}`"
         ));
     }
     Ok((primary.clone(), rules::errant(facts, primary_facts)))

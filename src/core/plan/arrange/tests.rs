@@ -368,7 +368,7 @@ fn plans_rely_on_neither_a_moving_acker_nor_a_writable_replica() {
     };
     assert!(checked(&topology).is_ok());
     topology.in_work.insert(&moved);
-    assert!(checked(&topology).unwrap_err().to_string().contains("1 servers would be left"));
+    assert!(checked(&topology).unwrap_err().to_string().contains("1 server would be left"));
     let writable = facts.get_mut(&samples::id(2)).unwrap();
     (writable.read_only, writable.super_read_only) = (false, Some(false));
     let refused = plan(&ClusterTopology::new(&cluster, &facts).with_state(&state), &requested).unwrap_err();

@@ -16,7 +16,7 @@ use crate::{
     },
     structure::{Cluster, Member, starts::WriteMode},
 };
-use quorate_model::{policy::TooFewAckers, server::Flavor};
+use quorate_model::{policy::TooFewAckers, server::Flavor, text::count};
 
 /// Returns whether the member is a recorded acker of the old primary, and was read.
 pub(super) fn is_acker(recovery: &Recovery, inputs: &DecisionInputs, member: &Member) -> bool {
@@ -153,8 +153,9 @@ fn too_few_ackers(
     }
     Ok(Some(format!(
         "new writes may be lost in a later failover: semi-sync is off on the new primary, because \
-         commits need {acks} acknowledgements and only {left} semi-sync replicas are left for {}. Quorate \
+         commits need {} and only {left} semi-sync replicas are left for {}. Quorate \
          switches it on again when enough replicas can acknowledge",
+        count(acks, "acknowledgement"),
         candidate.address
     )))
 }

@@ -242,6 +242,9 @@ fn loss_fix(present: &Present<'_>) -> String {
     };
     let accept = format!("accept the risk with `quorate failover {name} --waive loss`");
     match members().find(|acker| present.facts(acker).is_none()).map(|acker| &acker.address) {
+        Some(down) if is_primary_up && members().all(|acker| present.facts(acker).is_none()) => {
+            format!("Bring {down} back. `quorate retire {down}` works only once another replica acknowledges")
+        }
         Some(down) if is_primary_up => {
             format!("Bring {down} back. If it will stay down, run `quorate retire {down}`")
         }

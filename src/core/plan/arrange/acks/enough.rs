@@ -19,6 +19,7 @@ use crate::{
 use quorate_model::{
     facts::{Receiver, SemiSync},
     server::ServerId,
+    text::count,
 };
 
 /// A replica that has more transactions than this still to receive would keep commits waiting while it
@@ -260,10 +261,12 @@ pub fn check(
     }
     let (left, name) = ((left + enlisted.len()).saturating_sub(promoted), topology.cluster.name());
     let why = format!(
-        "commits on {} wait for {acks} acknowledgements, and {left} servers would be left to \
+        "commits on {} wait for {}, and {} would be left to \
          acknowledge them. Bring another replica back first, or change the setting: quorate semi-sync \
          {}",
         primary.address,
+        count(acks, "acknowledgement"),
+        count(left, "server"),
         match (left, topology.is_across_datacenters()) {
             (0, false) => format!("off {name}"),
             (0, true) => format!("on {name} (any replica acknowledges)"),

@@ -70,7 +70,7 @@ fn no_command_counts_on_a_replica_that_is_down_stopped_drained_or_far_behind() {
         for (n, change) in cases.into_iter().enumerate() {
             let result = plan_as_text(&request, change);
             assert!(
-                result.contains("2 acknowledgements, and 1 servers would be left"),
+                result.contains("2 acknowledgements, and 1 server would be left"),
                 "{request:?} {n}: {result}"
             );
         }
@@ -96,9 +96,7 @@ fn a_spare_replica_is_switched_on_first_unless_policy_forbids_it() {
 fn draining_the_primary_needs_one_more_replica_for_the_promotion() {
     let request = ChangeRequest::Edges(MoveRequest::Drain { servers: vec![id(1)] });
     assert!(!plan_as_text(&request, |_, _| {}).contains("would be left"));
-    assert!(
-        plan_as_text(&request, |_, facts| drop(facts.remove(&id(4)))).contains("1 servers would be left")
-    );
+    assert!(plan_as_text(&request, |_, facts| drop(facts.remove(&id(4)))).contains("1 server would be left"));
 }
 
 #[test]
@@ -229,5 +227,5 @@ fn draining_the_primary_does_not_count_on_an_acker_that_cannot_be_repointed() {
         channel.received = samples::set(&format!("{}:1-9000", id(1)));
         (channel.applier_running, channel.applier_error) = (false, Some((1062, "twice".into())));
     });
-    assert!(result.contains("1 servers would be left"), "{result}");
+    assert!(result.contains("1 server would be left"), "{result}");
 }
