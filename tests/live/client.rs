@@ -241,6 +241,10 @@ mod mariadb {
         super::configuration::a_replica_that_ignores_the_schema_keeps_running().await;
     }
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_restarted_servers_settings_are_read_again() {
+        super::configuration::a_restarted_servers_settings_are_read_again().await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_primary_that_trims_its_binlog_rejoins() {
         super::configuration::a_primary_that_trims_its_binlog_rejoins().await;
     }

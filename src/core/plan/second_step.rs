@@ -123,7 +123,10 @@ pub use self::{preceding_failover as after, preferred_replica as better};
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::samples;
+    use crate::{
+        replicated::drain::{Drain, DrainGoal, DrainPart, DrainStage},
+        samples,
+    };
     use quorate_model::server::Flavor;
 
     /// Returns a state in which server 1 was replaced, and `ended` switchovers requested by `by` have been
@@ -151,6 +154,36 @@ mod tests {
         }
         state.clusters.insert(cluster.id.clone(), cluster);
         state
+    }
+
+    #[test]
+    fn a_running_drain_prevents_the_second_step() {
+        let mut state = state(0, "us", 0);
+        let cluster = state.clusters.values().next().unwrap().clone();
+        let part = DrainPart {
+            cluster: cluster.id.clone(),
+            servers: vec![samples::id(2)],
+            stage: DrainStage::Running { epoch: 2, earlier_downtimes: vec![], new_rules: vec![] },
+            moves: None,
+            notes: vec![],
+            until_ms: None,
+            kept_until_ms: vec![],
+        };
+        let goal = DrainGoal::Drain { for_ms: 1, why: "disks".into(), waived: vec![] };
+        let drain = Drain {
+            id: 9,
+            by: "t".into(),
+            term: 1,
+            goal,
+            parts: vec![part],
+            current: 0,
+            updated_ms: 0,
+            updated_wall_ms: 0,
+            is_stale: false,
+            is_failure_reported: false,
+        };
+        state.drains.insert(9, drain);
+        assert!(preceding_failover(&state, &cluster, "us").is_none());
     }
 
     #[test]

@@ -99,6 +99,20 @@ pub async fn a_replica_that_ignores_the_schema_keeps_running() {
     env.has_rows(3, "2").await;
 }
 
+pub async fn a_restarted_servers_settings_are_read_again() {
+    let _turn = one_at_a_time().await;
+    let Some(mut env) = TestEnv::start(Flavor::MariaDb).await else { return };
+    env.servers[2].sql("SET GLOBAL sync_binlog=0").await;
+    env.succeeds(&["policy", "set", "inventory_interval_ms=3600000"]);
+    env.adopt();
+    env.succeeds(&["semi-sync", "on", "orders"]);
+    until("the setting is a problem", || env.has_problem("sync_binlog is 0"));
+    env.servers[2].kill();
+    until("the replica is missed", || !env.is_healthy());
+    env.servers[2].boot().await;
+    until("the problem ends", || env.is_healthy() && !env.has_problem("sync_binlog is 0"));
+}
+
 pub async fn the_outside_channel_follows_the_primary(flavor: Flavor) {
     let _turn = one_at_a_time().await;
     let Some(mut env) = TestEnv::start(flavor).await else { return };

@@ -20,7 +20,7 @@ use crate::{
     },
     model::{
         commits::CommitQueue,
-        facts::{Channel, Receiver, ServerFacts},
+        facts::{Channel, Receiver, ServerFacts, is_same_start},
         gtid::GtidSet,
         server::ServerId,
     },
@@ -182,7 +182,13 @@ impl Observer {
                 watched.probe.inventory_now();
             }
             // So may a restarted one, also in the sync settings, which only an inventory reads.
-            if last_facts.as_ref().is_some_and(|last| facts.uptime_s < last.uptime_s) {
+            if last_facts.as_ref().is_some_and(|last| {
+                facts.uptime_s < last.uptime_s
+                    || facts
+                        .started_at_s
+                        .zip(last.started_at_s)
+                        .is_some_and(|(now, before)| !is_same_start(now, before))
+            }) {
                 watched.probe.inventory_without_inspection();
             }
             if cluster.slot.is_none()
