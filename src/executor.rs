@@ -206,12 +206,12 @@ impl Executor {
     pub async fn run(&self, permit: &Permit, step: &Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
         let options = self.options();
-        let is_own_write =
-            matches!(step.action, Action::Tend(ServerCommand::WriteProbe | ServerCommand::Mark { .. }));
+        let write = self.write_probes.write_of(step);
+        let is_own_write = write.is_some() || matches!(step.action, Action::Tend(ServerCommand::Mark { .. }));
         if is_own_write && let Some(obstacle) = options.write_obstacle(&step.target.address) {
             return StepEnd::Refused { why: format!("a replica might fail to apply it: {obstacle}") };
         }
-        if let Some(write) = self.write_probes.write_of(step) {
+        if let Some(write) = write {
             let probe = WriteProbe {
                 write,
                 options: &options,
