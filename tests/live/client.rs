@@ -190,6 +190,10 @@ fn python() -> Option<PathBuf> {
 
 mod mysql {
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_waiting_commit_is_not_released_at_the_cost_of_an_applier() {
+        super::configuration::a_waiting_commit_is_not_released_at_the_cost_of_an_applier().await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
     async fn channels_keep_their_options_and_restricted_appliers_keep_running() {
         super::configuration::channels_keep_their_options_and_restricted_appliers_keep_running().await;
     }

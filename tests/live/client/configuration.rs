@@ -34,18 +34,53 @@ fn channel(flavor: Flavor, name: &str, source: &Server, options: &str) -> String
     }
 }
 
-pub async fn channels_keep_their_options_and_restricted_appliers_keep_running() {
-    let _turn = one_at_a_time().await;
-    let Some(mut env) = TestEnv::start(Flavor::MySql).await else { return };
+async fn create_restricted_account(env: &TestEnv) {
     let account = "CREATE USER applier@localhost; GRANT REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN ON *.* TO \
                    applier@localhost; GRANT ALL ON app.* TO applier@localhost";
     env.servers[0].sql(account).await;
+    for replica in &env.servers[1..] {
+        let grants = "SELECT COUNT(*) FROM mysql.db WHERE User='applier'";
+        replica.until("the account arrives", grants, |n| n == Some("1")).await;
+    }
+}
+
+pub async fn a_waiting_commit_is_not_released_at_the_cost_of_an_applier() {
+    let _turn = one_at_a_time().await;
+    let Some(env) = TestEnv::start(Flavor::MySql).await else { return };
+    create_restricted_account(&env).await;
+    let restrict = "CHANGE REPLICATION SOURCE TO PRIVILEGE_CHECKS_USER='applier'@'localhost'";
+    env.servers[2].sql(&format!("STOP REPLICA; {restrict}; START REPLICA")).await;
+    env.adopt();
+    env.succeeds(&["semi-sync", "on", "orders"]);
+    env.succeeds(&["recoveries-enabled", "observe", "--why", "test"]);
+    let acknowledge = async |on: bool| {
+        for replica in &env.servers[1..] {
+            let switch = format!("SET GLOBAL rpl_semi_sync_replica_enabled={on}");
+            replica.sql(&format!("STOP REPLICA IO_THREAD; {switch}; START REPLICA IO_THREAD")).await;
+        }
+    };
+    acknowledge(false).await;
+    let mut session = env.servers[0].app().await;
+    let waiting = tokio::spawn(async move { session.query_drop("INSERT INTO app.t (v) VALUES (2)").await });
+    env.has_rows(2, "2").await;
+    env.has_rows(3, "2").await;
+    acknowledge(true).await;
+    env.succeeds(&["recoveries-enabled", "on"]);
+    until("the release is attempted", || {
+        waiting.is_finished()
+            || env.succeeds(&["events", "--from", "0"]).contains("cannot release waiting commits")
+    });
+    assert!(!waiting.is_finished(), "Quorate has written to the primary");
+    env.servers[0].sql("INSERT INTO app.t (v) VALUES (3)").await;
+    waiting.await.unwrap().unwrap();
+    env.has_rows(3, "3").await;
+}
+
+pub async fn channels_keep_their_options_and_restricted_appliers_keep_running() {
+    let _turn = one_at_a_time().await;
+    let Some(mut env) = TestEnv::start(Flavor::MySql).await else { return };
+    create_restricted_account(&env).await;
     for (at, replica) in env.servers.iter().enumerate().skip(1) {
-        replica
-            .until("the account arrives", "SELECT COUNT(*) FROM mysql.db WHERE User='applier'", |n| {
-                n == Some("1")
-            })
-            .await;
         let options = format!(
             ", SOURCE_SSL=0, SOURCE_CONNECT_RETRY=2, SOURCE_RETRY_COUNT=77, SOURCE_COMPRESSION_ALGORITHMS='zstd', \
              PRIVILEGE_CHECKS_USER='applier'@'localhost', REQUIRE_ROW_FORMAT=1, REQUIRE_TABLE_PRIMARY_KEY_CHECK=ON, \
