@@ -88,3 +88,31 @@ fn a_failover_past_a_silent_retired_replica_does_not_claim_that_nothing_was_lost
         assert!(summary.starts_with(claim), "{summary}");
     }
 }
+
+#[test]
+fn policy_decides_whether_to_promote_with_too_few_ackers() {
+    let mut case = Case::new();
+    case.semi_sync(2, &[2, 3]);
+    case.state.policy.on_too_few_ackers = TooFewAckers::Refuse;
+    assert_eq!(case.decide().unwrap_err().reason(), "TOO_FEW_ACKERS");
+    case.state.policy.on_too_few_ackers = TooFewAckers::PromoteUnprotected;
+    let decision = case.decide().unwrap();
+    assert_eq!((decision.semi_sync_acks, decision.ackers.len()), (None, 0));
+    assert!(decision.unprotected.unwrap().contains("1 semi-sync replicas are left for db2:3306"));
+}
+
+#[test]
+fn a_promotion_does_not_depend_on_an_acker_that_cannot_be_repointed() {
+    let mut case = Case::mariadb([(2, "0-1-10", "0-1-10"), (3, "0-1-9", "0-1-10"), (4, "0-1-10", "0-1-10")]);
+    case.inputs.old_primary = Some(maria("0-1-10"));
+    case.semi_sync(1, &[2, 3]);
+    case.state.policy.on_too_few_ackers = TooFewAckers::Refuse;
+    case.recovery.to = Some(id(2));
+    assert_eq!(case.decide().unwrap().ackers[0].target.server, id(3));
+    let channel = &mut case.facts(3).channels[0];
+    (channel.applier_running, channel.applier_error) = (false, Some((1062, "Duplicate entry".into())));
+    for kind in [RecoveryKind::Failover, RecoveryKind::Switchover] {
+        case.recovery.kind = kind;
+        assert_eq!(case.decide().unwrap_err().reason(), "TOO_FEW_ACKERS", "{kind:?}");
+    }
+}
