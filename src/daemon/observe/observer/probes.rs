@@ -181,16 +181,6 @@ impl Observer {
             if watched.watch.confirmed != watched.confirmed && last_facts.is_some() {
                 watched.probe.inventory_now();
             }
-            // So may a restarted one, also in the sync settings, which only an inventory reads.
-            if last_facts.as_ref().is_some_and(|last| {
-                facts.uptime_s < last.uptime_s
-                    || facts
-                        .started_at_s
-                        .zip(last.started_at_s)
-                        .is_some_and(|(now, before)| !is_same_start(now, before))
-            }) {
-                watched.probe.inventory_without_inspection();
-            }
             if cluster.slot.is_none()
                 && last_facts.as_ref().is_some_and(|last| may_be_reconfigured(last, facts))
             {
@@ -199,6 +189,15 @@ impl Observer {
             watched.watch.note_confirmation(watched.confirmed, facts);
         }
         watched.watch.attempt(observation, at_ms, result, facts.clone(), expected, channel);
+        // A restart may change the sync settings, which only an inventory reads. The accepted facts are compared, because
+        // another server at this address would look restarted at every probe.
+        if last_facts
+            .as_ref()
+            .zip(observation.facts.as_ref())
+            .is_some_and(|(before, now)| is_new_run(before, now))
+        {
+            watched.probe.inventory_without_inspection();
+        }
         let is_primary = watch.primary.as_ref() == Some(server);
         if is_primary {
             watch.primary_probed_ms = watch.primary_probed_ms.max(began_ms);
@@ -352,6 +351,12 @@ impl ClusterWatch {
 fn cluster_channel_index(cluster: &Cluster, server: &ServerId, facts: &ServerFacts) -> Option<usize> {
     let channel = cluster.channel_of(cluster.members.get(server)?, facts)?;
     facts.channels.iter().position(|other| other.name == channel.name)
+}
+
+/// Returns whether the server has restarted between two readings.
+fn is_new_run(before: &ServerFacts, now: &ServerFacts) -> bool {
+    let starts = before.started_at_s.zip(now.started_at_s);
+    now.uptime_s < before.uptime_s || starts.is_some_and(|(before, now)| !is_same_start(before, now))
 }
 
 /// Returns whether the server or a thread of a channel has restarted. Their options change only with a restart.
