@@ -141,11 +141,15 @@ pub async fn a_restarted_servers_settings_are_read_again() {
     env.succeeds(&["policy", "set", "inventory_interval_ms=3600000"]);
     env.adopt();
     env.succeeds(&["semi-sync", "on", "orders"]);
-    until("the setting is a problem", || env.has_problem("sync_binlog is 0"));
+    let is_reported = |env: &TestEnv| env.group.at(1, &["check", "orders"]).out.contains("sync_binlog is 0");
+    assert!(is_reported(&env));
     env.servers[2].kill();
     until("the replica is missed", || !env.is_healthy());
     env.servers[2].boot().await;
-    until("the problem ends", || env.is_healthy() && !env.has_problem("sync_binlog is 0"));
+    let acknowledges = "SELECT @@rpl_semi_sync_slave_enabled";
+    env.servers[2].until("the replica is back in its role", acknowledges, |on| on == Some("1")).await;
+    // A check that finds something refreshes the inventory, so only the first one counts.
+    assert!(!is_reported(&env));
 }
 
 pub async fn the_outside_channel_follows_the_primary(flavor: Flavor) {
