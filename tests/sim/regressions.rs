@@ -102,6 +102,7 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (2109197, "a MySQL primary whose commits had stalled is not reseeded automatically"),
     (1300272, "semi-sync stays off while it would depend on a drained replica"),
     (1102800, "the only acker is started again although its applier failed during a cancelled failover"),
     (1100642, "a rewind that holds up a rollback is recorded before the primary dies again"),

@@ -275,7 +275,7 @@ pub struct PromotionMachine {
 impl PromotionMachine {
     /// Creates the machine for a recovery whose start has been committed.
     pub fn new(recovery: Recovery, mut policy: Policy, now_ms: u64) -> Self {
-        if stalled::commits_were_stalled(&recovery) {
+        if recovery.commits_were_stalled() {
             policy.revoke_deadline_ms = policy.revoke_deadline_ms.max(stalled::FENCE_MIN_MS);
         }
         let decision = recovery.decision.clone();

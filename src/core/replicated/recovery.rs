@@ -329,6 +329,14 @@ impl Decision {
 }
 
 impl Recovery {
+    /// Returns whether the old primary's commits were stalled when the recovery started.
+    pub(crate) fn commits_were_stalled(&self) -> bool {
+        let mut failures = self.evidence.iter().filter_map(|dated| dated.verdict.failure());
+        self.code == Some(Code::PrimaryCannotCommit)
+            || self.kind == RecoveryKind::Forced
+                && failures.any(|(_, code, _)| code == Code::PrimaryCannotCommit)
+    }
+
     pub fn running(&self) -> bool {
         self.phase != Phase::Ended
     }

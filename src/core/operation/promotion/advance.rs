@@ -4,7 +4,6 @@ use crate::{
     mutant::{Mutant, is_injected},
     operation::promotion::{
         Context, Effect, Event, PromotionMachine, RunningStep, Stage, StepPurpose, direct::DirectPromotion,
-        stalled,
     },
     plan::manual,
     replicated::{
@@ -310,7 +309,7 @@ impl PromotionMachine {
         }
         let clearing = matches!(self.stage, Stage::New | Stage::Clear);
         // A primary whose stalled commits were killed by the fence looks healthy.
-        let clients_were_disconnected = stalled::commits_were_stalled(&self.recovery)
+        let clients_were_disconnected = self.recovery.commits_were_stalled()
             && (self.revoke.awaits_client_disconnect || self.fence_results.values().any(StepEnd::is_done));
         if clearing
             || clients_were_disconnected

@@ -1,7 +1,7 @@
 //! Decides whether work that failed while this node was stalled is repeated. A stall invalidates the permits
 //! of running steps, so their failure says nothing about the server and is no reason to roll back.
 
-use crate::operation::promotion::{Context, PromotionMachine, Stage, StepId, stalled};
+use crate::operation::promotion::{Context, PromotionMachine, Stage, StepId};
 
 /// Work that did not succeed, and during which this node stalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,9 +32,7 @@ impl PromotionMachine {
         let is_awaited = match work {
             Interrupted::Step(id) => self.running.contains_key(&id),
             // A second fence could not tell that the first one disconnected the waiting clients.
-            Interrupted::Fence => {
-                self.stage == Stage::Revoke && !stalled::commits_were_stalled(&self.recovery)
-            }
+            Interrupted::Fence => self.stage == Stage::Revoke && !self.recovery.commits_were_stalled(),
         };
         // The steps of a later stage, such as a rollback, may already have overtaken this one.
         if !is_awaited || self.stage != started_in {

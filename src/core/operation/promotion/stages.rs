@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     mutant::{Mutant, is_injected},
-    operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stalled},
+    operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
     plan::{
         choose::{self, second_tier},
         manual, placement,
@@ -136,7 +136,7 @@ impl PromotionMachine {
 
     pub(super) fn start_revoke(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Revoke, context.now_ms);
-        self.revoke.awaits_client_disconnect = stalled::commits_were_stalled(&self.recovery);
+        self.revoke.awaits_client_disconnect = self.recovery.commits_were_stalled();
         let mut effects = Vec::new();
         if !is_injected(Mutant::FenceAfterPromote) {
             effects.push(self.fence_everywhere(context));
@@ -273,7 +273,7 @@ impl PromotionMachine {
     /// Returns a reason to roll back if the fence of an automatic failover succeeded. The primary is then
     /// alive, and no replica may be promoted (P4).
     fn alive_and_fenced(&self) -> Option<String> {
-        if self.recovery.kind != RecoveryKind::Failover || stalled::commits_were_stalled(&self.recovery) {
+        if self.recovery.kind != RecoveryKind::Failover || self.recovery.commits_were_stalled() {
             return None;
         }
         let node = self.fence_results.iter().find(|(_, end)| end.is_done()).map(|(node, _)| node)?;

@@ -4,9 +4,8 @@
 //! commits succeeded. So the fence comes first and disconnects them. Only then are the receivers stopped.
 
 use crate::{
-    analysis::Code,
     operation::promotion::{Context, Effect, PromotionMachine},
-    replicated::recovery::{Recovery, RecoveryKind},
+    replicated::recovery::RecoveryKind,
     step::StepEnd,
 };
 
@@ -16,14 +15,6 @@ use crate::{
 pub(super) const FENCE_MIN_MS: u64 = 6_000;
 /// Extra time for the other nodes to report the results of their fences.
 const REPORT_MS: u64 = 1_000;
-
-/// Returns whether the old primary's commits were stalled when the recovery started.
-pub(super) fn commits_were_stalled(recovery: &Recovery) -> bool {
-    let mut failures = recovery.evidence.iter().filter_map(|dated| dated.verdict.failure());
-    recovery.code == Some(Code::PrimaryCannotCommit)
-        || recovery.kind == RecoveryKind::Forced
-            && failures.any(|(_, code, _)| code == Code::PrimaryCannotCommit)
-}
 
 impl PromotionMachine {
     /// Stops the receivers once a fence has disconnected the clients. Rolls an automatic failover back if the

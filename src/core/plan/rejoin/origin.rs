@@ -127,6 +127,11 @@ pub(crate) fn evidence(
     primary: &ServerFacts,
 ) -> Option<Unconfirmed> {
     let recovery = state.recoveries.get(&task.recovery)?;
+    // The fence switches semi-sync off, and then waits for the stalled commits. Meanwhile only `offline_mode` keeps clients
+    // out, which a privileged account ignores.
+    if returned.identity.flavor == Flavor::MySql && recovery.commits_were_stalled() {
+        return None;
+    }
     // How it has started does not matter, because the reseed reads from its binlogs that it wrote nothing since.
     let is_off_harmlessly = known.is_off_harmlessly || has_restarted(state, recovery, returned)?;
     let known = &Circumstances { is_off_harmlessly, ..known.clone() };
