@@ -342,7 +342,10 @@ impl<'a> Positions<'a> {
         failed: &Decision,
         decision: &mut Decision,
     ) -> Result<(), Refusal> {
-        decision.unprotected = self.without_semi_sync()?;
+        // Where policy forbids a start without semi-sync, an operator has waived that for this promotion.
+        decision.unprotected = self
+            .without_semi_sync()
+            .or_else(|refusal| failed.unprotected.clone().map(Some).ok_or(refusal))?;
         decision.must_hold = self.inputs.facts[&chosen.member.server].executed.clone();
         if self.recovery.kind != RecoveryKind::Switchover {
             decision.lost = failed.lost.subtract(&decision.must_hold);
