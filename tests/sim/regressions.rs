@@ -62,6 +62,7 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (2103427, "a move that continues after a failover keeps the relay log from the old primary"),
     (2104651, "a promotion that an operator has allowed without semi-sync is resumed"),
     (1301410, "an operator's stop holds for an applier that had failed before"),
     (1302488, "a move by position gives up at once if its replica has passed the target"),

@@ -15,8 +15,11 @@ use super::{
 use crate::{
     plan::arrange::rules::CATCH_UP_S,
     replicated::{State, recovery::ByPosition},
-    step::{Action, Coordinates, ServerCommand, SourceOptions, position::order},
-    structure::Target,
+    step::{
+        Action, Coordinates, ServerCommand, SourceOptions,
+        position::{UNKNOWN, order},
+    },
+    structure::{MemberState, Target},
 };
 use quorate_model::facts::{Channel, Receiver, ServerFacts};
 
@@ -28,6 +31,8 @@ pub(super) struct PositionMove {
     /// The current source. `None` if it is not a member or the replica is delayed, which rules out a
     /// reference replica.
     old_source: Option<Target>,
+    /// The current source, if it is out of service. Its last transactions may then exist only in the relay log.
+    abandoned_source: Option<Target>,
     /// Whether the replica has lost its source, and so may be inside a transaction that never ends.
     is_orphan: bool,
     phase: Phase,
@@ -81,12 +86,15 @@ impl Sequence for PositionMove {
 
 impl PositionMove {
     pub fn new(spec: MoveSpec, found: &Channel, state: &State) -> Self {
-        let members = state.cluster_of(&spec.server.server).into_iter().flat_map(|c| c.members.values());
-        let old_source = members.map(|member| member.target()).find(|member| receives_from(found, member));
+        let mut members = state.cluster_of(&spec.server.server).into_iter().flat_map(|c| c.members.values());
+        let old_source = members.find(|member| receives_from(found, &member.target()));
         let phase = if found.source == spec.source.address { Phase::AlreadyMoved } else { Phase::Start };
         Self {
             spec,
-            old_source: old_source.filter(|_| found.delay_s == 0),
+            old_source: old_source.filter(|_| found.delay_s == 0).map(|member| member.target()),
+            abandoned_source: old_source
+                .filter(|member| member.state != MemberState::Normal)
+                .map(|member| member.target()),
             is_orphan: found.receiver != Receiver::Running,
             phase,
         }
@@ -155,7 +163,10 @@ impl PositionMove {
         let options =
             SourceOptions::for_address(&source.address, context.state.policy_of_server(&server.server));
         let point = Action::Point { channel: channel.clone(), options, semi_sync_replica: None, wait: true };
-        (Phase::Pointed, NextAction::run(server, ByPosition::default().translate(point), CATCH_UP_MS))
+        // As after a failover, what lies beyond the junction is applied and compared instead of being fetched again.
+        let mut by_position = ByPosition::default();
+        self.abandoned_source.iter().for_each(|old| by_position.junction.set(old, UNKNOWN));
+        (Phase::Pointed, NextAction::run(server, by_position.translate(point), CATCH_UP_MS))
     }
 
     /// Restarts replication from the current source. It stops first, because a running applier remembers an
