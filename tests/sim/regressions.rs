@@ -62,6 +62,8 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (2101470, "positions on both sides of a restart without synced binlogs are not compared"),
+    (2102335, "a replica is not matched by a binlog that a power failure may have shortened"),
     (2103427, "a move that continues after a failover keeps the relay log from the old primary"),
     (2104651, "a promotion that an operator has allowed without semi-sync is resumed"),
     (1301410, "an operator's stop holds for an applier that had failed before"),
@@ -104,6 +106,8 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (2107568, "a former primary that has reused a GTID is not promoted without an operator"),
+    (2107951, "a frozen acker is pointed at a candidate that has been abandoned meanwhile"),
     (2109197, "a MySQL primary whose commits had stalled is not reseeded automatically"),
     (1300272, "semi-sync stays off while it would depend on a drained replica"),
     (1102800, "the only acker is started again although its applier failed during a cancelled failover"),

@@ -183,9 +183,19 @@ impl Candidate {
             let (_, member) = world.group.state.find_server(&server.0).ok()?;
             member.source.clone()
         };
+        // Nor does anything show whether a restart has shortened the earlier of two files.
+        let file_of = |server: &ServerId| {
+            let (_, member) = world.group.state.find_server(&server.0).ok()?;
+            let channel = world.fleet.server(world.server_at(&member.address)?).channels.first()?;
+            Some(channel.positions.as_ref()?.read.0)
+        };
+        let may_be_shortened = world.server_at(&record.old_primary.address).is_some_and(|old| {
+            world.restarted.contains(&old) && world.fleet.server(old).spec.sync_binlog != 1
+        });
         let is_comparable = |server: &ServerId| {
             world.fleet.server(candidate).spec.has_gtids()
                 || source_of(server) == source_of(&decision.candidate.server)
+                    && (!may_be_shortened || file_of(server) == file_of(&decision.candidate.server))
         };
         self.find_other_replica(world, (record, proposed), decision, |server, other_gtids| {
             is_comparable(server) && other_gtids.contains(&gtids) && !gtids.contains(other_gtids)

@@ -110,6 +110,9 @@ impl Check for Rejoined {
                     && !has_more
                     && !has_local_write
                     && !has_no_position
+                    && !(was_replica
+                        && server.spec.by_position.is_some()
+                        && server.may_have_lost_writes())
                     && !is_out_of_reach(server, primary) =>
             {
                 return Err(format!(

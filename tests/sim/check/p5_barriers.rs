@@ -45,6 +45,8 @@ pub struct Barriers {
     incomplete: BTreeSet<(u64, ServerId)>,
     /// By recovery: the servers that were read with their receivers already stopped.
     found_stopped: BTreeSet<(u64, ServerId)>,
+    /// By recovery: the servers whose last `point` began while they were ackers of the decision.
+    pointed_as_acker: BTreeSet<(u64, ServerId)>,
     /// Servers that were repointed, by recovery.
     repointed: BTreeMap<u64, BTreeSet<ServerId>>,
 }
@@ -59,7 +61,7 @@ impl Check for Barriers {
             Event::Opening { node, server } => {
                 self.connect_attempts.entry((*node, server.clone())).or_default().push(at);
             }
-            Event::StepBegan { node, step, permit } => self.on_step_began(*node, step, permit),
+            Event::StepBegan { node, step, permit } => self.on_step_began(world, *node, step, permit),
             Event::StepEnded { step, permit, end: StepEnd::Done(report), .. } => {
                 self.on_step_done(step, permit, report)
             }
@@ -108,7 +110,7 @@ impl Check for Barriers {
 }
 
 impl Barriers {
-    fn on_step_began(&mut self, node: u64, step: &Step, permit: &PermitInfo) {
+    fn on_step_began(&mut self, world: &World, node: u64, step: &Step, permit: &PermitInfo) {
         self.connect_attempts.entry((node, step.target.server.clone())).or_default().pop();
         if let Ok(recovery) = permit.recovery.parse() {
             if step.action.name() == "kill_predecessors" {
@@ -116,6 +118,13 @@ impl Barriers {
                 *term = permit.term.max(*term);
                 // Each new leader must verify again that the old sessions are gone.
                 self.done.remove(&(recovery, step.action.name(), step.target.server.clone()));
+            }
+            if step.action.name() == "point" {
+                let key = (recovery, step.target.server.clone());
+                match world.group.state.recoveries.get(&recovery).is_some_and(|it| is_acker(it, &key.1)) {
+                    true => self.pointed_as_acker.insert(key),
+                    false => self.pointed_as_acker.remove(&key),
+                };
             }
             self.begun.insert((recovery, step.action.name(), step.target.server.clone()));
         }
@@ -283,6 +292,10 @@ impl Barriers {
     }
 }
 
+fn is_acker(recovery: &Recovery, server: &ServerId) -> bool {
+    recovery.decision.iter().flat_map(|decision| &decision.ackers).any(|acker| acker.target.server == *server)
+}
+
 /// Checks that only the candidate is made writable, after the point of no return and with all required
 /// transactions.
 fn check_may_become_writable(
@@ -315,10 +328,8 @@ impl Barriers {
     /// recipients of a catch-up may be repointed as soon as the candidate is chosen. So may a candidate with an
     /// incomplete transaction, which is rolled back when its receiver reaches another source.
     fn check_may_be_repointed(&self, recovery: &Recovery, target: &ServerId) -> Result<(), String> {
-        let acker = recovery
-            .decision
-            .as_ref()
-            .is_some_and(|decision| decision.ackers.iter().any(|acker| &acker.target.server == target));
+        let acker =
+            is_acker(recovery, target) || self.pointed_as_acker.contains(&(recovery.id, target.clone()));
         let is_incomplete = self.incomplete.contains(&(recovery.id, target.clone()))
             && recovery.decision.as_ref().is_some_and(|decision| decision.candidate.server == *target);
         let published = recovery.phase >= Phase::Published;

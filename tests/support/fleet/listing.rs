@@ -24,7 +24,12 @@ pub enum LogQuery {
 impl SimServer {
     /// Returns whether nothing can be missing from the binlogs. Without a model of the files, any loss counts.
     pub(super) fn has_intact_binlogs(&self) -> bool {
-        self.log.purged().is_empty() && (self.power_failed_ms.is_none() || self.spec.sync_binlog == 1)
+        self.log.purged().is_empty() && !self.may_have_lost_writes()
+    }
+
+    /// Returns whether the server has lost power without `sync_binlog=1`.
+    pub fn may_have_lost_writes(&self) -> bool {
+        self.power_failed_ms.is_some() && self.spec.sync_binlog != 1
     }
 
     pub(super) fn list(&self, query: &LogQuery) -> Progress {
