@@ -176,6 +176,7 @@ pub struct GivenOptions {
 pub struct Ledger {
     /// The server that writes heartbeats as a replica.
     pub heartbeat_writer: Option<usize>,
+    pub is_mariadb: bool,
     /// Whether a replica may notice a silent source only when its connection times out.
     pub has_slow_heartbeats: bool,
     /// Whether the policy has `allow_known_loss=false`.
@@ -228,6 +229,13 @@ pub struct Ledger {
     pub given: BTreeMap<usize, GivenOptions>,
     /// The number of scheduled events that the first primary ran.
     pub given_events: usize,
+}
+
+impl Ledger {
+    /// Returns whether a server has its own transactions, which MariaDB cannot leave out when it passes on the others.
+    pub fn would_send_own_writes(&self, server: usize) -> bool {
+        self.is_mariadb && (self.heartbeat_writer == Some(server) || self.changed_locally.contains(&server))
+    }
 }
 
 impl Member {

@@ -30,6 +30,7 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             Some(Violation::of(primary, "liveness/stays-read-only", "has every write, but stays read-only"))
         }
         None if has_unread_ackers(now, ledger, primary) || waits_for_locked_replica(now, ledger) => None,
+        None if has_no_donor(now, ledger, primary) => None,
         None => complete_candidate(now, ledger).map(|replica| {
             let text = format!("has every write, but does not replace {primary}");
             Violation::of(replica, "liveness/not-promoted", text)
@@ -42,6 +43,18 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
 pub(super) fn complete_candidate<'a>(now: &'a Snapshot, ledger: &Ledger) -> Option<&'a ServerState> {
     let has_every_write = |server: &ServerState| server.facts.as_ref().is_some_and(|it| it.has_every_write);
     now.replicas().find(|it| now.may_be_promoted(it, ledger) && has_every_write(it))
+}
+
+/// Returns whether an acker that can neither be promoted nor be a donor has received more than every candidate.
+fn has_no_donor(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool {
+    let direct = || now.replicas().filter(|it| it.source() == Some(primary.number));
+    let received = |it: &ServerState| Some(it.channel()?.received.clone());
+    let furthest = direct().filter(|it| now.may_be_promoted(it, ledger)).filter_map(received).max();
+    direct().any(|it| {
+        it.facts.as_ref().is_some_and(|facts| facts.acknowledges)
+            && ledger.would_send_own_writes(it.number)
+            && received(it) > furthest
+    })
 }
 
 /// Returns whether the primary has lost the end of its binlog in a restart, as the shop has configured it to.

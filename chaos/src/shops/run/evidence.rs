@@ -65,6 +65,7 @@ impl Run<'_> {
                 || self.ledger.primaries.contains(&number)
                 || self.ledger.stopped_in_promotion.contains(&number)
                 || self.ledger.changed_locally.contains(&number)
+                || self.ledger.would_send_own_writes(number)
         };
         evidence.cut_off = now.servers.iter().filter(cannot_donate).map(|server| server.number).collect();
         for statement in evidence.statements.iter_mut().flatten() {

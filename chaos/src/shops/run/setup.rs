@@ -171,6 +171,7 @@ impl Run<'_> {
                 Application::LagHeartbeats(server) => Some(*server),
                 _ => None,
             });
+        self.ledger.is_mariadb = blueprint.flavor == crate::flavor::Flavor::Mariadb;
         self.ledger.is_paired = first.server(1).channel().is_some();
 
         let servers = self.env.topology.servers.clone();
