@@ -171,7 +171,8 @@ pub enum ArrangeCommand {
     },
     /// Stop a silent semi-sync replica from blocking a failover.
     #[command(
-        after_help = "The replica stays a member, and counts again as soon as it responds. Until then, a failover \
+        after_help = "The primary must respond, and the other semi-sync replicas must have all its transactions. \
+             The replica stays a member, and counts again as soon as it responds. Until then, a failover \
              does not wait for it. If it is alive and still reaches the primary, that failover can lose writes \
              that only it has acknowledged. There is no such risk if its host is off. A replica that was drained, \
              or whose process has ended, is retired automatically."
