@@ -70,18 +70,18 @@ pub(super) async fn start_applier(run: &mut StepRun<'_>, name: &str) -> Result<S
 }
 
 /// Stops both threads. On MariaDB the relay log is applied first, because the next start would delete it. A
-/// delayed replica fetches it again instead.
+/// delayed replica must stop where it is, and keeps its relay log or fetches it again.
 pub(super) async fn stop(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let mut facts = sessions::kill_stale_sessions(run).await?;
     let Some(found) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
     };
     // A running receiver may add to the relay log until it has stopped.
-    let may_get_more = found.receiver != Receiver::Stopped && found.by_gtid && found.delay_s == 0;
+    let may_get_more = found.receiver != Receiver::Stopped && found.by_gtid;
     let would_lose = run.flavor() == Flavor::MariaDb
         && found.applier_running
         && (may_get_more || !is_applied(&facts, found));
-    if would_lose && !has_delayed_relay_log(&facts, found) {
+    if would_lose && found.delay_s == 0 {
         let by_gtid = found.by_gtid;
         receiver::stop(run, name).await?;
         let drained = match by_gtid {

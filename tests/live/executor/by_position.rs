@@ -2,7 +2,10 @@
 //! transaction, so its sum is compared.
 
 use quorate::{
-    core::step::position::{Follow, Junction},
+    core::step::{
+        ServerCommand,
+        position::{Follow, Junction},
+    },
     model::facts::Channel,
 };
 
@@ -15,6 +18,7 @@ on_both! {
     a_replica_that_has_not_logged_a_transaction_is_left_alone,
     a_donor_does_not_pass_on_a_write_of_its_own,
     a_delayed_replica_waits_for_a_complete_transaction_beyond_the_junction,
+    a_delayed_replica_stops_where_it_is,
 }
 
 const SUM: &str = "SELECT CONCAT(COUNT(*), '/', COALESCE(SUM(v), 0)) FROM app.bag";
@@ -191,16 +195,30 @@ async fn a_delayed_replica_waits_for_a_complete_transaction_beyond_the_junction(
         (primary.target().await, end_of(&primary).await),
         (promoted.target().await, end_of(&promoted).await),
     ];
-    catch_up(&delayed, &primary).await;
+    delay_an_insert(&install, &primary, &delayed).await;
+    let end = end_of(&primary).await;
+    let refusal = follow(&delayed, &promoted, Junction { coordinates, written: None }).await;
+    assert!(refusal.to_string().contains("only copy"), "{refusal}");
+    assert_eq!(delayed.facts().await.channels[0].read_position, end, "its relay log is kept");
+}
+
+async fn a_delayed_replica_stops_where_it_is(install: Install) {
+    let (primary, [delayed]) = cluster(&install, &[], [&[]]).await;
+    delay_an_insert(&install, &primary, &delayed).await;
+    let stop = Action::Tend(ServerCommand::Replicate { channel: channel(), on: false });
+    done(run(&executor(1), &delayed.target().await, stop).await);
+    assert!(!delayed.facts().await.channels[0].applier_running);
+    assert_eq!(delayed.value(SUM).await.as_deref(), Some("0/0"));
+}
+
+/// Leaves an insert in a replica's relay log, where it is due in an hour.
+async fn delay_an_insert(install: &Install, primary: &Server, delayed: &Server) {
+    catch_up(delayed, primary).await;
     let delay = match install.flavor {
         Flavor::MySql => "REPLICATION SOURCE TO SOURCE_DELAY",
         Flavor::MariaDb => "MASTER TO MASTER_DELAY",
     };
     delayed.sql(&format!("STOP REPLICA; CHANGE {delay}=3600; START REPLICA")).await;
-    insert(&primary, 1, 0).await;
-    wait_until(&delayed, &primary, |channel| &channel.read_position).await;
-    let end = end_of(&primary).await;
-    let refusal = follow(&delayed, &promoted, Junction { coordinates, written: None }).await;
-    assert!(refusal.to_string().contains("only copy"), "{refusal}");
-    assert_eq!(delayed.facts().await.channels[0].read_position, end, "its relay log is kept");
+    insert(primary, 1, 0).await;
+    wait_until(delayed, primary, |channel| &channel.read_position).await;
 }
