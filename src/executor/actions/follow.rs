@@ -191,7 +191,7 @@ async fn leave_unmatched(
     if let Some(found) = before {
         if found.replicates() {
             threads::start(run, &found.name).await?;
-        } else if found.delay_s > 0 {
+        } else if found.delay_s > 0 && found.applier_running {
             threads::start_applier(run, &found.name).await?;
         }
         if found.delay_s > 0 && found.read_position != found.executed_position {

@@ -13,7 +13,7 @@ use super::{
     job::{CATCH_UP_MS, MoveSpec},
 };
 use crate::{
-    plan::arrange::rules::CATCH_UP_S,
+    plan::{arrange::rules::CATCH_UP_S, guard},
     replicated::{State, recovery::ByPosition},
     step::{
         Action, Coordinates, ServerCommand, SourceOptions,
@@ -28,10 +28,10 @@ const POLL_INTERVAL_MS: u64 = 100;
 
 pub(super) struct PositionMove {
     spec: MoveSpec,
-    /// The current source. `None` if it is not a member or the replica is delayed, which rules out a
+    /// The current source. `None` if it is not in service or the replica is delayed, which rules out a
     /// reference replica.
     old_source: Option<Target>,
-    /// The current source, if it is out of service. Its last transactions may then exist only in the relay log.
+    /// The current source, if it is a replaced primary. Its last transactions may then exist only in the relay log.
     abandoned_source: Option<Target>,
     /// Whether the replica has lost its source, and so may be inside a transaction that never ends.
     is_orphan: bool,
@@ -91,9 +91,11 @@ impl PositionMove {
         let phase = if found.source == spec.source.address { Phase::AlreadyMoved } else { Phase::Start };
         Self {
             spec,
-            old_source: old_source.filter(|_| found.delay_s == 0).map(|member| member.target()),
+            old_source: old_source
+                .filter(|member| found.delay_s == 0 && guard::in_service(member).is_ok())
+                .map(|member| member.target()),
             abandoned_source: old_source
-                .filter(|member| member.state != MemberState::Normal)
+                .filter(|member| member.state == MemberState::Replaced)
                 .map(|member| member.target()),
             is_orphan: found.receiver != Receiver::Running,
             phase,

@@ -170,6 +170,14 @@ fn move_by_one_level_uses_a_reference_replica() {
 }
 
 #[test]
+fn a_move_fetches_nothing_more_from_a_quarantined_source() {
+    let mut state = state();
+    let source = state.clusters.values_mut().next().unwrap().members.get_mut(&id(2)).unwrap();
+    source.state = crate::structure::MemberState::Quarantined { errant: String::new(), why: String::new() };
+    assert_eq!(run_in(&state, &mut *moving(1, false), by_position), ["3 stop replication", "3 point"]);
+}
+
+#[test]
 fn gtid_replica_is_not_used_as_a_reference() {
     let trace = run_sequence(&mut *moving(1, false), |n, action| match n {
         2 => reports(facts_up_to(2, 5)),

@@ -3,6 +3,7 @@
 //! markers (see `operation::sequence::by_position`).
 
 use super::{move_order::MoveOrder, topology::TopologyEntry};
+use crate::plan::guard;
 use quorate_model::server::ServerId;
 
 /// Returns the server whose coordinates translate the replica's position: the new source if it is the
@@ -15,6 +16,8 @@ pub fn reference_server<'a>(
     // A delayed replica would need its whole delay to reach the reference server's position.
     replica.cluster_channel().filter(|channel| !channel.by_gtid && channel.delay_s == 0)?;
     let (old, new) = (replica.source?, &source.member.server);
+    // The replica fetches from its old source up to that position, which would include errant transactions.
+    guard::in_service(order.topology.entry(old).ok()?.member).ok()?;
     let can_translate = |(reference, its_source): &(&ServerId, &ServerId)| {
         let probed = order.topology.entry(reference).ok().and_then(|entry| entry.facts);
         probed.is_some_and(
@@ -39,8 +42,8 @@ pub fn obstacle<'a>(
         return None;
     }
     let why = "it replicates by file and position, so it can only move one level up or below a sibling. \
-         That also requires that it has no delay, and that the server it passes uses file and \
-         position too. Move it step by step, switch it to GTID, or enable Pseudo-GTID (`quorate \
+         That also requires that it has no delay, that its source is in service, and that the server it \
+         passes uses file and position too. Move it step by step, switch it to GTID, or enable Pseudo-GTID (`quorate \
          policy set binlog_marks_ms=5000`)";
     Some(why.to_owned())
 }
