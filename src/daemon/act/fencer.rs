@@ -35,6 +35,9 @@ const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_PRIMARY_TIMEOUT: Duration = Duration::from_secs(3);
 /// If a server has not been seen writable for this long, its writable time is counted from zero again.
 const WRITABLE_EXPIRY_MS: u64 = 5_000;
+/// A fence of MySQL switches semi-sync off just before it sets `read_only`. If that has not followed in this time, a lock
+/// blocks it, and privileged accounts can commit between the attempts.
+const HALF_FENCED_MS: u64 = 500;
 
 /// Fences servers that are not the primary.
 #[derive(Clone)]
@@ -63,10 +66,11 @@ impl Fencer {
         {
             return;
         }
-        if writable
+        if !facts.read_only
             && task.semi_sync
             && task.cause == RejoinCause::Replaced
             && durability::weakness(&facts.semi_sync).is_some()
+            && (writable || self.writable_for_ms(server) >= HALF_FENCED_MS)
         {
             self.record_unprotected_writes(task.id);
         }

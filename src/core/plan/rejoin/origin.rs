@@ -102,8 +102,9 @@ fn is_off_harmlessly(
 ) -> bool {
     let Some(has_restarted) = has_restarted(state, recovery, returned) else { return false };
     if !has_restarted {
-        // Only the fence leaves `offline_mode` on.
-        return returned.offline_mode == Some(true);
+        // Only the fence leaves `offline_mode` on. A privileged account ignores it, and can write for as long as stalled
+        // commits block `read_only`.
+        return returned.offline_mode == Some(true) && !recovery.commits_were_stalled();
     }
     // It may have restarted several times unseen, so its latest start alone proves nothing.
     recovery.decision.as_ref().is_some_and(|decision| decision.special.old_primary_starts_read_only)
@@ -127,11 +128,6 @@ pub(crate) fn evidence(
     primary: &ServerFacts,
 ) -> Option<Unconfirmed> {
     let recovery = state.recoveries.get(&task.recovery)?;
-    // The fence switches semi-sync off, and then waits for the stalled commits. Meanwhile only `offline_mode` keeps clients
-    // out, which a privileged account ignores.
-    if returned.identity.flavor == Flavor::MySql && recovery.commits_were_stalled() {
-        return None;
-    }
     // How it has started does not matter, because the reseed reads from its binlogs that it wrote nothing since.
     let is_off_harmlessly = known.is_off_harmlessly || has_restarted(state, recovery, returned)?;
     let known = &Circumstances { is_off_harmlessly, ..known.clone() };
@@ -365,7 +361,11 @@ mod tests {
 
     #[test]
     fn writes_may_be_lost_whenever_the_evidence_has_a_gap() {
-        let cases: [fn(&mut Case); 10] = [
+        let cases: [fn(&mut Case); 11] = [
+            |case| {
+                case.fence();
+                case.recovery().code = Some(crate::analysis::Code::PrimaryCannotCommit);
+            },
             |case| {
                 case.protect();
                 let kept = samples::set("99999999-9999-9999-9999-999999999999:1");
