@@ -10,8 +10,8 @@ use crate::{
 };
 use quorate_model::{
     facts::{Channel, ServerFacts},
-    policy::OnWritableReplica,
-    server::ServerId,
+    policy::{OnWritableReplica, PromotionRule},
+    server::{Flavor, ServerId},
 };
 
 /// One server in the replication topology.
@@ -49,6 +49,8 @@ pub struct ClusterTopology<'a> {
     pub in_downtime: BTreeSet<&'a ServerId>,
     /// If only replicas outside the primary's datacenter acknowledge: the servers that may be inside it.
     local: Option<BTreeSet<&'a ServerId>>,
+    /// Servers with the rule `must-not`.
+    never_promoted: BTreeSet<&'a ServerId>,
     /// Whether the primary has an outside channel.
     pub(super) is_fed: bool,
 }
@@ -69,6 +71,7 @@ impl<'a> ClusterTopology<'a> {
             in_work: BTreeSet::new(),
             in_downtime: BTreeSet::new(),
             local: None,
+            never_promoted: BTreeSet::new(),
             is_fed: false,
         }
     }
@@ -90,6 +93,10 @@ impl<'a> ClusterTopology<'a> {
         let policy = state.policy_of(&self.cluster.id);
         let across_datacenters = self.cluster.desired.across_datacenters;
         Self {
+            never_promoted: members
+                .clone()
+                .filter(|server| state.rule_of(server) == PromotionRule::MustNot)
+                .collect(),
             in_downtime: members.filter(|server| state.downtimes.contains_key(*server)).collect(),
             is_fed: state.outside_channel(&self.cluster.id).is_some(),
             marked: policy.binlog_marks_ms > 0,
@@ -119,12 +126,23 @@ impl<'a> ClusterTopology<'a> {
         self.local.as_ref().is_some_and(|local| local.contains(server))
     }
 
+    /// Returns whether a replica has errant transactions, which a MariaDB donor cannot leave out.
+    fn would_send_own_writes(&self, replica: &TopologyEntry<'_>) -> bool {
+        let primary = self.cluster.primary.as_ref().and_then(|primary| self.entries.get(primary)?.facts);
+        self.cluster.flavor == Flavor::MariaDb
+            && replica.facts.zip(primary).is_some_and(|(own, primary)| {
+                !primary.executed.contains(&own.executed.written_by(&own.identity))
+            })
+    }
+
     /// Returns whether no failover could use a replica's copy of a commit, although it could use that of another
     /// direct replica. Such a replica acknowledges only as a last resort.
     pub(crate) fn is_dead_end(&self, replica: &TopologyEntry<'_>) -> bool {
         // A failover does not read a server with several sources.
         let is_usable = |entry: &TopologyEntry<'_>| {
-            entry.member.channels <= 1 && entry.facts.is_none_or(guard::passes_everything_on)
+            entry.member.channels <= 1
+                && entry.facts.is_none_or(guard::passes_everything_on)
+                && !(self.never_promoted.contains(&entry.member.server) && self.would_send_own_writes(entry))
         };
         let is_better = |other: &&TopologyEntry<'_>| {
             guard::in_service(other.member).is_ok()
@@ -188,3 +206,35 @@ impl<'a> ClusterTopology<'a> {
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::{ClusterTopology as Fleet, TopologyEntry as Seat};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples;
+    use quorate_model::gtid::GtidSet;
+
+    #[test]
+    fn a_mariadb_replica_that_is_neither_a_candidate_nor_a_donor_is_a_dead_end() {
+        let (cluster, id) =
+            (samples::cluster(Flavor::MariaDb, 3), |n| samples::member(Flavor::MariaDb, n).server);
+        let replica = id(3);
+        for (written, must_not, expected) in
+            [("5-3-1", true, true), ("5-3-1", false, false), ("", true, false)]
+        {
+            let mut facts: BTreeMap<_, _> =
+                (1..=3).map(|n| (id(n), samples::facts(Flavor::MariaDb, n))).collect();
+            facts
+                .get_mut(&replica)
+                .unwrap()
+                .executed
+                .merge(&GtidSet::parse(Flavor::MariaDb, written).unwrap());
+            let mut topology = ClusterTopology::new(&cluster, &facts);
+            topology.never_promoted.extend(must_not.then_some(&replica));
+            assert_eq!(
+                topology.is_dead_end(topology.entry(&replica).unwrap()),
+                expected,
+                "{written} {must_not}"
+            );
+        }
+    }
+}
