@@ -195,7 +195,10 @@ impl Candidate {
         let is_comparable = |server: &ServerId| {
             world.fleet.server(candidate).spec.has_gtids()
                 || source_of(server) == source_of(&decision.candidate.server)
-                    && (!may_be_shortened || file_of(server) == file_of(&decision.candidate.server))
+                    && !(may_be_shortened
+                        && file_of(server)
+                            .zip(file_of(&decision.candidate.server))
+                            .is_some_and(|(other, own)| other != own && other <= own + 1))
         };
         self.find_other_replica(world, (record, proposed), decision, |server, other_gtids| {
             is_comparable(server) && other_gtids.contains(&gtids) && !gtids.contains(other_gtids)

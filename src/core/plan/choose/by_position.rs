@@ -342,7 +342,7 @@ impl<'a> Positions<'a> {
         failed: &Decision,
         decision: &mut Decision,
     ) -> Result<(), Refusal> {
-        // Where policy forbids a start without semi-sync, an operator has waived that for this promotion.
+        // A waiver, or the policy of that time, has already allowed this promotion to start without semi-sync.
         decision.unprotected = self
             .without_semi_sync()
             .or_else(|refusal| failed.unprotected.clone().map(Some).ok_or(refusal))?;
