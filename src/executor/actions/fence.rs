@@ -35,6 +35,8 @@ const LOCK_WAIT_S: u64 = 1;
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// Polling interval for sessions that are being killed.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The time before the deadline at which a fence gives up on sessions that it may not kill, so that it can name them.
+const REPORT_RESERVE: Duration = Duration::from_millis(200);
 
 /// Returns the statements that make the server read-only.
 fn read_only_on(profile: &Profile, lock_wait_s: u64) -> Vec<String> {
@@ -311,24 +313,30 @@ async fn force_fence_mariadb(run: &mut StepRun<'_>) -> Result<(ServerFacts, Vec<
 
 /// Waits until every client session is gone or being killed, and kills those that `offline_mode` spares. An
 /// idle session that this account may not kill is tolerated: it is not waiting for an OK, and no fence stops
-/// its account anyway.
+/// its account anyway. So is a backup, whose lock waits for the very commits that the fence is about to end.
 async fn wait_for_clients_killed(run: &mut StepRun<'_>) -> Result<u32, StepEnd> {
     let mut killed = 0;
     let mut not_ours: Vec<u64> = Vec::new();
     loop {
         let clients = sessions::clients(run).await?;
-        let spared = |client: &Client| not_ours.contains(&client.id()) && client.is_idle();
+        let spared =
+            |client: &Client| not_ours.contains(&client.id()) && (client.is_idle() || client.only_locks());
         let alive = sessions::ids(&clients, |client| !client.is_killed() && !spared(client));
         if alive.is_empty() {
             if !not_ours.is_empty() {
-                run.note(format!("{}; these idle connections remain: {not_ours:?}", sessions::NOT_KILLED));
+                run.note(format!("{}; these connections remain: {not_ours:?}", sessions::NOT_KILLED));
             }
             return Ok(killed);
         }
         let round = sessions::kill(run, &alive).await?;
         killed += round.count;
         not_ours.extend(round.not_allowed);
+        not_ours.sort_unstable();
         not_ours.dedup();
+        let busy: Vec<&u64> = alive.iter().filter(|id| not_ours.contains(id)).collect();
+        if !busy.is_empty() && run.time_left() <= REPORT_RESERVE {
+            return Err(run.unknown(format!("{}; end these connections: {busy:?}", sessions::NOT_KILLED)));
+        }
         if run.time_left() <= POLL_INTERVAL {
             return Err(run.unknown(format!("{} client sessions could not be confirmed killed", alive.len())));
         }

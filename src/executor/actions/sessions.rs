@@ -80,6 +80,12 @@ impl Client {
         self.command.eq_ignore_ascii_case("Sleep")
     }
 
+    /// Returns whether the session is requesting locks, as a backup does, and has no transaction that this would commit.
+    pub(super) fn only_locks(&self) -> bool {
+        let verb = self.statement.split_whitespace().next().unwrap_or_default();
+        self.transaction.is_none() && ["FLUSH", "LOCK"].iter().any(|it| verb.eq_ignore_ascii_case(it))
+    }
+
     /// Returns whether this is an executing scheduled event rather than a login.
     pub(super) fn is_event(&self) -> bool {
         self.command.eq_ignore_ascii_case("Connect")

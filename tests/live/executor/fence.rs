@@ -12,6 +12,7 @@ on_both! {
     killing_writers_acknowledges_no_member_of_a_commit_group,
     a_candidate_that_lost_what_it_must_hold_takes_no_writes,
     a_fence_kills_what_blocks_it,
+    a_backup_behind_a_waiting_commit_does_not_prevent_a_fence,
     own_writes_that_hang_do_not_prevent_a_fence,
     make_read_only_gives_up_on_a_lock_and_leaves_the_server_writable,
     an_old_primary_that_lost_transactions_must_be_made_writable_manually,
@@ -74,6 +75,24 @@ async fn a_fence_disconnects_waiting_commits_without_acknowledging_them(install:
         let facts = report.facts.expect("facts");
         assert!(facts.writable() && facts.semi_sync.source_status == Some(true), "{facts:?}");
     }
+}
+
+async fn a_backup_behind_a_waiting_commit_does_not_prevent_a_fence(install: Install) {
+    let server = Server::start(&install, 1, &[]).await;
+    let (executor, target) = (executor(1), server.target().await);
+    done(run(&executor, &target, Action::EnableSemiSyncSource { acks: 1 }).await);
+    let client = waiting_client(&server);
+    server.until("a commit waits", wait_sessions(install.flavor), |n| n == Some("1")).await;
+    let mut root = server.root().await;
+    let backup = tokio::spawn(async move { drop(root.query_drop("FLUSH TABLES WITH READ LOCK").await) });
+    let flushing = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE INFO LIKE 'FLUSH%'";
+    server.until("the backup waits", flushing, |n| n == Some("1")).await;
+    assert!(done(run(&executor, &target, Action::Fence).await).facts.expect("facts").read_only);
+    assert!(
+        client.await.expect("the client's task").is_err(),
+        "a write that no replica has was acknowledged"
+    );
+    backup.await.expect("the backup's task");
 }
 
 async fn a_fence_acknowledges_no_member_of_a_commit_group(install: Install) {
