@@ -105,8 +105,11 @@ pub(crate) fn trimmed(
         whole.merge(&lost);
         returned.executed.count_missing(&whole) <= u64::from(max) * TRIMMED_PER_SESSION
     });
+    // A write after an earlier restart would have reused a trimmed GTID. A semi-sync task records such writes.
+    let took_no_writes = task.semi_sync
+        || cluster.desired.semi_sync.acks().is_none() && start.is_some_and(|start| start.starts_read_only());
     let may_be_trimmed = returned.identity.flavor == Flavor::MariaDb
-        && task.semi_sync
+        && took_no_writes
         && returned.log_replica_updates
         && start.is_none_or(|start| !start.wrote_unsynced)
         && !returned.executed.written_by(&returned.identity).is_empty()
@@ -245,6 +248,23 @@ mod tests {
         match compare(&rejoin_task(semi_sync), left_behind, &returned, &primary) {
             Comparison::Errant { why, .. } => why,
             contained => panic!("{contained:?}"),
+        }
+    }
+
+    #[test]
+    fn without_semi_sync_trimmed_transactions_are_fetched_only_if_the_server_starts_read_only() {
+        let facts = |n, executed| ServerFacts {
+            executed: GtidSet::parse(Flavor::MariaDb, executed).unwrap(),
+            connections: Some((1, 151)),
+            ..samples::facts(Flavor::MariaDb, n)
+        };
+        let (mut cluster, task) = (samples::cluster(Flavor::MariaDb, 2), rejoin_task(false));
+        for read_only in [true, false] {
+            cluster.starts.servers.entry(task.target.server.clone()).or_default().read_only = Some(read_only);
+            assert_eq!(
+                trimmed(&cluster, &task, &facts(1, "0-1-9"), &facts(2, "0-1-10")).is_some(),
+                read_only
+            );
         }
     }
 
