@@ -7,6 +7,8 @@ use crate::gather::general_log::is_changing;
 const CHANNEL: &str = "'outside'";
 const REPLICA_SIDE_OFF: [&str; 2] =
     ["SET GLOBAL rpl_semi_sync_replica_enabled=OFF", "SET GLOBAL rpl_semi_sync_slave_enabled=OFF"];
+const SOURCE_SIDE_ON: [&str; 2] =
+    ["SET GLOBAL rpl_semi_sync_source_enabled=ON", "SET GLOBAL rpl_semi_sync_master_enabled=ON"];
 
 /// In a cluster that has the channel, it may be removed from any server, and started on the published primary.
 pub fn grants(evidence: &Evidence, events: &[Event], statements: &[Statement]) -> Vec<Grant> {
@@ -22,6 +24,7 @@ pub fn grants(evidence: &Evidence, events: &[Event], statements: &[Statement]) -
     let later = events.iter().filter(|e| e.kind == "published");
     let mut terms = std::iter::once(adopted).chain(later).peekable();
     while let Some(began) = terms.next() {
+        grants.extend(terms.peek().and_then(|next| fence_grant(events, number(began)?, next)));
         let to_ms = terms.peek().map_or(f64::INFINITY, |next| next.time_ms);
         grants.extend(number(began).map(|server| Grant {
             server: Some(server),
@@ -33,6 +36,18 @@ pub fn grants(evidence: &Evidence, events: &[Event], statements: &[Statement]) -
         }));
     }
     grants
+}
+
+/// Returns the grant for the end of any node's fence, which has switched semi-sync off to stop the channel.
+fn fence_grant(events: &[Event], old_primary: usize, published: &Event) -> Option<Grant> {
+    let started = events.iter().find(|e| e.kind == "recovery_started" && e.recovery == published.recovery)?;
+    Some(Grant {
+        server: Some(old_primary),
+        only: Some(|sql| {
+            sql.split(';').filter(|part| is_changing(part)).all(|part| SOURCE_SIDE_ON.contains(&part.trim()))
+        }),
+        ..Grant::any("the fence of the outside channel".into(), started.time_ms, published.time_ms)
+    })
 }
 
 /// Returns whether every change in `sql` applies one of `verbs` to the channel, or sets MariaDB's position.
