@@ -18,6 +18,8 @@ use crate::{
 
 /// Interval between two reads of threads that are starting.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The time in which an applier that had failed usually reaches the same transaction again.
+const RELAPSE_WAIT: Duration = Duration::from_millis(300);
 /// How often a replica is read while it applies what it had received when its receiver stopped.
 const APPLY_POLLS: u32 = 100;
 
@@ -39,6 +41,10 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
         _ => {}
     }
     let mut facts = run.change_all(&[run.syntax()?.control("START", "", name)]).await?;
+    if channel(&before, name).is_some_and(|found| found.applier_error.is_some()) {
+        run.sleep(RELAPSE_WAIT.min(run.time_left() / 2)).await;
+        facts = run.facts().await?;
+    }
     loop {
         let Some(found) = channel(&facts, name) else {
             return Err(run.refuse("the replication channel does not exist"));
