@@ -127,7 +127,7 @@ pub enum Refusal {
         needs: String,
     },
     /// No server can be promoted.
-    #[error("no server can be promoted: {}", considered_text(.considered))]
+    #[error("the promotion is not possible: {}", considered_text(.considered))]
     NoSafeCandidate {
         /// Each member, with the reason why it cannot be promoted.
         considered: Vec<Considered>,

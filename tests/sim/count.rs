@@ -296,7 +296,7 @@ impl World {
                     reached.push("promotion under semi-sync");
                 }
                 // The product gives this reason for a replica that lost only on the tie-breakers.
-                if decision.considered.iter().any(|c| c.why.starts_with("equally up to date;")) {
+                if decision.considered.iter().any(|c| c.why.starts_with("it has received as much;")) {
                     reached.push("two candidates tied");
                 }
                 if decision.must_hold.flavor() == quorate::model::server::Flavor::MariaDb {

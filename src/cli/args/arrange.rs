@@ -262,7 +262,7 @@ pub enum ArrangeCommand {
         /// Inject the server's errant GTIDs on the primary as empty transactions.
         #[arg(long)]
         adopt: bool,
-        /// Remove the errant GTIDs from the server's executed set; this deletes its binlogs.
+        /// Remove the errant GTIDs from a MySQL server's executed set; this deletes its binlogs.
         #[arg(long, conflicts_with = "adopt")]
         rebuild: bool,
         /// Save the server's errant transactions in a new binlog file.

@@ -313,7 +313,7 @@ pub fn plan(plan: &pb::Plan, paint: Style) -> String {
         _ if !plan.loss_doubt.is_empty() => text.push_str(&format!("data loss: unknown; {}\n", plan.loss_doubt)),
         "" => text.push_str("data loss: none, according to the latest probes\n"),
         lost => text.push_str(&format!(
-            "data loss: {} ({lost}) had reached no usable replica at the latest probes; under write load, these are usually just in transit\n",
+            "data loss: {} ({lost}) had reached no usable replica at the latest probes; while replication runs, these are usually just in transit\n",
             transactions(lost)
         )),
     }

@@ -180,7 +180,7 @@ pub const STRUCTURE_ROWS: &[Row] = &[
         class: Class::None,
         severity: Severity::Warning,
         repair: Repair::Nothing,
-        describes: "the primary has no replica in service, so it cannot fail over",
+        describes: "the primary has no replica in service",
         applies: |d| d.reach == Reachability::Answering && d.replicas.is_empty() && !d.recovery_runs,
         says: messages::without_replicas,
     },

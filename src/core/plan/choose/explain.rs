@@ -89,5 +89,5 @@ fn why_ranked_lower(
             source.address
         );
     }
-    format!("equally up to date; {} was preferred by datacenter, lag or address", chosen.member.address)
+    format!("it has received as much; {} was preferred by datacenter, lag or address", chosen.member.address)
 }

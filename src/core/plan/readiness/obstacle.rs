@@ -204,7 +204,7 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
             format!("Make one replica eligible; `quorate plan {name}` shows what rules each one out")
         }
         Refusal::NoMajority { .. } => {
-            format!("Let every node reach every server; `quorate check {name}` tests that")
+            format!("Start every node, and let it reach every server; `quorate check {name}` tests that")
         }
         Refusal::TooFewAckers { .. } => {
             "Add a semi-sync replica or let one catch up, or set policy `on_too_few_ackers` to `promote_unprotected`".into()

@@ -137,7 +137,7 @@ fn a_plan_warns_about_stops_moves_and_the_downtime_of_the_primary() {
     let below = job(3, JobKind::Follow { channel: String::new(), from: Some(id(1)), to: id(2) });
     assert_eq!(fixture.warning(|o| o.run(&below)), "");
     fixture.facts(2).log_replica_updates = false;
-    assert!(fixture.warning(|o| o.run(&below)).contains("no server can be promoted"));
+    assert!(fixture.warning(|o| o.run(&below)).contains("the promotion is not possible"));
     let downtime = Change::SetDowntime { server: id(1), for_ms: Some(1_000), why: "patch".into() };
     assert!(fixture.warning(|o| o.apply(downtime)).contains("the primary is in downtime"));
 }
