@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{
     applier, apply, delay,
+    point::change,
     receiver::{self, channel},
     relay_log, sessions, source,
 };
@@ -167,7 +168,14 @@ pub(super) async fn discard_relay_log(run: &mut StepRun<'_>, name: &str) -> Resu
     if let Err(end) = applier::prepare_stop(run, name, &facts).await {
         return receiver::start(run, name).await.and(Err(end));
     }
-    let syntax = run.syntax()?;
-    run.change_all(&[syntax.control("STOP", "", name), syntax.reset(name)]).await?;
+    let (profile, syntax) = (run.profile()?, run.syntax()?);
+    // A reset can return these options to their defaults.
+    let prefix = change::option_prefix(&profile);
+    let mut kept = vec![format!("{prefix}_DELAY={}", found.delay_s)];
+    kept.extend(
+        found.heartbeat_period_ms.map(|ms| format!("{prefix}_HEARTBEAT_PERIOD={:.3}", ms as f64 / 1000.0)),
+    );
+    let restore = change::statement(&profile, name, &kept);
+    run.change_all(&[syntax.control("STOP", "", name), syntax.reset(name), restore]).await?;
     Ok(())
 }

@@ -15,6 +15,20 @@ on_both! {
     a_rejected_login_gives_an_unknown_outcome_and_a_retry_fixes_it,
     a_server_never_gets_back_its_own_lost_transactions,
     a_primary_is_paired_only_once_its_partner_has_accepted_its_position,
+    a_reset_keeps_the_delay_and_the_heartbeat_period,
+}
+
+async fn a_reset_keeps_the_delay_and_the_heartbeat_period(install: Install) {
+    let (_primary, replica) = pair(&install).await;
+    let options = match install.flavor {
+        Flavor::MySql => "REPLICATION SOURCE TO SOURCE_DELAY=60",
+        Flavor::MariaDb => "MASTER TO MASTER_DELAY=60, MASTER_HEARTBEAT_PERIOD=0.5",
+    };
+    replica.sql(&format!("STOP REPLICA; CHANGE {options}; START REPLICA")).await;
+    let reset = Action::Tend(ServerCommand::ReceiveAnew { channel: channel() });
+    done(run(&executor(1), &replica.target().await, reset).await);
+    let found = &replica.facts().await.channels[0];
+    assert_eq!((found.delay_s, found.heartbeat_period_ms, found.by_gtid), (60, Some(500), true));
 }
 
 /// MariaDB's receiver reports that it runs for a moment, before a source that is behind refuses it.
