@@ -285,7 +285,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::repairs(Pacing::repair("persist the settings for the next start"), starts::persist),
     // Other repairs.
     Rule::repairs(
-        Pacing::repair("restart a replica of a binlog server").backoff(15_000, 60_000),
+        Pacing::repair("restart a replica that receives nothing").backoff(15_000, 60_000),
         repairs::starved,
     ),
     Rule::always(

@@ -5,15 +5,14 @@ use super::{
     server::{ServerView, format_duration},
 };
 use crate::{
-    analysis::{Class, Code, Repair, Severity, replica_evidence::is_connection_error},
+    analysis::{
+        Class, Code, Repair, Severity, receiver::STALLED_AFTER_MS, replica_evidence::is_connection_error,
+    },
     structure::MemberState,
 };
 use quorate_model::facts::{Channel, Receiver};
 
 const TOO_MANY_CONNECTIONS: u32 = 1040;
-/// How long the IO thread must have received nothing. A shorter silence can be caused by a busy source or
-/// network.
-pub(super) const STALLED_AFTER_MS: u64 = 5_000;
 
 pub(super) const ROWS: &[MemberRow] = &[
     MemberRow {

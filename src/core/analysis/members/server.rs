@@ -214,7 +214,7 @@ fn connecting_ms(view: &View<'_>, member: &Member) -> Option<u64> {
     let seen = view.observations.get(&member.server)?;
     let for_ms = seen.answered_ms?.saturating_sub(seen.source_lost_ms?);
     let is_waiting = channel.receiver == Receiver::Connecting && channel.receiver_error.is_none();
-    (is_waiting && for_ms >= super::replication::STALLED_AFTER_MS).then_some(for_ms)
+    (is_waiting && for_ms >= receiver::STALLED_AFTER_MS).then_some(for_ms)
 }
 
 fn access<'a>(view: &View<'a>, member: &Member) -> Option<&'a Access> {

@@ -2,10 +2,10 @@
 
 use super::{
     NOTHING, Table,
-    world::{World, primary_gtids},
+    world::{NOW_MS, World, primary_gtids},
 };
 use crate::{
-    analysis::Code,
+    analysis::{Code, receiver::ReceiverIdle},
     replicated::{
         Change, Command, Ending, RecoveryKind, StepRecord,
         recovery::{PassedOver, Revoked, StepResult, Undo},
@@ -270,7 +270,16 @@ pub const TABLES: &[Table] = &[
         ("the co-primary is down", |w| { paired(w); w.kill(2); }, NOTHING),
         ("the co-primary has errant transactions", |w| { paired(w); w.facts(2).executed = samples::set(&format!("{}:1", id(2))); }, "Fail"),
     ]),
-    ("restart a replica of a binlog server", &[("it gets nothing", |w| w.history.starved.push((id(3), id(2))), "sends it nothing")]),
+    ("restart a replica that receives nothing", &[
+        ("its source is a binlog server", |w| w.history.starved.push((id(3), id(2))), "sends it nothing"),
+        ("it has missed its source's restart", missed_restart, "restart replication on db3"),
+        ("its source has not restarted", |w| { missed_restart(w); w.facts(1).uptime_s = Some(60) }, NOTHING),
+        ("its source is down again", |w| { missed_restart(w); w.kill(1) }, NOTHING),
+        ("the primary is still read-only", |w| { missed_restart(w); w.set_read_only(1, true) }, NOTHING),
+        ("it has relay log left", |w| { missed_restart(w); w.facts(3).channels[0].received = primary_gtids(11) }, NOTHING),
+        ("its SQL thread is stopped", |w| { missed_restart(w); w.facts(3).channels[0].applier_running = false }, NOTHING),
+        ("it is in downtime", |w| { missed_restart(w); w.downtime(3) }, NOTHING),
+    ]),
     ("switch over to the preferred server", &[
         ("it has caught up", preferred, "Switchover"),
         ("the failover gave it up", |w| { preferred(w); w.after_failover().passed_over = vec![PassedOver { server: id(2), why: String::new() }] }, NOTHING),
@@ -323,3 +332,10 @@ pub const TABLES: &[Table] = &[
         ("a voter runs an older release", |w| { w.state.policy.write_probe_interval_ms = 1_000; w.state.feature_level = samples::older_level(7); }, NOTHING),
     ]),
 ];
+
+fn missed_restart(w: &mut World) {
+    let since_ms = NOW_MS - 20_000;
+    w.facts(1).uptime_s = Some(10);
+    w.observation(3).source_heard_ms = Some(since_ms);
+    w.observation(3).receiver_idle = Some(ReceiverIdle { since_ms, missing_since_ms: Some(since_ms) });
+}
