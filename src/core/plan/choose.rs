@@ -58,6 +58,9 @@ use quorate_model::{
     server::{Flavor, ServerId},
 };
 
+/// The amount of unapplied relay log that any busy replica may have.
+const IN_FLIGHT_BYTES: u64 = 64 << 10;
+
 /// The facts from which the candidate is chosen: what was read from the replicas after their receivers were
 /// stopped, and what was last known about the old primary.
 #[derive(Debug, Clone, Default)]
@@ -172,6 +175,16 @@ impl Candidate<'_> {
             || self.facts.identity.flavor == Flavor::MySql
                 && self.lag_s >= Some(LAGGING_S)
                 && !is_applied(self.facts, self.channel)
+    }
+
+    /// Returns a value that grows with the unapplied relay log of a channel without GTIDs.
+    fn backlog_size(&self) -> Option<(u64, Reverse<u64>)> {
+        let ((read_file, read), (file, applied)) =
+            (&self.channel.read_position, &self.channel.executed_position);
+        let number = |name: &str| name.rsplit_once('.')?.1.parse::<u64>().ok();
+        let files = number(read_file)?.saturating_sub(number(file)?);
+        let has_backlog = files > 0 || read.saturating_sub(*applied) > IN_FLIGHT_BYTES;
+        (has_backlog && !self.channel.by_gtid).then_some((files, Reverse(*applied)))
     }
 
     /// Returns how many replicas would stop, and whether others might.
@@ -435,9 +448,13 @@ fn best<'a, 'b>(
     let old_datacenter = state.datacenter_of(&recovery.old_primary.address);
     let is_switchover = recovery.kind == RecoveryKind::Switchover;
     let missing = |c: &Candidate<'_>| c.held.count_missing(held);
+    // A replica that is cut off reports no lag, although it lacks what even a lagging one has applied.
+    let lagging = candidates.iter().filter(|c| c.lag_s >= Some(LAGGING_S) && !is_applied(c.facts, c.channel));
+    let least_to_apply = lagging.map(|c| c.facts.executed.count_missing(held)).min();
+    let is_cut_off = |c: &Candidate<'_>| least_to_apply.is_some_and(|count| missing(c) > count);
     candidates.sort_by_cached_key(|c| {
         (
-            (is_switchover && recovery.to.as_ref() != Some(&c.member.server)),
+            is_switchover.then(|| (recovery.to.as_ref() != Some(&c.member.server), is_cut_off(c))),
             // A switchover waits for the candidate to catch up, so transactions in flight do not matter; only
             // lag does.
             if is_switchover { u64::from(c.lags()) } else { c.will_hold().count_missing(held) },
@@ -453,7 +470,7 @@ fn best<'a, 'b>(
                 old_datacenter.as_ref(),
             ),
             c.intermediate_source.is_some(),
-            missing(c).saturating_add(c.facts.executed.count_missing(&c.reported)),
+            (missing(c).saturating_add(c.facts.executed.count_missing(&c.reported)), c.backlog_size()),
             c.member.address.clone(),
         )
     });

@@ -58,6 +58,9 @@ fn why_ranked_lower(
                 None => "its lag is unknown".into(),
             };
         }
+        if chosen.lags() && other.held.count_missing(held) > chosen.facts.executed.count_missing(held) {
+            return format!("it lacks {lacks}");
+        }
     } else if !lacks.is_empty() && !held.subtract(&chosen.will_hold()).contains(&lacks) {
         return format!("it lacks {lacks}");
     }

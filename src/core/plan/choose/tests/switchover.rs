@@ -30,3 +30,16 @@ fn a_switchover_goes_by_the_rules_unless_the_preferred_lags() {
     case.recovery.to = Some(id(4));
     assert_eq!(case.chosen(), id(4), "a requested candidate is chosen");
 }
+
+#[test]
+fn a_replica_that_receives_nothing_ranks_after_one_that_lags() {
+    let mut case = Case::with_kind(RecoveryKind::Switchover);
+    case.set_applied(2, 3);
+    for n in [3, 4] {
+        case.set_applied(n, 10);
+        case.facts(n).executed = set(&format!("{PRIMARY}:1-6"));
+        case.channel(n).lag_s = Some(2);
+    }
+    assert_eq!(case.chosen(), id(3));
+    assert!(case.reason_for(2).starts_with("it lacks"));
+}
