@@ -30,16 +30,21 @@ pub struct ReceiverIdle {
     pub missing_since_ms: Option<u64>,
 }
 
+/// Returns the time within which a connected IO thread gets an event or a heartbeat, if its heartbeats can be seen.
+#[doc(hidden)]
+pub fn heartbeat_due_ms(channel: &Channel) -> Option<u64> {
+    let is_counted = channel.receiver == Receiver::Running && channel.heartbeats.is_some();
+    let period_ms = channel.heartbeat_period_ms.filter(|period| *period > 0 && is_counted)?;
+    Some(period_ms.saturating_mul(HEARTBEAT_PERIODS).saturating_add(HEARTBEAT_MARGIN_MS))
+}
+
 /// Returns how long the IO thread had received nothing at the replica's last probe, if something should have
 /// arrived by then.
 pub fn silent_for_ms(replica: &Observation, channel: &Channel) -> Option<u64> {
     let idle = replica.receiver_idle.filter(|_| channel.receiver == Receiver::Running)?;
     let at_ms = replica.answered_ms?;
     let idle_ms = at_ms.saturating_sub(idle.since_ms);
-    let period_ms = channel.heartbeat_period_ms.filter(|period| *period > 0 && channel.heartbeats.is_some());
-    let is_overdue = period_ms.is_some_and(|period| {
-        idle_ms > period.saturating_mul(HEARTBEAT_PERIODS).saturating_add(HEARTBEAT_MARGIN_MS)
-    });
+    let is_overdue = heartbeat_due_ms(channel).is_some_and(|due_ms| idle_ms > due_ms);
     let is_missing = idle.missing_since_ms.is_some_and(|since| at_ms.saturating_sub(since) >= MISSING_FOR_MS);
     (is_overdue || is_missing).then_some(idle_ms)
 }

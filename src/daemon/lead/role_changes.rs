@@ -1,6 +1,7 @@
 //! Plans and starts the failovers and switchovers that operators request, directly or through a procedure.
 
 mod planning;
+mod reception;
 mod starting;
 
 use super::leader::LeaderHandle;

@@ -31,7 +31,7 @@ use crate::{
 /// Timeout for listing long-running statements before a switchover.
 const LIST_BLOCKERS_TIMEOUT: Duration = Duration::from_millis(1_100);
 /// Timeout for reading one member for a plan. Two reads in a row stay below the two seconds within which a refusal must be reported.
-const READ_TIMEOUT: Duration = Duration::from_millis(700);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(700);
 /// The time after which a read is accompanied by a probe, which tells a slow server from a silent one.
 const PROBE_AFTER: Duration = Duration::from_millis(350);
 /// The further time for reading a member that answers that probe.
@@ -40,8 +40,6 @@ const SLOW_READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// blocked. Most locks are brief: a dump is starting, or the replica is applying DDL to Quorate's write-test
 /// table just after the cluster was adopted.
 const LOCK_GRACE_PERIOD: Duration = Duration::from_millis(500);
-/// The age up to which a transaction of the primary must reach the candidate. An older one may predate its channel.
-const RECENT_WRITE_MS: u64 = 5_000;
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl RoleChanges {
@@ -236,41 +234,6 @@ impl RoleChanges {
         outside_channel::switchover_refusal(cluster, &record, &primary)
     }
 
-    /// Returns a refusal if the primary's last transactions do not reach the candidate. Writes would pause in vain.
-    async fn silent_receiver_refusal(
-        &self,
-        cluster: &Cluster,
-        decision: &Decision,
-        snapshot: &ProbeSnapshot,
-        inputs: &DecisionInputs,
-    ) -> Option<Refusal> {
-        let (address, before) = (&decision.candidate.address, inputs.facts.get(&decision.candidate.server)?);
-        let is_waiting = if before.channel(&decision.channel)?.by_gtid {
-            let added = recent_writes(cluster, snapshot, inputs)?;
-            switchover::waits_for(&added, before, &decision.channel)
-        } else {
-            let read = Step::new(cluster.primary_member()?.target(), Action::ReadPosition);
-            let StepEnd::Done(report) = self.read_only_step(read, READ_TIMEOUT).await else { return None };
-            switchover::waits_for_position(&report.stand?.written, before, &decision.channel)
-        };
-        if !is_waiting {
-            return None;
-        }
-        let (until, servers) = (Instant::now() + READ_TIMEOUT, &self.node.ports.servers);
-        while Instant::now() < until {
-            let after = self.node.within(READ_TIMEOUT, servers.read(address)).await?.ok()?;
-            if switchover::has_received(before, &after, &decision.channel) {
-                return None;
-            }
-            self.node.sleep(READ_TIMEOUT / 7).await;
-        }
-        Some(Refusal::Invalid(format!(
-            "{address} lacks the primary's last transactions, and has received nothing for {} ms. Wait until it has caught up, \
-             or choose another replica",
-            READ_TIMEOUT.as_millis()
-        )))
-    }
-
     /// Returns a refusal if a failover to `candidate` would fail for lack of a grant. The grants are read
     /// again first, because an operator may just have given them.
     async fn missing_grant_refusal(&self, candidate: &Target, snapshot: &ProbeSnapshot) -> Option<Refusal> {
@@ -393,7 +356,7 @@ impl RoleChanges {
     }
 
     /// Runs a step that changes nothing, so leadership need not be confirmed first.
-    async fn read_only_step(&self, step: Step, within: Duration) -> StepEnd {
+    pub(super) async fn read_only_step(&self, step: Step, within: Duration) -> StepEnd {
         let (servers, until) = (&self.node.ports.servers, Instant::now() + within);
         if let Err(why) = servers.open(&step.target, within).await {
             return StepEnd::Refused { why };
@@ -402,16 +365,6 @@ impl RoleChanges {
         let permit = Permit::new("preflight", index, term, Instant::now(), within);
         servers.run(permit, step, until.saturating_duration_since(Instant::now())).await
     }
-}
-
-/// Returns the GTIDs that the primary has added lately.
-fn recent_writes(cluster: &Cluster, snapshot: &ProbeSnapshot, inputs: &DecisionInputs) -> Option<GtidSet> {
-    let primary = snapshot.observations.get(cluster.primary.as_ref()?)?;
-    let mut added = inputs.old_primary.as_ref()?.position().subtract(&primary.facts.as_ref()?.executed);
-    let advance =
-        primary.last_advance.iter().filter(|it| snapshot.now_ms.saturating_sub(it.at_ms) < RECENT_WRITE_MS);
-    advance.for_each(|advance| added.merge(&advance.added));
-    Some(added)
 }
 
 /// Repeats `read` until it reports no lock or the grace period is over. The failover of a dead primary has no
