@@ -1,6 +1,6 @@
 //! Plans and starts the operations with which procedures move replicas.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use super::Leading;
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
             readiness::outlook::Outlook,
         },
         refusal::Refusal,
-        replicated::{Change, State, command::StartOperation},
+        replicated::{Change, command::StartOperation},
     },
     daemon::observe::observer::readiness,
     model::{
@@ -20,11 +20,6 @@ use crate::{
     },
 };
 
-/// How long an operation waits for a running automatic repair of its cluster, which might refuse it.
-const REPAIR_WAIT: Duration = Duration::from_secs(1);
-/// The maximum number of times that the servers are read if automatic repairs keep outdating the result.
-const READ_ATTEMPTS: u32 = 2;
-
 impl Leading {
     pub(super) async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
         self.changes.observer.facts_now(&self.node, cluster).await
@@ -32,17 +27,9 @@ impl Leading {
 
     /// Reads the servers of a cluster for the plan of an operation.
     pub(super) async fn read_servers(&self, cluster: &ClusterId) -> Result<ClusterReading, Refusal> {
-        let no_repair = |state: &State| state.active_operations(cluster).all(|operation| !operation.each);
-        let mut attempts = 0;
-        loop {
-            attempts += 1;
-            self.node.within(REPAIR_WAIT, self.node.wait_until(no_repair)).await;
-            let mut reading = self.node.read(|state| ClusterReading::begin_now(state, cluster))?;
-            reading.facts = self.facts(cluster).await;
-            if attempts == READ_ATTEMPTS || self.node.read(|state| reading.is_free_of_repairs(state)) {
-                return Ok(reading);
-            }
-        }
+        let (mut reading, facts) = self.changes.between_repairs(cluster, || self.facts(cluster)).await?;
+        reading.facts = facts;
+        Ok(reading)
     }
 
     /// Plans an operation, and starts it unless it has no stages. Returns it with the notes for the operator.

@@ -54,6 +54,18 @@ impl RoleChanges {
         assumed: Option<&State>,
         request: &RoleChange,
     ) -> Result<(PlanView, Option<Decision>), Failure> {
+        let plan = || Box::pin(self.plan_once(assumed, request));
+        match request.kind {
+            RecoveryKind::Switchover => self.between_repairs(&request.cluster, plan).await?.1,
+            RecoveryKind::Failover | RecoveryKind::Forced => plan().await,
+        }
+    }
+
+    async fn plan_once(
+        &self,
+        assumed: Option<&State>,
+        request: &RoleChange,
+    ) -> Result<(PlanView, Option<Decision>), Failure> {
         let cluster = self.cluster(&request.cluster)?;
         let old_primary = cluster.primary.clone().ok_or_else(|| no_primary(&cluster))?;
         if request.kind == RecoveryKind::Switchover {
