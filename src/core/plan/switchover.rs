@@ -33,7 +33,7 @@ pub fn refusals(
     let reasons = [
         disconnected_candidate(decision, candidate),
         lag(decision, inputs, policy),
-        lagging_ackers(decision, inputs, policy),
+        lagging_ackers(decision, inputs, policy).map(|why| format!("{why}. Wait until it has caught up")),
         stopped_replicas(decision, (primary, candidate), inputs),
         older.filter(|_| !waived.contains(&Waiver::OlderReplicas)),
     ];
@@ -74,8 +74,10 @@ fn excess_lag_s(server: &ServerId, channel: &str, inputs: &DecisionInputs, polic
     (channel.delay_s == 0 && lag_s.saturating_mul(1_000) > policy.switchover_pause_ms).then_some(lag_s)
 }
 
-/// A MariaDB replica must apply its relay log before it can connect to the candidate.
-fn lagging_ackers(decision: &Decision, inputs: &DecisionInputs, policy: &Policy) -> Option<String> {
+/// Describes an acker that the promotion needs and would wait for. A MariaDB replica must apply its relay log before it
+/// can connect to the candidate.
+#[doc(hidden)]
+pub fn lagging_ackers(decision: &Decision, inputs: &DecisionInputs, policy: &Policy) -> Option<String> {
     let ackers = decision.ackers.iter().filter(|acker| acker.target.identity.flavor == Flavor::MariaDb);
     let lagging: Vec<_> = ackers
         .filter_map(|acker| {
@@ -84,10 +86,7 @@ fn lagging_ackers(decision: &Decision, inputs: &DecisionInputs, policy: &Policy)
         .collect();
     let (acker, lag_s) = lagging.first()?;
     (decision.ackers.len() - lagging.len() < decision.semi_sync_acks? as usize).then(|| {
-        format!(
-            "{} must acknowledge the new primary's commits, but lags by {lag_s} s. Wait until it has caught up",
-            acker.target.address
-        )
+        format!("{} must acknowledge the new primary's commits, but lags by {lag_s} s", acker.target.address)
     })
 }
 

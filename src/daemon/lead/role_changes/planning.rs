@@ -116,6 +116,14 @@ impl RoleChanges {
             }
         } else if let Ok(decision) = &decision {
             refused_by.extend(self.missing_grant_refusal(&decision.candidate, &snapshot.seen).await);
+            let slow = self
+                .node
+                .read(|state| switchover::lagging_ackers(decision, &inputs, state.policy_of(&cluster.id)));
+            warnings.extend(slow.map(|why| {
+                format!(
+                    "{why}. A failover waits for it, and if that takes too long, `on_too_few_ackers` applies"
+                )
+            }));
             if is_primary_writable && request.waived.contains(&Waiver::Verdict) {
                 let probes = readiness::probes(snapshot.seen.clone());
                 refused_by.extend(live_primary::blocked_successor(decision, &inputs, &probes));
