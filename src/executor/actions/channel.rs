@@ -14,7 +14,11 @@ use crate::{
         step::StepEnd,
     },
     executor::batch::{StepRun, done},
-    model::{facts::Receiver, gtid::GtidSet, server::Flavor},
+    model::{
+        facts::{Receiver, ServerFacts},
+        gtid::GtidSet,
+        server::Flavor,
+    },
 };
 
 /// Interval between two reads of threads that are starting.
@@ -23,6 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RELAPSE_WAIT: Duration = Duration::from_millis(300);
 /// How often a replica is read while it applies what it had received when its receiver stopped.
 const APPLY_POLLS: u32 = 100;
+const KEEPS_ACKNOWLEDGED: &str = "its relay log contains unapplied commits that it acknowledged (semi-sync), and they may exist nowhere else";
 
 /// Starts both threads and waits until they are running.
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
@@ -143,6 +148,18 @@ pub(super) async fn delay(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Re
 pub(super) async fn discard_relay_log(run: &mut StepRun<'_>, name: &str) -> Result<(), StepEnd> {
     let mut facts = sessions::kill_stale_sessions(run).await?;
     if facts.semi_sync.replica_enabled == Some(true) {
+        // Commits may wait while the receiver is stopped, so a backlog is applied first.
+        let lags = |facts: &ServerFacts| {
+            channel(facts, name).is_some_and(|found| found.lag_s > Some(1) && !is_applied(facts, found))
+        };
+        let reserve = run.time_left() / 2;
+        while lags(&facts) {
+            if run.time_left() <= reserve {
+                return Err(run.refuse(KEEPS_ACKNOWLEDGED));
+            }
+            run.sleep(POLL_INTERVAL).await;
+            facts = run.facts().await?;
+        }
         let end = receiver::stop(run, name).await?;
         facts = end.facts().cloned().unwrap_or(facts);
         for _ in 0..APPLY_POLLS {
@@ -159,11 +176,7 @@ pub(super) async fn discard_relay_log(run: &mut StepRun<'_>, name: &str) -> Resu
     };
     if facts.semi_sync.replica_enabled == Some(true) && !is_applied(&facts, found) {
         receiver::start(run, name).await?;
-        return Err(StepEnd::Refused {
-            why: "its relay log contains unapplied commits that it acknowledged (semi-sync), and they \
-                 may exist nowhere else"
-                .into(),
-        });
+        return Err(StepEnd::Refused { why: KEEPS_ACKNOWLEDGED.into() });
     }
     if let Err(end) = applier::prepare_stop(run, name, &facts).await {
         return receiver::start(run, name).await.and(Err(end));

@@ -5,10 +5,7 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    plan::{
-        applied::{LAGGING_S, is_applied},
-        placement,
-    },
+    plan::{applied::is_applied, placement},
     refusal::Refusal,
     replicated::{
         Job, JobKind, State,
@@ -17,6 +14,9 @@ use crate::{
     step::{ServerCommand, SourceOptions},
 };
 use quorate_model::{policy::OnWritableReplica, server::ServerId};
+
+/// The lag from which an acker cannot be expected to catch up while a reset waits for it.
+const RESET_LAG_MAX_S: u64 = 5;
 
 /// An operator's request for one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -254,7 +254,7 @@ fn check_source_can_resend(topology: &ClusterTopology<'_>, entry: &TopologyEntry
     }
     let keeps_acknowledged = entry.facts.zip(entry.cluster_channel()).is_some_and(|(facts, channel)| {
         facts.semi_sync.replica_enabled == Some(true)
-            && (!channel.applier_running || channel.lag_s >= Some(LAGGING_S))
+            && (!channel.applier_running || channel.delay_s > 0 || channel.lag_s >= Some(RESET_LAG_MAX_S))
             && !is_applied(facts, channel)
     });
     if keeps_acknowledged {

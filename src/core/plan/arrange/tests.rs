@@ -1,6 +1,7 @@
 //! Tests the topology planner, partly on random topologies: the requested topology is reached, and every
 //! intermediate one is valid.
 
+mod appliers;
 mod errant_gtids;
 
 use super::*;

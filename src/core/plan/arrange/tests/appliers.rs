@@ -1,0 +1,17 @@
+//! Tests the plans that depend on how a server applies its relay log.
+
+use super::*;
+use crate::samples::id;
+
+#[test]
+fn an_acker_that_is_briefly_behind_can_be_reset() {
+    let (cluster, mut facts) = random_topology(&mut 1, 2);
+    for (lag_s, is_planned) in [(2, true), (30, false)] {
+        let acker = facts.get_mut(&id(2)).unwrap();
+        acker.semi_sync.replica_enabled = Some(true);
+        acker.channels[0].received = samples::set(&format!("{}:1-9000", id(1)));
+        acker.channels[0].lag_s = Some(lag_s);
+        let (topology, reset) = (ClusterTopology::new(&cluster, &facts), ServerRequest::ReceiveAnew);
+        assert_eq!(server_request::plan(&samples::state(), &topology, &id(2), &reset).is_ok(), is_planned);
+    }
+}
