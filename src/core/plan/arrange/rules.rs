@@ -4,7 +4,7 @@
 use std::iter;
 
 use super::{
-    Edges,
+    Edges, downtime,
     move_order::MoveOrder,
     position,
     topology::{ClusterTopology, TopologyEntry},
@@ -309,7 +309,9 @@ fn lag_obstacle(
 ) -> Option<String> {
     let channel = source.cluster_channel()?;
     let replica_delay_s = replica.cluster_channel().map_or(0, |channel| channel.delay_s);
-    if channel.delay_s > replica_delay_s {
+    let is_below_it =
+        || downtime::ancestors(topology, &replica.member.server).any(|it| *it == source.member.server);
+    if channel.delay_s > replica_delay_s && !is_below_it() {
         return Some(format!(
             "the new source is delayed by {} s, and the replica only by {replica_delay_s} s",
             channel.delay_s

@@ -15,3 +15,14 @@ fn an_acker_that_is_briefly_behind_can_be_reset() {
         assert_eq!(server_request::plan(&samples::state(), &topology, &id(2), &reset).is_ok(), is_planned);
     }
 }
+
+#[test]
+fn only_a_replica_that_is_below_a_delayed_server_already_may_follow_it() {
+    for (source_of_3, is_planned) in [(2, true), (1, false)] {
+        let (mut cluster, mut facts) = random_topology(&mut 1, 4);
+        follow(&mut cluster, &mut facts, 3, source_of_3);
+        follow(&mut cluster, &mut facts, 4, 3);
+        facts.get_mut(&id(2)).unwrap().channels[0].delay_s = 3;
+        assert_eq!(planned(&cluster, &facts, &Edges::from([(id(4), id(2))])).is_ok(), is_planned);
+    }
+}
