@@ -126,6 +126,7 @@ pub(super) async fn read_servers(
             or_status(dispatcher.read_state(|state| ClusterReading::begin_now(state, cluster)))?;
         // The observer's facts may predate the last operation.
         reading.facts = dispatcher.backend.facts(cluster).await;
+        reading.note_inspections(&dispatcher.backend.probes(cluster).unwrap_or_default());
         if attempts == READ_ATTEMPTS || dispatcher.read_state(|state| reading.is_free_of_repairs(state)) {
             return Ok(reading);
         }

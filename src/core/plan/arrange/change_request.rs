@@ -7,7 +7,8 @@ use super::{
     server_request,
 };
 use crate::{
-    plan::acker_placement,
+    analysis::applier::ApplierSettings,
+    plan::{acker_placement, readiness::Probes},
     refusal::{EPOCH, Refusal},
     replicated::{Operation, State, command::StartOperation},
     structure::Cluster,
@@ -46,6 +47,8 @@ pub struct ClusterReading {
     pub since_ms: u64,
     /// The facts of the servers that responded.
     pub facts: BTreeMap<ServerId, ServerFacts>,
+    /// The servers that log transactions in another order than their source.
+    reordering: BTreeSet<ServerId>,
 }
 
 impl ClusterReading {
@@ -58,6 +61,7 @@ impl ClusterReading {
             generation: *generation,
             since_ms: u64::MAX,
             facts: BTreeMap::new(),
+            reordering: BTreeSet::new(),
         }
     }
 
@@ -65,6 +69,17 @@ impl ClusterReading {
     #[doc(hidden)]
     pub fn begin_now(state: &State, cluster: &ClusterId) -> Result<Self, Refusal> {
         Ok(Self { since_ms: state.log_time_ms, ..Self::begin(state.find_cluster(&cluster.0)?) })
+    }
+
+    /// Adds the settings that only an inspection shows.
+    #[doc(hidden)]
+    pub fn note_inspections(&mut self, probes: &Probes) {
+        let reordering = probes.observations.iter().filter(|(_, seen)| {
+            seen.access
+                .as_ref()
+                .is_some_and(|it| ApplierSettings::from_variables(&it.settings).reorders_commits)
+        });
+        self.reordering = reordering.map(|(server, _)| server.clone()).collect();
     }
 
     /// Returns whether no automatic repair of the cluster has run since the reading began.
@@ -89,6 +104,7 @@ impl ClusterReading {
             return Err(Refusal::Outdated { what: EPOCH.into(), then: self.epoch, now: cluster.epoch });
         }
         let mut topology = ClusterTopology::new(cluster, &self.facts).with_state(state);
+        topology.reordering.extend(&self.reordering);
         topology.in_work.extend(self.overtaken_by(state).flat_map(Operation::changed_servers));
         // If the record changed during the reading, it may be newer than the facts.
         Ok(if cluster.generation == self.generation { topology.with_observed_sources() } else { topology })

@@ -4,7 +4,7 @@
 
 use super::{move_order::MoveOrder, topology::TopologyEntry};
 use crate::plan::guard;
-use quorate_model::server::ServerId;
+use quorate_model::{facts::Channel, server::ServerId};
 
 /// Returns the server whose coordinates translate the replica's position: the new source if it is the
 /// replica's sibling, or the old source if it replicates from the new one.
@@ -38,8 +38,16 @@ pub fn obstacle<'a>(
              to GTID first (CHANGE MASTER TO MASTER_USE_GTID=slave_pos)";
         return Some(why.to_owned());
     }
-    if order.topology.marked || reference_server(order, replica, source).is_some() {
+    if reference_server(order, replica, source).is_some() {
         return None;
+    }
+    if order.topology.marked {
+        // A source that receives nothing may be at the replica's own position, which needs no marker.
+        let is_unordered = order.topology.reordering.contains(&source.member.server)
+            && source.cluster_channel().is_some_and(Channel::replicates);
+        let why = "it replicates by file and position, and the new source logs transactions in any order. Set \
+             replica_preserve_commit_order=ON there, or switch the replica to GTID";
+        return is_unordered.then(|| why.to_owned());
     }
     let why = "it replicates by file and position, so it can only move one level up or below a sibling. \
          That also requires that it has no delay, that its source is in service, and that the server it \

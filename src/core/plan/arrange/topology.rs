@@ -53,6 +53,8 @@ pub struct ClusterTopology<'a> {
     never_promoted: BTreeSet<&'a ServerId>,
     /// Whether the primary has an outside channel.
     pub(super) is_fed: bool,
+    /// Servers that are known to log transactions in another order than their source.
+    pub(super) reordering: BTreeSet<&'a ServerId>,
 }
 
 impl<'a> ClusterTopology<'a> {
@@ -73,6 +75,7 @@ impl<'a> ClusterTopology<'a> {
             local: None,
             never_promoted: BTreeSet::new(),
             is_fed: false,
+            reordering: BTreeSet::new(),
         }
     }
 

@@ -29,6 +29,11 @@ impl Leading {
     pub(super) async fn read_servers(&self, cluster: &ClusterId) -> Result<ClusterReading, Refusal> {
         let (mut reading, facts) = self.changes.between_repairs(cluster, || self.facts(cluster)).await?;
         reading.facts = facts;
+        reading.note_inspections(&readiness::current_probes(
+            &self.node,
+            &self.changes.observer.views(),
+            cluster,
+        ));
         Ok(reading)
     }
 

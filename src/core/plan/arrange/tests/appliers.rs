@@ -26,3 +26,16 @@ fn only_a_replica_that_is_below_a_delayed_server_already_may_follow_it() {
         assert_eq!(planned(&cluster, &facts, &Edges::from([(id(4), id(2))])).is_ok(), is_planned);
     }
 }
+
+#[test]
+fn no_marker_leads_to_a_source_that_reorders_commits() {
+    let (mut cluster, mut facts) = random_topology(&mut 1, 3);
+    follow(&mut cluster, &mut facts, 3, 1);
+    facts.get_mut(&id(3)).unwrap().channels[0].by_gtid = false;
+    let (source, requested) = (id(2), Edges::from([(id(3), id(2))]));
+    let mut topology = ClusterTopology::new(&cluster, &facts);
+    topology.marked = true;
+    assert!(plan(&topology, &requested).is_ok());
+    topology.reordering.insert(&source);
+    assert!(plan(&topology, &requested).unwrap_err().to_string().contains("in any order"));
+}
