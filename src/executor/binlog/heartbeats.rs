@@ -1,5 +1,5 @@
 //! Finds out whether a replica writes nothing of its own but heartbeats (`core::analysis::heartbeats`). Its binlog is
-//! read only while its own GTIDs advance. The first time, that includes the latest older files.
+//! read while its own GTIDs advance, and once if its source lacks them. The first time includes the latest older files.
 
 use std::{
     ops::ControlFlow,
@@ -22,6 +22,7 @@ use crate::{
     executor::{Executor, ExecutorContext},
     model::{
         address::Address,
+        facts::ServerFacts,
         gtid::GtidSet,
         server::{Flavor, ServerId},
     },
@@ -29,6 +30,8 @@ use crate::{
 
 /// How much of the older binlogs is examined, so that a restarted node finds an earlier write again.
 const LOOKBACK_BYTES: u64 = 2 << 30;
+/// The timeout for reading the GTIDs of a replica's source.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the heartbeat table of a replica's cluster, as `DATABASE.TABLE`.
 pub(crate) type HeartbeatTableLookup = Arc<dyn Fn(&ServerId) -> Option<String> + Send + Sync>;
@@ -42,6 +45,8 @@ pub(crate) struct OwnWrites {
     next: Option<Coordinates>,
     /// Whether there may be own transactions from `next` on.
     is_behind: bool,
+    /// Whether its own GTIDs have been compared with those of its source.
+    is_compared: bool,
     has_heartbeats: bool,
     /// The GTID of its last transaction that was no heartbeat.
     last_other: Option<GtidSet>,
@@ -78,6 +83,22 @@ impl OwnWrites {
         let last_other = self.last_other.clone().unwrap_or_else(|| GtidSet::empty(own.flavor()));
         self.finding = self.has_heartbeats.then_some(last_other);
         Ok(true)
+    }
+
+    /// Notes whether a replica that is not writing now has earlier writes to examine. Those of a former primary have
+    /// reached its source, and are not worth reading.
+    async fn compare_with_source(&mut self, context: &ExecutorContext, facts: &ServerFacts) {
+        let own = facts.executed.written_by(&facts.identity);
+        let [channel] = &facts.channels[..] else { return };
+        if self.is_compared || self.next.is_some() || own.is_empty() || !channel.replicates() {
+            return;
+        }
+        let until = Instant::now() + SOURCE_TIMEOUT;
+        if let Ok(source) = Reader::open(context, &channel.source, until).await {
+            self.is_compared = true;
+            self.is_behind |= !source.facts.executed.contains(&own);
+            source.close().await;
+        }
     }
 
     /// Reads the transactions that start before `end`, and keeps its progress if the time runs out.
@@ -193,6 +214,7 @@ impl Executor {
             known.has_failed = true;
             return known.finding.is_some();
         };
+        known.compare_with_source(&context, &reader.facts).await;
         let result = known.sample(&mut reader, table).await;
         reader.close().await;
         known.has_failed = result.is_err();
