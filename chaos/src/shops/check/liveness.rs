@@ -124,12 +124,16 @@ fn has_unread_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> 
     };
     // `status` names no ackers of a cluster that fails over by position, so the servers' own settings count too.
     let before = &ledger.before_step;
+    let has_just_rejoined = |server: &ServerState| {
+        now.events_about(server, "rejoined").any(|it| it.time_ms + RESTART_DOUBT_MS > failure.from_ms)
+    };
     let is_acker = |server: &&ServerState| {
         let earlier = before.servers.iter().find(|it| it.number == server.number);
         status.durability.ackers.contains(&server.address)
             || status.durability.acks == 0
                 && earlier.is_some_and(|it| {
-                    it.source() == Some(primary.number) && it.facts.as_ref().is_some_and(|it| it.acknowledges)
+                    it.source() == Some(primary.number)
+                        && (it.facts.as_ref().is_some_and(|it| it.acknowledges) || has_just_rejoined(it))
                 })
     };
     let acks = match status.durability.acks {

@@ -17,7 +17,7 @@ use crate::{
     wait, wall,
 };
 use anyhow::{Context, Result};
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -238,7 +238,7 @@ impl Run<'_> {
         }
     }
 
-    /// Alters the table that reports hold. This fails harmlessly if the primary takes no writes.
+    /// Alters the table that reports hold, and waits until that blocks their servers. This fails harmlessly if the primary takes no writes.
     pub(super) async fn migrate(&self) {
         let _ = self
             .env
@@ -246,6 +246,15 @@ impl Run<'_> {
             .app(ADMIN_TIMEOUT)
             .exec(&applications::migration(wall::now() as u64 % 1_000_000))
             .await;
+        // A replica that lags is blocked only later, and one that is stopped never.
+        const BLOCKED: &str = "SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE='Waiting for table metadata lock' LIMIT 1";
+        let locked = self.injected.borrow().locked.clone();
+        let waits = locked.into_iter().map(async |number| {
+            let mut db = self.env.topology.server(number).root(ADMIN_TIMEOUT);
+            wait::until("a blocked applier", MOMENT_WITHIN, async || db.value(BLOCKED).await.ok().flatten())
+                .await
+        });
+        join_all(waits).await;
     }
 
     /// Inserts a row on a replica as root. On MariaDB, a careful administrator uses a GTID domain of that server.
