@@ -43,6 +43,8 @@ struct Track {
     is_present: bool,
     /// When `is_present` last changed.
     since_ms: u64,
+    /// Since when the problem has been absent while the probes settle after a change, which does not prove its end.
+    absent_since_ms: Option<u64>,
     /// How often the problem has come back since its recorded beginning.
     returns: u32,
     /// How often its end has been recorded.
@@ -55,7 +57,8 @@ impl Tracker {
         let (id, now_ms) = (&view.cluster.id, view.now_ms);
         let (open, mut tracks) = (state.open_problems(id), self.0.remove(id).unwrap_or_default());
         let is_open = |server: &ServerId, code| open.iter().any(|it| (&it.server, it.code) == (server, code));
-        let first = || Track { is_present: true, since_ms: now_ms, returns: 0, ends: 0 };
+        let first =
+            || Track { is_present: true, since_ms: now_ms, absent_since_ms: None, returns: 0, ends: 0 };
         // An operator expects the problems of a server in downtime, but a downtime ends none.
         let counts = |(server, code, severity, _): &&Shown<'_>| {
             *code != Code::UnseenServer && (*severity != Severity::Info || is_open(server, *code))
@@ -71,11 +74,14 @@ impl Tracker {
         let mut changes = Vec::new();
         tracks.retain(|key @ (server, code), track| {
             let (text, is_recorded) = (present.get(key), is_open(server, *code));
+            let changed_ms = track.absent_since_ms.take().filter(|_| text.is_none()).unwrap_or(now_ms);
             if text.is_none() && is_recorded && !can_end(view, server, *code) {
+                let settled = View { recoveries_running: view.cluster.slot.is_some(), ..*view };
+                track.absent_since_ms = can_end(&settled, server, *code).then_some(changed_ms);
                 return true;
             }
             if track.is_present != text.is_some() {
-                (track.is_present, track.since_ms) = (text.is_some(), now_ms);
+                (track.is_present, track.since_ms) = (text.is_some(), changed_ms);
                 track.returns =
                     if is_recorded { track.returns.saturating_add(track.is_present.into()) } else { 0 };
             }
@@ -205,7 +211,7 @@ mod tests {
                     orders: &fixture.state.orders,
                     now_ms,
                     urgent_round_done_ms: None,
-                    recoveries_running: false,
+                    recoveries_running: fixture.probes.is_settling,
                     moving: &NO_SERVERS,
                 };
                 let change =
@@ -264,5 +270,16 @@ mod tests {
         case.show(30, &[]);
         let history = case.history();
         assert!(history.len() == 8 && history[7].ends_with("present 87 times"), "{history:#?}");
+    }
+
+    #[test]
+    fn the_wait_for_settled_probes_does_not_prolong_a_problem() {
+        let mut case = Case::new();
+        case.show(5, &[Code::BrokenReplica]);
+        case.0.probes.is_settling = true;
+        case.show(3, &[]);
+        case.0.probes.is_settling = false;
+        case.show(9, &[]);
+        assert!(case.history()[1].ends_with("after 5 s"), "{:?}", case.history());
     }
 }
