@@ -59,7 +59,7 @@ pub enum Refusal {
     },
     /// The cluster is in the backoff after an unsuccessful failover.
     #[error(
-        "backing off after {attempts} unsuccessful failover attempt(s); the next is allowed in {left_ms} ms"
+        "backing off after {attempts} unsuccessful failover attempt(s); the next is due within {left_ms} ms"
     )]
     BackOff {
         /// The number of unsuccessful attempts since the last successful recovery.

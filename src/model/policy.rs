@@ -140,7 +140,7 @@ pub struct Policy {
     pub verdict_fresh_for_ms: u64,
     /// A proposed recovery is dropped if it cannot start within this time. Default 1000.
     pub start_within_ms: u64,
-    /// Cooldown after a completed failover, during which the cluster is not failed over again unless an
+    /// Cooldown after an automatic failover, during which the cluster is not failed over again unless an
     /// operator acknowledges or waives it; 0: no cooldown. Default 1800000.
     pub block_for_ms: u64,
     /// Backoff after a recovery that did not complete; it doubles with each attempt. Default 5000.

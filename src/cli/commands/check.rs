@@ -35,6 +35,9 @@ fn as_text(response: &pb::CheckResponse, paint: Style) -> String {
         let nodes: Vec<String> = finding.nodes.iter().map(u64::to_string).collect();
         let by = match finding.nodes.len() == response.nodes.len() {
             true => String::new(),
+            false if finding.server.is_empty() => {
+                paint.dim(&format!(" (reported by node {})", nodes.join(", ")))
+            }
             false => paint.dim(&format!(" (seen by node {} only)", nodes.join(", "))),
         };
         let check = paint.warn(&finding.check);

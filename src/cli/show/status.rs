@@ -97,7 +97,7 @@ fn clusters(status: &Status<'_>, paint: Style) -> String {
     });
     let row = |cluster: &&pb::Cluster| {
         let replicas = || cluster.members.iter().filter(|member| member.role() != pb::Role::Primary);
-        let is_healthy = |member: &&pb::Member| member.status == "ok" && !member.source.is_empty();
+        let is_healthy = |member: &&pb::Member| is_healthy_replica(cluster, member);
         let (healthy, total) = (replicas().filter(is_healthy).count(), replicas().count());
         let health = format!("{healthy} of {total} ok");
         vec![
@@ -116,6 +116,17 @@ fn clusters(status: &Status<'_>, paint: Style) -> String {
     let rows: Vec<Vec<String>> = clusters.iter().take(ROWS_MAX).map(row).collect();
     table(&["CLUSTER", "PRIMARY", "REPLICAS", "DURABILITY", "AUTO-RECOVERY"], &rows)
         + &omitted(clusters.len(), "clusters")
+}
+
+/// Returns whether a replica is in service and gets the primary's writes in time. Its own status counts a configured
+/// delay as lag, and does not show that the primary has gone silent.
+fn is_healthy_replica(cluster: &pb::Cluster, member: &pb::Member) -> bool {
+    let lags = cluster.problems.iter().any(|it| it.code == "LaggingReplica" && it.server == member.address);
+    let is_delayed = member.live.as_ref().is_some_and(|live| live.delay_s > 0);
+    (member.status == "ok" || member.status == "lag" && is_delayed && !lags)
+        && !member.source.is_empty()
+        && matches!(member.state(), pb::MemberState::Normal | pb::MemberState::Unspecified)
+        && !cluster.problems.iter().any(|it| it.code.starts_with("DeadPrimary"))
 }
 
 fn primary(cluster: &pb::Cluster, paint: Style) -> String {

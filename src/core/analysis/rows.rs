@@ -158,7 +158,7 @@ pub const ROWS: &[Row] = &[
         class: Class::None,
         severity: Severity::Info,
         repair: Repair::Nothing,
-        describes: "the primary is or was unresponsive, too briefly to count as a failure",
+        describes: "the primary has only just stopped responding, or responds again after a pause",
         applies: paused,
         says: messages::paused,
     },

@@ -11,7 +11,7 @@ export const DESCRIPTIONS = {
   soft_confirm_for_ms: "How long soft evidence (the primary does not respond) must persist before a failover, in addition to `silence_ms`.",
   verdict_fresh_for_ms: "Maximum age at which a node's verdict still counts towards the quorum.",
   start_within_ms: "A proposed recovery is dropped if it cannot start within this time.",
-  block_for_ms: "Cooldown after a completed failover, during which the cluster is not failed over again unless an operator acknowledges or waives it; 0: no cooldown.",
+  block_for_ms: "Cooldown after an automatic failover, during which the cluster is not failed over again unless an operator acknowledges or waives it; 0: no cooldown.",
   retry_backoff_ms: "Backoff after a recovery that did not complete; it doubles with each attempt.",
   retry_backoff_max_ms: "Maximum backoff between recovery attempts; at least `retry_backoff_ms`.",
   breaker_recoveries: "Maximum number of automatic recoveries across all clusters within `breaker_window_ms`, unless `breaker_percent` or `breaker_datacenters` allows more.",

@@ -31,6 +31,5 @@ pub async fn run(
     let (request_id, by) = (session.request_id.clone(), session.by.clone());
     let request = pb::RetireReplicaRequest { server, request_id, validate_only: dry_run, by };
     let changed = ask!(session, client, retire_replica, request)?;
-    let heading = if dry_run { "dry run; nothing has been changed. The result would be:\n" } else { "" };
-    out.print(|| json::derive(&changed), |_| format!("{heading}{}", show::changed(&changed)))
+    out.print(|| json::derive(&changed), |_| show::changed(&changed))
 }

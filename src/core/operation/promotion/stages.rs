@@ -436,7 +436,9 @@ impl PromotionMachine {
         let decision = self.current_decision();
         let mut reason = format!("{} is the primary", decision.candidate.address);
         if !decision.lost.is_empty() {
-            reason += &format!("; transactions known to be lost: {}", decision.lost);
+            // MariaDB's set has only the last GTID of each writer.
+            let extent = if matches!(decision.lost, GtidSet::MariaDb(_)) { "up to " } else { "" };
+            reason += &format!("; transactions known to be lost: {extent}{}", decision.lost);
         }
         if let Some(catch_up) = decision.catch_up() {
             reason += &format!("; it caught up from {}", catch_up.donor.address);
