@@ -202,7 +202,11 @@ impl ClusterWatch {
             {
                 self.servers.get_mut(server).into_iter().for_each(|watched| watched.watch.life = None);
             }
-            self.reprobe();
+            // A recovery that starts reads the servers itself, and probes would compete with its first steps.
+            if !(topology.is_recovering && self.topology.as_ref().is_some_and(|before| !before.is_recovering))
+            {
+                self.reprobe();
+            }
             self.topology_since_ms = now_ms;
         }
         self.topology = Some(topology);

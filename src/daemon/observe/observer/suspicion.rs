@@ -84,9 +84,10 @@ impl ClusterWatch {
         let since_ms = now_ms.saturating_sub(self.round.hurried_ms);
         if self.fast_interval_ms(now_ms).is_some_and(|interval_ms| 2 * since_ms >= interval_ms) {
             self.round.hurried_ms = now_ms;
-            for (server, _) in
-                self.observations.iter().filter(|(server, seen)| self.still_receives(server, seen))
-            {
+            // A probe that is still under way will usually show the lost connection.
+            let answered =
+                self.observations.iter().filter(|(_, seen)| seen.answered_ms >= Some(self.round.reprobed_ms));
+            for (server, _) in answered.filter(|(server, seen)| self.still_receives(server, seen)) {
                 self.servers.get(server).into_iter().for_each(|watched| watched.probe.reprobe());
             }
         }
