@@ -204,3 +204,16 @@ fn a_stale_replica_does_not_tie_with_the_others_after_a_restart() {
     });
     assert_eq!(made.unwrap().candidate.server, id(4));
 }
+
+#[test]
+fn of_two_replicas_that_have_received_as_much_the_shorter_backlog_wins() {
+    for flavor in [Flavor::MySql, Flavor::MariaDb] {
+        let made = decision_on(flavor, |_, _, inputs| {
+            for (n, applied) in [(3, 100_000), (4, 700_000)] {
+                let channel = &mut inputs.facts.get_mut(&id(n)).unwrap().channels[0];
+                (channel.read_position.1, channel.executed_position.1) = (900_000, applied);
+            }
+        });
+        assert_eq!(made.unwrap().candidate.server, id(4));
+    }
+}
