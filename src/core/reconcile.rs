@@ -11,6 +11,7 @@ mod aliases;
 mod attention;
 mod context;
 mod datacenters;
+mod dead_connections;
 mod duplicates;
 mod group;
 mod housekeeping;

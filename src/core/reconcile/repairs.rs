@@ -9,11 +9,9 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    analysis::{Class, Code, receiver},
+    analysis::{Class, Code},
     plan::{
-        applied::is_applied,
         arrange::{self, ServerRequest, orphans, pair, server_request},
-        guard::{self, Chosen, Use},
         manual, opening, placement,
         preview::{self, PreviewRequest},
         rejoin::permanent_refusal,
@@ -286,44 +284,17 @@ pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(task).version((cx.reachability_version(), cx.cluster.generation))]
 }
 
-/// Finds replicas that wait on a connection which will deliver nothing more. They keep their source, so no majority is
-/// needed.
+/// Finds replicas that no longer receive transactions from their binlog server. They keep their source, so no
+/// majority is needed.
 pub(super) fn starved(cx: &Context<'_>) -> Vec<Finding> {
-    let finding = |(server, source): (&ServerId, &ServerId)| {
+    let finding = |(server, source): &(ServerId, ServerId)| {
         let topology = manual::recorded(cx.cluster, server).is_none().then(|| cx.topology())?;
         let (plan, restart) =
             server_request::plan(cx.state, &topology, server, &ServerRequest::Restart).ok()?;
-        let description = format!("{restart}: its source {} sends it nothing", topology.name(source));
+        let description = format!("{restart}: binlog server {} sends it nothing", topology.name(source));
         Some(Finding::new(cx.repair((plan, description), Vec::new()).into()).about(topology.name(server)))
     };
-    let of_binlog_servers = cx.history.starved.iter().map(|(server, source)| (server, source));
-    let of_restarted = cx
-        .members()
-        .filter_map(|(member, facts)| Some((&member.server, restarted_source(cx, member, facts)?)));
-    of_binlog_servers.chain(of_restarted).filter_map(finding).collect()
-}
-
-/// Returns a replica's source, if the replica has missed its restart and may connect to it again.
-///
-/// The source must be in service below a writable primary, because until then it may yet turn out to have lost
-/// transactions. The relay log must be applied, so that the restart can delete nothing.
-fn restarted_source<'a>(cx: &Context<'a>, member: &Member, facts: &ServerFacts) -> Option<&'a ServerId> {
-    let channel = cx.cluster.channel_of(member, facts)?;
-    let source = cx.cluster.source_of(channel)?;
-    let attach = Use::Attach { source: &source.server };
-    let may_reconnect = receiver::has_dead_connection(
-        cx.observation(&member.server)?,
-        channel,
-        cx.observation(&source.server)?,
-    ) && cx.fresh.contains_key(&source.server)
-        && cx.primary().is_some_and(|(primary, facts)| primary.server != member.server && facts.writable())
-        && guard::in_service(source).is_ok()
-        && guard::may(cx.state, cx.cluster, (member, Some(facts)), attach, Chosen::Automatically).is_ok()
-        && !cx.state.downtimes.contains_key(&member.server)
-        && channel.replicates()
-        && !channel.has_until_condition
-        && is_applied(facts, channel);
-    may_reconnect.then_some(&source.server)
+    cx.history.starved.iter().filter_map(finding).collect()
 }
 
 /// Finds that a failover promoted the most complete server, and that a preferred one has caught up since.

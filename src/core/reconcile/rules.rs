@@ -3,7 +3,7 @@
 use super::{
     ackers_record, aliases,
     context::{Context, FRESH_MS, GroupContext},
-    duplicates, group, housekeeping,
+    dead_connections, duplicates, group, housekeeping,
     intent::{Response, Task},
     members, primary, repairs, retirement, rewinds, semi_sync, starts, stopped,
 };
@@ -285,7 +285,11 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::repairs(Pacing::repair("persist the settings for the next start"), starts::persist),
     // Other repairs.
     Rule::repairs(
-        Pacing::repair("restart a replica that receives nothing").backoff(15_000, 60_000),
+        Pacing::repair("reconnect a replica to its restarted source").backoff(15_000, 60_000),
+        dead_connections::find,
+    ),
+    Rule::repairs(
+        Pacing::repair("restart a replica of a binlog server").backoff(15_000, 60_000),
         repairs::starved,
     ),
     Rule::always(

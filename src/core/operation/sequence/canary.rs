@@ -11,7 +11,7 @@ use quorate_model::{facts::Receiver, server::ClusterId};
 
 /// Timeout of the restart. The stop may be slow (2.0 s on MySQL while it connects to an unresponsive host),
 /// but only this step waits for it.
-const RESTART_TIMEOUT_MS: u64 = 10_000;
+pub(crate) const RESTART_TIMEOUT_MS: u64 = 10_000;
 
 /// Returns the sequence that the leader runs right after committing its choice of a canary.
 pub fn restart(cluster: ClusterId, witness: CanaryCheck) -> impl Sequence {

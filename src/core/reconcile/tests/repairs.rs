@@ -270,13 +270,14 @@ pub const TABLES: &[Table] = &[
         ("the co-primary is down", |w| { paired(w); w.kill(2); }, NOTHING),
         ("the co-primary has errant transactions", |w| { paired(w); w.facts(2).executed = samples::set(&format!("{}:1", id(2))); }, "Fail"),
     ]),
-    ("restart a replica that receives nothing", &[
-        ("its source is a binlog server", |w| w.history.starved.push((id(3), id(2))), "sends it nothing"),
-        ("it has missed its source's restart", missed_restart, "restart replication on db3"),
+    ("restart a replica of a binlog server", &[("it gets nothing", |w| w.history.starved.push((id(3), id(2))), "sends it nothing")]),
+    ("reconnect a replica to its restarted source", &[
+        ("it has missed its source's restart", missed_restart, "RestartReceiver"),
         ("its source has not restarted", |w| { missed_restart(w); w.facts(1).uptime_s = Some(60) }, NOTHING),
+        ("its source has lost a transaction", |w| { missed_restart(w); w.facts(3).channels[0].received = primary_gtids(11) }, NOTHING),
         ("its source is down again", |w| { missed_restart(w); w.kill(1) }, NOTHING),
         ("the primary is still read-only", |w| { missed_restart(w); w.set_read_only(1, true) }, NOTHING),
-        ("it has relay log left", |w| { missed_restart(w); w.facts(3).channels[0].received = primary_gtids(11) }, NOTHING),
+        ("it has half a transaction", |w| { missed_restart(w); w.facts(3).channels[0].read_position.1 += 900 }, NOTHING),
         ("its SQL thread is stopped", |w| { missed_restart(w); w.facts(3).channels[0].applier_running = false }, NOTHING),
         ("it is in downtime", |w| { missed_restart(w); w.downtime(3) }, NOTHING),
     ]),

@@ -6,6 +6,8 @@ use crate::gather::general_log::is_changing;
 
 /// A statement that was sent just before a change of primary may be logged just after it.
 const IN_FLIGHT_MS: f64 = 1_000.0;
+/// How long the stop of an IO thread can take if its source is silent.
+const RESTART_MS: f64 = 3_000.0;
 
 /// Returns the grants from the cluster's adoption on. Each change of primary moves those that depend on a role.
 pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
@@ -39,7 +41,22 @@ pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
             grants.push(Grant { server: Some(server), only: Some(only), ..grant });
         }
     }
+    grants.extend(reconnections(evidence));
     grants
+}
+
+/// Returns a grant for each stop of an IO thread that the same node starts again at once, with nothing else between.
+fn reconnections(evidence: &Evidence) -> impl Iterator<Item = Grant> {
+    let all = evidence.statements.as_deref().unwrap_or_default();
+    let stops = all.iter().enumerate().filter(|(_, it)| it.sql.contains("STOP ") && is_reconnecting(&it.sql));
+    stops.filter_map(|(at, stop)| {
+        let following = all[at..].iter().filter(|it| (it.server, it.node) == (stop.server, stop.node));
+        let start = following
+            .take_while(|it| is_reconnecting(&it.sql) && it.from_ms < stop.to_ms + RESTART_MS)
+            .find(|it| it.sql.contains("START "))?;
+        let grant = Grant::any("the restart of an IO thread".into(), stop.from_ms, start.to_ms);
+        Some(Grant { server: Some(stop.server), node: stop.node, only: Some(is_reconnecting), ..grant })
+    })
 }
 
 /// Returns whether every part of `sql` that changes a server passes `test`, which is given the part in upper
@@ -80,6 +97,15 @@ pub fn is_empty_write(sql: &str) -> bool {
 fn is_releasing_commits(sql: &str) -> bool {
     all_changes(sql, |part| {
         part.starts_with("DROP VIEW IF EXISTS QUORATE.RELEASE_COMMITS") || part.starts_with("KILL QUERY ID ")
+    })
+}
+
+/// Returns whether `sql` only restarts an IO thread. MySQL logs each statement of a batch separately.
+fn is_reconnecting(sql: &str) -> bool {
+    all_changes(sql, |part| {
+        part.contains(" IO_THREAD")
+            || part.starts_with("SET GLOBAL SLAVE_NET_TIMEOUT=")
+            || part.starts_with("SET GLOBAL RPL_SEMI_SYNC_SLAVE_KILL_CONN_TIMEOUT=")
     })
 }
 
