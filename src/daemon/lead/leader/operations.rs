@@ -3,7 +3,10 @@
 
 mod job;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
@@ -16,7 +19,7 @@ use crate::{
             sequence,
             stages::{self, NextWork},
         },
-        replicated::{Change, Job, JobKind, Operation, StepRecord},
+        replicated::{Change, Job, JobKind, Operation, StepRecord, recovery::StepResult},
         step::ServerCommand,
         structure::Target,
     },
@@ -164,7 +167,12 @@ impl Worker {
                 }
                 NextWork::Finish => {
                     self.reread_binlogs(&operation).await;
-                    let left = if operation.each { self.verify_moves(&operation).await } else { Vec::new() };
+                    let left = match operation.each {
+                        true => {
+                            [self.verify_moves(&operation).await, self.failed_commands(&operation)].concat()
+                        }
+                        false => Vec::new(),
+                    };
                     Change::FinishOperation { operation: id, left, steps: Vec::new() }
                 }
             };
@@ -228,6 +236,20 @@ impl Worker {
 
     fn target(&self, server: &ServerId) -> Option<Target> {
         self.context.read(|state| sequence::job::target(state, server))
+    }
+
+    /// Returns the servers whose last command has failed, in an operation that moves none.
+    fn failed_commands(&self, operation: &Operation) -> Vec<(ServerId, String)> {
+        let jobs = || operation.stages.iter().flatten();
+        if jobs().any(|job| job.source().is_some()) {
+            return Vec::new();
+        }
+        let failure = |server: &ServerId| {
+            let address = self.target(server)?.address.to_string();
+            let last = operation.steps.iter().rfind(|step| step.server == address)?;
+            (last.result() != StepResult::Done).then(|| (server.clone(), last.outcome.clone()))
+        };
+        jobs().map(|job| &job.server).collect::<BTreeSet<_>>().into_iter().filter_map(failure).collect()
     }
 
     /// Waits until probes show each moved server replicating from its new source, and returns those that do
