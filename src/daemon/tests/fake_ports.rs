@@ -27,7 +27,7 @@ use crate::{
             command::StartRecovery,
         },
         samples,
-        step::{Step, StepEnd, StepReport},
+        step::{Action, ServerCommand, Step, StepEnd, StepReport},
         structure::Target,
     },
     daemon::base::ports::{
@@ -458,6 +458,9 @@ impl Servers for FakePorts {
             *lock(&self.stall_ended_at) = Some(Instant::now() + Duration::from_millis(1));
             return future::ready(StepEnd::Refused { why: "this node paused".into() }).boxed();
         }
+        if step.action == Action::Tend(REFUSED_COMMAND) {
+            return future::ready(StepEnd::Refused { why: "the disk is full".into() }).boxed();
+        }
         // The steps of operations and of the reconciler have no recovery.
         let Ok(recovery) = permit.recovery.parse() else {
             return future::ready(StepEnd::Done(StepReport::default())).boxed();
@@ -470,6 +473,9 @@ impl Servers for FakePorts {
         }
     }
 }
+
+/// The command that every server refuses.
+pub const REFUSED_COMMAND: ServerCommand = ServerCommand::FlushLogs;
 
 /// Returns the result of a successful `stop_receiver` step.
 fn revoked(step: &Step) -> StepEnd {
