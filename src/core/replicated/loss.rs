@@ -17,10 +17,10 @@ pub const COMPARE_STEP: &str = "compare";
 pub(super) const MAY_HAVE_BEEN_RELEASED: &str =
     "MariaDB confirms a waiting commit that KILL QUERY interrupts, which only the old primary can rule out";
 
-/// What a fence has measured on a MariaDB primary whose commits were waiting for an acknowledgement.
+/// What a fence has measured on a semi-sync primary.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FenceReading {
-    /// The position of the last transaction that a client can have seen commit.
+    /// The position of the last transaction that a client can have seen commit. Only MariaDB shows it.
     pub(super) committed: GtidSet,
     /// All its transactions once it was read-only.
     pub(super) written: GtidSet,
@@ -42,11 +42,28 @@ pub enum Finding {
 impl State {
     /// Returns the command that records what a fence of a recovery's old primary has measured, if anything.
     pub fn fence_record(&self, recovery: u64, end: &StepEnd) -> Option<Change> {
-        let committed = end.committed_before_fence().filter(|_| self.feature_level >= RESUME_LEVEL)?.clone();
-        let facts = end.facts()?;
+        let facts = end.facts().filter(|_| self.feature_level >= RESUME_LEVEL)?;
+        let committed = match facts.identity.flavor {
+            Flavor::MariaDb => end.committed_before_fence()?.clone(),
+            Flavor::MySql => {
+                let is_needed = self.recoveries.get(&recovery)?.relies_on_semi_sync()
+                    && self.fence_reading(recovery).is_none();
+                (is_needed && facts.super_read_only == Some(true)).then(|| GtidSet::empty(Flavor::MySql))?
+            }
+        };
         let is_old_primary = self.recoveries.get(&recovery)?.old_primary.identity.matches(&facts.identity);
         let reading = FenceReading { committed, written: facts.executed.clone() };
         is_old_primary.then(|| AddedChange::RecordFence { recovery, reading }.into())
+    }
+
+    fn fence_reading(&self, recovery: u64) -> Option<&FenceReading> {
+        self.indexes.extension().notes.get(&recovery)?.fence.as_ref()
+    }
+
+    /// Returns whether the old primary has written transactions since a fence read it.
+    pub(crate) fn has_written_since_fence(&self, recovery: u64, returned: &ServerFacts) -> bool {
+        self.fence_reading(recovery)
+            .is_some_and(|it| !it.written.contains(&returned.executed.written_by(&returned.identity)))
     }
 
     /// Returns whether a fence has shown that `primary` has every transaction that clients saw commit on `returned`.
@@ -56,8 +73,8 @@ impl State {
         returned: &ServerFacts,
         primary: &ServerFacts,
     ) -> bool {
-        let reading = self.indexes.extension().notes.get(&recovery).and_then(|notes| notes.fence.as_ref());
-        reading.is_some_and(|it| it.written == returned.executed && primary.executed.contains(&it.committed))
+        self.fence_reading(recovery)
+            .is_some_and(|it| it.written == returned.executed && primary.executed.contains(&it.committed))
     }
 
     /// Returns the transactions of the old primary that the new one is known to lack.

@@ -42,6 +42,8 @@ pub(crate) struct Circumstances {
     /// Nothing shows that its waiting commits were still waiting when it was fenced. On MariaDB, an ordinary account can
     /// end that wait with a success, and a restart leaves no trace of it.
     pub may_have_released: bool,
+    /// An administrator has written on it after its fence.
+    pub has_later_writes: bool,
 }
 
 impl Circumstances {
@@ -67,6 +69,7 @@ impl Circumstances {
             is_off_harmlessly: is_off_harmlessly(state, recovery, start, returned),
             may_have_released: returned.identity.flavor == Flavor::MariaDb
                 && !state.has_all_committed(recovery.id, returned, primary),
+            has_later_writes: state.has_written_since_fence(recovery.id, returned),
             was_lost_later: recovery.decision.as_ref().is_some_and(|decision| {
                 cluster.epoch > recovery.epoch + 1 && !primary.executed.contains(&decision.must_hold)
             }),
@@ -116,7 +119,7 @@ fn were_unconfirmed(task: &RejoinTask, known: &Circumstances, returned: &ServerF
     task.cause == RejoinCause::Replaced
         && task.semi_sync
         && !(known.is_loss_waived || known.was_candidate || known.was_lost_later || known.missed_an_acker)
-        && !known.may_have_released
+        && !(known.may_have_released || known.has_later_writes)
         && (known.is_off_harmlessly || durability::weakness(&returned.semi_sync).is_none())
 }
 
@@ -203,6 +206,9 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
         }
         RejoinCause::Replaced if were_unconfirmed(task, known, returned) => {
             "no confirmed write was lost: they were never acknowledged to a client under semi-sync"
+        }
+        RejoinCause::Replaced if known.has_later_writes => {
+            "client writes may be lost: some were written on this server after it was fenced"
         }
         RejoinCause::Replaced if known.may_have_released => {
             "client writes may be lost: MariaDB confirms a waiting commit that KILL QUERY interrupts, and nothing \

@@ -9,14 +9,16 @@ use crate::{
         recovery::StepResult,
     },
 };
+use quorate_model::server::Flavor;
 
 impl State {
     /// Keeps the earliest reading, because the kills of one node's fence commit transactions that another then sees.
     pub(super) fn record_fence(&mut self, id: u64, reading: &FenceReading) -> Result<Applied, Refusal> {
         self.recoveries.get(&id).ok_or_else(|| unknown("recovery", &id.to_string()))?;
         let kept = &mut self.indexes.extension_mut().notes.entry(id).or_default().fence;
-        let is_later = |kept: &FenceReading| {
-            kept.written == reading.written && reading.committed.contains(&kept.committed)
+        let is_later = |kept: &FenceReading| match reading.written.flavor() {
+            Flavor::MySql => reading.written.contains(&kept.written),
+            Flavor::MariaDb => kept.written == reading.written && reading.committed.contains(&kept.committed),
         };
         if !kept.as_ref().is_some_and(is_later) {
             *kept = Some(reading.clone());
