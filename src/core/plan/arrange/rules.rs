@@ -21,7 +21,7 @@ use crate::{
 };
 use quorate_model::{
     binlog_export::ExportSelection,
-    facts::{Channel, ServerFacts},
+    facts::{Channel, Receiver, ServerFacts},
     gtid::GtidSet,
     server::{Flavor, ServerId},
 };
@@ -135,7 +135,7 @@ pub(super) fn check_move_in_order<'a>(
         .map_err(|why| format!("{replica_address} cannot be moved below {source_address}: {why}"))?;
     let checks = [
         replica_obstacle(order, replica, source, replica_facts),
-        source_obstacle(order, source, upstream),
+        source_obstacle(order, replica, source, upstream),
         replica.cluster_channel().and_then(|channel| stop_would_strand(replica_facts, channel)),
         compatibility::check(replica_facts, binlog_author(topology, source).unwrap_or(upstream))
             .err()
@@ -247,7 +247,12 @@ fn replicates(entry: &TopologyEntry<'_>) -> bool {
 }
 
 /// Returns why a server cannot act as a source.
-fn source_obstacle(order: &MoveOrder<'_>, source: &TopologyEntry<'_>, facts: &ServerFacts) -> Option<String> {
+fn source_obstacle(
+    order: &MoveOrder<'_>,
+    replica: &TopologyEntry<'_>,
+    source: &TopologyEntry<'_>,
+    facts: &ServerFacts,
+) -> Option<String> {
     let address = &source.member.address;
     if !facts.log_bin {
         return Some(format!("{address} writes no binlog (log_bin)"));
@@ -277,13 +282,23 @@ fn source_obstacle(order: &MoveOrder<'_>, source: &TopologyEntry<'_>, facts: &Se
             && order.stage_of(&entry.member.server).is_none()
     };
     let mut upstream = upstream.take(order.topology.len()).take_while(stays);
-    if let Some(end) = upstream.find(|entry| {
+    if let Some(end) = upstream.clone().find(|entry| {
         matches!(
             guard::in_service(entry.member),
             Err(Hold::Quarantined(_) | Hold::Diverged(_) | Hold::NotRejoined)
         )
     }) {
         return Some(format!("{address} is below {}, which is out of service", end.member.address));
+    }
+    // The source would never catch up with a replica that does not depend on the stopped server.
+    let holds_back = |entry: &&TopologyEntry<'_>| {
+        let above = &entry.member.server;
+        entry.cluster_channel().is_some_and(|it| it.receiver == Receiver::Stopped || !it.applier_running)
+            && ![server, &replica.member.server].contains(&above)
+            && downtime::ancestors(order.topology, &replica.member.server).all(|it| it != above)
+    };
+    if let Some(stopped) = upstream.find(holds_back) {
+        return Some(format!("{address} is below {}, which is not replicating", stopped.member.address));
     }
     // A source whose own source is dead resumes receiving once it has been moved, which happens first.
     let will_replicate = order.stage_of(&source.member.server).is_some()
