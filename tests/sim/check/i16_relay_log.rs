@@ -81,6 +81,12 @@ impl Check for RelayLog {
                 if let Some(decision) = recovery.and_then(|recovery| recovery.decision.as_ref()) {
                     discarded = discarded.subtract(&decision.lost);
                 }
+                // A move by position continues from what was applied, and fetches the rest again.
+                let is_by_position = current.channels.iter().any(|channel| channel.positions.is_some());
+                let is_move = permit.recovery.starts_with("operation ") && step.action.name() == "point";
+                if let Some(primary) = world.primary().filter(|_| is_move && is_by_position) {
+                    discarded = discarded.subtract(&world.fleet.server(primary).log.executed_as_read());
+                }
                 if !discarded.is_empty() && !is_covered_by_position(world, server, &discarded) {
                     return Err(format!(
                         "{step} by node {node} discarded {discarded} on server {}",
