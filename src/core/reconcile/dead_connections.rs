@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::{
     context::Context,
     intent::{AfterStep, Task},
+    primary::restarted_read_only,
     rules::Finding,
 };
 use crate::{
@@ -46,15 +47,16 @@ fn has_nothing_to_lose(channel: &Channel) -> bool {
     channel.replicates() && !channel.has_until_condition && channel.read_position == channel.executed_position
 }
 
-/// Returns whether the replica may receive from `source` now. Until the primary is writable, it may yet turn out to have
-/// lost transactions.
+/// Returns whether the replica may receive from `source` now. A restarted primary without GTIDs stays read-only until its
+/// replicas have reconnected.
 fn may_attach(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), source: &Member) -> bool {
     let (server, attach) = (&member.server, Use::Attach { source: &source.server });
     let has_what_it_sent = |source: &Arc<ServerFacts>| {
         facts.channels.iter().all(|channel| !channel.by_gtid || source.executed.contains(&channel.received))
     };
-    cx.primary().is_some_and(|(primary, facts)| primary.server != *server && facts.writable())
-        && cx.fresh.get(&source.server).is_some_and(has_what_it_sent)
+    cx.primary().is_some_and(|(primary, facts)| {
+        primary.server != *server && (facts.writable() || restarted_read_only(cx))
+    }) && cx.fresh.get(&source.server).is_some_and(has_what_it_sent)
         && guard::in_service(source).is_ok()
         && guard::may(cx.state, cx.cluster, (member, Some(facts)), attach, Chosen::Automatically).is_ok()
         && !cx.state.downtimes.contains_key(server)

@@ -276,7 +276,7 @@ pub const TABLES: &[Table] = &[
         ("its source has not restarted", |w| { missed_restart(w); w.facts(1).uptime_s = Some(60) }, NOTHING),
         ("its source has lost a transaction", |w| { missed_restart(w); w.facts(3).channels[0].received = primary_gtids(11) }, NOTHING),
         ("its source is down again", |w| { missed_restart(w); w.kill(1) }, NOTHING),
-        ("the primary is still read-only", |w| { missed_restart(w); w.set_read_only(1, true) }, NOTHING),
+        ("the primary was made read-only", |w| { missed_restart(w); w.set_read_only(1, true) }, NOTHING),
         ("it has half a transaction", |w| { missed_restart(w); w.facts(3).channels[0].read_position.1 += 900 }, NOTHING),
         ("its SQL thread is stopped", |w| { missed_restart(w); w.facts(3).channels[0].applier_running = false }, NOTHING),
         ("it is in downtime", |w| { missed_restart(w); w.downtime(3) }, NOTHING),
