@@ -113,6 +113,7 @@ const COMPLETE: &[(u64, &str)] = &[
     (2300159, "replicas reconnect to a primary that has lost power"),
     (2303860, "a move by marker fetches its unapplied relay log again"),
     (2307235, "replicas without GTIDs reconnect to a primary that stays read-only until they do"),
+    (2306779, "a move keeps relay log that came from a replaced primary through other replicas"),
     (2109197, "a MySQL primary whose commits had stalled is not reseeded automatically"),
     (1300272, "semi-sync stays off while it would depend on a drained replica"),
     (1102800, "the only acker is started again although its applier failed during a cancelled failover"),

@@ -6,7 +6,7 @@
 //! from the new one. The moved replica then applies up to exactly that event. Any other move is
 //! matched by a Pseudo-GTID marker (`plan::binlog_match`).
 
-use std::mem;
+use std::{iter, mem};
 
 use super::{
     ActionResult, NextAction, POINT_TIMEOUT_MS, Sequence, SequenceContext, facts,
@@ -19,7 +19,7 @@ use crate::{
         Action, Coordinates, ServerCommand, SourceOptions,
         position::{UNKNOWN, order},
     },
-    structure::{MemberState, Target},
+    structure::{Member, MemberState, Target},
 };
 use quorate_model::facts::{Channel, Receiver, ServerFacts};
 
@@ -31,7 +31,8 @@ pub(super) struct PositionMove {
     /// The current source. `None` if it is not in service or the replica is delayed, which rules out a
     /// reference replica.
     old_source: Option<Target>,
-    /// The current source, if it is a replaced primary. Its last transactions may then exist only in the relay log.
+    /// The current source, if it is a replaced primary or was left below one. That primary's last transactions may then
+    /// exist only in the relay log.
     abandoned_source: Option<Target>,
     /// Whether the replica has lost its source, and so may be inside a transaction that never ends.
     is_orphan: bool,
@@ -84,6 +85,20 @@ impl Sequence for PositionMove {
     }
 }
 
+fn is_abandoned(state: &State, source: &Member) -> bool {
+    let Some(cluster) = state.cluster_of(&source.server) else { return false };
+    let upstream = iter::successors(Some(source), |member| cluster.members.get(member.source.as_ref()?));
+    let mut below_primary = upstream
+        .take(cluster.members.len())
+        .take_while(|member| cluster.primary.as_ref() != Some(&member.server));
+    // A quarantined source keeps its own errant writes, and they must not spread.
+    below_primary.any(|member| match member.state {
+        MemberState::Replaced => true,
+        MemberState::Quarantined { .. } => member.source.is_none(),
+        _ => false,
+    }) && !matches!(source.state, MemberState::Quarantined { .. })
+}
+
 impl PositionMove {
     pub fn new(spec: MoveSpec, found: &Channel, state: &State) -> Self {
         let mut members = state.cluster_of(&spec.server.server).into_iter().flat_map(|c| c.members.values());
@@ -95,7 +110,7 @@ impl PositionMove {
                 .filter(|member| found.delay_s == 0 && guard::in_service(member).is_ok())
                 .map(|member| member.target()),
             abandoned_source: old_source
-                .filter(|member| member.state == MemberState::Replaced)
+                .filter(|member| is_abandoned(state, member))
                 .map(|member| member.target()),
             is_orphan: found.receiver != Receiver::Running,
             phase,
