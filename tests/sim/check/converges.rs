@@ -68,7 +68,8 @@ impl Check for Converges {
         let idle = world.clients.last_ack_at(primary).is_none_or(|at| at + FINAL_WINDOW_MS < world.now);
         let since = world.now.saturating_sub(FINAL_WINDOW_MS);
         let ack_delayed = server.semi.source_enabled && world.fleet.was_ack_delayed(primary, since);
-        let needs_ackers = has_too_few_ackers(world, primary) && world.shows_critical_problem();
+        let needs_ackers = (has_too_few_ackers(world, primary) || has_unrepaired_rollback(world))
+            && world.shows_critical_problem();
         let are_clients_elsewhere = (0..world.fleet.servers().len()).map(ServerNo).any(|other| {
             was_found_writable(world, other) && world.clients.last_ack_at(other).is_some_and(|at| at >= since)
         });
@@ -83,6 +84,18 @@ impl Check for Converges {
         check_operations_ended(world)?;
         check_repointed_sources(world, primary)
     }
+}
+
+/// Returns whether the group began at the feature level of 0.2.0.
+pub fn is_held_below_readiness(world: &World) -> bool {
+    world.holds_upgrade && held_level(world.seed) < READINESS_LEVEL
+}
+
+/// Returns whether the last rollback left replicas behind, at a feature level that gives them no rejoin task.
+fn has_unrepaired_rollback(world: &World) -> bool {
+    let last = world.group.state.recoveries.values().next_back();
+    world.group.state.feature_level < READINESS_LEVEL
+        && last.is_some_and(|last| last.ending == Some(Ending::Cancelled) && !last.left_behind.is_empty())
 }
 
 /// How long a rollback may take: the 15 s that it waits for its replicas, plus a margin.
@@ -115,7 +128,7 @@ fn needs_operator(world: &World) -> bool {
 }
 
 /// Returns whether the primary and the candidate of a failed recovery have each committed a write that the other lacks,
-/// without semi-sync, and policy forbids a known loss. Either write may have been confirmed, so neither is a safe primary.
+/// without semi-sync, and either policy forbids a known loss or the candidate's old channel has mixed the two histories.
 fn has_two_histories(world: &World) -> bool {
     let state = &world.group.state;
     let failed =
@@ -127,11 +140,18 @@ fn has_two_histories(world: &World) -> bool {
         let (one, other) = (world.fleet.server(one), world.fleet.server(other));
         !other.log.executed_as_read().contains(&one.log.executed_as_read().written_by(&one.spec.identity()))
     };
-    !state.policy.allow_known_loss
-        && state.clusters.values().all(|cluster| cluster.durability.ackers().is_empty())
-        && world
-            .primary()
-            .is_some_and(|primary| candidates.any(|it| has_more(it, primary) && has_more(primary, it)))
+    let has_fetched_more = |candidate: ServerNo| {
+        let server = world.fleet.server(candidate);
+        server.channels.iter().any(|channel| !server.log.executed_as_read().contains(&channel.received))
+    };
+    state.clusters.values().all(|cluster| cluster.durability.ackers().is_empty())
+        && world.primary().is_some_and(|primary| {
+            candidates.any(|it| {
+                has_more(it, primary)
+                    && has_more(primary, it)
+                    && (!state.policy.allow_known_loss || has_fetched_more(it))
+            })
+        })
 }
 
 /// Returns whether Quorate reports that a primary has lost transactions, and a power failure has really caused that.
@@ -157,7 +177,7 @@ pub fn has_unrecorded_rewind(world: &World) -> bool {
         let written = server.log.executed_as_read().written_by(&primary.spec.identity());
         !primary.log.executed_as_read().contains(&written)
     };
-    (world.holds_upgrade && held_level(world.seed) < READINESS_LEVEL || !primary.spec.has_gtids())
+    (is_held_below_readiness(world) || !primary.spec.has_gtids())
         && primary.spec.sync_binlog == 0
         && primary.power_failed_ms.is_some()
         && world.fleet.servers().iter().any(is_ahead)

@@ -192,8 +192,14 @@ impl Candidate {
         let may_be_shortened = world.server_at(&record.old_primary.address).is_some_and(|old| {
             world.restarted.contains(&old) && world.fleet.server(old).spec.sync_binlog != 1
         });
+        // By position, the replica of another source is of use only as a candidate.
+        let is_usable = |server: &ServerId| {
+            decision.special.by_position.is_none()
+                || world.group.state.rule_of(server) != PromotionRule::MustNot
+        };
         let is_comparable = |server: &ServerId| {
             world.fleet.server(candidate).spec.has_gtids()
+                && (is_usable(server) || source_of(server) == source_of(&decision.candidate.server))
                 || source_of(server) == source_of(&decision.candidate.server)
                     && !(may_be_shortened
                         && file_of(server)

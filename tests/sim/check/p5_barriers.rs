@@ -36,6 +36,8 @@ pub struct Barriers {
     connect_attempts: BTreeMap<(u64, ServerId), Vec<u64>>,
     /// Start time of each recovery.
     started: BTreeMap<u64, u64>,
+    /// By recovery: the servers that were on record as stopped by an operator when it started.
+    stopped_at_start: BTreeSet<(u64, ServerId)>,
     /// Steps that were done.
     done: Steps,
     /// By recovery and server: the executed set, if the stop of the receiver found the relay log applied and no
@@ -77,7 +79,9 @@ impl Check for Barriers {
         }
         let Some((_, command, id)) = applied_command(event) else { return Ok(()) };
         let change = &command.change;
-        if let Change::StartRecovery(_) = change {
+        if let Change::StartRecovery(start) = change {
+            let stopped = world.group.state.clusters[&start.cluster].desired.stopped.keys();
+            self.stopped_at_start.extend(stopped.map(|server| (id, server.clone())));
             self.started.entry(id).or_insert(at);
         }
         let (Change::DecidePromotion { recovery, .. }
@@ -198,7 +202,9 @@ impl Barriers {
         let is_set_aside = |server: &ServerId| {
             let cluster = &world.group.state.clusters[&recovery.cluster];
             let has_own_writes = cluster.starts.servers.get(server).is_some_and(|start| start.has_own_writes);
-            (cluster.desired.stopped.contains_key(server) || has_own_writes)
+            (cluster.desired.stopped.contains_key(server)
+                || self.stopped_at_start.contains(&(id, server.clone()))
+                || has_own_writes)
                 && recovery.semi_sync.as_ref().is_none_or(|(_, ackers)| !ackers.contains(server))
                 && recovery.decision.as_ref().is_some_and(|decision| decision.candidate.server != *server)
         };
