@@ -53,6 +53,7 @@ pub fn is_bare(seed: u64) -> bool {
 
 /// Tier A seeds that run with `--kind held`.
 const HELD: &[(u64, &str)] = &[
+    (2306611, "replicas that a rollback could not reach are reported, although they get no rejoin task"),
     (5, "a held group replaces its primary twice"),
     (6, "a held group fails over with semi-sync"),
     (1002210, "a held group publishes no primary that only a later level would make writable"),
@@ -62,6 +63,10 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (2307235, "replicas without GTIDs reconnect to a primary that stays read-only until they do"),
+    (2306779, "a move keeps relay log that came from a replaced primary through other replicas"),
+    (2309999, "by position, a second-tier replica that must not be promoted has the most"),
+    (2303860, "a move by marker fetches its unapplied relay log again"),
     (2101470, "positions on both sides of a restart without synced binlogs are not compared"),
     (2102335, "a replica is not matched by a binlog that a power failure may have shortened"),
     (2103427, "a move that continues after a failover keeps the relay log from the old primary"),
@@ -111,11 +116,7 @@ const COMPLETE: &[(u64, &str)] = &[
     (2300287, "a write between the fence and the comparison prevents an automatic reseed"),
     (2300108, "no move waits for a source below a stopped replica"),
     (2300159, "replicas reconnect to a primary that has lost power"),
-    (2303860, "a move by marker fetches its unapplied relay log again"),
-    (2307235, "replicas without GTIDs reconnect to a primary that stays read-only until they do"),
-    (2306779, "a move keeps relay log that came from a replaced primary through other replicas"),
     (2307451, "the record of a stopped replica ends just after a failover has started"),
-    (2309999, "by position, a second-tier replica that must not be promoted has the most"),
     (2306178, "a failed candidate whose old channel has fetched a second history waits for an operator"),
     (2109197, "a MySQL primary whose commits had stalled is not reseeded automatically"),
     (1300272, "semi-sync stays off while it would depend on a drained replica"),

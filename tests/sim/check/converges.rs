@@ -60,7 +60,9 @@ impl Check for Converges {
             return Err(format!("the primary, server {}, is not writable", primary.0));
         }
         others_are_read_only(world, primary)?;
-        if awaits_decision_on_rewind(world) {
+        if awaits_decision_on_rewind(world)
+            || has_unrepaired_rollback(world) && world.shows_critical_problem()
+        {
             return Ok(());
         }
         // An acknowledgement that was lost on a flapping link at every attempt is retransmitted after up to
@@ -68,8 +70,7 @@ impl Check for Converges {
         let idle = world.clients.last_ack_at(primary).is_none_or(|at| at + FINAL_WINDOW_MS < world.now);
         let since = world.now.saturating_sub(FINAL_WINDOW_MS);
         let ack_delayed = server.semi.source_enabled && world.fleet.was_ack_delayed(primary, since);
-        let needs_ackers = (has_too_few_ackers(world, primary) || has_unrepaired_rollback(world))
-            && world.shows_critical_problem();
+        let needs_ackers = has_too_few_ackers(world, primary) && world.shows_critical_problem();
         let are_clients_elsewhere = (0..world.fleet.servers().len()).map(ServerNo).any(|other| {
             was_found_writable(world, other) && world.clients.last_ack_at(other).is_some_and(|at| at >= since)
         });
