@@ -64,7 +64,7 @@ const HELD: &[(u64, &str)] = &[
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
     (2307235, "replicas without GTIDs reconnect to a primary that stays read-only until they do"),
-    (2306779, "a move keeps relay log that came from a replaced primary through other replicas"),
+    (2306779, "a move gives up relay log that a quarantined old primary still has"),
     (2309999, "by position, a second-tier replica that must not be promoted has the most"),
     (2303860, "a move by marker fetches its unapplied relay log again"),
     (2101470, "positions on both sides of a restart without synced binlogs are not compared"),

@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::model::{gtid::GtidSet, server::Flavor};
+use quorate::{
+    core::structure::MemberState,
+    model::{gtid::GtidSet, server::Flavor},
+};
 
 use super::Check;
 use crate::{
@@ -85,7 +88,12 @@ impl Check for RelayLog {
                 let is_by_position = current.channels.iter().any(|channel| channel.positions.is_some());
                 let is_move = permit.recovery.starts_with("operation ") && step.action.name() == "point";
                 if let Some(primary) = world.primary().filter(|_| is_move && is_by_position) {
-                    discarded = discarded.subtract(&world.fleet.server(primary).log.executed_as_read());
+                    let members = world.group.state.clusters.values().flat_map(|it| it.members.values());
+                    let quarantined =
+                        members.filter(|it| matches!(it.state, MemberState::Quarantined { .. }));
+                    for holder in quarantined.filter_map(|it| world.server_at(&it.address)).chain([primary]) {
+                        discarded = discarded.subtract(&world.fleet.server(holder).log.executed_as_read());
+                    }
                 }
                 if !discarded.is_empty() && !is_covered_by_position(world, server, &discarded) {
                     return Err(format!(

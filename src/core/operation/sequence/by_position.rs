@@ -91,12 +91,10 @@ fn is_abandoned(state: &State, source: &Member) -> bool {
     let mut below_primary = upstream
         .take(cluster.members.len())
         .take_while(|member| cluster.primary.as_ref() != Some(&member.server));
-    // A quarantined source keeps its own errant writes, and they must not spread.
-    below_primary.any(|member| match member.state {
-        MemberState::Replaced => true,
-        MemberState::Quarantined { .. } => member.source.is_none(),
-        _ => false,
-    }) && !matches!(source.state, MemberState::Quarantined { .. })
+    // A quarantined server has returned, and keeps what the primary lacks.
+    below_primary
+        .find(|member| matches!(member.state, MemberState::Replaced | MemberState::Quarantined { .. }))
+        .is_some_and(|member| member.state == MemberState::Replaced)
 }
 
 impl PositionMove {
@@ -259,4 +257,20 @@ fn as_reference(server: &Target, facts: &ServerFacts, source: &Target) -> Option
 fn receives_from(channel: &Channel, source: &Target) -> bool {
     channel.source == source.address
         || channel.replicates() && channel.is_from(&source.identity, &source.address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples::{self, id};
+    use quorate_model::server::Flavor;
+
+    #[test]
+    fn a_source_below_a_replaced_primary_is_abandoned_too() {
+        let mut cluster = samples::cluster(Flavor::MySql, 4);
+        cluster.members.get_mut(&id(2)).unwrap().state = MemberState::Replaced;
+        cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
+        let state = State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..samples::state() };
+        assert_eq!([2, 3, 4].map(|n| is_abandoned(&state, &cluster.members[&id(n)])), [true, true, false]);
+    }
 }
