@@ -33,6 +33,7 @@ pub(super) mod reseed;
 mod semi_sync;
 mod server_command;
 mod sessions;
+mod shutdown;
 mod silent_source;
 mod skip;
 mod source;
@@ -70,6 +71,7 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
             return Ok(done(facts));
         }
         Some(AddedAction::StartOutside) => return outside::start(run).await,
+        Some(AddedAction::FindShutdown { from }) => return shutdown::find(run, from.as_deref()).await,
         Some(_) => return Err(run.refuse("this action is unknown")),
         None => {}
     }

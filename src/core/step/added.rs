@@ -16,6 +16,9 @@ pub enum AddedAction {
     RemoveOutside,
     /// Create the outside channel if it is missing, and start it unless an operator had stopped it.
     StartOutside,
+    /// Look for a clean shutdown of MySQL from this binlog on, or else in the last closed one. The report is `unmatched`
+    /// unless there was none.
+    FindShutdown { from: Option<String> },
 }
 
 impl AddedAction {
@@ -28,6 +31,7 @@ impl AddedAction {
             Self::RefetchTrimmed { .. } => "refetch_trimmed",
             Self::RemoveOutside => "remove_outside",
             Self::StartOutside => "start_outside",
+            Self::FindShutdown { .. } => "find_shutdown",
         }
     }
 }

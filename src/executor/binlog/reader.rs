@@ -97,10 +97,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Runs queries. The inner result is theirs, and the outer one is that of the login.
-    pub(super) async fn try_query(
-        &mut self,
-        sql: &str,
-    ) -> Result<Result<Vec<ResultSet>, SessionError>, LogError> {
+    pub async fn try_query(&mut self, sql: &str) -> Result<Result<Vec<ResultSet>, SessionError>, LogError> {
         let mut session = self.take_session().await?;
         let result = session.run(sql, self.time_left()?).await;
         self.session = result.as_ref().err().is_none_or(SessionError::keeps_session).then_some(session);

@@ -53,6 +53,8 @@ enum Phase {
     ReadAfterStop,
     /// The primary was read, after the returned server had reported these facts.
     Compared(ServerFacts),
+    /// The server's binlogs were searched for a shutdown. Holds its facts and the primary's.
+    ShutdownChecked(Box<(ServerFacts, ServerFacts)>),
     /// The server is fetching what it has trimmed from its binlog. Holds the actions that follow, and the reason for its
     /// quarantine if it cannot.
     Refetching {
@@ -82,7 +84,16 @@ impl Sequence for Rejoin {
             Phase::Compared(returned) => {
                 let primary = facts(last)?;
                 self.check_outside_channel(context.state, &returned, &primary)?;
-                self.decide(context.state, &returned, &primary)
+                match origin::shutdown_check(context.state, &self.order, &returned, &primary) {
+                    Some(check) => (
+                        Phase::ShutdownChecked(Box::new((returned, primary))),
+                        NextAction::run(server, check, STEP_TIMEOUT_MS),
+                    ),
+                    None => self.decide(context.state, (&returned, &primary), false),
+                }
+            }
+            Phase::ShutdownChecked(both) => {
+                self.decide(context.state, (&both.0, &both.1), last?.unmatched.is_some())
             }
             Phase::Refetching { then, otherwise } => match last?.unmatched {
                 Some(why) => self.quarantine(
@@ -233,8 +244,8 @@ impl Rejoin {
     fn decide(
         &mut self,
         state: &State,
-        returned: &ServerFacts,
-        primary: &ServerFacts,
+        (returned, primary): (&ServerFacts, &ServerFacts),
+        may_have_shut_down: bool,
     ) -> (Phase, NextAction) {
         let (server, cluster) = (&self.order.target.server, state.clusters.get(&self.order.cluster));
         let history =
@@ -249,7 +260,8 @@ impl Rejoin {
         {
             return (Phase::Recorded, NextAction::Done("its promotion will be resumed".into()));
         }
-        let known = Circumstances::of(state, &self.order, returned, primary);
+        let mut known = Circumstances::of(state, &self.order, returned, primary);
+        known.may_have_released |= may_have_shut_down;
         let mut primary = primary.clone();
         if let Some(errant) =
             self.promotion(state).and_then(|decision| decision.special.purged_errant.as_ref())

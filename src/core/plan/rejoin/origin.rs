@@ -12,6 +12,7 @@ use crate::{
         recovery::Waiver,
         state::{READINESS_LEVEL, RESUME_LEVEL},
     },
+    step::{Action, added::AddedAction},
     structure::{
         Member, Target,
         rejoin_tasks::{RejoinCause, RejoinTask, Unconfirmed},
@@ -40,7 +41,7 @@ pub(crate) struct Circumstances {
     /// The primary lacks transactions that the server's recovery had kept, so a later one lost them.
     pub was_lost_later: bool,
     /// Nothing shows that its waiting commits were still waiting when it was fenced. On MariaDB, an ordinary account can
-    /// end that wait with a success, and a restart leaves no trace of it.
+    /// end that wait with a success, and a restart leaves no trace of it. On MySQL, a shutdown does that.
     pub may_have_released: bool,
     /// An administrator has written on it after its fence.
     pub has_later_writes: bool,
@@ -121,6 +122,22 @@ fn were_unconfirmed(task: &RejoinTask, known: &Circumstances, returned: &ServerF
         && !(known.is_loss_waived || known.was_candidate || known.was_lost_later || known.missed_an_acker)
         && !(known.may_have_released || known.has_later_writes)
         && (known.is_off_harmlessly || durability::weakness(&returned.semi_sync).is_none())
+}
+
+/// Returns the step that must rule out a shutdown before a server's errant transactions can count as unconfirmed.
+pub(crate) fn shutdown_check(
+    state: &State,
+    task: &RejoinTask,
+    returned: &ServerFacts,
+    primary: &ServerFacts,
+) -> Option<Action> {
+    let from = state.recoveries.get(&task.recovery)?.decision.as_ref()?.special.last_binlog.clone();
+    let known =
+        Circumstances { is_off_harmlessly: true, ..Circumstances::of(state, task, returned, primary) };
+    let matters = returned.identity.flavor == Flavor::MySql
+        && !primary.executed.contains(&returned.executed)
+        && were_unconfirmed(task, &known, returned);
+    matters.then(|| AddedAction::FindShutdown { from }.into())
 }
 
 /// Returns the evidence that an automatic reseed needs, if the circumstances give it.
@@ -209,6 +226,10 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
         }
         RejoinCause::Replaced if known.has_later_writes => {
             "client writes may be lost: some were written on this server after it was fenced"
+        }
+        RejoinCause::Replaced if known.may_have_released && returned.identity.flavor == Flavor::MySql => {
+            "client writes may be lost: MySQL confirms waiting commits when it is shut down, and its binlogs do not \
+             show that it crashed instead"
         }
         RejoinCause::Replaced if known.may_have_released => {
             "client writes may be lost: MariaDB confirms a waiting commit that KILL QUERY interrupts, and nothing \
