@@ -40,6 +40,7 @@ mod incomplete;
 mod point;
 mod relay_log;
 mod sessions;
+mod shutdown;
 mod tls;
 
 async fn scenario<F: Future<Output = ()>>(flavor: Flavor, run: impl FnOnce(Install) -> F) {

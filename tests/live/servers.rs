@@ -199,6 +199,12 @@ impl Server {
         self.signal("-CONT");
     }
 
+    pub async fn shut_down(&mut self) {
+        self.sql("SHUTDOWN").await;
+        let mut child = self.child.take().expect("the server runs");
+        tokio::task::spawn_blocking(move || child.wait()).await.unwrap().unwrap();
+    }
+
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
