@@ -6,7 +6,7 @@
 //! from the new one. The moved replica then applies up to exactly that event. Any other move is
 //! matched by a Pseudo-GTID marker (`plan::binlog_match`).
 
-use std::{iter, mem};
+use std::mem;
 
 use super::{
     ActionResult, NextAction, POINT_TIMEOUT_MS, Sequence, SequenceContext, facts,
@@ -19,7 +19,7 @@ use crate::{
         Action, Coordinates, ServerCommand, SourceOptions,
         position::{UNKNOWN, order},
     },
-    structure::{Member, MemberState, Target},
+    structure::{MemberState, Target},
 };
 use quorate_model::facts::{Channel, Receiver, ServerFacts};
 
@@ -31,8 +31,7 @@ pub(super) struct PositionMove {
     /// The current source. `None` if it is not in service or the replica is delayed, which rules out a
     /// reference replica.
     old_source: Option<Target>,
-    /// The current source, if it is a replaced primary or was left below one. That primary's last transactions may then
-    /// exist only in the relay log.
+    /// The current source, if it is a replaced primary. Its last transactions may then exist only in the relay log.
     abandoned_source: Option<Target>,
     /// Whether the replica has lost its source, and so may be inside a transaction that never ends.
     is_orphan: bool,
@@ -85,18 +84,6 @@ impl Sequence for PositionMove {
     }
 }
 
-fn is_abandoned(state: &State, source: &Member) -> bool {
-    let Some(cluster) = state.cluster_of(&source.server) else { return false };
-    let upstream = iter::successors(Some(source), |member| cluster.members.get(member.source.as_ref()?));
-    let mut below_primary = upstream
-        .take(cluster.members.len())
-        .take_while(|member| cluster.primary.as_ref() != Some(&member.server));
-    // A quarantined server has returned, and keeps what the primary lacks.
-    below_primary
-        .find(|member| matches!(member.state, MemberState::Replaced | MemberState::Quarantined { .. }))
-        .is_some_and(|member| member.state == MemberState::Replaced)
-}
-
 impl PositionMove {
     pub fn new(spec: MoveSpec, found: &Channel, state: &State) -> Self {
         let mut members = state.cluster_of(&spec.server.server).into_iter().flat_map(|c| c.members.values());
@@ -108,7 +95,7 @@ impl PositionMove {
                 .filter(|member| found.delay_s == 0 && guard::in_service(member).is_ok())
                 .map(|member| member.target()),
             abandoned_source: old_source
-                .filter(|member| is_abandoned(state, member))
+                .filter(|member| member.state == MemberState::Replaced)
                 .map(|member| member.target()),
             is_orphan: found.receiver != Receiver::Running,
             phase,
@@ -257,20 +244,4 @@ fn as_reference(server: &Target, facts: &ServerFacts, source: &Target) -> Option
 fn receives_from(channel: &Channel, source: &Target) -> bool {
     channel.source == source.address
         || channel.replicates() && channel.is_from(&source.identity, &source.address)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::samples::{self, id};
-    use quorate_model::server::Flavor;
-
-    #[test]
-    fn a_source_below_a_replaced_primary_is_abandoned_too() {
-        let mut cluster = samples::cluster(Flavor::MySql, 4);
-        cluster.members.get_mut(&id(2)).unwrap().state = MemberState::Replaced;
-        cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
-        let state = State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..samples::state() };
-        assert_eq!([2, 3, 4].map(|n| is_abandoned(&state, &cluster.members[&id(n)])), [true, true, false]);
-    }
 }
