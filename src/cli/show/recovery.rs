@@ -62,8 +62,7 @@ impl DataLoss {
                 pb::Kind::Switchover => record.lost.is_empty(),
                 _ => record.semi_sync_acks > 0 && !record.waived().any(|waiver| waiver == pb::Waiver::Loss),
             };
-        let comparison =
-            record.steps.iter().rfind(|step| step.step == "compare").map(|step| step.result.as_str());
+        let comparison = comparison(record);
         match record.state() {
             pb::RecoveryState::Succeeded if comparison == Some("done") => Self::None,
             pb::RecoveryState::Succeeded if comparison == Some("unknown") => Self::Unknown,
@@ -78,6 +77,11 @@ impl DataLoss {
             _ => Self::Unknown,
         }
     }
+}
+
+/// Returns the result of comparing the old primary with the new one.
+fn comparison(record: &pb::RecoveryRecord) -> Option<&str> {
+    record.steps.iter().rfind(|step| step.step == "compare").map(|step| step.result.as_str())
 }
 
 /// Returns the end of a recovery's first line, which says whether data was lost.
@@ -172,6 +176,12 @@ pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryCont
             text.push_str(&format!("  {label:<12}{NARROW_COLUMN}{}\n", value.replace(MARKERS, " ")));
         }
     };
+    if DataLoss::of(record) == DataLoss::None
+        && record.kind() != pb::Kind::Switchover
+        && comparison(record).is_none()
+    {
+        line("assuming", "the old primary was not shut down while commits waited");
+    }
     for problem in &context.problems_before {
         line(
             "before",
@@ -455,6 +465,7 @@ mod tests {
             };
             let text = details(&record, Style(false));
             assert!(text.lines().next().unwrap().ends_with(ending), "{text}");
+            assert_eq!(text.contains("assuming"), kind == Failover && ending.contains("no ack"), "{text}");
         }
     }
 

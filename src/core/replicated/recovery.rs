@@ -403,6 +403,10 @@ impl Recovery {
         if let Some(doubt) = self.loss_doubt().filter(|_| lost.is_empty()) {
             return Some(format!("no data loss is known, but {doubt}"));
         }
+        let unless = match self.comparison() {
+            None => ", unless the old primary was shut down while commits waited",
+            Some(_) => "",
+        };
         Some(match (lost.is_empty(), is_protected) {
             (true, _) if self.kind == RecoveryKind::Switchover => "no data was lost".to_owned(),
             (_, true) if !special.unread_retired.is_empty() => {
@@ -416,12 +420,12 @@ impl Recovery {
             (false, true) if self.awaits_comparison() => {
                 format!("data loss is unknown: {} had no acknowledgement ({lost})", count_transactions(lost))
             }
-            (true, true) => "no acknowledged writes were lost".to_owned(),
+            (true, true) => format!("no acknowledged writes were lost{unless}"),
             (true, false) => {
                 "no data loss is known, but writes that reached no replica would be missing".to_owned()
             }
             (false, true) => format!(
-                "no acknowledged writes were lost, only {} that no client saw commit ({lost})",
+                "no acknowledged writes were lost, only {} that no client saw commit ({lost}){unless}",
                 count_transactions(lost)
             ),
             (false, false) => format!("data was lost: {} ({lost})", count_transactions(lost)),
@@ -459,7 +463,7 @@ mod tests {
         let three = format!("{}:5-7", samples::id(1));
         for (kind, is_semi_sync, waived, lost, expected) in [
             (RecoveryKind::Switchover, false, vec![], "", "no data was lost"),
-            (RecoveryKind::Failover, true, vec![], "", "no acknowledged writes were lost"),
+            (RecoveryKind::Failover, true, vec![], "", "no acknowledged writes were lost, unless"),
             (
                 RecoveryKind::Failover,
                 true,
