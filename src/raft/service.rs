@@ -380,7 +380,7 @@ impl raft_server::Raft for Service {
             );
             return Err(Status::failed_precondition(message));
         }
-        let initialised = self.shared.raft.is_initialized().await.map_err(stopped)?;
+        let initialised = is_initialized(&self.shared.raft).await.map_err(stopped)?;
         Ok(Response::new(IdentifyResponse {
             node_id: me.node_id,
             group: me.group.clone(),
@@ -469,6 +469,14 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
 fn encode<T: Serialize>(response: &T) -> Result<Response<Frame>, Status> {
     let body = rmp_serde::to_vec_named(response).map_err(|error| Status::internal(error.to_string()))?;
     Ok(Response::new(Frame { body }))
+}
+
+/// Asks openraft's core loop whether the node belongs to a group. The call has a task of its own, because openraft logs
+/// an error if it is abandoned, and could panic on later calls.
+pub(super) async fn is_initialized(raft: &openraft::Raft<Types, StateMachine>) -> Result<bool, String> {
+    let raft = raft.clone();
+    let task = runtime::spawn(async move { raft.is_initialized().await.map_err(|fatal| fatal.to_string()) });
+    task.await.map_err(|error| error.to_string())?
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {

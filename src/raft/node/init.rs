@@ -143,7 +143,7 @@ impl Raft {
     pub async fn init(&self, members: BTreeMap<u64, NodeInfo>) -> Result<(), InitError> {
         let failed = |what: String| InitError::Failed { what };
         let node = self.node_id();
-        if self.openraft().is_initialized().await.map_err(|fatal| failed(fatal.to_string()))? {
+        if crate::raft::service::is_initialized(self.openraft()).await.map_err(failed)? {
             return Err(InitError::AlreadyInitialised { node });
         }
         if members.get(&node).is_none_or(|info| info.incarnation != self.incarnation()) {

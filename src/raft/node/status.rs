@@ -10,7 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use super::{Leadership, Membership, Raft};
 use crate::core::replicated::State;
-use crate::raft::{runtime, store::sync::SyncStats};
+use crate::raft::{runtime, service::is_initialized, store::sync::SyncStats};
 
 /// A node's view of its own Raft state. Entries are given by log index, and are `None` if there is no such
 /// entry yet.
@@ -122,10 +122,7 @@ impl Raft {
 
     /// Waits for a response from openraft's core loop. Returns `false` if the loop has stopped.
     pub async fn is_responsive(&self) -> bool {
-        // Use a separate task: if the caller abandoned this call, openraft could panic on later calls.
-        let raft = self.openraft().clone();
-        let task = runtime::spawn(async move { raft.is_initialized().await });
-        task.await.is_ok_and(|result| result.is_ok())
+        is_initialized(self.openraft()).await.is_ok()
     }
 
     /// Waits until Raft stops and returns the reason: [`Raft::shutdown`], a disk failure, or an entry that
