@@ -129,8 +129,9 @@ impl Group {
         let first = [self.nodes[0].endpoint()];
         // The first node may not be listening yet (exit code 3), nor the others that it contacts. Such
         // refusals change nothing, so retry. Earlier releases word the second refusal differently.
+        let mut last_output = String::new();
         wait::every(Duration::from_millis(50), "`nodes init` to be accepted", READY_WITHIN, async || {
-            match self.run(&first, &args, 10).await {
+            match self.run(&first, &args, 10).await.inspect(|(_, output)| last_output.clone_from(output)) {
                 Ok((0, _)) => Some(Ok(())),
                 Ok((3, _)) if self.nodes[0].is_running() => None,
                 Ok((1, output))
@@ -143,7 +144,8 @@ impl Group {
                 Err(e) => Some(Err(e)),
             }
         })
-        .await??;
+        .await
+        .with_context(|| last_output)??;
         self.wait_ready().await
     }
 

@@ -77,10 +77,12 @@ impl Net {
         process::run(&ip, &["link", "set", "lo", "up"])?;
         // The bridge is reused by later runs, and disappears with the namespace.
         if process::run(&ip, &["link", "show", BRIDGE]).is_err() {
-            process::run(&ip, &["link", "add", BRIDGE, "type", "bridge"])?;
+            // Without its own MAC address, a bridge takes the lowest of its ports. A new host could then cut the others off.
+            process::run(&ip, &["link", "add", BRIDGE, "address", "02:00:00:00:00:01", "type", "bridge"])?;
             process::run(&ip, &["addr", "add", &format!("{GATEWAY}/24"), "dev", BRIDGE])?;
             process::run(&ip, &["link", "set", BRIDGE, "up"])?;
         }
+        process::run(&ip, &["neighbor", "flush", "dev", BRIDGE])?;
         Ok(Net { namespaces: true, next_host: AtomicU8::new(10), delay: None })
     }
 
