@@ -16,7 +16,7 @@ function countTransactions(gtids) {
 }
 
 /** @param {RecoveryRecord} record @returns {Answer} */
-const protectedAnswer = record => ({ level: 'good', answer: 'No acknowledged write was lost', detail: `With semi-sync, each commit had reached at least ${pluralize(record.semi_sync_acks, 'replica')} before the client saw it succeed.` })
+const protectedAnswer = record => ({ level: 'good', answer: 'No acknowledged write was lost', detail: `With semi-sync, each commit had reached at least ${pluralize(record.semi_sync_acks, 'replica')} before the client saw it succeed, unless ${record.old_primary} was shut down while commits waited.` })
 
 /**
  * Says whether writes were lost, by the same rules as `quorate recovery`.
