@@ -72,6 +72,12 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         }
         Some(AddedAction::StartOutside) => return outside::start(run).await,
         Some(AddedAction::FindShutdown { from }) => return shutdown::find(run, from.as_deref()).await,
+        Some(AddedAction::Reconnect { channel, only_start: true }) => {
+            return receiver::resume(run, &channel).await;
+        }
+        Some(AddedAction::Reconnect { channel, .. }) => {
+            return receiver::restart(run, &channel, crate::core::plan::applied::has_nothing_to_lose).await;
+        }
         Some(_) => return Err(run.refuse("this action is unknown")),
         None => {}
     }
@@ -102,7 +108,7 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
     match action {
         Action::StopReceiver { channel } => receiver::stop(run, channel).await,
         Action::StartReceiver { channel } => receiver::resume(run, channel).await,
-        Action::RestartReceiver { channel } => receiver::restart(run, channel).await,
+        Action::RestartReceiver { channel } => receiver::restart(run, channel, |_| true).await,
         Action::ReadFacts => Ok(done(run.facts().await?)),
         Action::Fence => fence::fence(run).await,
         Action::Unfence { semi_sync_acks, must_hold } => {

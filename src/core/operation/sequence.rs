@@ -1,5 +1,5 @@
 //! Multi-step work on servers outside a promotion: a job of an operation, a rejoin, or the restart of a
-//! canary replica. Each step is chosen from the result of the previous one.
+//! receiver. Each step is chosen from the result of the previous one.
 //!
 //! A sequence's state is not replicated. A new leader starts it from the beginning and finds that some steps
 //! are already done.
@@ -8,6 +8,8 @@ mod by_gtid;
 mod by_position;
 pub mod canary;
 pub mod job;
+#[doc(hidden)]
+pub mod reconnect;
 pub mod rejoin;
 #[cfg(test)]
 mod tests;

@@ -12,13 +12,16 @@ use super::{
 use crate::{
     analysis::receiver,
     operation::{authorization::Authorization, sequence::canary::RESTART_TIMEOUT_MS},
-    plan::guard::{self, Chosen, Use},
-    step::{Action, Step},
+    plan::{
+        applied::has_nothing_to_lose,
+        guard::{self, Chosen, Use},
+    },
+    step::{Step, added::AddedAction},
     structure::Member,
 };
-use quorate_model::facts::{Channel, ServerFacts};
+use quorate_model::facts::ServerFacts;
 
-/// Finds such replicas. One round trip stops and starts the receiver, so that a lost connection cannot leave it stopped.
+/// Finds such replicas.
 pub(super) fn find(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts): (&Member, &ServerFacts)| {
         let [channel] = &facts.channels[..] else { return None };
@@ -31,7 +34,10 @@ pub(super) fn find(cx: &Context<'_>) -> Vec<Finding> {
         (is_dead && has_nothing_to_lose(channel) && may_attach(cx, (member, facts), source)).then(|| {
             let task = Task::Run {
                 warrant: Authorization::Replica(cx.cluster.id.clone(), member.server.clone()),
-                step: Step::new(member.target(), Action::RestartReceiver { channel: channel.name.clone() }),
+                step: Step::new(
+                    member.target(),
+                    AddedAction::Reconnect { channel: channel.name.clone(), only_start: false }.into(),
+                ),
                 timeout_ms: RESTART_TIMEOUT_MS,
                 then: AfterStep::Refresh,
             };
@@ -39,12 +45,6 @@ pub(super) fn find(cx: &Context<'_>) -> Vec<Finding> {
         })
     };
     cx.members().filter_map(finding).collect()
-}
-
-/// Returns whether every received byte is applied. GTIDs do not show a partly received transaction, which a restart
-/// fetches again, and so would apply twice to a non-transactional table.
-fn has_nothing_to_lose(channel: &Channel) -> bool {
-    channel.replicates() && !channel.has_until_condition && channel.read_position == channel.executed_position
 }
 
 /// Returns whether the replica may receive from `source` now. A restarted primary without GTIDs stays read-only until its

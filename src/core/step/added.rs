@@ -19,6 +19,8 @@ pub enum AddedAction {
     /// Look for a clean shutdown of MySQL from this binlog on, or else in the last closed one. The report is `unmatched`
     /// unless there was none.
     FindShutdown { from: Option<String> },
+    /// Restart a receiver that has nothing unapplied, or only start it if that was interrupted.
+    Reconnect { channel: String, only_start: bool },
 }
 
 impl AddedAction {
@@ -32,6 +34,7 @@ impl AddedAction {
             Self::RemoveOutside => "remove_outside",
             Self::StartOutside => "start_outside",
             Self::FindShutdown { .. } => "find_shutdown",
+            Self::Reconnect { .. } => "restart_receiver",
         }
     }
 }

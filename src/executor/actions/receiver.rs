@@ -180,7 +180,11 @@ async fn prepare_start(run: &mut StepRun<'_>, name: &str) -> Result<String, Step
 ///
 /// On MariaDB the relay log must be fully applied. The applier could fail between the two statements, and
 /// starting the receiver would then delete the relay log.
-pub(super) async fn restart(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+pub(super) async fn restart(
+    run: &mut StepRun<'_>,
+    name: &str,
+    is_idle: fn(&Channel) -> bool,
+) -> Result<StepEnd, StepEnd> {
     let syntax = run.syntax()?;
     let facts = run.facts().await?;
     let Some(channel) = channel(&facts, name) else {
@@ -191,6 +195,9 @@ pub(super) async fn restart(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd
     }
     if !channel.applier_running {
         return Err(run.refuse("its SQL thread is not running"));
+    }
+    if !is_idle(channel) {
+        return Err(run.refuse("it is no longer idle"));
     }
     if run.flavor() == Flavor::MariaDb && !is_applied(&facts, channel) {
         return Err(run.refuse("it has unapplied relay log"));

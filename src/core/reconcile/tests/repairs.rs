@@ -272,7 +272,7 @@ pub const TABLES: &[Table] = &[
     ]),
     ("restart a replica of a binlog server", &[("it gets nothing", |w| w.history.starved.push((id(3), id(2))), "sends it nothing")]),
     ("reconnect a replica to its restarted source", &[
-        ("it has missed its source's restart", missed_restart, "RestartReceiver"),
+        ("it has missed its source's restart", missed_restart, "Reconnect"),
         ("its source has not restarted", |w| { missed_restart(w); w.facts(1).uptime_s = Some(60) }, NOTHING),
         ("its source has lost a transaction", |w| { missed_restart(w); w.facts(3).channels[0].received = primary_gtids(11) }, NOTHING),
         ("its source is down again", |w| { missed_restart(w); w.kill(1) }, NOTHING),

@@ -8,7 +8,10 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::{
     core::{
         analysis::repairable::RepairableProblems,
-        operation::{authorization::Authorization, sequence::rejoin::Rejoin},
+        operation::{
+            authorization::Authorization,
+            sequence::{reconnect, rejoin::Rejoin},
+        },
         reconcile::{AfterStep, Intent, Key, Outcome, Response, Task},
         replicated::{self, Change, StepRecord, command::StartRecovery},
         step::{Action, ServerCommand, Step, StepEnd},
@@ -190,9 +193,15 @@ impl Worker {
         timeout: Duration,
         after_step: AfterStep,
     ) -> Outcome {
+        let driver = Driver::new(&self.context, self.term, authorization);
+        if let Some(mut sequence) = self.context.read(|state| reconnect::of(state, cluster?, &step)) {
+            tracing::info!(server = %step.target.address, "reconnecting a replica that has missed its source's restart");
+            let result = driver.run(&mut sequence).await;
+            self.refresh(cluster, vec![step.target.server]).await;
+            return result.map_or_else(Outcome::from, |_| Outcome::Done);
+        }
         let began_ms = self.context.now_ms();
-        let end = match Driver::new(&self.context, self.term, authorization).step(step.clone(), timeout).await
-        {
+        let end = match driver.step(step.clone(), timeout).await {
             Ok(end) => end,
             Err(error) => return error.into(),
         };

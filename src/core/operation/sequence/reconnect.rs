@@ -1,0 +1,126 @@
+//! Restarts a receiver whose connection is dead. If the session is lost between the stop and the start, the start is
+//! repeated, because the replica would otherwise stay stopped.
+
+use super::{ActionFailure, ActionResult, NextAction, Sequence, SequenceContext, canary::RESTART_TIMEOUT_MS};
+use crate::{
+    replicated::{Change, EventKind, Operation, State},
+    step::{Step, added::AddedAction},
+    structure::Target,
+};
+use quorate_model::server::ClusterId;
+
+const MAX_STARTS: u32 = 3;
+const RETRY_DELAY_MS: u64 = 1_000;
+
+/// Returns the sequence that carries out `step`, if that is a reconnection.
+pub fn of(state: &State, cluster: &ClusterId, step: &Step) -> Option<impl Sequence + use<>> {
+    let Some(AddedAction::Reconnect { channel, .. }) = step.action.added() else { return None };
+    let (cluster, target) = (cluster.clone(), step.target.clone());
+    let earlier = last_change(state, &cluster, &target);
+    Some(Reconnection { cluster, target, channel, earlier, starts: 0, phase: Phase::Due })
+}
+
+/// Returns the newest recovery or operation that may have stopped the replica on purpose.
+fn last_change(state: &State, cluster: &ClusterId, replica: &Target) -> Option<u64> {
+    let has_job = |it: &&Operation| it.stages.iter().flatten().any(|job| job.server == replica.server);
+    let operations = state.operations_of(cluster).filter(has_job).map(|it| it.id);
+    operations.chain(state.recoveries_of(cluster).map(|it| it.id)).max()
+}
+
+struct Reconnection {
+    cluster: ClusterId,
+    target: Target,
+    channel: String,
+    earlier: Option<u64>,
+    /// How often the start has been repeated.
+    starts: u32,
+    phase: Phase,
+}
+
+enum Phase {
+    Due,
+    Sent,
+    Reported(String),
+}
+
+impl Reconnection {
+    fn report(&mut self, why: String) -> NextAction {
+        let address = &self.target.address;
+        let text = format!(
+            "the IO thread of {address} may be stopped, because its automatic restart was interrupted: {why}"
+        );
+        self.phase = Phase::Reported(why);
+        let (cluster, server) = (Some(self.cluster.clone()), Some(address.to_string()));
+        NextAction::Commit(Change::Note { kind: EventKind::Alert, cluster, server, text })
+    }
+}
+
+impl Sequence for Reconnection {
+    fn next(&mut self, last: ActionResult, now: &SequenceContext<'_>) -> Result<NextAction, String> {
+        let only_start = self.starts > 0;
+        Ok(match (&self.phase, last) {
+            (Phase::Due, _)
+                if only_start && last_change(now.state, &self.cluster, &self.target) > self.earlier =>
+            {
+                self.report("a recovery or operation has begun since".into())
+            }
+            (Phase::Due, _) => {
+                self.phase = Phase::Sent;
+                let action = AddedAction::Reconnect { channel: self.channel.clone(), only_start };
+                NextAction::run(&self.target, action.into(), RESTART_TIMEOUT_MS)
+            }
+            (Phase::Sent, Ok(_)) => NextAction::Done(String::new()),
+            (Phase::Sent, Err(ActionFailure { why, may_land: false })) if !only_start => return Err(why),
+            (Phase::Sent, Err(failure)) if self.starts == MAX_STARTS => self.report(failure.why),
+            (Phase::Sent, Err(_)) => {
+                (self.starts, self.phase) = (self.starts + 1, Phase::Due);
+                NextAction::Pause(RETRY_DELAY_MS)
+            }
+            (Phase::Reported(why), _) => return Err(why.clone()),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{samples, step::StepReport};
+    use quorate_model::server::Flavor;
+
+    /// Returns what the sequence does if its first steps fail. Each failure says whether it may have changed the server.
+    fn actions(failures: &[bool], fails_over: bool) -> String {
+        let (mut state, recovery) = (samples::state(), samples::recovery(Flavor::MySql));
+        let reconnect = AddedAction::Reconnect { channel: String::new(), only_start: false };
+        let step = Step::new(samples::member(Flavor::MySql, 2).target(), reconnect.into());
+        let mut sequence = of(&state, &recovery.cluster, &step).unwrap();
+        if fails_over {
+            state.recoveries.insert(recovery.id, recovery);
+        }
+        let (mut failures, mut failure, mut done) = (failures.iter(), None, Vec::new());
+        loop {
+            let last = failure.take().map_or_else(|| Ok(StepReport::default()), Err);
+            match sequence.next(last, &SequenceContext { state: &state, ms: 0 }) {
+                Ok(NextAction::Run(next, _)) => {
+                    done.push(if next == step { "restart" } else { "start" });
+                    failure = failures.next().map(|&may_land| ActionFailure { why: String::new(), may_land });
+                }
+                Ok(NextAction::Commit(_)) => done.push("alert"),
+                Ok(NextAction::Pause(_)) => {}
+                Ok(NextAction::Done(_)) | Err(_) => return done.join(" "),
+            }
+        }
+    }
+
+    #[test]
+    fn only_an_interrupted_restart_is_followed_by_a_start() {
+        assert_eq!(actions(&[], false), "restart");
+        assert_eq!(actions(&[false], false), "restart");
+        assert_eq!(actions(&[true], false), "restart start");
+        assert_eq!(actions(&[true, false, false, true], false), "restart start start start alert");
+    }
+
+    #[test]
+    fn a_receiver_that_a_failover_may_have_stopped_is_not_started() {
+        assert_eq!(actions(&[true], true), "restart alert");
+    }
+}
