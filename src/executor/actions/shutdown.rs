@@ -50,6 +50,8 @@ async fn doubt(reader: &mut Reader<'_>, from: Option<&str>) -> Result<Option<Str
     };
     let Some(first) = first else { return Ok(Some("the binlog of its failure is gone".into())) };
     for (name, end) in &closed[first..] {
+        // A file that cannot be read gives the same error as a position without an event.
+        reader.try_query(&format!("SHOW BINLOG EVENTS IN {} FROM 4 LIMIT 0,1", literal(name))).await??;
         for position in STOP_EVENT_BYTES.map(|bytes| end.saturating_sub(bytes)) {
             let sql = format!("SHOW BINLOG EVENTS IN {} FROM {position} LIMIT 0,1", literal(name));
             let events = match reader.try_query(&sql).await? {

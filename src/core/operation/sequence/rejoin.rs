@@ -89,11 +89,11 @@ impl Sequence for Rejoin {
                         Phase::ShutdownChecked(Box::new((returned, primary))),
                         NextAction::run(server, check, STEP_TIMEOUT_MS),
                     ),
-                    None => self.decide(context.state, (&returned, &primary), false),
+                    None => self.decide(context.state, (&returned, &primary), None),
                 }
             }
             Phase::ShutdownChecked(both) => {
-                self.decide(context.state, (&both.0, &both.1), last?.unmatched.is_some())
+                self.decide(context.state, (&both.0, &both.1), last?.unmatched.as_deref())
             }
             Phase::Refetching { then, otherwise } => match last?.unmatched {
                 Some(why) => self.quarantine(
@@ -245,7 +245,7 @@ impl Rejoin {
         &mut self,
         state: &State,
         (returned, primary): (&ServerFacts, &ServerFacts),
-        may_have_shut_down: bool,
+        possible_shutdown: Option<&str>,
     ) -> (Phase, NextAction) {
         let (server, cluster) = (&self.order.target.server, state.clusters.get(&self.order.cluster));
         let history =
@@ -261,7 +261,7 @@ impl Rejoin {
             return (Phase::Recorded, NextAction::Done("its promotion will be resumed".into()));
         }
         let mut known = Circumstances::of(state, &self.order, returned, primary);
-        known.may_have_released |= may_have_shut_down;
+        known.may_have_released |= possible_shutdown.is_some();
         let mut primary = primary.clone();
         if let Some(errant) =
             self.promotion(state).and_then(|decision| decision.special.purged_errant.as_ref())
@@ -285,7 +285,11 @@ impl Rejoin {
         self.comparison = origin::comparison(state, task, returned, None);
         match rejoin::compare(&self.order, known.missed_an_acker, returned, &primary) {
             Comparison::Errant { errant, .. } => {
-                quarantine(Some(&errant), origin::explain(&self.order, &known, returned).into())
+                let found = possible_shutdown.map(|why| format!(" ({why})")).unwrap_or_default();
+                quarantine(
+                    Some(&errant),
+                    format!("{}{found}", origin::explain(&self.order, &known, returned)),
+                )
             }
             Comparison::Lost { why } => {
                 let cluster = cluster.filter(|_| !self.keeps_its_source());

@@ -229,7 +229,7 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
         }
         RejoinCause::Replaced if known.may_have_released && returned.identity.flavor == Flavor::MySql => {
             "client writes may be lost: MySQL confirms waiting commits when it is shut down, and its binlogs do not \
-             show that it crashed instead"
+             rule that out"
         }
         RejoinCause::Replaced if known.may_have_released => {
             "client writes may be lost: MariaDB confirms a waiting commit that KILL QUERY interrupts, and nothing \
