@@ -213,7 +213,12 @@ impl<'a> Matcher<'a> {
                 && self.junction.coordinates.iter().all(|(server, _)| server.identity.server_id != *writer)
         };
         let old_source = self.facts.channels.first().and_then(|channel| channel.source_server_id);
-        if let Some(writer) = old_source.filter(is_local).filter(|_| found.is_err()) {
+        // The old source may have become the primary since the marker. A replica that is merely behind will get its writes.
+        let may_follow = found == Err(Mismatch::SourceBehind)
+            && drained_at.is_none()
+            && !source.facts.channels.is_empty()
+            && !source.facts.writable();
+        if let Some(writer) = old_source.filter(is_local).filter(|_| found.is_err() && !may_follow) {
             writers.old_source = Some(writer);
             found = compare(source, (&log, start, &log.end.at), tail, &writers).await.map_err(&failed)?;
         }
