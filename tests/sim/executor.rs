@@ -147,7 +147,7 @@ impl Servers for SimServers {
         .boxed()
     }
 
-    /// Answers the queries for the GTID set with which the current binlog file begins.
+    /// Answers the queries for the GTID set with which a binlog file begins.
     fn query<'a>(
         &'a self,
         address: &'a Address,
@@ -165,21 +165,32 @@ impl Servers for SimServers {
                     sizes.into_iter().flat_map(|(file, size)| [binlog::file_name(file), size.to_string()]);
                 return Ok(values.map(Some).collect());
             }
+            let asked = sql.split('\'').nth(1).unwrap_or_default();
+            let asked_number = binlog::file_number(asked).unwrap_or(0);
             let ((number, end), at_start) = self.environment.sim.with(|world| {
                 let server = world.fleet.server(world.server_at(address).expect("it has just responded"));
                 match server.log.binlogs() {
-                    Some(files) => (files.start_of(server.log.entries().len()), files.preceding_current()),
-                    None => ((server.binlog_number, 4), server.executed_at_start.to_string()),
+                    Some(files) => {
+                        (files.start_of(server.log.entries().len()), files.listed_before(asked_number))
+                    }
+                    None => (
+                        (server.binlog_number, 4),
+                        server.executed_at_start.get(&asked_number).map(ToString::to_string),
+                    ),
                 }
             });
             let (file, end) = (binlog::file_name(number), end.to_string());
             let row: &[&str] = match sql {
                 "SHOW BINARY LOG STATUS" | "SHOW MASTER STATUS" => &[&file, &end, "", ""],
-                _ if !sql.contains(&file) => return Err("only the current binlog is simulated".into()),
-                _ if sql.starts_with("SHOW BINLOG EVENTS IN 'binlog.") && sql.ends_with("' LIMIT 1,1") => {
-                    &[&file, "4", "Previous_gtids", "1", "9", &at_start]
-                }
-                other => panic!("the query is not simulated: {other}"),
+                _ if sql.starts_with("SHOW BINLOG EVENTS IN 'binlog.") && sql.ends_with("' LIMIT 1,1") => &[
+                    asked,
+                    "4",
+                    "Previous_gtids",
+                    "1",
+                    "9",
+                    at_start.as_deref().ok_or("there is no such binlog")?,
+                ],
+                other => return Err(format!("the query is not simulated: {other}")),
             };
             Ok(row.iter().map(|value| Some((*value).to_owned())).collect())
         }

@@ -112,6 +112,7 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (2501621, "reused GTIDs are noticed although the primary has restarted a second time"),
     (2107568, "a former primary that has reused a GTID is not promoted without an operator"),
     (2107951, "a frozen acker is pointed at a candidate that has been abandoned meanwhile"),
     (2300287, "a write between the fence and the comparison prevents an automatic reseed"),

@@ -137,18 +137,22 @@ impl Discontinuity {
         }
     }
 
-    /// Returns the transactions that the server is known to have had before it began the binlog `file`.
-    pub(crate) fn reached_before(&self, file: &str) -> GtidSet {
-        let mut reached = self.before.clone();
-        let is_earlier = |name: &str| {
-            let parts = name.rsplit_once('.').zip(file.rsplit_once('.'));
-            parts.is_some_and(|((stem, number), (own_stem, own))| {
-                stem == own_stem && (number.len(), number) < (own.len(), own)
-            })
-        };
-        self.received.iter().filter(|(name, _)| is_earlier(name)).for_each(|(_, set)| reached.merge(set));
-        reached
+    /// Returns the transactions that the server is known to have sent from the binlogs before `file`.
+    pub(crate) fn sent_before(&self, file: &str) -> GtidSet {
+        let mut sent = GtidSet::empty(self.before.flavor());
+        self.received
+            .iter()
+            .filter(|(name, _)| is_earlier_binlog(name, file))
+            .for_each(|(_, set)| sent.merge(set));
+        sent
     }
+}
+
+pub(crate) fn is_earlier_binlog(name: &str, than: &str) -> bool {
+    let parts = name.rsplit_once('.').zip(than.rsplit_once('.'));
+    parts.is_some_and(|((stem, number), (other_stem, other))| {
+        stem == other_stem && (number.len(), number) < (other.len(), other)
+    })
 }
 
 impl Observation {

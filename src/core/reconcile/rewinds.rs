@@ -13,10 +13,10 @@ use super::{
 };
 use crate::mutant::{Mutant, is_injected};
 use crate::{
-    analysis::observation::Discontinuity,
+    analysis::observation::{Discontinuity, is_earlier_binlog},
     plan::rejoin::FATAL_SOURCE_ERRORS,
     replicated::{Change, state::READINESS_LEVEL},
-    step::Coordinates,
+    step::{Coordinates, position::next_binlog_name},
     structure::{Member, MemberState, rewinds::Rewind},
 };
 use quorate_model::{
@@ -112,14 +112,18 @@ fn restarted_servers<'a>(cx: &'a Context<'_>) -> Vec<(&'a Member, &'a ServerFact
     primary.into_iter().chain(replaced).filter(|(_, _, seen)| seen.has_restarted).collect()
 }
 
-/// Finds a primary that has restarted, and reads the name of its current binlog.
+/// Finds a primary that has restarted, and reads the name of its current binlog. That one shows nothing after a second
+/// restart or a rotation, so each binlog that follows one that a replica was reading is a subject too.
 pub(super) fn restarted(cx: &Context<'_>) -> Vec<Finding> {
-    let finding = |(member, facts, seen): (&Member, &ServerFacts, &Discontinuity)| {
-        Finding::new(binlog_status(member, facts))
-            .about(&member.server)
-            .version((&seen.before, &seen.received))
-    };
-    restarted_servers(cx).into_iter().map(finding).collect()
+    let mut findings = Vec::new();
+    for (member, facts, seen) in restarted_servers(cx) {
+        let read = seen.received.keys().filter(|_| !facts.syncs_every_commit());
+        let older = read.filter_map(|file| Some(format!("{} {}", member.server.0, next_binlog_name(file)?)));
+        findings.extend([member.server.0.clone()].into_iter().chain(older).map(|subject| {
+            Finding::new(binlog_status(member, facts)).about(&subject).version((&seen.before, &seen.received))
+        }));
+    }
+    findings
 }
 
 /// Returns the task that records the loss of a replaced primary, if it has reused GTIDs that its successor has. It
@@ -155,16 +159,22 @@ fn query(server: &Member, sql: String) -> Task {
 
 /// Reads the event that lists the transactions before that binlog, and compares them with the earlier set.
 pub(super) fn compare_binlog_start(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
+    let (server, older) =
+        subject.split_once(' ').map_or((subject, None), |(server, file)| (server, Some(file)));
     let (primary, facts, seen) =
-        restarted_servers(cx).into_iter().find(|(member, ..)| member.server.0 == subject)?;
+        restarted_servers(cx).into_iter().find(|(member, ..)| member.server.0 == server)?;
     let Response::Rows(mut rows) = response else { return None };
     match &rows.remove(&primary.address)?.ok()?[..] {
         [Some(file), _, Some(kind), _, _, Some(list)] if kind == "Previous_gtids" || kind == "Gtid_list" => {
             let mut kept = GtidSet::parse(cx.cluster.flavor, list.trim_matches(['[', ']'])).ok()?;
             // MySQL's list omits what the server got from a backup.
             facts.purged.iter().for_each(|purged| kept.merge(purged));
-            let own = seen.reached_before(file).written_by(&primary.identity);
-            kept.merge(&seen.before.subtract(&own));
+            let (mut own, probed) = (seen.sent_before(file), seen.before.written_by(&primary.identity));
+            // The last probe may have come after the start of an older binlog.
+            if older.is_none() {
+                own.merge(&probed);
+            }
+            kept.merge(&seen.before.subtract(&probed));
             match cx.is_primary(&primary.server) {
                 true => record_if_lost(cx, seen, &own, &kept),
                 // A restart never begins the first binlog; a reset does.
@@ -173,7 +183,10 @@ pub(super) fn compare_binlog_start(cx: &Context<'_>, subject: &str, response: Re
             }
         }
         [Some(file), _, Some(kind), _, _, _] if kind == "Start_encryption" => read_event(primary, file, 2),
-        [Some(file), _, _, _] | [Some(file), _, _, _, _] => read_event(primary, file, 1),
+        [Some(file), _, _, _] | [Some(file), _, _, _, _] => match older {
+            Some(older) => read_event(primary, older, 1).filter(|_| is_earlier_binlog(older, file)),
+            None => read_event(primary, file, 1),
+        },
         _ => None,
     }
 }

@@ -141,10 +141,10 @@ impl Binlogs {
         self.files.last().map_or(0, |file| file.start)
     }
 
-    /// Returns the GTIDs before the current file, as its header lists them.
-    pub fn preceding_current(&self) -> String {
-        let file = self.files.last().filter(|_| self.has_gtids);
-        file.map(|file| file.preceding.to_string()).unwrap_or_default()
+    /// Returns the GTIDs before a file, as its header lists them.
+    pub fn listed_before(&self, number: u32) -> Option<String> {
+        let file = self.files.get(number.checked_sub(self.first_number)? as usize)?;
+        Some(if self.has_gtids { file.preceding.to_string() } else { String::new() })
     }
 
     pub(super) fn begin_file(&mut self, length: usize, preceding: &GtidSet) {

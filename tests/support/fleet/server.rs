@@ -99,8 +99,8 @@ pub struct SimServer {
     pub stalled: bool,
     /// When the process started.
     pub started_ms: u64,
-    /// The GTID set when the process started, with which its first binlog file begins.
-    pub executed_at_start: GtidSet,
+    /// The GTID set at each start of the process, by the binlog file that begins with it.
+    pub executed_at_start: BTreeMap<u32, GtidSet>,
     /// The number in the name of the current binlog. Each start begins a new one.
     pub binlog_number: u32,
     pub switches: Switches,
@@ -147,7 +147,7 @@ impl SimServer {
             machine_off: false,
             stalled: false,
             started_ms: 0,
-            executed_at_start: GtidSet::empty(spec.flavor),
+            executed_at_start: [(1, GtidSet::empty(spec.flavor))].into(),
             switches: Switches::default(),
             semi: SemiSync::default(),
             log: Log::new(&spec),
@@ -281,7 +281,7 @@ impl SimServer {
         let power_failed = std::mem::take(&mut self.power_failed);
         self.log.recover();
         self.binlog_number += 1;
-        self.executed_at_start = self.log.executed_as_read();
+        self.executed_at_start.insert(self.binlog_number, self.log.executed_as_read());
         self.configure();
         let (flavor, config) = (self.spec.flavor, self.boot_config());
         self.clone.iter_mut().for_each(|report| report.is_restarted = true);
