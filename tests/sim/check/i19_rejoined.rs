@@ -102,9 +102,16 @@ impl Check for Rejoined {
                 world.server_at(&recovery.old_primary.address) == Some(target)
                     && found.is_some_and(|found| found.junction.on(&recovery.old_primary.address).is_none())
             });
+        // A binlog that was not closed looks the same after a crash as after a power failure.
+        let has_unproven_binlog = server.spec.by_position.is_some()
+            && server.spec.flavor == quorate::model::server::Flavor::MySql
+            && server.spec.sync_binlog != 1
+            && world.restarted.contains(&target)
+            && server.channels.iter().any(|channel| channel.source_binlog.is_none());
         match stage {
             RejoinTaskStage::Quarantined { errant, .. }
                 if errant.is_empty()
+                    && !has_unproven_binlog
                     && lost.is_empty()
                     && !is_refused
                     && !has_more
