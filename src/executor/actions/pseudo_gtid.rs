@@ -1,7 +1,12 @@
 //! Pseudo-GTID: writes markers, and finds the same position in the logs of two servers that share no GTIDs.
 //! `core::plan::binlog_match` decides whether a position is right.
 
-use std::{collections::BTreeSet, ops::ControlFlow, time::Duration};
+use std::{
+    collections::BTreeSet,
+    ops::ControlFlow,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -54,6 +59,9 @@ enum Failure {
     Unreadable(Address, LogError),
     #[error("that server has not yet applied its last transactions")]
     StillBehind,
+    /// The source has only later markers, so waiting would not help.
+    #[error("{}", Mismatch::SourceBehind)]
+    OutOfReach,
 }
 
 fn unreadable(address: &Address) -> impl Fn(LogError) -> Failure {
@@ -188,12 +196,18 @@ impl<'a> Matcher<'a> {
         let failed = unreadable(self.source);
         let (marker, marker_writer) = tail.marker().ok_or(Mismatch::NoMarker)?;
         let log = Log::open(source, kind.clone()).await.map_err(&failed)?;
-        let is_wanted =
-            |name: &str| (name == marker || tail.has_earlier_marker(name)).then_some(name == marker);
+        let (has_later, has_earlier) = (AtomicBool::new(false), AtomicBool::new(false));
+        let is_wanted = |name: &str| {
+            let is_earlier = tail.has_earlier_marker(name);
+            has_earlier.fetch_or(is_earlier, Relaxed);
+            has_later.fetch_or(marker::is_later(name, marker), Relaxed);
+            (name == marker || is_earlier).then_some(name == marker)
+        };
         let start = log.start_before_marker(source, &is_wanted, searched_until.as_ref()).await;
         let Some(start) = start.map_err(&failed)? else {
             *searched_until = Some(log.end.at);
-            return Err(Mismatch::SourceBehind.into());
+            let is_ahead = has_later.load(Relaxed) && !has_earlier.load(Relaxed);
+            return Err(if is_ahead { Failure::OutOfReach } else { Mismatch::SourceBehind.into() });
         };
         let channel = source.facts.channels.first();
         let drained_at = channel.and(self.junction.on(self.source));

@@ -24,6 +24,18 @@ pub(super) fn name(statement: &str) -> Option<String> {
     is_marker.then(|| name.to_owned())
 }
 
+/// Returns whether both are markers of one Quorate group, and `name` has the later term or time.
+pub(in crate::executor) fn is_later(name: &str, than: &str) -> bool {
+    let both = origin(name).zip(origin(than));
+    both.is_some_and(|((group, at), (other_group, other_at))| group == other_group && at > other_at)
+}
+
+fn origin(name: &str) -> Option<(&str, [u64; 2])> {
+    let (rest, ms) = name.strip_prefix("mark_")?.rsplit_once('_')?;
+    let (group, term) = rest.rsplit_once('_')?;
+    Some((group, [u64::from_str_radix(term, 16).ok()?, u64::from_str_radix(ms, 16).ok()?]))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -39,6 +51,14 @@ mod tests {
             Some("_asc:5a64a70e:00000001:c7b8".into()),
             "the name excludes the schema"
         );
+    }
+
+    #[test]
+    fn only_the_markers_of_one_group_have_an_order() {
+        assert!(is_later("mark_g_2_10", "mark_g_2_f") && is_later("mark_g_3_1", "mark_g_2_f"));
+        for name in ["mark_g_2_f", "mark_g_1_10", "mark_h_3_10", "mark_17", "_asc:5:6"] {
+            assert!(!is_later(name, "mark_g_2_f"), "{name}");
+        }
     }
 
     #[test]
