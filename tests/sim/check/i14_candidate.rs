@@ -74,18 +74,18 @@ impl Check for Candidate {
             return violation("which is not a member");
         };
         // A promotion that has failed under the same primary may be resumed.
-        let is_resumed = member.state == MemberState::Replaced
-            && state.recoveries.values().any(|earlier| {
-                (earlier.epoch, earlier.ending) == (record.epoch, Some(Ending::Failed))
-                    && earlier.decision.as_ref().is_some_and(|failed| failed.candidate == *candidate)
-            });
-        if member.state != MemberState::Normal && !is_resumed || member.channels > 1 {
+        let resumed = state.recoveries.values().find(|earlier| {
+            member.state == MemberState::Replaced
+                && (earlier.epoch, earlier.ending) == (record.epoch, Some(Ending::Failed))
+                && earlier.decision.as_ref().is_some_and(|failed| failed.candidate == *candidate)
+        });
+        if member.state != MemberState::Normal && resumed.is_none() || member.channels > 1 {
             return violation("which is not in service with one source");
         }
         if state.rule_of(&candidate.server) == PromotionRule::MustNot {
             return violation("which policy rules out");
         }
-        let started = self.started.get(recovery).copied().unwrap_or(at);
+        let started = self.started.get(resumed.map_or(recovery, |failed| &failed.id)).copied().unwrap_or(at);
         let server_no = world.server_at(&candidate.address);
         let written = server_no.and_then(|server_no| world.errant.get(&server_no));
         let published = server_no.and_then(|server_no| self.published.get(&server_no));
