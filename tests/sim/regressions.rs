@@ -113,6 +113,7 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (2602292, "a rollback does not unfence a primary whose loss of transactions is on record"),
     (2501621, "reused GTIDs are noticed although the primary has restarted a second time"),
     (2107568, "a former primary that has reused a GTID is not promoted without an operator"),
     (2107951, "a frozen acker is pointed at a candidate that has been abandoned meanwhile"),

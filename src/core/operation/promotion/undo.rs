@@ -216,7 +216,10 @@ impl PromotionMachine {
         let held = held.map(|(_, facts)| facts.executed_or_received());
         let watermarks =
             self.inputs.marks.iter().chain(&context.known.marks).filter(|(server, _)| in_service(server));
+        let rewind =
+            cluster.and_then(|cluster| cluster.rewinds.get(old)).filter(|rewind| !rewind.is_accepted);
         let seen = held
+            .chain(rewind.map(|rewind| rewind.lost.clone()))
             .chain(watermarks.map(|(_, watermark)| watermark.held.clone()))
             .chain(self.inputs.old_primary.clone());
         seen.map(|set| set.written_by(identity))
