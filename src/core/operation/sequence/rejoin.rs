@@ -301,7 +301,7 @@ impl Rejoin {
                 let options =
                     SourceOptions::for_address(&self.primary.address, state.policy_of(&self.order.cluster));
                 let refetch = AddedAction::refetch(self.channel(state, returned), options, &trimmed);
-                let then = self.rejoin_actions(state, returned, Some(trimmed.to_string()));
+                let then = self.rejoin_actions(state, (returned, &primary), Some(trimmed.to_string()));
                 (
                     Phase::Refetching { then, otherwise: why },
                     NextAction::run(&self.order.target, refetch, REFETCH_TIMEOUT_MS),
@@ -310,7 +310,7 @@ impl Rejoin {
             Comparison::Purged { why } => quarantine(None, why),
             Comparison::Contained { .. } if self.keeps_its_source() => self.join(VecDeque::new()),
             Comparison::Contained { gtid_slave_pos } => {
-                self.join(self.rejoin_actions(state, returned, gtid_slave_pos))
+                self.join(self.rejoin_actions(state, (returned, &primary), gtid_slave_pos))
             }
         }
     }
@@ -324,7 +324,7 @@ impl Rejoin {
     fn rejoin_actions(
         &self,
         state: &State,
-        returned: &ServerFacts,
+        (returned, primary): (&ServerFacts, &ServerFacts),
         position: Option<String>,
     ) -> VecDeque<NextAction> {
         let (server, mut actions) = (&self.order.target, VecDeque::new());
@@ -357,7 +357,12 @@ impl Rejoin {
             true => returned.semi_sync.replica_enabled.map(|_| false),
             false => (was_source && self.order.semi_sync).then_some(true),
         };
-        let point = Action::Point { channel, options, semi_sync_replica, wait: true };
+        // A fence's `offline_mode` keeps replicas out, and is lifted only once the failed candidate has rejoined.
+        let is_failed_candidate = state.clusters.get(&self.order.cluster).is_some_and(|cluster| {
+            state.failed_promotions(cluster).any(|(_, failed)| failed.candidate.server == server.server)
+        });
+        let wait = !(is_failed_candidate && primary.offline_mode == Some(true));
+        let point = Action::Point { channel, options, semi_sync_replica, wait };
         actions.push_back(match self.by_position(state) {
             Some(found) => NextAction::run(server, found.translate(point), MATCH_TIMEOUT_MS),
             // The others use GTIDs, but a former primary may have replicated by position.
