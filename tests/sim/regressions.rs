@@ -102,6 +102,7 @@ const BY_POSITION: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind second-fault`.
 const SECOND_FAULT: &[(u64, &str)] = &[
+    (2609575, "no late fence reaches a candidate whose promotion is resumed"),
     (531551, "a slow replica that a rollback left in place stops acknowledging beside the primary"),
     (808077, "replicas that an earlier decision has pointed at a failed candidate return to the primary"),
     (531559, "a failed promotion is completed if the old primary restarts writable and cannot commit"),

@@ -48,8 +48,10 @@ impl Authorization {
                 .operations
                 .get(id)
                 .is_some_and(|operation| stages::next(state, operation) != NextWork::Over),
-            Self::Fence(id) => (state.orders.get(id))
-                .is_some_and(|order| !is_primary(state.clusters.get(&order.cluster), &order.target.server)),
+            Self::Fence(id) => (state.orders.get(id)).is_some_and(|order| {
+                !is_primary(state.clusters.get(&order.cluster), &order.target.server)
+                    && !state.may_be_chosen_again(order)
+            }),
             Self::Rejoin(id, primary) => state
                 .orders
                 .get(id)

@@ -86,6 +86,25 @@ impl State {
         self.rejoin_task_of(&member.server).is_none_or(|task| task.stage == RejoinTaskStage::Fenced)
     }
 
+    /// Returns whether a recovery is about to decide on this fenced candidate. It has killed the other nodes' sessions
+    /// at its start, so a fence that began now could arrive after the promotion.
+    pub(crate) fn may_be_chosen_again(&self, task: &crate::structure::rejoin_tasks::RejoinTask) -> bool {
+        let (server, Some(cluster)) = (&task.target.server, self.clusters.get(&task.cluster)) else {
+            return false;
+        };
+        task.stage == RejoinTaskStage::Fenced
+            && cluster
+                .members
+                .get(server)
+                .is_some_and(|member| self.unfinished_promotion(cluster, member).is_some())
+            && self.recoveries_of(&cluster.id).next_back().is_some_and(|last| {
+                last.running()
+                    && last.decision.is_none()
+                    && last.undo.is_none()
+                    && last.revoked.iter().any(|read| read.target.server == *server)
+            })
+    }
+
     /// Adds to the replicas that a recovery reads the candidates of unfinished promotions, and the ackers that
     /// still replicate from them.
     pub(crate) fn add_unfinished(&self, cluster: &Cluster, revoked: &mut Vec<Revoked>) {
