@@ -83,10 +83,7 @@ pub fn unshared_selection(
         let disputed = rewind.disputed_on(facts);
         selection.wanted.merge(&disputed);
         // The record has only the loss that a node saw, so any later GTID of that writer may have been reused too.
-        let writers = cluster.members.values().map(|member| &member.identity);
-        for writer in writers.filter(|writer| !disputed.written_by(writer).is_empty()) {
-            selection.wanted.merge(&facts.executed.written_by(writer).subtract(&rewind.kept));
-        }
+        selection.wanted.merge(&facts.executed.of_origins_in(&disputed).subtract(&rewind.kept));
         selection.shared = selection.shared.intersection(&rewind.kept);
     }
     if let Some(evidence) = cluster.unconfirmed.get(server).filter(|_| facts.channels.is_empty()) {
