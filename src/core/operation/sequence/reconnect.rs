@@ -3,6 +3,7 @@
 
 use super::{ActionFailure, ActionResult, NextAction, Sequence, SequenceContext, canary::RESTART_TIMEOUT_MS};
 use crate::{
+    plan::guard::{self, Chosen, Use},
     replicated::{Change, EventKind, Operation, State},
     step::{Step, added::AddedAction},
     structure::Target,
@@ -44,6 +45,19 @@ enum Phase {
 }
 
 impl Reconnection {
+    fn is_still_wanted(&self, state: &State) -> bool {
+        let server = &self.target.server;
+        let may_attach = || {
+            let cluster = state.clusters.get(&self.cluster)?;
+            let member = cluster.members.get(server)?;
+            let attach = Use::Attach { source: member.source.as_ref()? };
+            guard::may(state, cluster, (member, None), attach, Chosen::Automatically).ok()
+        };
+        last_change(state, &self.cluster, &self.target) <= self.earlier
+            && !state.downtimes.contains_key(server)
+            && may_attach().is_some()
+    }
+
     fn report(&mut self, why: String) -> NextAction {
         let address = &self.target.address;
         let text = format!(
@@ -59,10 +73,8 @@ impl Sequence for Reconnection {
     fn next(&mut self, last: ActionResult, now: &SequenceContext<'_>) -> Result<NextAction, String> {
         let only_start = self.starts > 0;
         Ok(match (&self.phase, last) {
-            (Phase::Due, _)
-                if only_start && last_change(now.state, &self.cluster, &self.target) > self.earlier =>
-            {
-                self.report("a recovery or operation has begun since".into())
+            (Phase::Due, _) if only_start && !self.is_still_wanted(now.state) => {
+                self.report("the cluster has changed since".into())
             }
             (Phase::Due, _) => {
                 self.phase = Phase::Sent;
@@ -90,6 +102,7 @@ mod tests {
     /// Returns what the sequence does if its first steps fail. Each failure says whether it may have changed the server.
     fn actions(failures: &[bool], fails_over: bool) -> String {
         let (mut state, recovery) = (samples::state(), samples::recovery(Flavor::MySql));
+        state.clusters.insert(recovery.cluster.clone(), samples::cluster(Flavor::MySql, 2));
         let reconnect = AddedAction::Reconnect { channel: String::new(), only_start: false };
         let step = Step::new(samples::member(Flavor::MySql, 2).target(), reconnect.into());
         let mut sequence = of(&state, &recovery.cluster, &step).unwrap();
