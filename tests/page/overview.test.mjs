@@ -126,7 +126,7 @@ test('a recovery says what was lost, how long writes were down and what is left 
     [{ semi_sync_acks: 1, waived: ['WAIVER_LOSS'] }, /lost\? Unknown .*waived/],
     [{ semi_sync_acks: 1, loss_doubt: 'GTIDs were reused' }, /lost\? Unknown .*GTIDs were reused/],
     [{ semi_sync_acks: 1, unread_retired: ['db3.example:3306'] }, /lost\? Unknown .*retired replica db3/],
-    [{ lost: '0c1a7a5e-0000-0000-0000-000000000001:560-567:570' }, /lost\? Yes, 9 transactions/],
+    [{ lost: '0c1a7a5e-0000-0000-0000-000000000001:560-567:570' }, /lost\? Yes, at least 9 transactions/],
     [{ semi_sync_acks: 1, lost: '0-1-7' }, /lost\? No acknowledged write was lost/],
     [{ lost: '0-1-7' }, /lost\? Yes, some transactions/],
     [{ kind: 'KIND_SWITCHOVER', steps: recovery(0).steps.map(step => step.step === 'fence' ? { ...step, step: 'make_read_only' } : step) }, /lost\? No The .* down\? 72 ms From .* do\? Nothing/],

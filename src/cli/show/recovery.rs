@@ -96,11 +96,12 @@ fn data_loss_summary(record: &pb::RecoveryRecord, paint: Style) -> String {
     format!("; {summary}")
 }
 
-/// Describes the size of a GTID set. A MariaDB position does not say how many transactions it stands for.
+/// Describes the size of a loss, of which the nodes may have seen only a part.
+/// A MariaDB position does not say how many transactions it stands for.
 fn transactions(gtids: &str) -> String {
     match GtidSet::parse(Flavor::MySql, gtids).map(|set| GtidSet::empty(Flavor::MySql).count_missing(&set)) {
-        Ok(1) => "1 transaction".to_owned(),
-        Ok(count) => format!("{count} transactions"),
+        Ok(1) => "at least 1 transaction".to_owned(),
+        Ok(count) => format!("at least {count} transactions"),
         Err(_) => "some transactions".to_owned(),
     }
 }
@@ -443,12 +444,12 @@ mod tests {
         use pb::{Kind::*, RecoveryState::*};
         let lost = "11111111-1111-1111-1111-111111111111:560-567";
         for (kind, state, semi_sync_acks, waives_loss, lost, ending) in [
-            (Failover, Succeeded, 0, false, lost, "; DATA LOST: 8 transactions"),
+            (Failover, Succeeded, 0, false, lost, "; DATA LOST: at least 8 transactions"),
             (Failover, Succeeded, 0, false, "0-1-500", "; DATA LOST: some transactions"),
             (Failover, Succeeded, 0, false, "", "; data loss unknown"),
             (Failover, Succeeded, 1, false, "", "; no acknowledged writes lost"),
             (Failover, Succeeded, 1, false, lost, "; no acknowledged writes lost"),
-            (Forced, Succeeded, 1, true, lost, "; DATA LOST: 8 transactions"),
+            (Forced, Succeeded, 1, true, lost, "; DATA LOST: at least 8 transactions"),
             (Forced, Succeeded, 1, true, "", "; data loss unknown"),
             (Switchover, Succeeded, 0, false, "", "; no acknowledged writes lost"),
             (Failover, Failed, 1, false, "", "; data loss unknown"),

@@ -428,7 +428,10 @@ impl Recovery {
                 "no acknowledged writes were lost, only {} that no client saw commit ({lost}){unless}",
                 count_transactions(lost)
             ),
-            (false, false) => format!("data was lost: {} ({lost})", count_transactions(lost)),
+            (false, false) if lost.flavor() == Flavor::MariaDb => {
+                format!("data was lost: transactions at least up to {lost}")
+            }
+            (false, false) => format!("data was lost: at least {} ({lost})", count_transactions(lost)),
         })
     }
 
@@ -472,9 +475,15 @@ mod tests {
                 "no acknowledged writes were lost, only 3 transactions",
             ),
             (RecoveryKind::Failover, false, vec![], "", "no data loss is known"),
-            (RecoveryKind::Failover, false, vec![], &three, "data was lost: 3 transactions"),
+            (RecoveryKind::Failover, false, vec![], &three, "data was lost: at least 3 transactions"),
             (RecoveryKind::Forced, true, vec![Waiver::Loss], "", "no data loss is known"),
-            (RecoveryKind::Forced, true, vec![Waiver::Loss], &three, "data was lost: 3 transactions"),
+            (
+                RecoveryKind::Forced,
+                true,
+                vec![Waiver::Loss],
+                &three,
+                "data was lost: at least 3 transactions",
+            ),
         ] {
             let decision = Decision {
                 candidate: samples::member(Flavor::MySql, 2).target(),

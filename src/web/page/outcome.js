@@ -12,7 +12,7 @@ import { formatDuration, pluralize } from './words.js'
 /** Describes the size of a GTID set. A MariaDB position does not say how many transactions it stands for. @param {string} gtids */
 function countTransactions(gtids) {
   const ranges = [...gtids.matchAll(/:(\d+)(?:-(\d+))?(?=[:,\s]|$)/g)]
-  return ranges.length ? pluralize(ranges.reduce((sum, [, first, last = first]) => sum + Number(last) - Number(first) + 1, 0), 'transaction') : 'some transactions'
+  return ranges.length ? 'at least ' + pluralize(ranges.reduce((sum, [, first, last = first]) => sum + Number(last) - Number(first) + 1, 0), 'transaction') : 'some transactions'
 }
 
 /** @param {RecoveryRecord} record @returns {Answer} */
