@@ -12,7 +12,7 @@ use crate::{
     operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
     plan::{
         guard::{self, Chosen, Hold, Use},
-        manual, opening,
+        manual, opening, watermarks,
     },
     replicated::{
         Change, Recovery,
@@ -129,6 +129,15 @@ impl PromotionMachine {
         cluster.zip(facts).is_some_and(|(cluster, facts)| opening::needs_positions(cluster, facts))
     }
 
+    /// Returns whether the old primary is read-only, and still lacks transactions whose loss is on record.
+    fn lacks_recorded_loss(&self, end: &StepEnd, context: &Context<'_>) -> bool {
+        let cluster = context.state.clusters.get(&self.recovery.cluster);
+        let rewind = cluster.and_then(|cluster| cluster.rewinds.get(&self.recovery.old_primary.server));
+        rewind.zip(end.facts()).is_some_and(|(rewind, facts)| {
+            !rewind.is_accepted && watermarks::reason_to_stay_read_only(facts, &rewind.lost).is_some()
+        })
+    }
+
     /// Returns the action that restores the candidate's semi-sync source settings, if they were changed. It
     /// must run first, or the applier would wait for acknowledgements that no replica sends. After a takeover
     /// the earlier settings are unknown, so the source side is switched off.
@@ -178,7 +187,10 @@ impl PromotionMachine {
                 self.undo.is_old_primary_read_only = true;
                 return self.maybe_finish_undo(context);
             }
-            if self.fences.restarted_since_unfence(&end) || self.needs_positions(&end, context) {
+            if self.fences.restarted_since_unfence(&end)
+                || self.needs_positions(&end, context)
+                || self.lacks_recorded_loss(&end, context)
+            {
                 // It may have lost writes that this node knows nothing about. It is now treated like any other
                 // restarted primary.
                 self.undo.has_old_primary_restarted = true;
@@ -216,10 +228,7 @@ impl PromotionMachine {
         let held = held.map(|(_, facts)| facts.executed_or_received());
         let watermarks =
             self.inputs.marks.iter().chain(&context.known.marks).filter(|(server, _)| in_service(server));
-        let rewind =
-            cluster.and_then(|cluster| cluster.rewinds.get(old)).filter(|rewind| !rewind.is_accepted);
         let seen = held
-            .chain(rewind.map(|rewind| rewind.lost.clone()))
             .chain(watermarks.map(|(_, watermark)| watermark.held.clone()))
             .chain(self.inputs.old_primary.clone());
         seen.map(|set| set.written_by(identity))

@@ -127,7 +127,7 @@ fn a_rollback_attaches_no_replica_across_a_rewind() {
     world.ends.clear();
     assert!(world.run(true));
     assert!(world.trace.contains(&"point db3".to_owned()), "{:?}", world.trace);
-    for step in ["point db2", "start_receiver db2"] {
+    for step in ["point db2", "start_receiver db2", "unfence db1"] {
         assert!(!world.trace.contains(&step.to_owned()), "{:?}", world.trace);
     }
 }
