@@ -155,9 +155,15 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
 /// quarantined.
 pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
     let Some(primary) = cx.cluster.primary_member() else { return Vec::new() };
+    // A reseed that ends before its copy has detached a healthy replica, and must undo that whatever the policy says.
+    let undoes_reseed = |task: &RejoinTask| {
+        let mut reseeds = cx.state.reseeds.values().filter(|reseed| reseed.server == task.target.server);
+        (task.cause, task.recovery) == (RejoinCause::LeftBehind, 0)
+            && reseeds.any(|reseed| (reseed.id..=reseed.revision).contains(&task.id))
+    };
     let is_due = |rejoin_task: &&RejoinTask| {
         matches!(rejoin_task.stage, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining)
-            && (cx.policy.rejoin || rejoin_task.cause == RejoinCause::Writable)
+            && (cx.policy.rejoin || rejoin_task.cause == RejoinCause::Writable || undoes_reseed(rejoin_task))
             && rejoin_task.target.server != primary.server
             && !may_be_resumed(cx, &rejoin_task.target.server)
     };
