@@ -63,6 +63,7 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (2605170, "a replica at the start of a rotated binlog is preferred to one in the previous file"),
     (2506596, "a move does not wait for a source that is too far ahead to be matched"),
     (2501252, "a move does not take the first writes of a new primary for local ones"),
     (2307235, "replicas without GTIDs reconnect to a primary that stays read-only until they do"),

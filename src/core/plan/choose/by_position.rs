@@ -70,6 +70,8 @@ pub(super) struct Positions<'a> {
     replicas: Vec<Replica<'a>>,
     /// See [`Position::is_doubtful`].
     is_doubtful: bool,
+    /// Whether a restart that may have shortened a binlog of the old primary is on record.
+    has_recorded_restart: bool,
 }
 
 /// Returns whether a failover may go on without something that a replica has received.
@@ -132,10 +134,13 @@ const EMPTY_BINLOG_BYTES: u64 = 200;
 /// Returns whether a restart that is not on record yet may lie between two replicas: the source has rejected the position
 /// of the one, or the other has received nothing from the next file.
 fn suggests_restart(earlier: &Replica<'_>, later: &Replica<'_>) -> bool {
-    let error = earlier.channel.receiver_error.as_ref();
     is_followed_by(earlier, later)
-        && (error.is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))
-            || received(later.channel).1 <= EMPTY_BINLOG_BYTES)
+        && (is_rejected(earlier) || received(later.channel).1 <= EMPTY_BINLOG_BYTES)
+}
+
+/// Returns whether the source has rejected the replica's position.
+fn is_rejected(replica: &Replica<'_>) -> bool {
+    replica.channel.receiver_error.as_ref().is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))
 }
 
 /// Returns whether a change of primary works by position, given whether each replica uses GTIDs.
@@ -170,8 +175,9 @@ impl<'a> Positions<'a> {
             members.filter_map(|member| as_replica(cluster, recovery, inputs, member)).collect();
         let origin = origin(recovery, inputs, &replicas)?;
         replicas.retain(|replica| replica.source.server == origin.server);
+        let has_recorded_restart = opening::may_have_shortened_binlog(cluster);
         let is_doubtful = origin.server == recovery.old_primary.server
-            && (opening::may_have_shortened_binlog(cluster)
+            && (has_recorded_restart
                 || opening::wrote_unsynced(cluster)
                     && replicas.iter().any(|one| replicas.iter().any(|other| suggests_restart(one, other))))
             && replicas.iter().all(|replica| !inputs.facts[&replica.member.server].gtid_on);
@@ -186,6 +192,7 @@ impl<'a> Positions<'a> {
             origin,
             replicas,
             is_doubtful,
+            has_recorded_restart,
         })
     }
 
@@ -260,13 +267,17 @@ impl<'a> Positions<'a> {
         self.compared(member, Some(Ordering::Greater))
     }
 
-    /// Returns the replicas that cannot be compared with `member`, but are several files further. They can lack only what
-    /// a restart has cut off, whereas `member` may lack any amount.
-    fn far_beyond(&self, member: &Member) -> impl Iterator<Item = &Replica<'a>> {
+    /// Returns the replicas that cannot be compared with `member`, but probably have more. A replica in a later file can
+    /// lack only what a restart has cut off, whereas `member` may lack any amount. The next file counts only if nothing
+    /// shows a restart, because it was then most likely begun by a rotation.
+    fn probably_beyond(&self, member: &Member) -> impl Iterator<Item = &Replica<'a>> {
         let own = self.replica(member).filter(|_| self.recovery.semi_sync.is_none());
         self.compared(member, None).filter(move |other| {
             own.is_some_and(|own| {
-                order(received(other.channel)) > order(received(own.channel)) && !is_followed_by(own, other)
+                let shows_restart = self.has_recorded_restart
+                    || self.replicas.iter().any(|it| is_rejected(it) && is_followed_by(it, other));
+                order(received(other.channel)) > order(received(own.channel))
+                    && !(shows_restart && is_followed_by(own, other))
             })
         })
     }
@@ -286,7 +297,7 @@ impl<'a> Positions<'a> {
                 true => resumed.contains_key(&member.server),
                 false => self
                     .beyond(member)
-                    .chain(self.far_beyond(member))
+                    .chain(self.probably_beyond(member))
                     .all(|other| !all.contains(&other.member.server)),
             };
             let is_named = self.recovery.to.as_ref() == Some(&member.server);
@@ -297,6 +308,9 @@ impl<'a> Positions<'a> {
                 }
                 Some(_) if is_resumed => {
                     "it cannot fetch what the candidate of a failed recovery wrote".into()
+                }
+                Some((file, offset)) if self.beyond(member).next().is_none() => {
+                    format!("it has probably received less (up to {file}:{offset})")
                 }
                 Some((file, offset)) => format!("it has received less (up to {file}:{offset})"),
             };
