@@ -49,16 +49,20 @@ pub fn silent_for_ms(replica: &Observation, channel: &Channel) -> Option<u64> {
     (is_overdue || is_missing).then_some(idle_ms)
 }
 
+/// Returns whether a running IO thread has been silent for longer than a busy source or network explains.
+pub(crate) fn is_stalled(replica: &Observation, channel: &Channel) -> bool {
+    silent_for_ms(replica, channel) >= Some(STALLED_AFTER_MS)
+}
+
 /// Returns whether a silent IO thread has got nothing from the present run of its source. A source that loses power, or
 /// restarts behind a partition, does not close its connections, and the replica then waits for `replica_net_timeout`.
-pub(crate) fn has_dead_connection(replica: &Observation, channel: &Channel, source: &Observation) -> bool {
+pub(crate) fn has_missed_restart(replica: &Observation, source: &Observation) -> bool {
     // The uptime is in whole seconds, so this is the latest time at which the source can have started.
     let uptime_ms = source.facts.as_ref().and_then(|facts| facts.uptime_s).map(|s| s.saturating_mul(1_000));
     let started_ms =
         source.answered_ms.zip(uptime_ms).and_then(|(at_ms, up_ms)| (at_ms + 1_000).checked_sub(up_ms));
     let heard_ms = replica.source_heard_ms.or(replica.watched_since_ms);
-    silent_for_ms(replica, channel) >= Some(STALLED_AFTER_MS)
-        && heard_ms.zip(started_ms).is_some_and(|(heard_ms, started_ms)| heard_ms < started_ms)
+    heard_ms.zip(started_ms).is_some_and(|(heard_ms, started_ms)| heard_ms < started_ms)
 }
 
 /// Returns whether `replica` lacks the newest transactions of the nearest upstream server that responds.

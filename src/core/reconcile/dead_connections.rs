@@ -1,11 +1,11 @@
-//! Reconnects a replica that has missed the restart of its source. The replica would do that itself after
-//! `replica_net_timeout`, and keeps its source, so no majority is needed.
+//! Reconnects a replica whose connection is half-open, because its source has restarted or has dropped it. The replica
+//! would do that itself after `replica_net_timeout`, and keeps its source, so no majority is needed.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     context::Context,
-    intent::{AfterStep, Task},
+    intent::{AfterStep, Response, Task},
     primary::restarted_read_only,
     rules::Finding,
 };
@@ -19,32 +19,75 @@ use crate::{
     step::{Step, added::AddedAction},
     structure::Member,
 };
-use quorate_model::facts::ServerFacts;
+use quorate_model::facts::{Channel, ServerFacts};
 
-/// Finds such replicas.
-pub(super) fn find(cx: &Context<'_>) -> Vec<Finding> {
-    let finding = |(member, facts): (&Member, &ServerFacts)| {
+/// A replica that receives nothing, and whose IO thread may safely be restarted.
+struct Silent<'a> {
+    member: &'a Member,
+    channel: &'a Channel,
+    source: &'a Member,
+    has_missed_restart: bool,
+}
+
+impl Silent<'_> {
+    /// Returns whether a reading of the source shows that it does not serve this replica.
+    fn is_unlisted(&self, source: &ServerFacts) -> bool {
+        let id = self.member.identity.server_id;
+        self.source.identity.matches(&source.identity)
+            && source.replicas.as_ref().is_some_and(|listed| listed.iter().all(|it| it.server_id != id))
+    }
+
+    fn reconnect(&self, cx: &Context<'_>) -> Task {
+        let action = AddedAction::Reconnect { channel: self.channel.name.clone(), only_start: false };
+        Task::Run {
+            warrant: Authorization::Replica(cx.cluster.id.clone(), self.member.server.clone()),
+            step: Step::new(self.member.target(), action.into()),
+            timeout_ms: RESTART_TIMEOUT_MS,
+            then: AfterStep::Refresh,
+        }
+    }
+}
+
+fn silent_replicas<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Silent<'a>> {
+    cx.members().filter_map(move |(member, facts)| {
         let [channel] = &facts.channels[..] else { return None };
+        let seen = cx.observation(&member.server).filter(|seen| receiver::is_stalled(seen, channel))?;
         let source = cx.cluster.source_of(channel)?;
-        let is_dead = receiver::has_dead_connection(
-            cx.observation(&member.server)?,
-            channel,
-            cx.observation(&source.server)?,
-        );
-        (is_dead && has_nothing_to_lose(channel) && may_attach(cx, (member, facts), source)).then(|| {
-            let task = Task::Run {
-                warrant: Authorization::Replica(cx.cluster.id.clone(), member.server.clone()),
-                step: Step::new(
-                    member.target(),
-                    AddedAction::Reconnect { channel: channel.name.clone(), only_start: false }.into(),
-                ),
-                timeout_ms: RESTART_TIMEOUT_MS,
-                then: AfterStep::Refresh,
-            };
-            Finding::new(task).about(&member.address)
-        })
+        let has_missed_restart = receiver::has_missed_restart(seen, cx.observation(&source.server)?);
+        let is_safe = has_nothing_to_lose(channel) && may_attach(cx, (member, facts), source);
+        is_safe.then_some(Silent { member, channel, source, has_missed_restart })
+    })
+}
+
+/// Finds the sources of silent replicas, whose lists of replicas are then probed.
+pub(super) fn suspect(cx: &Context<'_>) -> Vec<Finding> {
+    let sources: BTreeSet<_> = silent_replicas(cx).map(|silent| &silent.source.server).collect();
+    sources
+        .into_iter()
+        .map(|source| Finding::new(Task::Refresh(vec![source.clone()])).about(source))
+        .collect()
+}
+
+/// Finds the replicas whose connection is dead. A probed list may be older than the connection, so it is read again.
+pub(super) fn find(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |silent: Silent<'_>| {
+        let task = if silent.has_missed_restart {
+            silent.reconnect(cx)
+        } else if silent.is_unlisted(cx.fresh.get(&silent.source.server)?) {
+            Task::Read(vec![vec![silent.source.address.clone()]])
+        } else {
+            return None;
+        };
+        Some(Finding::new(task).about(&silent.member.address))
     };
-    cx.members().filter_map(finding).collect()
+    silent_replicas(cx).filter_map(finding).collect()
+}
+
+/// Reconnects a replica that is still silent, if the new reading of its source does not list it either.
+pub(super) fn confirm(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
+    let silent = silent_replicas(cx).find(|silent| silent.member.address.to_string() == subject)?;
+    let source = response.facts_at(&silent.source.address)?.as_ref().ok()?;
+    silent.is_unlisted(source).then(|| silent.reconnect(cx))
 }
 
 /// Returns whether the replica may receive from `source` now. A restarted primary without GTIDs stays read-only until its

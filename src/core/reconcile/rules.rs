@@ -285,9 +285,14 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::repairs(Pacing::repair("persist the settings for the next start"), starts::persist),
     // Other repairs.
     Rule::repairs(
-        Pacing::repair("reconnect a replica to its restarted source").backoff(15_000, 60_000),
-        dead_connections::find,
+        Pacing::record("list the replicas of a silent replica's source").backoff(5_000, 15_000),
+        dead_connections::suspect,
     ),
+    Rule::repairs(
+        Pacing { recheck_ms: 15_000, ..Pacing::repair("reconnect a replica").backoff(15_000, 60_000) },
+        dead_connections::find,
+    )
+    .then(dead_connections::confirm),
     Rule::repairs(
         Pacing::repair("restart a replica of a binlog server").backoff(15_000, 60_000),
         repairs::starved,

@@ -271,9 +271,13 @@ pub const TABLES: &[Table] = &[
         ("the co-primary has errant transactions", |w| { paired(w); w.facts(2).executed = samples::set(&format!("{}:1", id(2))); }, "Fail"),
     ]),
     ("restart a replica of a binlog server", &[("it gets nothing", |w| w.history.starved.push((id(3), id(2))), "sends it nothing")]),
-    ("reconnect a replica to its restarted source", &[
+    ("list the replicas of a silent replica's source", &[("a replica receives nothing", missed_restart, "Refresh")]),
+    ("reconnect a replica", &[
+        ("its source has dropped it", |w| silent_while_source_lists(w, &[2]), "Reconnect"),
+        ("its source still serves it", |w| silent_while_source_lists(w, &[2, 3]), NOTHING),
+        ("it is not listed, but receives", |w| { silent_while_source_lists(w, &[2]); w.observation(3).receiver_idle = None }, NOTHING),
         ("it has missed its source's restart", missed_restart, "Reconnect"),
-        ("its source has not restarted", |w| { missed_restart(w); w.facts(1).uptime_s = Some(60) }, NOTHING),
+        ("its source's list is unknown", |w| { silent_while_source_lists(w, &[]); w.facts(1).replicas = None }, NOTHING),
         ("its source has lost a transaction", |w| { missed_restart(w); w.facts(3).channels[0].received = primary_gtids(11) }, NOTHING),
         ("its source is down again", |w| { missed_restart(w); w.kill(1) }, NOTHING),
         ("the primary was made read-only", |w| { missed_restart(w); w.set_read_only(1, true) }, NOTHING),
@@ -339,4 +343,13 @@ fn missed_restart(w: &mut World) {
     w.facts(1).uptime_s = Some(10);
     w.observation(3).source_heard_ms = Some(since_ms);
     w.observation(3).receiver_idle = Some(ReceiverIdle { since_ms, missing_since_ms: Some(since_ms) });
+}
+
+/// Server 3 receives nothing from a source that has not restarted.
+fn silent_while_source_lists(w: &mut World, server_ids: &[u32]) {
+    missed_restart(w);
+    let listed =
+        |&server_id| quorate_model::facts::ListedReplica { server_id, address: None, server_uuid: None };
+    w.facts(1).uptime_s = Some(60);
+    w.facts(1).replicas = Some(server_ids.iter().map(listed).collect());
 }
