@@ -7,6 +7,7 @@ use tokio::{task::coop::consume_budget, time};
 use super::{NodeBackend, problems::analysis_view};
 use crate::{
     core::{
+        analysis::Severity,
         reconcile::problem_history::{Shown, Tracker},
         replicated::{
             extension::AddedChange,
@@ -57,10 +58,13 @@ impl NodeBackend {
     }
 
     fn problem_changes(&self, tracker: &mut Tracker, id: &ClusterId) -> Vec<ProblemChange> {
-        let problems = self.recent_local_problems(id);
-        if problems.is_empty() && !self.raft.read(|state| tracker.follows(state, id)) {
+        // An evaluation plans a failover, so a healthy cluster does not get one in every round.
+        let is_healthy =
+            self.cached_problems(id).is_some_and(|all| all.iter().all(|it| it.severity == Severity::Info));
+        if is_healthy && !self.raft.read(|state| tracker.follows(state, id)) {
             return Vec::new();
         }
+        let problems = self.recent_local_problems(id);
         let shown: Vec<Shown<'_>> = problems
             .iter()
             .filter_map(|it| Some((it.server.as_ref()?, it.code, it.severity, it.text.as_str())))

@@ -63,11 +63,9 @@ impl NodeBackend {
                 readiness_problem(me, cluster, answer, others)
             });
             of_members.extend(of_readiness);
-            if let Some(cache) = self.current_cache(state) {
-                let (fingerprint, at_ms) = (Fingerprint::new(snapshot, policy), self.tools.now_ms());
-                let evaluation = Evaluation { fingerprint, at_ms, problems: of_members.clone(), readiness };
-                cache.insert(id.clone(), state.last_change_index(), evaluation);
-            }
+            let (fingerprint, at_ms) = (Fingerprint::new(snapshot, policy), self.tools.now_ms());
+            let evaluation = Evaluation { fingerprint, at_ms, problems: of_members.clone(), readiness };
+            self.current_cache(state).insert(id.clone(), state.last_change_index(), evaluation);
             let of_primary = primary_problems(me, state, id, &published.problems);
             of_primary.chain(of_members).collect()
         })
@@ -75,37 +73,39 @@ impl NodeBackend {
 
     /// Returns the problems that this node sees. In a large fleet, those of the members may come from the cache.
     pub(super) fn recent_local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
-        self.cached_problems(id).unwrap_or_else(|| self.local_problems(id))
+        let cached = self.raft.read(is_large_fleet).then(|| self.cached_problems(id));
+        cached.flatten().unwrap_or_else(|| self.local_problems(id))
     }
 
-    fn cached_problems(&self, id: &ClusterId) -> Option<Vec<ProblemView>> {
+    /// Returns the problems as of the last evaluation, unless the cluster has changed since.
+    pub(super) fn cached_problems(&self, id: &ClusterId) -> Option<Vec<ProblemView>> {
         let ((of_primary, fingerprint), me) = (self.views.summary(id)?, self.raft.node_id());
         self.raft.read(|state| {
-            let of_members = self.current_cache(state)?.get(id, fingerprint, self.tools.now_ms())?;
+            let of_members = self.current_cache(state).get(id, fingerprint, self.tools.now_ms())?;
             let of_primary = primary_problems(me, state, id, &of_primary);
             Some(of_primary.chain(of_members).collect())
         })
     }
 
-    /// Returns the cache without the entries that `state` outdates, or `None` in a small fleet.
-    pub(super) fn current_cache(&self, state: &State) -> Option<&ProblemCache> {
-        let cache = (state.clusters.len() > UNCACHED_CLUSTERS_MAX).then(|| self.views.problem_cache())?;
+    /// Returns the cache without the entries that `state` outdates.
+    pub(super) fn current_cache(&self, state: &State) -> &ProblemCache {
+        let cache = self.views.problem_cache();
         cache.follow_log(state.last_change_index(), |since| state.changed_since(since));
-        Some(cache)
+        cache
     }
 
-    /// Evaluates the clusters of a large fleet in turn, which keeps the cache of their problems current. Never
-    /// returns.
+    /// Evaluates the clusters in turn, which keeps the cache of their problems current. Never returns.
     pub async fn refresh_problems(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(REFRESH_PERIOD / REFRESH_STEPS);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut after: Bound<ClusterId> = Bound::Unbounded;
         loop {
             ticks.tick().await;
+            let is_leader = self.tools.leadership().is_leader;
             let due: Vec<ClusterId> = self.raft.read(|state| {
-                let total = state.clusters.len();
-                let count =
-                    if total > UNCACHED_CLUSTERS_MAX { total.div_ceil(REFRESH_STEPS as usize) } else { 0 };
+                // In a small fleet, only the leader's history of problems reads the cache.
+                let is_read = is_leader || is_large_fleet(state);
+                let count = if is_read { state.clusters.len().div_ceil(REFRESH_STEPS as usize) } else { 0 };
                 let rest = state.clusters.range::<ClusterId, _>((after.as_ref(), Bound::Unbounded));
                 rest.chain(&state.clusters).take(count).map(|(id, _)| id.clone()).collect()
             });
@@ -173,6 +173,11 @@ impl NodeBackend {
         };
         futures::future::join_all(others.copied().map(query)).await.into_iter().flatten().collect()
     }
+}
+
+/// Returns whether there are too many clusters to evaluate them for every read.
+pub(super) fn is_large_fleet(state: &State) -> bool {
+    state.clusters.len() > UNCACHED_CLUSTERS_MAX
 }
 
 /// Returns the problems of a cluster's primary. That of a standby is meant to be read-only.

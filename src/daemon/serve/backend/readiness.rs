@@ -1,6 +1,6 @@
 //! A cluster's readiness for a failover, as this node sees it.
 
-use super::NodeBackend;
+use super::{NodeBackend, problems::is_large_fleet};
 use crate::{
     api::backend::ProblemView,
     core::{
@@ -18,7 +18,8 @@ const SPECIFIC_CODES: [Code; 3] = [Code::UnclearPrimary, Code::PrimaryWithoutRep
 impl NodeBackend {
     /// Returns a cluster's readiness. In a large fleet it comes from the latest evaluation of the problems.
     pub(super) fn local_readiness(&self, id: &ClusterId) -> Option<Readiness> {
-        let cached = self.raft.read(|state| self.current_cache(state)?.readiness(id));
+        let cached =
+            self.raft.read(|state| is_large_fleet(state).then(|| self.current_cache(state))?.readiness(id));
         let mut readiness = cached.or_else(|| {
             let probes = self.local_probes(id);
             self.raft.read(|state| Some(readiness::evaluate(state, state.clusters.get(id)?, &probes)))
