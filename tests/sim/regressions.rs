@@ -53,6 +53,7 @@ pub fn is_bare(seed: u64) -> bool {
 
 /// Tier A seeds that run with `--kind held`.
 const HELD: &[(u64, &str)] = &[
+    (2606111, "an operator opens a primary that has lost a transaction, and it reuses the GTID"),
     (2306611, "replicas that a rollback could not reach are reported, although they get no rejoin task"),
     (5, "a held group replaces its primary twice"),
     (6, "a held group fails over with semi-sync"),
@@ -63,6 +64,8 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (2705233, "a power failure erases the errant write of a fenced replica"),
+    (2602251, "a writable replica of a former primary is made read-only first, and quarantined then"),
     (2605170, "a replica at the start of a rotated binlog is preferred to one in the previous file"),
     (2506596, "a move does not wait for a source that is too far ahead to be matched"),
     (2501252, "a move does not take the first writes of a new primary for local ones"),

@@ -70,7 +70,8 @@ impl Check for Converges {
         let idle = world.clients.last_ack_at(primary).is_none_or(|at| at + FINAL_WINDOW_MS < world.now);
         let since = world.now.saturating_sub(FINAL_WINDOW_MS);
         let ack_delayed = server.semi.source_enabled && world.fleet.was_ack_delayed(primary, since);
-        let needs_ackers = has_too_few_ackers(world, primary) && world.shows_critical_problem();
+        let needs_ackers = (has_too_few_ackers(world, primary) || has_rejected_its_replicas(world, server))
+            && world.shows_critical_problem();
         let are_clients_elsewhere = (0..world.fleet.servers().len()).map(ServerNo).any(|other| {
             was_found_writable(world, other) && world.clients.last_ack_at(other).is_some_and(|at| at >= since)
         });
@@ -182,6 +183,19 @@ pub fn has_unrecorded_rewind(world: &World) -> bool {
         && primary.spec.sync_binlog == 0
         && primary.power_failed_ms.is_some()
         && world.fleet.servers().iter().any(is_ahead)
+}
+
+/// Returns whether a semi-sync primary has refused all its replicas after a power failure, in a group that is held at a
+/// feature level without a record of rewinds.
+fn has_rejected_its_replicas(world: &World, primary: &SimServer) -> bool {
+    let channels = world.fleet.servers().iter().flat_map(|server| &server.channels);
+    let mut own = channels.filter(|channel| channel.options.source == primary.spec.address).peekable();
+    is_held_below_readiness(world)
+        && primary.semi.source_enabled
+        && primary.spec.sync_binlog == 0
+        && primary.power_failed_ms.is_some()
+        && own.peek().is_some()
+        && own.all(|channel| matches!(channel.receiver_error, Some((1236 | 13_114, _))))
 }
 
 /// Returns whether the primary waits for more acknowledgements than its replicas in service can give, which

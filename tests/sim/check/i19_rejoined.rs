@@ -29,8 +29,8 @@ const COMPARISON_WINDOW_MS: u64 = 5_000;
 pub struct Rejoined {
     /// The target and the cause of each rejoin task.
     targets: BTreeMap<u64, (Address, RejoinCause)>,
-    /// What each writable replica had when it was fenced. It keeps its source, which may send more at any time.
-    at_fence: BTreeMap<u64, GtidSet>,
+    /// When each writable replica was fenced, and what it had. It keeps its source, which may send more at any time.
+    at_fence: BTreeMap<u64, (u64, GtidSet)>,
 }
 
 impl Check for Rejoined {
@@ -64,7 +64,7 @@ impl Check for Rejoined {
         let server = world.fleet.server(target);
         let executed = server.log.executed_as_read();
         if keeps_source && *stage == RejoinTaskStage::Fenced {
-            self.at_fence.insert(id, executed.clone());
+            self.at_fence.insert(id, (at, executed.clone()));
         }
         let primary = world.fleet.server(primary);
         if primary.power_failed_ms.is_some_and(|failed| failed + COMPARISON_WINDOW_MS >= proposed) {
@@ -136,7 +136,21 @@ impl Check for Rejoined {
             RejoinTaskStage::Rejoined => {}
             _ => return Ok(()),
         }
-        let mut compared = self.at_fence.remove(&id).unwrap_or_else(|| executed.clone());
+        // This task only makes the server read-only. Without GTIDs, it is compared when it is moved to the primary.
+        if keeps_source
+            && !server.spec.has_gtids()
+            && matches!(&server.channels[..], [only] if only.options.source != primary.spec.address)
+        {
+            return Ok(());
+        }
+        let mut compared = match self.at_fence.remove(&id) {
+            // A power failure may have erased a part of what it had.
+            Some((fenced_ms, had)) if server.power_failed_ms >= Some(fenced_ms) => {
+                had.intersection(&executed)
+            }
+            Some((_, had)) => had,
+            None => executed.clone(),
+        };
         compared.merge(&executed.written_by(&server.spec.identity()));
         let alone = compared.subtract(&primary.log.executed_as_read());
         // Transactions that the primary has sent but not yet committed are not errant.
