@@ -221,19 +221,27 @@ fn push_wrapped(line: &str, max_width: Option<usize>, text: &mut String) {
     push_words(line[indent..].split(' '), (indent, indent + INDENT, max_width), text);
 }
 
+const UUID_WIDTH: usize = 36;
+
 /// Continues a line of which `used` columns are taken, and indents each further line by `indent`.
 pub(super) fn push_words<'a>(
     words: impl Iterator<Item = &'a str>,
     (mut used, indent, max_width): (usize, usize, usize),
     text: &mut String,
 ) {
-    for (n, word) in words.enumerate() {
+    // A GTID set may break after a comma, as it does in MySQL's own output.
+    let pieces = words.flat_map(|word| {
+        let is_gtid_set = word.split(',').skip(1).all(|part| part.find(':') == Some(UUID_WIDTH));
+        let pieces = word.split_inclusive(move |c| is_gtid_set && c == ',');
+        pieces.chain(word.is_empty().then_some(word)).enumerate()
+    });
+    for (n, (piece, word)) in pieces.enumerate() {
         let word_width = width(word);
         if n > 0 && used + 1 + word_width > max_width && used > indent {
             text.push('\n');
             text.push_str(&" ".repeat(indent));
             used = indent;
-        } else if n > 0 {
+        } else if n > 0 && piece == 0 {
             text.push(' ');
             used += 1;
         }
@@ -361,6 +369,14 @@ mod tests {
     fn table(rows: &[[&str; 3]]) -> String {
         let row = |cells: &[&str; 3]| format!("{}{COLUMN}{}{COLUMN}{}\n", cells[0], cells[1], cells[2]);
         format!("{TABLE}{}", rows.iter().map(row).collect::<String>())
+    }
+
+    #[test]
+    fn a_gtid_set_breaks_after_a_comma_and_other_lists_do_not() {
+        let source = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-4711";
+        let line = format!("lacks {source},{source} now\n");
+        assert_eq!(render(&line, Some(80)), format!("lacks {source},\n{:INDENT$}{source} now\n", ""));
+        assert_eq!(render("a:7201,b:7201\n", Some(8)), "a:7201,b:7201\n");
     }
 
     #[test]
