@@ -44,6 +44,15 @@ impl Cut {
         Cut::install(host, &format!("ip saddr {} counter drop", set(others)), "")
     }
 
+    /// Drops the packets of the connection that this host has opened from `port`.
+    pub fn connection(host: &NetHost, port: u16) -> Result<Cut> {
+        Cut::install(
+            host,
+            &format!("tcp dport {port} counter drop"),
+            &format!("tcp sport {port} counter drop"),
+        )
+    }
+
     /// Drops a random `percent` of incoming packets.
     pub fn lossy(host: &NetHost, percent: u32) -> Result<Cut> {
         Cut::install(host, &format!("iif != \"lo\" numgen random mod 100 < {percent} counter drop"), "")

@@ -48,6 +48,8 @@ pub enum Fault {
     Partition,
     /// A replica is cut off from its source during the step
     Lag,
+    /// A source drops the connection of a replica, which does not notice
+    HalfOpen,
     /// Packets between a node and the servers are dropped during the step
     Blind,
     /// The server's wall clock steps back by 3 s

@@ -1,6 +1,6 @@
 //! Finds the targets of a fault, injects it, and ends it.
 
-use super::Run;
+use super::{NET_TIMEOUT, Run, SETTLE_WITHIN};
 use crate::{
     flavor::Flavor,
     net::firewall::{self, Cut},
@@ -199,6 +199,7 @@ impl Run<'_> {
                 server.clock_controls()?.set_wall(-CLOCK_STEP_S * steps as i64)?;
             }
             _ if is_primary => {}
+            Fault::HalfOpen => self.drop_connection(server).await?,
             Fault::Write => self.write_locally(number, false).await?,
             Fault::Drift => {
                 self.injected.borrow_mut().drifted.insert(number);
@@ -236,6 +237,31 @@ impl Run<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Leaves the connection of a replica half-open, and waits until Quorate or the server has replaced it.
+    async fn drop_connection(&self, replica: &Server) -> Result<()> {
+        let source = self.latest.server(replica.number).source().map(|it| self.env.topology.server(it));
+        let Some(source) = source.filter(|source| !self.is_down(source)) else { return Ok(()) };
+        if self.injected.borrow().lagging.contains(&replica.number) {
+            return Ok(());
+        }
+        let dump_thread = format!(
+            "SELECT CONCAT(ID,' ',SUBSTRING_INDEX(HOST,':',-1)) FROM information_schema.PROCESSLIST \
+             WHERE COMMAND LIKE 'Binlog Dump%' AND HOST LIKE '{}:%' ORDER BY ID DESC",
+            replica.host.ip
+        );
+        let mut db = source.root(ADMIN_TIMEOUT);
+        let Some(old) = db.value(&dump_thread).await? else { return Ok(()) };
+        let (id, port) = old.split_once(' ').context("a dump thread has no port")?;
+        self.injected.borrow_mut().cuts.push(Cut::connection(&replica.host, port.parse()?)?);
+        db.exec(&format!("KILL {id}")).await?;
+        // The checks decide whether a replica may stay disconnected.
+        let new = wait::until("a new connection", NET_TIMEOUT + SETTLE_WITHIN, async || {
+            db.value(&dump_thread).await.ok()?.filter(|new| *new != old)
+        });
+        self.note(format!("server {} has reconnected: {}", replica.number, new.await.is_ok()));
+        Ok(())
     }
 
     /// Alters the table that reports hold, and waits until that blocks their servers. This fails harmlessly if the primary takes no writes.
