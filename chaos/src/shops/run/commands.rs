@@ -10,10 +10,11 @@ use crate::{
         },
         story::{CLUSTER, Target},
     },
-    wall,
+    wait, wall,
 };
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use std::time::Duration;
 
 /// The time in seconds after which the operator gives up waiting for a command.
 const COMMAND_TIMEOUT: &str = "60";
@@ -25,6 +26,11 @@ const WITHOUT_DRY_RUN: [&str; 6] =
 const MOMENTARY: [&str; 5] = ["LONG_STATEMENT", "NO_LEADER", "NO_QUORUM", "FATE_UNKNOWN", "NO_ANSWER"];
 /// The reasons with which a locked or lagging candidate is refused.
 const OF_LOCKS: [&str; 2] = ["NO_SAFE_CANDIDATE", "INVALID_ARGUMENT"];
+/// The cause of a switchover's rollback, if a lock was taken on its candidate after the start.
+const LATE_LOCK: &str = "writes would wait for a lock";
+/// A problem that refuses a drill until Quorate has repaired it, and how long the operator waits for that.
+const DRIFT: &str = "ReplicaSemiSyncDrift";
+const DRIFT_REPAIRED_WITHIN: Duration = Duration::from_secs(10);
 
 impl Run<'_> {
     /// Runs `quorate --json` against the nodes that can be reached, and returns its exit code and both outputs.
@@ -66,6 +72,13 @@ impl Run<'_> {
             });
         }
         let borrowed: Vec<&str> = args.iter().map(String::as_str).collect();
+        if borrowed[0] == "drill" {
+            // The repair would otherwise end between the dry run and the run. If it stays out, both are refused.
+            let _ = wait::until("the repair of semi-sync", DRIFT_REPAIRED_WITHIN, async || {
+                self.run_quorate(&["problems"]).await.ok().filter(|(_, listed, _)| !listed.contains(DRIFT))
+            })
+            .await;
+        }
         let group = &self.env.group;
         if PLANNED_CHANGES.contains(&borrowed[0]) {
             group.long_transactions.suspend().await;
@@ -94,7 +107,9 @@ impl Run<'_> {
         let plan = plan.filter(|plan| !is_disturbed && !is_momentary(plan) && !is_momentary(&run));
         let may_be_locked = |answer: &Answer| {
             self.ledger.has_passing_locks
-                && answer.refusal.as_ref().is_some_and(|it| OF_LOCKS.contains(&&*it.0))
+                && answer.refusal.as_ref().is_some_and(|it| {
+                    OF_LOCKS.contains(&&*it.0) || it.0 == "NOT_SUCCEEDED" && it.1.contains(LATE_LOCK)
+                })
         };
         let plan = plan.filter(|plan| !may_be_locked(plan) && !may_be_locked(&run));
         let violation =
