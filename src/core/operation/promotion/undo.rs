@@ -52,8 +52,8 @@ pub(super) struct UndoState {
     failed_steps: BTreeMap<ServerId, FailedStep>,
     /// The old primary was read-only before the recovery, and was left so.
     is_old_primary_read_only: bool,
-    /// The old primary has restarted, and was left as it started.
-    has_old_primary_restarted: bool,
+    /// The old primary has restarted or lost transactions, and was left as it is.
+    is_old_primary_in_doubt: bool,
     /// Changes that a rollback cannot reverse, for the final reason. Earlier stages add to it too.
     pub(super) not_undone: Vec<String>,
 }
@@ -193,7 +193,7 @@ impl PromotionMachine {
             {
                 // It may have lost writes that this node knows nothing about. It is now treated like any other
                 // restarted primary.
-                self.undo.has_old_primary_restarted = true;
+                self.undo.is_old_primary_in_doubt = true;
                 self.fences.on_unfence_ended(&end, context.now_ms);
                 return self.maybe_finish_undo(context);
             }
@@ -228,7 +228,11 @@ impl PromotionMachine {
         let held = held.map(|(_, facts)| facts.executed_or_received());
         let watermarks =
             self.inputs.marks.iter().chain(&context.known.marks).filter(|(server, _)| in_service(server));
+        // The server may have become read-only since the reading that `lacks_recorded_loss` was given.
+        let rewind =
+            cluster.and_then(|cluster| cluster.rewinds.get(old)).filter(|rewind| !rewind.is_accepted);
         let seen = held
+            .chain(rewind.map(|rewind| rewind.lost.clone()))
             .chain(watermarks.map(|(_, watermark)| watermark.held.clone()))
             .chain(self.inputs.old_primary.clone());
         seen.map(|set| set.written_by(identity))
@@ -427,9 +431,9 @@ impl PromotionMachine {
         let mut reason = self.undo.why.clone().unwrap_or_default();
         if self.undo.is_old_primary_read_only {
             reason += &format!("; {} stays read-only, as it was before", self.recovery.old_primary.address);
-        } else if self.undo.has_old_primary_restarted {
-            reason +=
-                &format!("; {} has restarted and was left unchanged", self.recovery.old_primary.address);
+        } else if self.undo.is_old_primary_in_doubt {
+            let old = &self.recovery.old_primary.address;
+            reason += &format!("; {old} was left as it is, because it has restarted or lost transactions");
         } else if self.fences.is_unfenced() {
             reason += &format!("; {} is confirmed writable", self.recovery.old_primary.address);
         }

@@ -108,8 +108,8 @@ fn the_successor_of_a_primary_that_is_read_only_by_request_never_opens() {
     }
 }
 
-#[test]
-fn a_rollback_attaches_no_replica_across_a_rewind() {
+/// Returns a rollback that a new leader takes over. The old primary has lost a transaction that only db2 holds.
+fn rollback_after_a_rewind() -> World {
     let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     world.state.policy.on_too_few_ackers = TooFewAckers::Refuse;
     world.facts.insert(id(2), up_to(2, 11));
@@ -125,6 +125,29 @@ fn a_rollback_attaches_no_replica_across_a_rewind() {
     world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
     (world.dies_before, world.trace) = (None, Vec::new());
     world.ends.clear();
+    world
+}
+
+#[test]
+fn a_rewound_primary_that_becomes_read_only_during_the_rollback_stays_so() {
+    let mut world = rollback_after_a_rewind();
+    let writable =
+        ServerFacts { read_only: false, super_read_only: Some(false), ..world.facts[&id(1)].clone() };
+    let earlier = StepEnd::Done(StepReport { facts: Some(Box::new(writable)), ..StepReport::default() });
+    world.ends.insert(("kill_predecessors", id(1)), earlier);
+    world.facts.insert(id(2), up_to(2, 10));
+    let effects = world.feed(Event::Begin { resumed: true });
+    world.settle(effects);
+    world.wait(5_000);
+    assert!(world.trace.contains(&"unfence db1".to_owned()), "{:?}", world.trace);
+    world.ends.clear();
+    world.wait(30_000);
+    assert!(world.recovery().reason.contains("was left as it is"), "{}", world.recovery().reason);
+}
+
+#[test]
+fn a_rollback_attaches_no_replica_across_a_rewind() {
+    let mut world = rollback_after_a_rewind();
     assert!(world.run(true));
     assert!(world.trace.contains(&"point db3".to_owned()), "{:?}", world.trace);
     for step in ["point db2", "start_receiver db2", "unfence db1"] {
