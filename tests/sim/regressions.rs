@@ -118,6 +118,10 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (
+        2800127,
+        "a new leader does not reopen a candidate that has lost acknowledged writes in a power failure",
+    ),
     (2709131, "a reseed that ends before its copy attaches the replica again, also with rejoin=false"),
     (2604065, "a reseed saves reused GTIDs beyond the recorded loss"),
     (2601654, "a failed candidate rejoins a primary that its fence has left in offline mode"),

@@ -18,13 +18,14 @@ use crate::{
         Context, Effect, PromotionMachine, Stage, StepPurpose, abandon::Abandonment, direct::DirectPromotion,
         stages::SHORT_TIMEOUT_MS,
     },
-    plan::{applied::is_drained, preview::removes_channel_late},
+    plan::{applied::is_drained, preview::removes_channel_late, watermarks},
     replicated::{
         Change,
         command::TAKE_BACK_LEVEL,
         recovery::{Decision, Ending, Phase},
     },
     step::{Action, StepEnd},
+    structure::MemberState,
 };
 use quorate_model::server::ServerId;
 
@@ -125,6 +126,9 @@ impl PromotionMachine {
         if self.commit.keeps_channel && end.facts().is_some_and(|facts| !is_drained(facts)) {
             // A privileged account has written to the old primary. `Detach` succeeds only once that is applied.
             return vec![self.detach_step()];
+        }
+        if let Some(why) = self.lost_own_writes(&end, context) {
+            return self.finish(Ending::Failed, why, context);
         }
         if end.is_done() {
             self.commit.detached = true;
@@ -299,6 +303,9 @@ impl PromotionMachine {
             return self
                 .abandon_candidate(format!("{why}; making it read-only again also failed: {end}"), context);
         };
+        if let Some(why) = self.lost_own_writes(&end, context) {
+            return self.finish(Ending::Failed, why, context);
+        }
         let written = facts.executed.subtract(&self.current_decision().must_hold);
         // Without GTIDs, nothing shows that no client has written.
         if !written.is_empty() || !facts.gtid_on && self.writable_was_sent() {
@@ -311,6 +318,27 @@ impl PromotionMachine {
             return vec![self.writable_step()];
         }
         self.take_back(why)
+    }
+
+    /// Returns why a candidate that may have been writable must stay read-only: a restart has cost it writes that a
+    /// replica has received from it.
+    fn lost_own_writes(&self, end: &StepEnd, context: &Context<'_>) -> Option<String> {
+        let facts = end.facts().filter(|_| self.writable_was_sent())?;
+        let candidate = self.current_decision().candidate;
+        let members = context.state.clusters.get(&self.recovery.cluster)?.members.values();
+        let mut replicas = members.filter(|member| {
+            member.state == MemberState::Normal
+                && ![&candidate.server, &self.recovery.old_primary.server].contains(&&member.server)
+        });
+        let holder = replicas.find(|replica| {
+            let seen =
+                context.known.marks.get(&replica.server).map(|it| it.held.written_by(&candidate.identity));
+            seen.is_some_and(|seen| watermarks::reason_to_stay_read_only(facts, &seen).is_some())
+        })?;
+        Some(format!(
+            "the candidate has lost writes that it had sent to {}, and would reuse their GTIDs",
+            holder.address
+        ))
     }
 
     /// Returns whether `MakeWritable` may have been sent to the candidate, by this leader or by an earlier one
