@@ -54,6 +54,7 @@ pub(crate) use self::{
     pacing::{Pacer, next_tick, next_tick_since},
     resources::FileUsage,
     rows::{identity_condition, literal},
+    socket::END_OF_STREAM,
 };
 #[doc(hidden)]
 pub use self::{

@@ -9,7 +9,7 @@ use crate::{
         access::Access, address::Address, commits::CommitQueue, facts::ServerFacts, lag::LagReading,
         server::ServerId,
     },
-    session::{MissingGrant, ReadError, Resource, SessionError},
+    session::{END_OF_STREAM, MissingGrant, ReadError, Resource, SessionError},
 };
 
 /// The server to watch.
@@ -84,6 +84,23 @@ pub struct ProbeEvent {
     /// Whether the attempt used a new connection.
     pub fresh: bool,
     pub outcome: Outcome,
+}
+
+impl ProbeEvent {
+    /// Returns whether the server's own host has ended the session, or `None` if the event shows neither that nor a live
+    /// server. A firewall can reset and refuse connections, but does not close them in order.
+    pub(crate) fn has_hung_up(&self) -> Option<bool> {
+        match &self.outcome {
+            Outcome::Closed(why) => (!self.fresh && why.ends_with(END_OF_STREAM)).then_some(true),
+            Outcome::ShuttingDown(_) => Some(true),
+            Outcome::Answered { .. }
+            | Outcome::AccessDenied(_)
+            | Outcome::TooManyConnections(_)
+            | Outcome::OfflineMode(_)
+            | Outcome::MissingGrant(_) => Some(false),
+            _ => None,
+        }
+    }
 }
 
 /// The details of a probe that timed out.

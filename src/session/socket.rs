@@ -19,7 +19,8 @@ use tokio::{
 
 use super::resources::CountedFiles;
 
-pub(super) const END_OF_STREAM: &str = "end of stream";
+/// The reason that stands for a FIN from the server, as opposed to a reset. The released errors have no other place for it.
+pub(crate) const END_OF_STREAM: &str = "end of stream";
 
 /// A connected socket. Dropping it closes the connection.
 pub(super) struct Socket {

@@ -58,6 +58,12 @@ impl Memory {
         self.clusters.entry(id.clone()).or_default()
     }
 
+    /// Notes which members of a cluster have closed their connection in order, and have not responded since.
+    #[doc(hidden)]
+    pub fn note_hung_up(&mut self, id: &ClusterId, servers: Vec<ServerId>) {
+        self.of_cluster(id).history.hung_up = servers;
+    }
+
     /// Adds the current observations to a cluster's history, and returns the cluster's memory.
     pub(super) fn observe(&mut self, state: &State, view: &ClusterView<'_>) -> &mut ClusterMemory {
         let known = self.clusters.entry(view.cluster.id.clone()).or_default();
@@ -227,6 +233,8 @@ impl Attempts {
 pub(super) struct History {
     /// The members that did not answer at the last pass.
     pub unreachable: BTreeSet<ServerId>,
+    /// See [`Memory::note_hung_up`].
+    pub hung_up: Vec<ServerId>,
     /// The members that were seen down during this term.
     pub seen_down: BTreeSet<ServerId>,
     /// The members that were already down when the primary was last seen writable.

@@ -2,7 +2,8 @@
 //!
 //! Retiring a *stopped* replica keeps the guarantee (P6). It rests on three assumptions, each with its evidence:
 //!
-//! - The replica's process has ended: its host refuses connections, and the primary no longer counts it.
+//! - The replica's process has ended: its host has closed the leader's connection in order and refuses new ones, and the
+//!   primary no longer counts it. A firewall that rejects packets would cause all of that but the first.
 //! - It will not acknowledge after its next start: see `structure::starts`.
 //! - Other ackers have all that it acknowledged: see `plan::retirement`.
 //!
@@ -65,11 +66,13 @@ fn retire(cx: &Context<'_>, member: &Member, cause: RetirementCause, responses: 
 /// Finds ackers whose process has ended, and that will not acknowledge after their next start.
 pub(super) fn stopped(cx: &Context<'_>) -> Vec<Finding> {
     let refusing = unreachable_ackers(cx, |_, result| *result == ProbeResult::Refused);
-    // A firewall refuses connections too. The primary would then still count the replica.
     let is_disconnected =
         || cx.primary().is_some_and(|primary| ackers_record::unconfirmed_clients(cx, primary) == 0);
-    let has_stopped =
-        |member: &&Member| cx.cluster.starts_without_acknowledging(&member.server) && is_disconnected();
+    let has_stopped = |member: &&Member| {
+        cx.history.hung_up.contains(&member.server)
+            && cx.cluster.starts_without_acknowledging(&member.server)
+            && is_disconnected()
+    };
     let finding = |member: &Member| {
         Finding::new(read_primary_and_ackers(cx)).about(&member.server).version(cx.reachability_version())
     };

@@ -235,6 +235,9 @@ impl Reconciler {
     /// Evaluates all of a cluster's rules if `is_full`, and otherwise only its probe write.
     fn cluster_pass(&mut self, id: ClusterId, snapshot: Option<ProbeSnapshot>, is_full: bool) {
         let snapshot = snapshot.unwrap_or_default();
+        if is_full {
+            self.memory.note_hung_up(&id, self.worker.observer.views().hung_up(&id));
+        }
         let context = &self.worker.context;
         let (node, now_ms) = (context.node_id(), context.now_ms());
         let intents = context.read(|state| {

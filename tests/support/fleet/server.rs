@@ -261,7 +261,7 @@ impl SimServer {
             .into_values()
             .filter(|session| !session.killed && sockets_close)
         {
-            self.send_closed(session.no, "the server's process ended");
+            self.send_closed(session.no, "the server's process ended: end of stream");
         }
         self.dumps.clear();
         for channel in &mut self.channels {

@@ -39,6 +39,7 @@ pub const TABLES: &[Table] = &[
         ("its process has ended", stopped, "cause: Stopped"),
         ("recoveries are disabled", |w| { stopped(w); w.cluster().recoveries.enabled = false; }, "cause: Stopped"),
         ("it is silent", |w| { frozen(w); w.semi_sync_of(1).source_clients = Some(1); }, NOTHING),
+        ("a firewall rejects all its packets", |w| { stopped(w); w.history.hung_up.clear() }, NOTHING),
         ("the primary still counts it", |w| w.kill(3), NOTHING),
         ("a silent replica might explain that count", |w| {
             w.add(4); w.kill(4); w.kill(3);

@@ -155,6 +155,7 @@ impl World {
         (self.observation(n).answered_ms, self.observation(n).last_attempt) =
             (Some(0), Some((NOW_MS, ProbeResult::Refused)));
         self.history.unreachable.insert(id(n));
+        self.history.hung_up.push(id(n));
     }
 
     /// Puts the server into a downtime that expires at [`NOW_MS`].

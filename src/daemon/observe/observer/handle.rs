@@ -238,6 +238,14 @@ impl Snapshots {
         self.read(cluster, |watch, now_ms| readiness::unread_servers(&watch.view(now_ms))).unwrap_or_default()
     }
 
+    /// Returns the members of a cluster that have closed their connection in order, and have not responded since.
+    pub(crate) fn hung_up(&self, cluster: &ClusterId) -> Vec<ServerId> {
+        let servers = self.read(cluster, |watch, _| {
+            watch.servers.iter().filter(|(_, it)| it.watch.has_hung_up).map(|(id, _)| id.clone()).collect()
+        });
+        servers.unwrap_or_default()
+    }
+
     fn read<T>(&self, cluster: &ClusterId, reader: impl FnOnce(&ClusterWatch, u64) -> T) -> Option<T> {
         let shared = lock(&self.0.clusters).get(cluster)?.upgrade()?;
         let watch = shared.lock();

@@ -54,6 +54,9 @@ impl Observer {
         let (began_ms, ended_ms) = (self.monotonic_ms(event.began), self.monotonic_ms(event.ended));
         let at_ms = (ended_ms + self.stalls.since(ended_ms)).min(self.now_ms);
         let is_primary = watch.primary.as_ref() == Some(server);
+        if let (Some(has_hung_up), Some(watched)) = (event.has_hung_up(), watch.servers.get_mut(server)) {
+            watched.watch.has_hung_up = has_hung_up;
+        }
         let (result, facts, commits) = match event.outcome {
             Outcome::Inspected(access) => {
                 let Some(observation) = watch.observations.get_mut(server) else { return };

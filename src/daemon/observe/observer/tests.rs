@@ -220,6 +220,21 @@ async fn an_urgent_probe_gets_back_the_time_that_a_stall_took() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_an_orderly_close_shows_that_a_server_has_hung_up() {
+    let fixture = Fixture::healthy().await;
+    for (outcome, count) in [
+        (Outcome::Closed("Connection reset by peer".into()), 0),
+        (Outcome::Refused, 0),
+        (Outcome::Closed(crate::session::END_OF_STREAM.into()), 1),
+        (Outcome::Refused, 1),
+        (answered(samples::facts(Flavor::MySql, 3)), 0),
+    ] {
+        fixture.result(3, outcome.clone()).await;
+        assert_eq!(fixture.observer.views().hung_up(&fixture.cluster).len(), count, "{outcome:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lack_of_files_is_no_silence_of_the_primary() {
     let mut fixture = Fixture::healthy().await;
     fixture.result(1, Outcome::Closed(String::new())).await;

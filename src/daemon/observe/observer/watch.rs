@@ -103,6 +103,8 @@ pub struct Watch {
     pub(super) events_requested_ms: Option<u64>,
     /// When the server's last stall (a long gap between two responses) was observed.
     stall_seen_ms: Option<u64>,
+    /// Whether the server has closed its connection in order, and has not responded since.
+    pub(super) has_hung_up: bool,
     /// When the probe interval last changed.
     interval_since_ms: u64,
     /// When this node's last short stall ended.
