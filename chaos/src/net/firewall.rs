@@ -28,6 +28,12 @@ impl Cut {
         Cut::install(host, "iif != \"lo\" counter drop", "oif != \"lo\" counter drop")
     }
 
+    /// Answers all incoming and outgoing TCP packets with a reset, as a firewall that rejects them does.
+    pub fn reject(host: &NetHost) -> Result<Cut> {
+        let rule = |side| format!("{side} != \"lo\" tcp flags & rst == 0 counter reject with tcp reset");
+        Cut::install(host, &rule("iif"), &rule("oif"))
+    }
+
     /// Drops packets between this host and the given addresses.
     pub fn between(host: &NetHost, others: &[IpAddr]) -> Result<Cut> {
         let set = set(others);

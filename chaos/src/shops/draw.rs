@@ -48,6 +48,7 @@ const FAULTS: Table = &[
     (2, "restart REPLICA"),
     (1, "freeze REPLICA"),
     (1, "isolate REPLICA"),
+    (1, "reject REPLICA"),
     (1, "half-open REPLICA"),
     (1, "step-clock REPLICA"),
     (1, "write REPLICA"),

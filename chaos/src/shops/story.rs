@@ -44,6 +44,8 @@ pub enum Fault {
     Pause,
     /// All packets are dropped during the step
     Isolate,
+    /// A firewall answers all packets with a reset during the step
+    Reject,
     /// Only clients can reach the server during the step
     Partition,
     /// A replica is cut off from its source during the step

@@ -172,15 +172,15 @@ impl Run<'_> {
                 server.signal(Signal::STOP)?;
                 server.process().context("no process")?.wait_stopped().await?;
             }
-            Fault::Isolate | Fault::Partition => {
+            Fault::Isolate | Fault::Reject | Fault::Partition => {
                 begin_outage(true);
                 let others = self.env.topology.others(number).into_iter().map(|it| it.host.ip);
                 let hosts: Vec<IpAddr> =
                     others.chain(self.env.group.nodes.iter().map(|it| it.host.ip)).collect();
-                let cut = if fault == Fault::Isolate {
-                    Cut::isolate(&server.host)
-                } else {
-                    Cut::between(&server.host, &hosts)
+                let cut = match fault {
+                    Fault::Isolate => Cut::isolate(&server.host),
+                    Fault::Reject => Cut::reject(&server.host),
+                    _ => Cut::between(&server.host, &hosts),
                 };
                 let mut injected = self.injected.borrow_mut();
                 injected.cuts.push(cut?);
