@@ -252,6 +252,12 @@ impl Executor {
         self.options.lock().expect(NOT_POISONED).clone()
     }
 
+    /// Returns how long ago the server closed the idle session in order, unless another has been opened since.
+    pub(crate) fn hung_up_ago(&self, server: &ServerId) -> Option<Duration> {
+        let cache = self.sessions.lock().expect(NOT_POISONED).by_server.get(server)?.clone();
+        cache.hung_up_at.lock().expect(NOT_POISONED).map(|at| at.elapsed())
+    }
+
     fn session_cache(&self, target: &Target) -> Arc<SessionCache> {
         let mut sessions = self.sessions.lock().expect(NOT_POISONED);
         let known = sessions.by_server.get(&target.server);

@@ -10,10 +10,10 @@ use futures::future::OptionFuture;
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
-    ExecutorContext,
+    ExecutorContext, NOT_POISONED,
     session_cache::{CacheState, SessionCache},
 };
-use crate::session::{FileUsage, Pacer, next_tick_since};
+use crate::session::{END_OF_STREAM, FileUsage, Pacer, next_tick_since};
 
 /// Idle sessions are pinged at this interval, so that a dead one is found before it is needed.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -93,6 +93,10 @@ impl Keepalive {
     pub(super) async fn run(mut self, cache: Weak<SessionCache>, changed: Arc<Notify>) {
         while let Some(cache) = cache.upgrade() {
             let mut state = cache.lock().await;
+            let session = state.current.as_mut().and_then(|opened| opened.session.as_session());
+            if session.and_then(|it| it.transport().close_reason()).as_deref() == Some(END_OF_STREAM) {
+                *cache.hung_up_at.lock().expect(NOT_POISONED) = Some(Instant::now());
+            }
             let wake = Box::pin(self.maintain(&cache, &mut state)).await;
             let ended = state.current.as_ref().map(|opened| opened.session.ended());
             self.had_session = ended.is_some();

@@ -75,6 +75,8 @@ pub(super) struct SessionCache {
     /// The demand for the session, and when a step last needed it.
     usage: SyncMutex<(Demand, Option<Instant>)>,
     is_lent: AtomicBool,
+    /// When the server closed the idle session in order, unless another has been opened since.
+    pub(super) hung_up_at: SyncMutex<Option<Instant>>,
     /// Wakes the keepalive task when `usage` changes.
     changed: Arc<Notify>,
     keepalive_task: AbortHandle,
@@ -127,6 +129,7 @@ impl SessionCache {
             connection: SyncMutex::default(),
             usage: SyncMutex::default(),
             is_lent: AtomicBool::new(false),
+            hung_up_at: SyncMutex::default(),
             changed: changed.clone(),
             keepalive_task,
         });
@@ -221,6 +224,7 @@ impl SessionCache {
             std::mem::replace(&mut session, admin_session).close().await;
         }
         *self.connection.lock().expect(NOT_POISONED) = Some(session.disconnector());
+        *self.hung_up_at.lock().expect(NOT_POISONED) = None;
         let predecessor = match session.version().is_binlog_server() {
             // A binlog server has no user-level locks.
             true => None,

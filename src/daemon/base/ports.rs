@@ -263,6 +263,11 @@ pub trait Probe: Send + Sync + 'static {
     fn unacknowledged_commits(&self) -> Option<u64> {
         None
     }
+    /// Returns how long ago the server closed this node's idle executor session in order.
+    #[doc(hidden)]
+    fn hung_up_ago(&self) -> Option<Duration> {
+        None
+    }
     /// Sets the heartbeat table or query from which lag is measured. `None` stops the measurement.
     fn measure(&mut self, _source: Option<&LagSource>) {}
 }

@@ -387,6 +387,10 @@ impl Probe for ServerProbe {
         }
     }
 
+    fn hung_up_ago(&self) -> Option<Duration> {
+        self.shared.executor.hung_up_ago(self.target.server.as_ref()?)
+    }
+
     fn unacknowledged_commits(&self) -> Option<u64> {
         self.probe.unacknowledged_commits()
     }

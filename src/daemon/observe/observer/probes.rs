@@ -138,6 +138,12 @@ impl Observer {
         else {
             return;
         };
+        // A dying process resets the connection on which a probe has just arrived, but closes the idle one in order.
+        if result == ProbeResult::Refused
+            && let Some((ago, asked_ms)) = watched.probe.hung_up_ago().zip(watched.watch.asked_ms)
+        {
+            watched.watch.has_hung_up |= self.now_ms.saturating_sub(ago.as_millis() as u64) >= asked_ms;
+        }
         if began_ms < watched.valid_from_ms {
             // The probe began before the observations were discarded. It also kept the next one from starting.
             return watched.probe.reprobe();
