@@ -93,7 +93,9 @@ impl ProbeEvent {
         match &self.outcome {
             Outcome::Closed(why) => (!self.fresh && why.ends_with(END_OF_STREAM)).then_some(true),
             Outcome::ShuttingDown(_) => Some(true),
+            Outcome::Silent(silence) => (self.fresh && silence.greeted).then_some(false),
             Outcome::Answered { .. }
+            | Outcome::Tls(_)
             | Outcome::AccessDenied(_)
             | Outcome::TooManyConnections(_)
             | Outcome::OfflineMode(_)

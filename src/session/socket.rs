@@ -68,7 +68,9 @@ impl SocketFile {
     }
 
     fn close_reason(&self) -> String {
-        self.tcp.take_error().ok().flatten().map_or_else(|| END_OF_STREAM.to_owned(), |e| e.to_string())
+        // A reader may have taken the error already. After a reset, the socket has no peer either.
+        let error = self.tcp.take_error().ok().flatten().or_else(|| self.tcp.peer_addr().err());
+        error.map_or_else(|| END_OF_STREAM.to_owned(), |e| e.to_string())
     }
 }
 

@@ -175,7 +175,7 @@ pub enum ArrangeCommand {
              The replica stays a member, and counts again as soon as it responds. Until then, a failover \
              does not wait for it. If it is alive and still reaches the primary, that failover can lose writes \
              that only it has acknowledged. There is no such risk if its host is off. A replica that was drained, \
-             or whose process has ended, is retired automatically."
+             or whose process was seen to end, is retired automatically."
     )]
     Retire {
         /// Replica that does not respond.

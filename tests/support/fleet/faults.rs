@@ -104,7 +104,7 @@ impl Fleet {
         self.set_time(now_ms);
         let server = &mut self.servers[no.0];
         if server.process == Process::Up {
-            server.close_clients("Server shutdown in progress");
+            server.close_clients("Server shutdown in progress: end of stream");
             server.process = Process::Leaving(now_ms + replicas_for_ms);
             self.heartbeats_stale = true;
             self.due(Item::Server(no));
