@@ -12,7 +12,7 @@ use super::{
     rules::{check_back_in_service, check_move_in_order},
     topology::TopologyEntry,
 };
-use crate::plan::manual;
+use crate::plan::{guard, manual};
 use quorate_model::{address::Address, gtid::GtidSet, server::ServerId};
 
 /// The planned moves of orphaned replicas.
@@ -78,7 +78,13 @@ pub fn plan(
         let mut candidates: Vec<(Relation, &TopologyEntry<'_>)> =
             siblings.chain(top).chain(placed_orphans).collect();
         if let Some(ancestor) = ancestor.filter(|ancestor| is_unsuitable(topology, ancestor)) {
-            let further = downtime::ancestors(topology, ancestor).filter(|server| !dead.contains(server));
+            // A former primary that has not rejoined has no source that would lead to its successor.
+            let is_former_primary = topology.source_of(ancestor).is_none()
+                && topology.entry(ancestor).is_ok_and(|entry| guard::in_service(entry.member).is_err());
+            let successor = topology.cluster.primary.as_ref().filter(|_| is_former_primary);
+            let further = downtime::ancestors(topology, ancestor)
+                .chain(successor)
+                .filter(|server| !dead.contains(server));
             let distant = further
                 .flat_map(|server| topology.entry(server).into_iter().chain(topology.replicas_of(server)));
             let living = distant.filter(|entry| !dead.contains(&entry.member.server));

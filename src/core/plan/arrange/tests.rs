@@ -547,3 +547,21 @@ fn an_orphan_passes_a_stopped_server_above_its_dead_source() {
     let found = orphans::plan(&ClusterTopology::new(&cluster, &facts), &[samples::id(3)].into(), |_| None);
     assert_eq!(found.edges, [(samples::id(4), samples::id(1))].into(), "{:?}", found.left);
 }
+
+#[test]
+fn an_orphan_passes_a_former_primary_above_its_dead_source() {
+    use crate::structure::MemberState::{Normal, Replaced};
+    for (state, expected) in [(Replaced, Some(samples::id(1))), (Normal, None)] {
+        let mut cluster = samples::cluster(Flavor::MySql, 4);
+        let mut facts = (1..=4).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
+        follow(&mut cluster, &mut facts, 3, 2);
+        follow(&mut cluster, &mut facts, 4, 3);
+        facts.get_mut(&samples::id(2)).unwrap().channels.clear();
+        facts.remove(&samples::id(3));
+        let former = cluster.members.get_mut(&samples::id(2)).unwrap();
+        (former.state, former.source, former.channels) = (state, None, 0);
+        let found =
+            orphans::plan(&ClusterTopology::new(&cluster, &facts), &[samples::id(3)].into(), |_| None);
+        assert_eq!(found.edges.get(&samples::id(4)), expected.as_ref(), "{:?}", found.left);
+    }
+}
