@@ -57,12 +57,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "a replica reports no error, but gets no new writes",
-        applies: |s| {
-            // An operation that restarts the IO thread waits for the same connection.
-            let is_being_changed = if is_connecting(s) { s.primary_may_change } else { s.recovery_runs };
-            let is_replica = !s.is_primary && !is_being_changed && s.source.is_some();
-            is_replica && s.source_answers && s.receiver_silent_ms >= Some(STALLED_AFTER_MS)
-        },
+        applies: is_stalled,
         says: |s| {
             let (replica, time) = (s.title(), format_duration(s.receiver_silent_ms.unwrap_or(0)));
             match is_connecting(s) {
@@ -78,13 +73,20 @@ pub(super) const ROWS: &[MemberRow] = &[
     },
 ];
 
+fn is_stalled(s: &ServerView<'_>) -> bool {
+    // An operation that restarts the IO thread waits for the same connection.
+    let is_being_changed = if is_connecting(s) { s.primary_may_change } else { s.recovery_runs };
+    let is_replica = !s.is_primary && !is_being_changed && s.source.is_some();
+    is_replica && s.source_answers && s.receiver_silent_ms >= Some(STALLED_AFTER_MS)
+}
+
 fn is_connecting(s: &ServerView<'_>) -> bool {
     s.channel.is_some_and(|channel| channel.receiver == Receiver::Connecting)
 }
 
-/// Returns whether the server has one of the problems `BrokenReplica` and `StoppedReplica`.
+/// Returns whether the server has one of the problems `BrokenReplica`, `StoppedReplica` and `StalledReplica`.
 pub(super) fn is_halted(s: &ServerView<'_>) -> bool {
-    !s.recovery_runs && (!errors(s).is_empty() || stopped(s).is_some())
+    !s.recovery_runs && (!errors(s).is_empty() || stopped(s).is_some() || is_stalled(s))
 }
 
 /// Returns the errors of the replication threads. A connection error is omitted if the source is unreachable,
