@@ -54,6 +54,8 @@ pub struct Facts {
     pub has_errant_gtids: Option<bool>,
     /// Whether those are only the heartbeats of a replica.
     pub has_only_heartbeats: bool,
+    /// Whether a MariaDB channel has received what the primary lacks, which its binlog need not show.
+    pub has_received_more: bool,
     pub channels: Vec<Channel>,
     /// The number of scheduled events that are enabled, if the scheduler runs.
     pub running_events: usize,
@@ -78,6 +80,8 @@ pub struct Channel {
     pub error: String,
     /// How far it has read its source's binlogs.
     pub received: (String, u64),
+    /// `Gtid_IO_Pos` on MariaDB.
+    pub received_gtids: String,
     pub is_delayed: bool,
     pub ignored_tables: Vec<String>,
     pub options: Options,

@@ -169,8 +169,9 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             || has_failed_after_crash(replica, ledger)
             || (ledger.had_to_promote_row_format
                 && facts.logs_only_statements
-                && replica.channel().is_some_and(|it| it.applier_failed))
-            || (!now.is_in_service(replica) && was_adopted(now, replica))
+                && (replica.channel().is_some_and(|it| it.applier_failed)
+                    || source.is_some_and(|it| it.is_down)))
+            || (!now.is_in_service(replica) && (facts.has_received_more || was_adopted(now, replica)))
             || waits_for_source
             || now.is_in_downtime(replica)
             || [&ledger.stopped, &ledger.lagging, &ledger.unmatchable].iter().any(|it| it.contains(&number))

@@ -81,6 +81,9 @@ impl Run<'_> {
             for facts in states.iter_mut().filter_map(|state| state.facts.as_mut()) {
                 let sets = facts.gtids.as_ref().zip(of_primary.as_ref());
                 facts.has_errant_gtids = sets.map(|(own, primary)| !is_subset(own, primary));
+                facts.has_received_more = of_primary.as_ref().is_some_and(|primary| {
+                    facts.channels.iter().any(|it| !is_subset(&it.received_gtids, primary))
+                });
                 // A former primary may hold writes that its successor lacks.
                 let writer = self.ledger.heartbeat_writer.filter(|writer| {
                     !facts.local_writes_of.contains(writer) && !self.ledger.primaries.contains(writer)
@@ -166,6 +169,7 @@ impl Reader<'_> {
             gtids: gtids(flavor, db).await?,
             has_errant_gtids: None,
             has_only_heartbeats: false,
+            has_received_more: false,
             channels: self.channels(flavor, db).await?,
             running_events: if is_on("event_scheduler") { events.len() } else { 0 },
             local_writes_of: origins.iter().filter_map(|number| number.parse().ok()).collect(),
@@ -216,6 +220,7 @@ impl Reader<'_> {
                         .parse()
                         .unwrap_or(0),
                 ),
+                received_gtids: cell(row, "Gtid_IO_Pos"),
                 is_delayed: cell(row, "SQL_Delay") != "0",
                 ignored_tables: cell(row, "Replicate_Ignore_Table")
                     .split_terminator(',')
