@@ -18,14 +18,13 @@ use crate::{
         Context, Effect, PromotionMachine, Stage, StepPurpose, abandon::Abandonment, direct::DirectPromotion,
         stages::SHORT_TIMEOUT_MS,
     },
-    plan::{applied::is_drained, preview::removes_channel_late, watermarks},
+    plan::{applied::is_drained, guard, preview::removes_channel_late, watermarks},
     replicated::{
         Change,
         command::TAKE_BACK_LEVEL,
         recovery::{Decision, Ending, Phase},
     },
     step::{Action, StepEnd},
-    structure::MemberState,
 };
 use quorate_model::server::ServerId;
 
@@ -327,7 +326,7 @@ impl PromotionMachine {
         let candidate = self.current_decision().candidate;
         let members = context.state.clusters.get(&self.recovery.cluster)?.members.values();
         let mut replicas = members.filter(|member| {
-            member.state == MemberState::Normal
+            guard::in_service(member).is_ok()
                 && ![&candidate.server, &self.recovery.old_primary.server].contains(&&member.server)
         });
         let holder = replicas.find(|replica| {
