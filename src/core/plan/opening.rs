@@ -190,7 +190,13 @@ pub(super) fn check_candidates_writes<'a>(
         let is_given_up = |holder: &Member| {
             is_primary && holder.server == candidate.server && is_overtaken(state, cluster, holder, &read)
         };
-        for holder in cluster.members.values().filter(|holder| !is_given_up(holder)) {
+        // The candidate had no such write when it rejoined, so only its ackers can have one. Any other is errant.
+        let has_rejoined =
+            is_past && cluster.members.get(&candidate.server).is_some_and(|it| guard::in_service(it).is_ok());
+        let may_hold = |holder: &Member| {
+            !has_rejoined || ackers.iter().any(|acker| acker.target.server == holder.server)
+        };
+        for holder in cluster.members.values().filter(|holder| may_hold(holder) && !is_given_up(holder)) {
             let seen = watermarks.get(&holder.server).map(|watermark| watermark.held.clone());
             let Some(held) = read(&holder.server).map(ServerFacts::executed_or_received).or(seen) else {
                 continue;
