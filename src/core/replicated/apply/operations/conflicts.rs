@@ -4,7 +4,7 @@ use crate::{
     refusal::Refusal,
     replicated::{
         operation::{Job, JobKind, Operation},
-        state::State,
+        state::{RESUME_LEVEL, State},
     },
     step::ServerCommand,
     structure::{Cluster, Durability},
@@ -29,7 +29,19 @@ impl State {
                 return Err(Refusal::Held { server, by: format!("operation {} ({})", other.id, other.wish) });
             }
         }
-        Ok(())
+        self.check_stops(operation)
+    }
+
+    /// Refuses to stop the replication of a server that is being reseeded, because the reseed would start it again.
+    fn check_stops(&self, operation: &Operation) -> Result<(), Refusal> {
+        let stops = |job: &&Job| {
+            matches!(job.deed, JobKind::Tend { chore: ServerCommand::Replicate { on: false, .. }, .. })
+        };
+        let mut jobs = operation.stages.iter().flatten().filter(stops);
+        let reseed = jobs.find_map(|job| self.running_reseeds().find(|reseed| reseed.server == job.server));
+        reseed.filter(|_| self.feature_level >= RESUME_LEVEL).map_or(Ok(()), |reseed| {
+            Err(Refusal::Held { server: reseed.address.to_string(), by: format!("reseed {}", reseed.id) })
+        })
     }
 }
 
