@@ -14,7 +14,9 @@ use crate::{
     operation::{authorization::Authorization, sequence::canary::RESTART_TIMEOUT_MS},
     plan::{
         applied::has_nothing_to_lose,
+        durability::has_replica_side,
         guard::{self, Chosen, Use},
+        succession::commits_hang,
     },
     step::{Step, added::AddedAction},
     structure::Member,
@@ -26,7 +28,8 @@ struct Silent<'a> {
     member: &'a Member,
     channel: &'a Channel,
     source: &'a Member,
-    has_missed_restart: bool,
+    /// Whether the probes suffice to show that the connection is dead.
+    is_known_dead: bool,
 }
 
 impl Silent<'_> {
@@ -54,14 +57,24 @@ fn silent_replicas<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Silent<'a>> 
         let seen = cx.observation(&member.server).filter(|seen| receiver::is_stalled(seen, channel))?;
         let source = cx.cluster.source_of(channel)?;
         let has_missed_restart = receiver::has_missed_restart(seen, cx.observation(&source.server)?);
+        // Waiting commits hold the binlog's lock, so the reading that lists the replicas would hang.
+        let is_missing_acker = has_replica_side(facts)
+            && cx.is_primary(&source.server)
+            && commits_hang(cx.cluster, cx.fresh.get(&source.server)?);
         let is_safe = has_nothing_to_lose(channel) && may_attach(cx, (member, facts), source);
-        is_safe.then_some(Silent { member, channel, source, has_missed_restart })
+        is_safe.then_some(Silent {
+            member,
+            channel,
+            source,
+            is_known_dead: has_missed_restart || is_missing_acker,
+        })
     })
 }
 
 /// Finds the sources of silent replicas, whose lists of replicas are then probed.
 pub(super) fn suspect(cx: &Context<'_>) -> Vec<Finding> {
-    let sources: BTreeSet<_> = silent_replicas(cx).map(|silent| &silent.source.server).collect();
+    let in_doubt = silent_replicas(cx).filter(|silent| !silent.is_known_dead);
+    let sources: BTreeSet<_> = in_doubt.map(|silent| &silent.source.server).collect();
     sources
         .into_iter()
         .map(|source| Finding::new(Task::Refresh(vec![source.clone()])).about(source))
@@ -71,7 +84,7 @@ pub(super) fn suspect(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds the replicas whose connection is dead. A probed list may be older than the connection, so it is read again.
 pub(super) fn find(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |silent: Silent<'_>| {
-        let task = if silent.has_missed_restart {
+        let task = if silent.is_known_dead {
             silent.reconnect(cx)
         } else if silent.is_unlisted(cx.fresh.get(&silent.source.server)?) {
             Task::Read(vec![vec![silent.source.address.clone()]])

@@ -271,11 +271,12 @@ pub const TABLES: &[Table] = &[
         ("the co-primary has errant transactions", |w| { paired(w); w.facts(2).executed = samples::set(&format!("{}:1", id(2))); }, "Fail"),
     ]),
     ("restart a replica of a binlog server", &[("it gets nothing", |w| w.history.starved.push((id(3), id(2))), "sends it nothing")]),
-    ("list the replicas of a silent replica's source", &[("a replica receives nothing", missed_restart, "Refresh")]),
+    ("list the replicas of a silent replica's source", &[("a replica receives nothing", |w| silent_while_source_lists(w, &[2, 3]), "Refresh")]),
     ("reconnect a replica", &[
         ("its source has dropped it", |w| silent_while_source_lists(w, &[2]), "Reconnect"),
         ("its source still serves it", |w| silent_while_source_lists(w, &[2, 3]), NOTHING),
         ("it is not listed, but receives", |w| { silent_while_source_lists(w, &[2]); w.observation(3).receiver_idle = None }, NOTHING),
+        ("commits wait for it", |w| { silent_while_source_lists(w, &[2, 3]); w.facts(1).semi_sync.source_clients = Some(0) }, "Reconnect"),
         ("it has missed its source's restart", missed_restart, "Reconnect"),
         ("its source's list is unknown", |w| { silent_while_source_lists(w, &[]); w.facts(1).replicas = None }, NOTHING),
         ("its source has lost a transaction", |w| { missed_restart(w); w.facts(3).channels[0].received = primary_gtids(11) }, NOTHING),
