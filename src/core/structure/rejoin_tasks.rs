@@ -116,7 +116,8 @@ impl RejoinTask {
     }
 }
 
-/// The evidence that semi-sync kept a quarantined old primary from confirming what the new primary lacks.
+/// The evidence that semi-sync kept a quarantined old primary from confirming what the new primary lacks. Without a
+/// `last_binlog` it proves nothing, and only records what the server had when it was compared.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Unconfirmed {
@@ -131,6 +132,10 @@ pub struct Unconfirmed {
 }
 
 impl Unconfirmed {
+    pub(crate) fn is_proof(&self) -> bool {
+        !self.last_binlog.is_empty()
+    }
+
     /// Returns what the server has gained since the comparison. If it had lost transactions of its own, their GTIDs
     /// now stand for other ones than on the primary.
     pub(crate) fn gained(&self, executed: &GtidSet) -> GtidSet {

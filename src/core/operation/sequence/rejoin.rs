@@ -39,6 +39,8 @@ pub struct Rejoin {
     phase: Phase,
     /// The command that records the comparison once the server has rejoined, which by position is its last part.
     comparison: Option<Change>,
+    /// The command that records what the server has, in case it is quarantined.
+    baseline: Option<Change>,
     /// The alert that the server now replicates by GTID, although it should have kept positions.
     switched_to_gtids: Option<Change>,
 }
@@ -136,7 +138,14 @@ impl Sequence for Rejoin {
 impl Rejoin {
     /// Creates an attempt for the server that `order` names.
     pub fn new(order: RejoinTask, primary: Target) -> Self {
-        Self { order, primary, phase: Phase::Start, comparison: None, switched_to_gtids: None }
+        Self {
+            order,
+            primary,
+            phase: Phase::Start,
+            comparison: None,
+            baseline: None,
+            switched_to_gtids: None,
+        }
     }
 
     /// Returns whether the server is a replica that was merely found writable. It keeps its current source.
@@ -248,6 +257,8 @@ impl Rejoin {
         possible_shutdown: Option<&str>,
     ) -> (Phase, NextAction) {
         let (server, cluster) = (&self.order.target.server, state.clusters.get(&self.order.cluster));
+        let baseline = origin::baseline(state, &self.order, returned, primary);
+        self.baseline = baseline.map(Box::new).map(Change::RecordUnconfirmed);
         let history =
             cluster.map(|c| guard::shares_history(c, (server, Some(returned)), &self.primary.server));
         if let Some(Err(Hold::Disputed(Some(disputed)))) = history {
@@ -278,9 +289,8 @@ impl Rejoin {
                 why,
             };
             let end = Change::AdvanceOrder { order: self.order.id, stage };
-            record(
-                evidence.map(Change::RecordUnconfirmed).into_iter().chain(comparison).chain([end]).collect(),
-            )
+            let evidence = evidence.map(Change::RecordUnconfirmed).or_else(|| self.baseline.clone());
+            record(evidence.into_iter().chain(comparison).chain([end]).collect())
         };
         self.comparison = origin::comparison(state, task, returned, None);
         match rejoin::compare(&self.order, known.missed_an_acker, returned, &primary) {
@@ -428,7 +438,11 @@ impl Rejoin {
 
     /// Quarantines the server. Retrying would not help, so operators are notified once.
     fn quarantine(&self, errant: String, why: String) -> (Phase, NextAction) {
-        (Phase::Recorded, self.advance(RejoinTaskStage::Quarantined { errant, why }))
+        let end = Change::AdvanceOrder {
+            order: self.order.id,
+            stage: RejoinTaskStage::Quarantined { errant, why },
+        };
+        record(self.baseline.iter().cloned().chain([end]).collect())
     }
 
     fn advance(&self, stage: RejoinTaskStage) -> NextAction {

@@ -161,6 +161,24 @@ pub(crate) fn evidence(
     })
 }
 
+/// Returns the record of what a server has, if it has lost transactions of its own. A later write on it reuses one of
+/// their GTIDs, and only this record then tells it from the primary's transaction.
+pub(crate) fn baseline(
+    state: &State,
+    task: &RejoinTask,
+    returned: &ServerFacts,
+    primary: &ServerFacts,
+) -> Option<Unconfirmed> {
+    let lost = returned.executed.missing_own_writes(&returned.identity, &primary.executed);
+    let ExportSelection { wanted: errant, shared } = rules::errant_selection(returned, primary);
+    (state.feature_level >= RESUME_LEVEL && !lost.is_empty()).then_some(Unconfirmed {
+        task: task.id,
+        errant,
+        shared,
+        last_binlog: String::new(),
+    })
+}
+
 /// Returns the command that completes the record of a failover, once its old primary has been compared. `errant` holds what
 /// the primary lacks.
 pub(crate) fn comparison(

@@ -59,7 +59,9 @@ impl State {
                 .get(server)
                 .is_some_and(|m| matches!(m.state, MemberState::Quarantined { .. }));
         // A node that finds the server writable without semi-sync clears `task.semi_sync`.
-        let is_valid = |evidence: &&Unconfirmed| evidence.task == task.id && task.semi_sync && is_quarantined;
+        let is_valid = |evidence: &&Unconfirmed| {
+            evidence.is_proof() && evidence.task == task.id && task.semi_sync && is_quarantined
+        };
         let evidence = cluster.unconfirmed.get(server).filter(is_valid).ok_or(Hold::Unproven)?;
         self.check_automatic_allowed(cluster, server)?;
         let reseeds = self.reseeds.values().rev().filter(|reseed| reseed.cluster == cluster.id);
