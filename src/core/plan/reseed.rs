@@ -171,6 +171,7 @@ pub fn plan(
         )
     }));
     warnings.extend(may_hide_errant.map(|_| reused_gtids_text(&start.member.address)));
+    warnings.extend(unnoticed_reuse(cluster, &start).filter(|_| may_hide_errant.is_none()));
     Ok(ReseedPlan { start, is_new_server: known.is_none(), unsaved, donors: considered, steps, warnings })
 }
 
@@ -451,6 +452,22 @@ fn reused_gtids_text(address: &Address) -> String {
         "this group does not notice GTIDs that were reused after a power failure or a restore. If there was one, \
          {address} may have rows that would not be saved. Compare its rows with the primary's"
     )
+}
+
+/// Returns the warning for a former primary whose errant transactions may begin earlier than its GTIDs show.
+fn unnoticed_reuse(cluster: &Cluster, start: &StartReseed) -> Option<String> {
+    let member = &start.member;
+    let may_have_reused = cluster.starts.servers.get(&member.server)?.wrote_unsynced
+        && (matches!(member.state, MemberState::Quarantined { .. })
+            || !start.errant.written_by(&member.identity).is_empty())
+        && !cluster.rewinds.contains_key(&member.server);
+    may_have_reused.then(|| {
+        format!(
+            "{} did not sync every commit. If it took writes after a power failure, the first ones may have reused \
+             GTIDs and would not be saved. In that case, copy its binlogs first",
+            member.address
+        )
+    })
 }
 
 /// Returns the reason why a reseed must not destroy the errant transactions `unsaved`.

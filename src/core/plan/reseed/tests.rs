@@ -403,3 +403,13 @@ fn a_group_that_records_no_rewinds_trusts_only_the_gtids_of_a_server_that_syncs(
         assert!(is_warned(&fixture));
     }
 }
+
+#[test]
+fn the_plan_warns_about_reused_gtids_on_a_diverged_server_that_did_not_sync() {
+    let is_warned = |it: &Fixture| it.plan().unwrap().warnings.iter().any(|text| text.contains("reused"));
+    let mut fixture = Fixture::new(Flavor::MySql);
+    fixture.cluster().starts.servers.entry(id(4)).or_default().wrote_unsynced = true;
+    assert!(!is_warned(&fixture));
+    fixture.diverge(4);
+    assert!(is_warned(&fixture));
+}
