@@ -132,7 +132,7 @@ impl Readings<'_> {
     pub fn plan(&self, member: &Member) -> Option<Result<PreviewRequest, Hindrance>> {
         let (state, cluster) = (self.state, self.cluster);
         let (facts, primary) = (self.facts.get(&member.server)?, self.facts.get(cluster.primary.as_ref()?)?);
-        state.unfinished_promotion(cluster, member)?;
+        let failed = state.unfinished_promotion(cluster, member)?;
         // A crash may have cost the candidate writes that its replicas have.
         let mut whole = facts.clone();
         for other in self.facts.values() {
@@ -172,6 +172,14 @@ impl Readings<'_> {
         });
         let outcomes = options.into_iter().map(|(kind, to)| self.dry_run(member, kind, to, primary));
         let outcome = outcomes.reduce(|first, next| first.or_else(|why| next.map_err(|_| why)));
+        // A failover cannot set the candidate's own ackers aside, and its refusal does not name the way out.
+        let ackers = || cluster.members.values().filter(|other| failed.moves_early(&other.server));
+        let outcome = outcome.map(|outcome| {
+            outcome.map_err(|why| match why {
+                Hindrance::Refused(_) => self.later_writes(failed, facts, ackers()).unwrap_or(why),
+                _ => why,
+            })
+        });
         // The candidate may have written nothing, which only its rejoin can show without GTIDs.
         outcome.filter(|outcome| outcome.is_ok() || facts.gtid_on || !has_grown)
     }
@@ -243,15 +251,22 @@ impl Readings<'_> {
         if state.has_given_up_primary(cluster, member) {
             return Ok(());
         }
-        for holder in cluster.members.values().filter(|holder| holder.server != primary.server) {
-            let Some(held) = self.facts.get(&holder.server).map(ServerFacts::executed_or_received) else {
-                continue;
-            };
-            let missing = held.written_by(&primary.identity).subtract(&facts.executed).subtract(&failed.lost);
-            if !missing.is_empty() {
-                return Err(Hindrance::TwoHistories { holder: holder.address.clone(), missing });
-            }
-        }
-        Ok(())
+        self.later_writes(failed, facts, cluster.members.values()).map_or(Ok(()), Err)
+    }
+
+    /// Finds a replica among `members` that has received writes of the primary which the `candidate` lacks.
+    fn later_writes<'a>(
+        &self,
+        failed: &Decision,
+        candidate: &ServerFacts,
+        members: impl Iterator<Item = &'a Member>,
+    ) -> Option<Hindrance> {
+        let primary = self.cluster.primary_member()?;
+        members.filter(|holder| holder.server != primary.server).find_map(|holder| {
+            let held = self.facts.get(&holder.server)?.executed_or_received();
+            let missing =
+                held.written_by(&primary.identity).subtract(&candidate.executed).subtract(&failed.lost);
+            (!missing.is_empty()).then(|| Hindrance::TwoHistories { holder: holder.address.clone(), missing })
+        })
     }
 }
