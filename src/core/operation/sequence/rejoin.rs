@@ -41,6 +41,12 @@ pub struct Rejoin {
     comparison: Option<Change>,
     /// The command that records what the server has, in case it is quarantined.
     baseline: Option<Change>,
+    /// Whether the server's channel used GTIDs when it was compared.
+    had_gtids: Option<bool>,
+    /// The action that points the server by GTID, if its position cannot be matched.
+    fallback: Option<NextAction>,
+    /// Why the fallback was used.
+    unmatched: Option<String>,
     /// The alert that the server now replicates by GTID, although it should have kept positions.
     switched_to_gtids: Option<Change>,
 }
@@ -105,6 +111,12 @@ impl Sequence for Rejoin {
                 None => self.join(then),
             },
             Phase::Joining(actions) => match last {
+                Ok(StepReport { unmatched: Some(why), .. }) if self.fallback.is_some() => {
+                    self.fall_back(why.into())
+                }
+                Err(failure) if actions.is_empty() && !failure.may_land && self.fallback.is_some() => {
+                    self.fall_back(failure.why)
+                }
                 Ok(StepReport { unmatched: Some(why), .. }) => self.quarantine(
                     String::new(),
                     format!(
@@ -144,6 +156,9 @@ impl Rejoin {
             phase: Phase::Start,
             comparison: None,
             baseline: None,
+            had_gtids: None,
+            fallback: None,
+            unmatched: None,
             switched_to_gtids: None,
         }
     }
@@ -257,6 +272,9 @@ impl Rejoin {
         possible_shutdown: Option<&str>,
     ) -> (Phase, NextAction) {
         let (server, cluster) = (&self.order.target.server, state.clusters.get(&self.order.cluster));
+        let recorded = || state.channel_setup(server)?.by_gtid;
+        self.had_gtids =
+            returned.channel(&self.channel(state, returned)).map(|it| it.by_gtid).or_else(recorded);
         let baseline = origin::baseline(state, &self.order, returned, primary);
         self.baseline = baseline.map(Box::new).map(Change::RecordUnconfirmed);
         let history =
@@ -320,7 +338,8 @@ impl Rejoin {
             Comparison::Purged { why } => quarantine(None, why),
             Comparison::Contained { .. } if self.keeps_its_source() => self.join(VecDeque::new()),
             Comparison::Contained { gtid_slave_pos } => {
-                self.join(self.rejoin_actions(state, (returned, &primary), gtid_slave_pos))
+                let actions = self.rejoin_actions(state, (returned, &primary), gtid_slave_pos);
+                self.join(actions)
             }
         }
     }
@@ -332,7 +351,7 @@ impl Rejoin {
     }
 
     fn rejoin_actions(
-        &self,
+        &mut self,
         state: &State,
         (returned, primary): (&ServerFacts, &ServerFacts),
         position: Option<String>,
@@ -375,8 +394,9 @@ impl Rejoin {
         let point = Action::Point { channel, options, semi_sync_replica, wait };
         actions.push_back(match self.by_position(state) {
             Some(found) => NextAction::run(server, found.translate(point), MATCH_TIMEOUT_MS),
-            // The others use GTIDs, but a former primary may have replicated by position.
-            None if self.has_replicated_by_position(state) && returned.channels.is_empty() => {
+            // The others use GTIDs, but the recovery has not read this server.
+            None if self.keeps_positions(state, returned) => {
+                self.fallback = Some(NextAction::run(server, point.clone(), POINT_TIMEOUT_MS));
                 let unplaced = ByPosition { by_gtid: true, ..ByPosition::default() };
                 NextAction::run(server, unplaced.translate(point), MATCH_TIMEOUT_MS)
             }
@@ -385,23 +405,32 @@ impl Rejoin {
         actions
     }
 
-    fn has_replicated_by_position(&self, state: &State) -> bool {
-        state.policy_of(&self.order.cluster).failover_by_position
-            && state.channel_setup(&self.order.target.server).is_some_and(|own| own.by_gtid == Some(false))
+    /// Returns whether a server keeps replicating by position although its recovery has used GTIDs. The position of a
+    /// broken channel from the primary may date from before that server was rebuilt.
+    fn keeps_positions(&self, state: &State, returned: &ServerFacts) -> bool {
+        self.had_gtids == Some(false)
+            && state.policy_of(&self.order.cluster).failover_by_position
+            && returned.channels.iter().all(|it| it.source != self.primary.address || it.replicates())
+    }
+
+    fn fall_back(&mut self, why: String) -> (Phase, NextAction) {
+        self.unmatched = Some(why);
+        let fallback = self.fallback.take();
+        self.join(fallback.into_iter().collect())
     }
 
     /// Returns the alert for a server whose new channel uses GTIDs, because no position could be found for it.
     fn switch_alert(&self, state: &State, pointed: &StepReport) -> Option<Change> {
-        let own_way = state.channel_setup(&self.order.target.server).and_then(|own| own.by_gtid);
         let of_successor = self.by_position(state).filter(|_| self.order.cause == RejoinCause::Replaced);
-        let had_gtids = own_way.or(of_successor.map(|found| found.by_gtid))?;
+        let had_gtids = self.had_gtids.or(of_successor.map(|found| found.by_gtid))?;
         let has_gtids = pointed.facts.as_ref()?.channels.iter().any(|channel| channel.by_gtid);
         let address = &self.order.target.address;
+        let why = self.unmatched.as_deref().unwrap_or("nothing showed its binlog position");
         (has_gtids && !had_gtids).then(|| Change::Note {
             kind: EventKind::Alert,
             cluster: Some(self.order.cluster.clone()),
             server: Some(address.to_string()),
-            text: format!("{address} now replicates by GTID, because nothing showed its binlog position"),
+            text: format!("{address} now replicates by GTID, because {why}"),
         })
     }
 
