@@ -86,7 +86,9 @@ pub fn unshared_selection(
         selection.wanted.merge(&facts.executed.of_origins_in(&disputed).subtract(&rewind.kept));
         selection.shared = selection.shared.intersection(&rewind.kept);
     }
-    if let Some(evidence) = cluster.unconfirmed.get(server).filter(|_| facts.channels.is_empty()) {
+    let is_apart = facts.channels.is_empty()
+        || cluster.members.get(server).is_some_and(|it| guard::in_service(it).is_err());
+    if let Some(evidence) = cluster.unconfirmed.get(server).filter(|_| is_apart) {
         // Transactions of other servers would show that it has been rebuilt since.
         let gained = evidence.gained(&facts.executed);
         let is_primary = cluster.primary.as_ref() == Some(server);

@@ -9,6 +9,7 @@ use crate::{
             StartReseed,
             automatic::{Automatic, Hold},
         },
+        state::RESUME_LEVEL,
     },
     structure::rejoin_tasks::Unconfirmed,
 };
@@ -17,9 +18,14 @@ impl State {
     pub(super) fn record_unconfirmed(&mut self, evidence: &Unconfirmed) -> Result<Applied, Refusal> {
         let task = self.orders.get(&evidence.task).cloned();
         let task = task.ok_or_else(|| unknown("standing order", &evidence.task.to_string()))?;
-        let open: Vec<u64> = self.rejoin_tasks_of(&task.cluster).map(|task| task.id).collect();
+        let open: Vec<_> =
+            self.rejoin_tasks_of(&task.cluster).map(|task| (task.id, task.target.server.clone())).collect();
+        // A reseed replaces the task, and still needs the record.
+        let outlasts_task = self.feature_level >= RESUME_LEVEL;
         let recorded = &mut self.cluster_mut(&task.cluster)?.unconfirmed;
-        recorded.retain(|_, earlier| open.contains(&earlier.task));
+        recorded.retain(|server, earlier| {
+            open.iter().any(|(id, of)| *id == earlier.task || outlasts_task && of == server)
+        });
         recorded.insert(task.target.server, evidence.clone());
         Ok(Applied::default())
     }

@@ -156,6 +156,7 @@ fn a_write_that_reuses_a_lost_gtid_is_saved_and_left_to_an_operator() {
         let (mut world, reused) = (World::quarantined(flavor), written(flavor, 4, 13));
         (1..=4).for_each(|n| world.fixture.facts(n).executed.merge(&reused));
         assert!(world.plan_automatic(&NextBinlog::None).unwrap_err().contains("further transactions"));
+        world.fixture.facts(4).channels = world.fixture.facts(3).channels.clone();
         let (facts, primary) = (world.fixture.facts(4).clone(), world.fixture.facts(1).clone());
         let selection = unshared_selection(world.fixture.cluster(), &id(4), &facts, &primary);
         assert_eq!(selection.wanted, reused.subtract(&written(flavor, 4, 12)));
