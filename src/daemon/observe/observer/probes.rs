@@ -57,7 +57,7 @@ impl Observer {
         if let (Some(has_hung_up), Some(watched)) = (event.has_hung_up(), watch.servers.get_mut(server)) {
             watched.watch.has_hung_up = has_hung_up;
             if !has_hung_up {
-                watched.watch.alive_ms = watched.watch.alive_ms.max(began_ms);
+                watched.watch.alive_ms = watched.watch.alive_ms.max(Some(began_ms));
             }
         }
         let (result, facts, commits) = match event.outcome {
@@ -143,10 +143,9 @@ impl Observer {
         };
         // A dying process resets the connection on which a probe has just arrived, but closes the idle one in order.
         if result == ProbeResult::Refused
-            && let Some(ago) = watched.probe.hung_up_ago()
+            && let Some((ago, alive_ms)) = watched.probe.hung_up_ago().zip(watched.watch.alive_ms)
         {
-            watched.watch.has_hung_up |=
-                self.now_ms.saturating_sub(ago.as_millis() as u64) >= watched.watch.alive_ms;
+            watched.watch.has_hung_up |= self.now_ms.saturating_sub(ago.as_millis() as u64) >= alive_ms;
         }
         if began_ms < watched.valid_from_ms {
             // The probe began before the observations were discarded. It also kept the next one from starting.

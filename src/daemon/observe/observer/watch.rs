@@ -106,7 +106,7 @@ pub struct Watch {
     /// Whether the server has closed its connection in order, and has not responded since.
     pub(super) has_hung_up: bool,
     /// When the last probe began that a live server answered, even with an error.
-    pub(super) alive_ms: u64,
+    pub(super) alive_ms: Option<u64>,
     /// When the probe interval last changed.
     interval_since_ms: u64,
     /// When this node's last short stall ended.
