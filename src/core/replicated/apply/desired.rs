@@ -103,6 +103,7 @@ impl State {
                 .filter(|_| operation.stages.iter().flatten().any(makes_writable) && !has_failed)
             {
                 cluster.starts.primary = Some(PrimaryRun { mode: WriteMode::Writable, ..run });
+                self.record_reopening(&operation.cluster);
             }
         }
     }
