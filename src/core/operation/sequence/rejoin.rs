@@ -114,9 +114,7 @@ impl Sequence for Rejoin {
                 Ok(StepReport { unmatched: Some(why), .. }) if self.fallback.is_some() => {
                     self.fall_back(why.into())
                 }
-                Err(failure) if actions.is_empty() && !failure.may_land && self.fallback.is_some() => {
-                    self.fall_back(failure.why)
-                }
+                Err(failure) if actions.is_empty() && self.fallback.is_some() => self.fall_back(failure.why),
                 Ok(StepReport { unmatched: Some(why), .. }) => self.quarantine(
                     String::new(),
                     format!(

@@ -332,20 +332,23 @@ fn an_alert_is_recorded_if_a_former_primary_rejoins_by_gtid_instead_of_by_positi
 
 #[test]
 fn a_replica_by_position_that_missed_a_failover_uses_gtids_only_if_it_cannot_be_matched() {
-    for unmatched in [None, Some("it has no marker")] {
+    for (unmatched, is_broken) in [(None, false), (Some("it has no marker"), false), (None, true)] {
         let mut state = state();
         state.policy.failover_by_position = true;
         let task = RejoinTask { cause: RejoinCause::LeftBehind, ..samples::order(3) };
         let mut rejoin = Rejoin::new(task, samples::member(Flavor::MySql, 2).target());
         let trace = run_in(&state, &mut rejoin, |n, action| {
             let mut facts = facts_up_to(n, 9);
+            if is_broken && matches!(action, Action::PointByPosition(_)) {
+                return fails(true);
+            }
             facts.channels[0].by_gtid = matches!(action, Action::Point { .. });
             let unmatched =
                 unmatched.filter(|_| matches!(action, Action::PointByPosition(_))).map(Into::into);
             reports(facts).map(|report| StepReport { unmatched, ..report })
         });
         assert_eq!(trace.last().unwrap(), "Rejoined", "{trace:?}");
-        assert_eq!(trace.contains(&"note".to_owned()), unmatched.is_some(), "{trace:?}");
+        assert_eq!(trace.contains(&"note".to_owned()), unmatched.is_some() || is_broken, "{trace:?}");
     }
 }
 
