@@ -160,6 +160,10 @@ pub fn reason_to_wait(task: &RejoinTask, returned: &ServerFacts) -> Option<Strin
     let waits = task.cause == RejoinCause::LeftBehind && !can_repoint_now && !is_applied(returned, channel);
     waits.then(|| match stop_would_strand(returned, channel) {
         Some(why) => format!("{why}, copy the relay logs, and run START SLAVE on the server"),
+        None if !channel.applier_running => {
+            "its SQL thread is stopped before the end of its relay log; start it, or reseed the server"
+                .to_owned()
+        }
         None => "it has not applied its whole relay log yet".to_owned(),
     })
 }
