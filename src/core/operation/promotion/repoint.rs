@@ -158,7 +158,15 @@ impl PromotionMachine {
         let mut effects = Vec::new();
         let decision = self.current_decision();
         let sibling = decision.siblings.iter().find(|s| &s.target.server == server);
+        let has_lost_own_writes = *server == self.recovery.old_primary.server
+            && end.facts().is_some_and(|facts| {
+                !facts.executed.missing_own_writes(&facts.identity, &decision.must_hold).is_empty()
+            });
         match (action, end) {
+            // No source sends them back, so its rejoin task must decide.
+            _ if has_lost_own_writes => {
+                self.left_behind.insert(server.clone(), "it has lost transactions of its own".into());
+            }
             (Action::DisableSemiSyncSource, _) => {
                 effects.extend(sibling.map(|sibling| self.repoint_step(&decision, sibling)));
             }
