@@ -19,6 +19,7 @@ mod eligibility;
 mod errant;
 mod explain;
 mod followers;
+pub(super) mod harmless;
 mod last_resort;
 mod left_alone;
 mod loss;

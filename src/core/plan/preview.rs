@@ -89,6 +89,15 @@ pub(super) fn decide_after(
     inputs: &DecisionInputs,
     setbacks: &choose::Setbacks,
 ) -> Result<Decision, Refusal> {
+    choose::decide_after(state, &recovery(state, cluster, request)?, inputs, setbacks)
+}
+
+/// Returns the record of the recovery that `request` would start.
+pub(super) fn recovery(
+    state: &State,
+    cluster: &Cluster,
+    request: &PreviewRequest,
+) -> Result<Recovery, Refusal> {
     let primary = cluster.primary_member().ok_or_else(|| Refusal::Unknown {
         what: "primary of cluster".into(),
         name: cluster.name().into(),
@@ -96,7 +105,7 @@ pub(super) fn decide_after(
     })?;
     let mut revoked = request.revoked.clone();
     state.add_unfinished(cluster, &mut revoked);
-    let recovery = Recovery {
+    Ok(Recovery {
         id: 0,
         cluster: cluster.id.clone(),
         kind: request.kind,
@@ -128,8 +137,7 @@ pub(super) fn decide_after(
         supersedes: None,
         passed_over: vec![],
         voters: vec![],
-    };
-    choose::decide_after(state, &recovery, inputs, setbacks)
+    })
 }
 
 /// Returns the named stages that would follow the decision, in order. The steps of one stage run in parallel.

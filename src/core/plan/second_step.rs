@@ -3,7 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::guard::{self, Chosen, Use};
+use super::{
+    choose::{DecisionInputs, harmless::is_harmless},
+    guard::{self, Chosen, Use},
+    preview::{self, PreviewRequest},
+    revoked,
+};
 use crate::{
     replicated::{Ending, Recovery, RecoveryKind, State},
     structure::{Cluster, Member},
@@ -62,6 +67,44 @@ pub fn preferred_replica<'a>(
     let best = replicas.min_by_key(|member| (rank(state, old_primary, member), member.address.clone()))?;
     let is_better = rank(state, old_primary, best) < rank(state, old_primary, primary);
     (is_better || was_promoted_in_downtime(state, cluster)).then_some(best)
+}
+
+/// Keeps the `candidates` to which a switchover does no harm. A named candidate is promoted despite its drawbacks, but
+/// here no operator has accepted them.
+pub(crate) fn keep_harmless(
+    state: &State,
+    cluster: &Cluster,
+    candidates: &mut BTreeSet<&ServerId>,
+    facts: &BTreeMap<ServerId, ServerFacts>,
+) {
+    let request = PreviewRequest {
+        kind: RecoveryKind::Switchover,
+        to: None,
+        waived: Vec::new(),
+        kill_writers: false,
+        revoked: revoked::select(cluster, |_| false),
+        semi_sync: preview::semi_sync(cluster),
+    };
+    let Ok(recovery) = preview::recovery(state, cluster, &request) else { return candidates.clear() };
+    let unlogged = facts
+        .iter()
+        .filter_map(|(server, facts)| Some((server.clone(), facts.routine.as_ref()?.unlogged.clone())));
+    // A candidate's own replicas would make its errant transactions look shared.
+    let first_tier = cluster.replicas_of(&recovery.old_primary.server).chain(cluster.primary_member());
+    let inputs = DecisionInputs {
+        facts: first_tier
+            .filter_map(|it| Some((it.server.clone(), facts.get(&it.server)?.clone())))
+            .collect(),
+        old_primary: facts.get(&recovery.old_primary.server).map(|facts| facts.executed.clone()),
+        unlogged: unlogged.filter(|(_, what)| !what.is_empty()).collect(),
+        ..DecisionInputs::default()
+    };
+    candidates.retain(|server| {
+        cluster
+            .members
+            .get(*server)
+            .is_some_and(|member| is_harmless(state, cluster, &recovery, member, &inputs))
+    });
 }
 
 fn was_promoted_in_downtime(state: &State, cluster: &Cluster) -> bool {

@@ -313,13 +313,11 @@ pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
                 failover.revoked.iter().map(|revoked| &revoked.target.server).collect();
             // A candidate that has just failed would only cost another write pause.
             candidates.retain(|server| failover.passed_over.iter().all(|passed| passed.server != **server));
-            let preferred = second_step::preferred_replica(
-                state,
-                cluster,
-                &failover.old_primary.address,
-                &candidates,
-                cx.answering(),
-            )?;
+            let (old, facts) = (&failover.old_primary.address, cx.answering());
+            // Usually no replica is preferred, which is cheaper to find out.
+            second_step::preferred_replica(state, cluster, old, &candidates, facts)?;
+            second_step::keep_harmless(state, cluster, &mut candidates, facts);
+            let preferred = second_step::preferred_replica(state, cluster, old, &candidates, facts)?;
             promote(cx, Some(preferred.server.clone()), RecoveryKind::Switchover, Vec::new())
         });
     start.into_iter().collect()

@@ -29,7 +29,7 @@ pub(super) struct Drawbacks {
 }
 
 impl Drawbacks {
-    fn assess(
+    pub fn assess(
         state: &State,
         recovery: &Recovery,
         candidate: &Candidate<'_>,

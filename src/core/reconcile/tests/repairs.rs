@@ -289,6 +289,9 @@ pub const TABLES: &[Table] = &[
     ("switch over to the preferred server", &[
         ("it has caught up", preferred, "Switchover"),
         ("the failover gave it up", |w| { preferred(w); w.after_failover().passed_over = vec![PassedOver { server: id(2), why: String::new() }] }, NOTHING),
+        ("a replica could not follow it", |w| { preferred(w); for n in [1, 3] { w.facts(n).binlog_format = Some("STATEMENT".into()) } }, NOTHING),
+        ("that replica cannot follow the primary either", |w| { preferred(w); w.facts(3).binlog_format = Some("STATEMENT".into()) }, "Switchover"),
+        ("it has errant transactions", |w| { preferred(w); w.facts(2).executed.merge(&samples::set(&format!("{}:1", id(2)))) }, NOTHING),
         ("it lags", |w| { preferred(w); w.facts(2).channels[0].lag_s = Some(9); }, NOTHING),
     ]),
     ("kill the sessions of earlier leaders", &[("a term begins", |_| {}, "KillPredecessors")]),
