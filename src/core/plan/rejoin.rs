@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn errant_writes_are_called_unacknowledged_only_if_semi_sync_is_still_on() {
-        assert!(why(true, Some(true)).contains("never acknowledged to a client under semi-sync"));
+        assert!(why(true, Some(true)).contains("never acknowledged to a client under semi-sync, unless"));
         for off in [Some(false), None] {
             assert!(why(true, off).contains("may have been acknowledged"), "{off:?}");
         }

@@ -239,9 +239,16 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
             "client writes may be lost: they may have been acknowledged by a replica that the failover could \
              not repoint"
         }
-        RejoinCause::Replaced if were_unconfirmed(task, known, returned) => {
-            "no confirmed write was lost: they were never acknowledged to a client under semi-sync"
-        }
+        RejoinCause::Replaced if were_unconfirmed(task, known, returned) => match returned.identity.flavor {
+            // In the binlogs, a shutdown that was killed looks like a crash.
+            Flavor::MySql => {
+                "no confirmed write was lost: they were never acknowledged to a client under semi-sync, unless its \
+                 error log shows `SEMISYNC: Forced shutdown`"
+            }
+            Flavor::MariaDb => {
+                "no confirmed write was lost: they were never acknowledged to a client under semi-sync"
+            }
+        },
         RejoinCause::Replaced if known.has_later_writes => {
             "client writes may be lost: some were written on this server after it was fenced"
         }
