@@ -45,7 +45,7 @@ pub struct Rejoin {
     had_gtids: Option<bool>,
     /// The action that points the server by GTID, if its position cannot be matched.
     fallback: Option<NextAction>,
-    /// Why the fallback was used.
+    /// Why its binlog position could not be matched.
     unmatched: Option<String>,
     /// The alert that the server now replicates by GTID, although it should have kept positions.
     switched_to_gtids: Option<Change>,
