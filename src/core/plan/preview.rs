@@ -37,6 +37,20 @@ pub struct PreviewRequest {
     pub semi_sync: Option<(u32, Vec<ServerId>)>,
 }
 
+impl PreviewRequest {
+    /// Returns the request for a switchover to the best candidate, without waivers.
+    pub(super) fn switchover(cluster: &Cluster) -> Self {
+        Self {
+            kind: RecoveryKind::Switchover,
+            to: None,
+            waived: Vec::new(),
+            kill_writers: false,
+            revoked: revoked::select(cluster, |_| false),
+            semi_sync: semi_sync(cluster),
+        }
+    }
+}
+
 /// Builds the command that starts a recovery for an agreed failure, including the replicas to stop and the
 /// semi-sync configuration.
 pub fn start_command(

@@ -7,7 +7,6 @@ use super::{
     choose::{DecisionInputs, harmless::is_harmless},
     guard::{self, Chosen, Use},
     preview::{self, PreviewRequest},
-    revoked,
 };
 use crate::{
     replicated::{Ending, Recovery, RecoveryKind, State},
@@ -77,14 +76,7 @@ pub(crate) fn keep_harmless(
     candidates: &mut BTreeSet<&ServerId>,
     facts: &BTreeMap<ServerId, ServerFacts>,
 ) {
-    let request = PreviewRequest {
-        kind: RecoveryKind::Switchover,
-        to: None,
-        waived: Vec::new(),
-        kill_writers: false,
-        revoked: revoked::select(cluster, |_| false),
-        semi_sync: preview::semi_sync(cluster),
-    };
+    let request = PreviewRequest::switchover(cluster);
     let Ok(recovery) = preview::recovery(state, cluster, &request) else { return candidates.clear() };
     let unlogged = facts
         .iter()

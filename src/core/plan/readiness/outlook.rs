@@ -9,9 +9,8 @@ use crate::{
     plan::{
         durability,
         preview::{self, PreviewRequest},
-        revoked,
     },
-    replicated::{Change, Command, Decision, Job, JobKind, RecoveryKind, State},
+    replicated::{Change, Command, Decision, Job, JobKind, State},
     step::ServerCommand,
     structure::{Cluster, Durability, MemberState},
 };
@@ -98,14 +97,7 @@ impl Outlook {
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
         inputs.facts =
             replicas.filter_map(|m| Some((m.server.clone(), self.present().facts(m)?.clone()))).collect();
-        let request = PreviewRequest {
-            kind: RecoveryKind::Switchover,
-            to: None,
-            waived: Vec::new(),
-            kill_writers: false,
-            revoked: revoked::select(cluster, |_| false),
-            semi_sync: preview::semi_sync(cluster),
-        };
+        let request = PreviewRequest::switchover(cluster);
         if let Ok(decision) = preview::decide(&self.state, cluster, &request, &inputs) {
             self.switch_over(&decision);
         }
