@@ -266,7 +266,7 @@ pub(crate) fn decide_after(
         }
     }
     // `held` is what the candidate should have, if it can get it: all transactions of the replicas that count.
-    let held = union(cluster, recovery, inputs, |member| {
+    let held = union(state, cluster, recovery, inputs, |member| {
         let is_first_tier =
             !member.is_binlog_server() && second_tier::source(cluster, recovery, member).is_none();
         is_first_tier && left_alone::manual_state(state, recovery, inputs, &member.server).is_none()
@@ -287,7 +287,7 @@ pub(crate) fn decide_after(
         last_resort::assess(state, recovery, &mut candidates, inputs);
     }
     // Only what may have been acknowledged can forbid the promotion. The rest is reported as lost.
-    let required = union(cluster, recovery, inputs, |member| {
+    let required = union(state, cluster, recovery, inputs, |member| {
         is_acker(recovery, inputs, member)
             || candidates.iter().any(|c| c.member.server == member.server)
             || AddedMutant::UnacknowledgedCommitRequired.is_injected()
@@ -315,7 +315,7 @@ pub(crate) fn decide_after(
         last_resort::remove_unneeded(recovery, &mut candidates, &mut considered);
     }
     let best = best(state, recovery, &mut candidates, (held, required), &mut considered)?;
-    let mut known = known_transactions(union(cluster, recovery, compared, |_| true), compared);
+    let mut known = known_transactions(union(state, cluster, recovery, compared, |_| true), compared);
     let mut catch_ups = recovery.decision.as_ref().map(|d| d.special.catch_ups.clone()).unwrap_or_default();
     // A donor that has died since then is no longer among the inputs.
     catch_ups.iter().for_each(|earlier| known.merge(&earlier.missing));
@@ -395,12 +395,14 @@ fn not_chosen(member: &Member, why: String) -> Considered {
 /// Returns all transactions of the reachable members that `include` selects. The transactions of quarantined
 /// members, and of members whose identity changed, are not the cluster's.
 fn union(
+    state: &State,
     cluster: &Cluster,
     recovery: &Recovery,
     inputs: &DecisionInputs,
     include: impl Fn(&Member) -> bool,
 ) -> GtidSet {
     let mut held = GtidSet::empty(cluster.flavor);
+    let old_primary = errant::held_by_old_primary(state, recovery, inputs);
     let is_in_service =
         |m: &&Member| m.state == MemberState::Normal && m.server != recovery.old_primary.server;
     for (server, facts) in &inputs.facts {
@@ -421,7 +423,7 @@ fn union(
         let above = second_tier::sources(cluster, recovery, member);
         for writer in above.iter().map(|source| &source.identity).chain([&facts.identity]) {
             let own = transactions.written_by(writer);
-            if !inputs.old_primary.as_ref().is_some_and(|old| old.contains(&own)) {
+            if !old_primary.contains(&own) {
                 transactions = transactions.subtract(&own);
             }
         }

@@ -100,11 +100,8 @@ pub(crate) fn keep_harmless(
 }
 
 fn was_promoted_in_downtime(state: &State, cluster: &Cluster) -> bool {
-    let mut newest = state.recoveries_of(&cluster.id).rev();
-    let promotion = newest.find(|recovery| recovery.ending == Some(Ending::Succeeded));
-    promotion.and_then(|recovery| recovery.decision.as_ref()).is_some_and(|decision| {
-        decision.special.candidate_in_downtime && cluster.primary.as_ref() == Some(&decision.candidate.server)
-    })
+    let promotion = cluster.primary.as_ref().and_then(|primary| state.promotion_of(&cluster.id, primary));
+    promotion.is_some_and(|decision| decision.special.candidate_in_downtime)
 }
 
 fn is_ready(member: &Member, facts: &ServerFacts) -> bool {

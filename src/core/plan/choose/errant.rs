@@ -1,4 +1,4 @@
-//! Errant transactions that other servers may skip without losing any of the cluster's data.
+//! Tells a replica's errant transactions from those that it wrote as the primary, and finds those that other servers may skip.
 
 use super::DecisionInputs;
 use crate::replicated::{
@@ -10,6 +10,19 @@ use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 /// The maximum number of transactions to skip. More than this do not come from an occasional `FLUSH` or
 /// `ANALYZE`.
 const SKIPPED_MAX: u64 = 1_000;
+
+/// Returns the transactions that the old primary is known to have had, none of which is errant. Its last reading
+/// may be missing, or older than its own promotion.
+pub(super) fn held_by_old_primary(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> GtidSet {
+    let promotion = state.promotion_of(&recovery.cluster, &recovery.old_primary.server);
+    let mut held = GtidSet::empty(recovery.old_primary.identity.flavor);
+    inputs
+        .old_primary
+        .iter()
+        .chain(promotion.map(|decision| &decision.must_hold))
+        .for_each(|set| held.merge(set));
+    held
+}
 
 /// Returns the transactions that a replica wrote itself and that are known not to be the cluster's. The
 /// result is empty if the old primary's set is unknown, because the replica may have written them as an
@@ -25,7 +38,7 @@ pub(super) fn written_locally(
     if errant.is_empty() {
         return errant;
     }
-    // The old primary's set may have been read shortly before its own promotion.
+    // What any primary has had is never skipped, even if a later failover lost it.
     let promotions =
         state.recoveries_of(&recovery.cluster).filter(|earlier| earlier.ending == Some(Ending::Succeeded));
     let decisions = promotions.filter_map(|earlier| earlier.decision.as_ref());

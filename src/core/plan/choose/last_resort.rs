@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Candidate, DecisionInputs, not_chosen};
+use super::{Candidate, DecisionInputs, errant, not_chosen};
 use crate::{
     refusal::Considered,
     replicated::{
@@ -37,8 +37,9 @@ impl Drawbacks {
     ) -> Self {
         let of_old = inputs.unlogged.get(&recovery.old_primary.server);
         let unlogged = inputs.unlogged.get(&candidate.member.server).filter(|own| of_old != Some(own));
+        let old_primary = errant::held_by_old_primary(state, recovery, inputs);
         Self {
-            errant: Some(errant_of(candidate, inputs)).filter(|own| !own.is_empty()),
+            errant: Some(errant_of(candidate, inputs, &old_primary)).filter(|own| !own.is_empty()),
             downtime: downtime(state, &candidate.member.server),
             binlog_filters: unlogged.map(|what| {
                 format!("its binlog filters exclude databases ({what}), which its replicas would then lack")
@@ -122,20 +123,17 @@ pub(super) fn remove_unneeded(
 
 /// Returns the transactions that a server wrote itself and that no other server, including the old primary,
 /// is known to have.
-fn errant_of(candidate: &Candidate<'_>, inputs: &DecisionInputs) -> GtidSet {
-    let mut elsewhere = GtidSet::empty(candidate.reported.flavor());
+fn errant_of(candidate: &Candidate<'_>, inputs: &DecisionInputs, old_primary: &GtidSet) -> GtidSet {
+    let mut elsewhere = old_primary.clone();
     for (server, facts) in &inputs.facts {
         if server != &candidate.member.server {
             elsewhere.merge(&facts.executed_or_received());
         }
     }
-    if let Some(old) = &inputs.old_primary {
-        elsewhere.merge(old);
-    }
     let mut own = candidate.reported.written_by(&candidate.facts.identity).subtract(&elsewhere);
-    if let Some((source, old)) = candidate.intermediate_source.zip(inputs.old_primary.as_ref()) {
+    if let Some(source) = candidate.intermediate_source.filter(|_| inputs.old_primary.is_some()) {
         // The intermediate source's own writes are errant, even though all its replicas have them.
-        own.merge(&candidate.reported.written_by(&source.identity).subtract(old));
+        own.merge(&candidate.reported.written_by(&source.identity).subtract(old_primary));
     }
     own
 }

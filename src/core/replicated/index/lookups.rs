@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{RecordKind, Tables};
 use crate::{
-    replicated::{Operation, Recovery, State, observation::Observation, state::Cooldown},
+    replicated::{Decision, Ending, Operation, Recovery, State, observation::Observation, state::Cooldown},
     structure::{Cluster, Member, rejoin_tasks::RejoinTask},
 };
 use quorate_model::{
@@ -56,6 +56,13 @@ impl State {
     /// Returns the recoveries of a cluster, oldest first.
     pub fn recoveries_of<'a>(&'a self, cluster: &ClusterId) -> impl DoubleEndedIterator<Item = &'a Recovery> {
         self.records_of(RecordKind::Recovery, &self.recoveries, cluster, |recovery| &recovery.cluster)
+    }
+
+    /// Returns the decision of a cluster's last successful promotion, if that promoted `primary`.
+    pub(crate) fn promotion_of(&self, cluster: &ClusterId, primary: &ServerId) -> Option<&Decision> {
+        let last =
+            self.recoveries_of(cluster).rfind(|recovery| recovery.ending == Some(Ending::Succeeded))?;
+        last.decision.as_ref().filter(|decision| decision.candidate.server == *primary)
     }
 
     /// Returns the operations of a cluster, oldest first.
