@@ -37,6 +37,8 @@ const NAME_MAX: usize = 255;
 
 /// The maximum number of prepared XA transactions that a message lists.
 const MAX_XA_LISTED: usize = 5;
+/// How often a transaction without a session is read again before it counts as a prepared XA transaction.
+const XA_READINGS: usize = 4;
 
 /// A client session or an executing scheduled event. Excludes server threads, replication, and sessions of
 /// Quorate's account.
@@ -169,24 +171,29 @@ pub(super) async fn prepared_xa(run: &mut StepRun<'_>, result: &ResultSet) -> Op
         return describe_xa(names.len(), &names);
     }
     result.first()?;
-    let names = run.query("XA RECOVER").await.unwrap_or_default().first().map(names_in).unwrap_or_default();
-    let count = if names.is_empty() { count_lasting(run, result).await } else { names.len() };
-    describe_xa(count, &names)
+    match run.query("XA RECOVER").await.unwrap_or_default().first().map(names_in) {
+        Some(names) => describe_xa(names.len(), &names),
+        None => describe_xa(count_lasting(run, result).await, &[]),
+    }
 }
 
-/// Returns how many of the transactions without a session are still there a moment later. InnoDB's own, such as
-/// an update of statistics, are brief. Without a second reading, all of them count.
+/// Returns how many of the transactions without a session are in every further reading that there is time for. InnoDB's
+/// own, such as an update of statistics, are brief.
 async fn count_lasting(run: &mut StepRun<'_>, result: &ResultSet) -> usize {
     let ids_in = |set: &ResultSet| -> BTreeSet<String> {
         set.rows().filter_map(|row| row.get("id").map(str::to_owned)).collect()
     };
-    let earlier = ids_in(result);
-    if run.time_left() <= 2 * TRX_LIST_REFRESH {
-        return earlier.len();
+    let mut lasting = ids_in(result);
+    for _ in 0..XA_READINGS {
+        if lasting.is_empty() || run.time_left() <= 2 * TRX_LIST_REFRESH {
+            break;
+        }
+        run.sleep(TRX_LIST_REFRESH).await;
+        let later = run.query(xa_query(Flavor::MySql)).await.unwrap_or_default();
+        let Some(later) = later.first().map(ids_in) else { break };
+        lasting.retain(|id| later.contains(id));
     }
-    run.sleep(TRX_LIST_REFRESH).await;
-    let later = run.query(xa_query(Flavor::MySql)).await.unwrap_or_default();
-    later.first().map_or(earlier.len(), |later| ids_in(later).intersection(&earlier).count())
+    lasting.len()
 }
 
 fn describe_xa(count: usize, names: &[String]) -> Option<String> {

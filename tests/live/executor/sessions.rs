@@ -15,6 +15,7 @@ on_both! {
     blockers_are_listed_and_writers_killed,
     a_running_scheduled_event_is_listed_as_a_blocker,
     prepared_xa_transactions_are_named,
+    a_transaction_that_has_just_ended_is_not_taken_for_prepared,
 }
 
 /// The executor can still connect through the administrative port when clients and operators hold all regular
@@ -272,6 +273,18 @@ async fn wait_for_blocker(
     }
 }
 
+const LIST_TRANSACTIONS: &str = "SELECT * FROM information_schema.INNODB_TRX";
+
+async fn prepare_xa(server: &Server) {
+    let mut coordinator = server.root().await;
+    for sql in
+        ["XA START 'pay-7'", "INSERT INTO app.t (v) VALUES (7)", "XA END 'pay-7'", "XA PREPARE 'pay-7'"]
+    {
+        coordinator.query_drop(sql).await.expect(sql);
+    }
+    coordinator.disconnect().await.expect("the coordinator disconnects");
+}
+
 /// A prepared XA transaction outlives the session that prepared it.
 async fn prepared_xa_transactions_are_named(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
@@ -281,13 +294,7 @@ async fn prepared_xa_transactions_are_named(install: Install) {
     let named =
         async || wait_for_blocker(&executor(1), &target, &list, |b| b.kind == PREPARED_XA).await.statement;
     assert_eq!(done(run(&executor(1), &target, list.clone()).await).blockers, []);
-    let mut coordinator = server.root().await;
-    for sql in
-        ["XA START 'pay-7'", "INSERT INTO app.t (v) VALUES (7)", "XA END 'pay-7'", "XA PREPARE 'pay-7'"]
-    {
-        coordinator.query_drop(sql).await.expect(sql);
-    }
-    coordinator.disconnect().await.expect("the coordinator disconnects");
+    prepare_xa(&server).await;
     if install.flavor == Flavor::MySql && !install.is_mysql_5_7() {
         let description = named().await;
         assert!(description.contains("1 prepared XA transaction (grant XA_RECOVER_ADMIN"), "{description}");
@@ -296,11 +303,28 @@ async fn prepared_xa_transactions_are_named(install: Install) {
     let description = named().await;
     assert!(description.contains("1 prepared XA transaction ('pay-7')"), "{description}");
 
-    // InnoDB's list is cached, so it still shows the transaction for a moment, as it shows its own brief ones.
+    // InnoDB's list is not refreshed while a monitor polls it, so it goes on showing the transaction.
+    let mut monitor = server.root().await;
+    for sql in [LIST_TRANSACTIONS, "XA COMMIT 'pay-7'"] {
+        monitor.query_drop(sql).await.expect(sql);
+    }
+    let poll = async { while monitor.query_drop(LIST_TRANSACTIONS).await.is_ok() {} };
     let executor = executor(1);
-    done(run(&executor, &target, Action::ReadFacts).await);
+    tokio::select! {
+        end = run(&executor, &target, list.clone()) => assert_eq!(done(end).blockers, []),
+        () = poll => panic!("the monitor was disconnected"),
+    }
+}
+
+/// InnoDB's list is cached, so it shows a committed transaction for a moment, as it shows its own brief ones.
+async fn a_transaction_that_has_just_ended_is_not_taken_for_prepared(install: Install) {
+    let server = Server::start(&install, 1, &[]).await;
+    let (target, executor) = (server.target().await, executor(1));
+    prepare_xa(&server).await;
+    let list = Action::ListBlockers { older_than_ms: 60_000 };
+    wait_for_blocker(&executor, &target, &list, |b| b.kind == PREPARED_XA).await;
     let mut coordinator = server.root().await;
-    for sql in ["SELECT * FROM information_schema.INNODB_TRX", "XA COMMIT 'pay-7'"] {
+    for sql in [LIST_TRANSACTIONS, "XA COMMIT 'pay-7'"] {
         coordinator.query_drop(sql).await.expect(sql);
     }
     let report = done(run(&executor, &target, Action::MakeReadOnly { lock_wait_s: 1 }).await);
