@@ -28,6 +28,11 @@ const MOMENTARY: [&str; 5] = ["LONG_STATEMENT", "NO_LEADER", "NO_QUORUM", "FATE_
 const OF_LOCKS: [&str; 2] = ["NO_SAFE_CANDIDATE", "INVALID_ARGUMENT"];
 /// The cause of a switchover's rollback, if a lock was taken on its candidate after the start.
 const LATE_LOCK: &str = "writes would wait for a lock";
+/// The refusal of a candidate that is still catching up.
+const LAGS: &str = " lags by ";
+/// A plan's warning about a stopped candidate, and the cause of the rollback that it announces.
+const MUST_CATCH_UP: &str = "must catch up while writes pause";
+const NOT_CAUGHT_UP: &str = "did not apply its relay log within";
 /// A problem that refuses a drill until Quorate has repaired it, and how long the operator waits for that.
 const DRIFT: &str = "ReplicaSemiSyncDrift";
 const DRIFT_REPAIRED_WITHIN: Duration = Duration::from_secs(10);
@@ -112,6 +117,10 @@ impl Run<'_> {
                 })
         };
         let plan = plan.filter(|plan| !may_be_locked(plan) && !may_be_locked(&run));
+        let says =
+            |answer: &Answer, cause: &str| answer.refusal.as_ref().is_some_and(|it| it.1.contains(cause));
+        let is_announced = text.contains(MUST_CATCH_UP) && says(&run, NOT_CAUGHT_UP);
+        let plan = plan.filter(|plan| !is_announced && !says(plan, LAGS));
         let violation =
             plan.and_then(|plan| predictions::dry_run(&self.latest, &words.join(" "), &plan, &run));
         Ok(Outcome { args, is_done: run.refusal.is_none(), violation, switched_to_gtids })

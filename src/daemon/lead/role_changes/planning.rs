@@ -146,7 +146,9 @@ impl RoleChanges {
             warnings.push(format!("unprotected: {why}"));
         }
         warnings.extend(conditional_protection(&cluster));
-        warnings.extend(decision.iter().flat_map(|decision| manual_state_warnings(&cluster, decision)));
+        warnings.extend(
+            decision.iter().flat_map(|decision| manual_state_warnings(&cluster, request.kind, decision)),
+        );
         if let Ok(decision) = &decision {
             warnings.extend(self.channel_warnings(&cluster, (request.kind, decision), &snapshot.seen).await);
         }
@@ -459,14 +461,21 @@ fn truncate_to_primary_reading(
 }
 
 /// Returns what the promotion does about the states that operators have set.
-fn manual_state_warnings(cluster: &Cluster, decision: &Decision) -> Vec<String> {
+fn manual_state_warnings(cluster: &Cluster, kind: RecoveryKind, decision: &Decision) -> Vec<String> {
     let candidate = &decision.candidate.address;
     let left_alone = decision.special.left_alone.iter().filter_map(|(server, why)| {
         Some(format!("{} keeps its present source: {why}", cluster.members.get(server)?.address))
     });
+    let manual = manual::recorded(cluster, &decision.candidate.server);
     let overridden = [
-        manual::recorded(cluster, &decision.candidate.server)
+        manual
             .map(|manual| format!("{candidate} will apply its relay log and be promoted, although {manual}")),
+        (kind == RecoveryKind::Switchover && manual == Some(manual::ManualState::Stopped)).then(|| {
+            format!(
+                "{candidate} must catch up while writes pause. If that takes longer than switchover_pause_ms, the \
+                 switchover is rolled back"
+            )
+        }),
         decision
             .special
             .candidate_in_downtime
