@@ -2,6 +2,7 @@
 //! happens to a server that cannot send them.
 
 use super::*;
+use crate::replicated::Ending;
 
 fn of_primary(range: &str) -> GtidSet {
     set(&format!("{PRIMARY}:{range}"))
@@ -146,4 +147,21 @@ fn a_switchover_goes_to_a_server_in_downtime_only_by_name() {
     assert_eq!(case.decide().unwrap_err().reason(), "NO_SAFE_CANDIDATE");
     case.recovery.to = Some(id(3));
     assert_eq!(case.chosen(), id(3));
+}
+
+#[test]
+fn what_the_old_primary_had_at_its_promotion_is_not_errant() {
+    for is_read in [true, false] {
+        let mut case = Case::new();
+        case.inputs.old_primary.take_if(|_| !is_read);
+        case.add_errant(3, 1);
+        let written = case.facts(3).executed.clone();
+        let earlier = case.decide().unwrap();
+        assert!(!earlier.must_hold.contains(&written), "without a promotion, the write is errant");
+        let candidate = case.recovery.old_primary.clone();
+        let decision = Some(Decision { candidate, must_hold: written.clone(), ..earlier });
+        let promotion = Recovery { ending: Some(Ending::Succeeded), decision, ..case.recovery.clone() };
+        case.state.recoveries.insert(promotion.id, promotion);
+        assert!(case.decide().unwrap().must_hold.contains(&written), "read: {is_read}");
+    }
 }
