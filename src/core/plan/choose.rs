@@ -292,7 +292,7 @@ pub(crate) fn decide_after(
             || candidates.iter().any(|c| c.member.server == member.server)
             || AddedMutant::UnacknowledgedCommitRequired.is_injected()
     });
-    loss::check_semi_sync(cluster, recovery, inputs, &required, &resumed.complete)?;
+    loss::check_semi_sync(state, cluster, recovery, inputs, &required, &resumed.complete)?;
     let empty = GtidSet::empty(cluster.flavor);
     let (compared, held, required) = match &positions {
         Some(positions) => {
@@ -315,7 +315,11 @@ pub(crate) fn decide_after(
         last_resort::remove_unneeded(recovery, &mut candidates, &mut considered);
     }
     let best = best(state, recovery, &mut candidates, (held, required), &mut considered)?;
-    let mut known = known_transactions(union(state, cluster, recovery, compared, |_| true), compared);
+    let mut known = union(state, cluster, recovery, compared, |_| true);
+    // Without a reading, the promotion may be so old that the servers' GTIDs have been reset since.
+    if positions.is_none() && inputs.old_primary.is_some() && !is_injected(Mutant::LossNotNamed) {
+        known.merge(&errant::held_by_old_primary(state, recovery, inputs));
+    }
     let mut catch_ups = recovery.decision.as_ref().map(|d| d.special.catch_ups.clone()).unwrap_or_default();
     // A donor that has died since then is no longer among the inputs.
     catch_ups.iter().for_each(|earlier| known.merge(&earlier.missing));
@@ -422,22 +426,11 @@ fn union(
         // errant rather than lost.
         let above = second_tier::sources(cluster, recovery, member);
         for writer in above.iter().map(|source| &source.identity).chain([&facts.identity]) {
-            let own = transactions.written_by(writer);
-            if !old_primary.contains(&own) {
-                transactions = transactions.subtract(&own);
-            }
+            transactions = transactions.subtract(&transactions.written_by(writer).subtract(&old_primary));
         }
         held.merge(&transactions);
     }
     held
-}
-
-/// Adds the old primary's executed set to `known`, the transactions of the replicas.
-fn known_transactions(mut known: GtidSet, inputs: &DecisionInputs) -> GtidSet {
-    if let Some(old) = inputs.old_primary.as_ref().filter(|_| !is_injected(Mutant::LossNotNamed)) {
-        known.merge(old);
-    }
-    known
 }
 
 /// Sorts the candidates and returns the best one. Adds the reason for each candidate to `considered`.

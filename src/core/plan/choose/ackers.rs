@@ -46,7 +46,7 @@ pub(super) fn assign(
         // One that has restarted may have lost what it acknowledged, so its reading proves nothing.
         let is_unproven = |member: &&Member| {
             inputs.facts.get(&member.server).is_none_or(|facts| {
-                let implied = implied_by_position(recovery, facts, inputs);
+                let implied = implied_by_position(state, recovery, facts, inputs);
                 watermarks::possible_loss(inputs.marks.get(&member.server), facts, &implied).is_some()
             })
         };

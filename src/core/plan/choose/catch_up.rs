@@ -151,7 +151,7 @@ fn donor<'a>(
     }
     let errant = errant::written_locally(state, recovery, inputs, facts);
     let mut holds = union(state, cluster, recovery, inputs, |other| other.server == member.server);
-    holds.merge(&implied_by_position(recovery, facts, inputs));
+    holds.merge(&implied_by_position(state, recovery, facts, inputs));
     holds.merge(&facts.executed.written_by(&facts.identity));
     Some(Donor { member, facts, channel, holds: holds.subtract(&errant), errant })
 }

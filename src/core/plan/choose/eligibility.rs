@@ -140,7 +140,7 @@ pub(super) fn eligible<'a>(
         true => facts.executed.clone(),
         false => facts.executed_or_received(),
     };
-    let implied = implied_by_position(recovery, facts, inputs);
+    let implied = implied_by_position(state, recovery, facts, inputs);
     if let Some(lost) = watermarks::lost_transactions(inputs.marks.get(&member.server), facts, &implied) {
         return Err(Ineligible::LostTransactions(lost.to_string()));
     }
@@ -186,13 +186,14 @@ pub(super) fn eligible<'a>(
 /// a source never sends back. The position must be part of the old primary's history: a replica with a
 /// diverged history has received none of this.
 pub(super) fn implied_by_position(
+    state: &State,
     recovery: &Recovery,
     facts: &ServerFacts,
     inputs: &DecisionInputs,
 ) -> GtidSet {
     let Target { identity, address, .. } = &recovery.old_primary;
     let empty_set = GtidSet::empty(identity.flavor);
-    let (Some(executed), [channel]) = (&inputs.old_primary, &facts.channels[..]) else { return empty_set };
+    let [channel] = &facts.channels[..] else { return empty_set };
     if !channel.is_from(identity, address) {
         return empty_set;
     }
@@ -203,7 +204,8 @@ pub(super) fn implied_by_position(
         true => channel.received.position().subtract(&facts.executed),
         false => channel.received.position(),
     };
-    let unknown_to_primary = position.subtract(executed);
+    let executed = errant::held_by_old_primary(state, recovery, inputs);
+    let unknown_to_primary = position.subtract(&executed);
     let diverged = unknown_to_primary.subtract(&unknown_to_primary.written_by(identity));
     let implied = executed.at_or_before(&position.subtract(&diverged));
     implied.subtract(&implied.written_by(&facts.identity))

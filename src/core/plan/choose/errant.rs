@@ -2,7 +2,7 @@
 
 use super::DecisionInputs;
 use crate::replicated::{
-    recovery::{Ending, Recovery},
+    recovery::{Ending, Recovery, RecoveryKind},
     state::{DESIRED_STATE_LEVEL, State},
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet};
@@ -11,17 +11,16 @@ use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 /// `ANALYZE`.
 const SKIPPED_MAX: u64 = 1_000;
 
-/// Returns the transactions that the old primary is known to have had, none of which is errant. Its last reading
-/// may be missing, or older than its own promotion.
+/// Returns the transactions that the old primary is known to have had, none of which is errant. In a failover, its
+/// last reading may be missing, or older than its own promotion.
 pub(super) fn held_by_old_primary(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> GtidSet {
+    let read =
+        inputs.old_primary.clone().unwrap_or_else(|| GtidSet::empty(recovery.old_primary.identity.flavor));
     let promotion = state.promotion_of(&recovery.cluster, &recovery.old_primary.server);
-    let mut held = GtidSet::empty(recovery.old_primary.identity.flavor);
-    inputs
-        .old_primary
-        .iter()
-        .chain(promotion.map(|decision| &decision.must_hold))
-        .for_each(|set| held.merge(set));
-    held
+    match promotion.filter(|_| recovery.kind != RecoveryKind::Switchover) {
+        Some(promotion) if promotion.must_hold.contains(&read) => promotion.must_hold.clone(),
+        _ => read,
+    }
 }
 
 /// Returns the transactions that a replica wrote itself and that are known not to be the cluster's. The

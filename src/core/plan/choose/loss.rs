@@ -21,6 +21,7 @@ use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::ServerId};
 /// outside `held` (what the usable replicas have between them), a write may exist on those alone. The ackers in
 /// `complete` are known to have lost nothing.
 pub(super) fn check_semi_sync(
+    state: &State,
     cluster: &Cluster,
     recovery: &Recovery,
     inputs: &DecisionInputs,
@@ -36,7 +37,7 @@ pub(super) fn check_semi_sync(
         watermarks::possible_loss(
             inputs.marks.get(acker),
             facts,
-            &implied_by_position(recovery, facts, inputs),
+            &implied_by_position(state, recovery, facts, inputs),
         )
         .or_else(|| not_counted(cluster.members.get(acker)?, facts, held))
     };

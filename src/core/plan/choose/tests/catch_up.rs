@@ -163,5 +163,9 @@ fn what_the_old_primary_had_at_its_promotion_is_not_errant() {
         let promotion = Recovery { ending: Some(Ending::Succeeded), decision, ..case.recovery.clone() };
         case.state.recoveries.insert(promotion.id, promotion);
         assert!(case.decide().unwrap().must_hold.contains(&written), "read: {is_read}");
+        case.add_errant(3, 2);
+        assert!(case.decide().unwrap().must_hold.contains(&written), "with an errant write; read: {is_read}");
+        case.inputs.facts.remove(&id(3));
+        assert_eq!(case.decide().unwrap().lost.is_empty(), !is_read);
     }
 }
