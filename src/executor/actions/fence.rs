@@ -90,6 +90,15 @@ async fn handle_remaining_writers(
     events::stop(run, running, may_log).await
 }
 
+/// Reads the facts again if [`follow_up_queries`] listed a prepared transaction, which may have committed since.
+async fn facts_after_xa(
+    run: &mut StepRun<'_>,
+    facts: ServerFacts,
+    results: &[ResultSet],
+) -> Result<ServerFacts, StepEnd> {
+    if results.first().and_then(ResultSet::first).is_some() { run.facts().await } else { Ok(facts) }
+}
+
 fn fenced(facts: ServerFacts, killed: u32) -> StepEnd {
     StepEnd::Done(StepReport { facts: Some(Box::new(facts)), killed, ..StepReport::default() })
 }
@@ -103,9 +112,7 @@ pub(super) async fn make_read_only(run: &mut StepRun<'_>, lock_wait_s: u64) -> R
         Ok((after, results)) if is_fenced(&after) => {
             let after = match handle_remaining_writers(run, &after, &results, true).await? {
                 true => events::wait_for_running_events(run, Duration::from_secs(lock_wait_s)).await?,
-                // A prepared transaction that was listed and has ended since then may have committed.
-                false if results.first().and_then(ResultSet::first).is_some() => run.facts().await?,
-                false => after,
+                false => facts_after_xa(run, after, &results).await?,
             };
             Ok(done(admin_lockout::lock_out(run).await?.unwrap_or(after)))
         }
@@ -198,6 +205,7 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     match run.change_and_query_all(&statements, &queries).await {
         Ok((after, results)) if is_fenced(&after) => {
             handle_remaining_writers(run, &after, &results, false).await?;
+            let after = facts_after_xa(run, after, &results).await?;
             return kill_clients_on_mariadb(run, after, 0).await;
         }
         Ok(_) => {
@@ -268,7 +276,7 @@ async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
         match run.change_and_query_all(&statements, &queries).await {
             Ok((after, results)) if is_fenced(&after) => {
                 handle_remaining_writers(run, &after, &results, false).await?;
-                return Ok(fenced(after, killed));
+                return Ok(fenced(facts_after_xa(run, after, &results).await?, killed));
             }
             Ok(_) => {
                 return Err(run.unknown(
