@@ -168,6 +168,12 @@ impl<'a> Run<'a> {
             server.facts.as_ref().is_some_and(|facts| facts.acknowledges && facts.channels.len() > 1)
         });
         self.ledger.multi_source_ackers.extend(ackers.map(|server| server.number));
+        for (server, facts) in self.latest.servers.iter().filter_map(|it| Some((it, it.facts.as_ref()?))) {
+            match server.source().filter(|_| facts.acknowledges) {
+                Some(source) => self.ledger.acked_sources.insert(server.number, source),
+                None => self.ledger.acked_sources.remove(&server.number),
+            };
+        }
         self.env.topology.servers.iter().try_for_each(|server| server.preserve_binlogs())?;
         let (last, earlier) = step.actions.split_last().expect("a step has an action");
         for action in earlier {

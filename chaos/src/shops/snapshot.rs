@@ -220,6 +220,8 @@ pub struct Ledger {
     pub switched_to_gtids: BTreeSet<usize>,
     /// Replicas that had several sources and the replica side of semi-sync when a step began.
     pub multi_source_ackers: BTreeSet<usize>,
+    /// The source of each replica that had the replica side of semi-sync when it last responded before a step.
+    pub acked_sources: BTreeMap<usize, usize>,
     /// Whether the first primary had a channel from outside the cluster.
     pub is_fed: bool,
     /// Servers on which an administrator has changed rows.

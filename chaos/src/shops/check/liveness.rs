@@ -131,10 +131,8 @@ fn has_unread_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> 
         let earlier = before.servers.iter().find(|it| it.number == server.number);
         status.durability.ackers.contains(&server.address)
             || status.durability.acks == 0
-                && earlier.is_some_and(|it| {
-                    it.source() == Some(primary.number)
-                        && (it.facts.as_ref().is_some_and(|it| it.acknowledges) || has_just_rejoined(it))
-                })
+                && (ledger.acked_sources.get(&server.number) == Some(&primary.number)
+                    || earlier.is_some_and(|it| it.source() == Some(primary.number) && has_just_rejoined(it)))
     };
     let acks = match status.durability.acks {
         0 => before.primary().and_then(|it| it.facts.as_ref()).map_or(0, |facts| facts.acks_needed),

@@ -179,6 +179,20 @@ fn a_dead_acker_excuses_the_outage_only_if_the_failover_had_not_read_it() {
 }
 
 #[test]
+fn without_gtids_a_dead_replica_excuses_the_outage_only_if_it_acknowledged() {
+    let both_die = |now: &mut Snapshot, ledger: &mut Ledger| {
+        facts(&mut ledger.before_step, 1).acks_needed = 1;
+        kill(now, ledger, 2, 50.0);
+        kill(now, ledger, 1, 100.0);
+    };
+    finds(&["liveness/not-promoted"], both_die);
+    finds(&[], |now, ledger| {
+        both_die(now, ledger);
+        ledger.acked_sources.insert(2, 1);
+    });
+}
+
+#[test]
 fn a_replica_must_replicate_unless_there_is_a_reason() {
     finds(&["liveness/replica-left-behind"], |now, _| stop(now, 2));
     finds(&[], |now, ledger| {
