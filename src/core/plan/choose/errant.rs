@@ -14,13 +14,17 @@ const SKIPPED_MAX: u64 = 1_000;
 /// Returns the transactions that the old primary is known to have had, none of which is errant. In a failover, its
 /// last reading may be missing, or older than its own promotion.
 pub(super) fn held_by_old_primary(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> GtidSet {
-    let read =
-        inputs.old_primary.clone().unwrap_or_else(|| GtidSet::empty(recovery.old_primary.identity.flavor));
+    let (identity, read) = (&recovery.old_primary.identity, inputs.old_primary.as_ref());
+    // A reading that is empty, or lacks the server's own earlier writes, follows a reset of its GTIDs instead.
+    let is_newer = |held: &&GtidSet| {
+        read.is_none_or(|read| {
+            !read.is_empty() && held.contains(read) && read.contains(&held.written_by(identity))
+        })
+    };
     let promotion = state.promotion_of(&recovery.cluster, &recovery.old_primary.server);
-    match promotion.filter(|_| recovery.kind != RecoveryKind::Switchover) {
-        Some(promotion) if promotion.must_hold.contains(&read) => promotion.must_hold.clone(),
-        _ => read,
-    }
+    let at_promotion =
+        promotion.filter(|_| recovery.kind != RecoveryKind::Switchover).map(|it| &it.must_hold);
+    at_promotion.filter(is_newer).or(read).cloned().unwrap_or_else(|| GtidSet::empty(identity.flavor))
 }
 
 /// Returns the transactions that a replica wrote itself and that are known not to be the cluster's. The

@@ -167,5 +167,9 @@ fn what_the_old_primary_had_at_its_promotion_is_not_errant() {
         assert!(case.decide().unwrap().must_hold.contains(&written), "with an errant write; read: {is_read}");
         case.inputs.facts.remove(&id(3));
         assert_eq!(case.decide().unwrap().lost.is_empty(), !is_read);
+        for after_reset in [String::new(), format!("{PRIMARY}:1-2")] {
+            case.inputs.old_primary = Some(set(&after_reset));
+            assert!(case.decide().unwrap().lost.is_empty(), "{after_reset}");
+        }
     }
 }
