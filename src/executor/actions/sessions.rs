@@ -39,6 +39,7 @@ const NAME_MAX: usize = 255;
 const MAX_XA_LISTED: usize = 5;
 /// How often a transaction without a session is read again before it counts as a prepared XA transaction.
 const XA_READINGS: usize = 4;
+const XA_RECOVER: &str = "XA RECOVER";
 
 /// A client session or an executing scheduled event. Excludes server threads, replication, and sessions of
 /// Quorate's account.
@@ -155,7 +156,7 @@ fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
 pub(super) fn xa_query(flavor: Flavor) -> &'static str {
     match flavor {
         Flavor::MySql => "SELECT trx_id AS id FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id=0",
-        Flavor::MariaDb => "XA RECOVER",
+        Flavor::MariaDb => XA_RECOVER,
     }
 }
 
@@ -163,18 +164,20 @@ pub(super) fn xa_query(flavor: Flavor) -> &'static str {
 /// them: `XA COMMIT` succeeds despite `super_read_only`, and despite `read_only` on MariaDB without the fix
 /// for MDEV-30978.
 pub(super) async fn prepared_xa(run: &mut StepRun<'_>, result: &ResultSet) -> Option<String> {
-    let names_in = |set: &ResultSet| -> Vec<String> {
-        set.rows().map(|row| format!("'{}'", row.sanitized("data", STATEMENT_MAX))).collect()
-    };
     if run.flavor() == Flavor::MariaDb {
-        let names = names_in(result);
-        return describe_xa(names.len(), &names);
+        return describe_recovered(result);
     }
     result.first()?;
-    match run.query("XA RECOVER").await.unwrap_or_default().first().map(names_in) {
-        Some(names) => describe_xa(names.len(), &names),
+    match run.query(XA_RECOVER).await.unwrap_or_default().first() {
+        Some(recovered) => describe_recovered(recovered),
         None => describe_xa(count_lasting(run, result).await, &[]),
     }
+}
+
+fn describe_recovered(recovered: &ResultSet) -> Option<String> {
+    let names: Vec<String> =
+        recovered.rows().map(|row| format!("'{}'", row.sanitized("data", STATEMENT_MAX))).collect();
+    describe_xa(names.len(), &names)
 }
 
 /// Returns how many of the transactions without a session are in every further reading that there is time for. InnoDB's
@@ -348,9 +351,13 @@ pub(super) async fn list_blockers(run: &mut StepRun<'_>, older_than_ms: u64) -> 
         break;
     }
     blockers.extend(table_locks(run).await?);
-    let prepared = match run.query(xa_query(run.flavor())).await?.first() {
-        Some(result) => prepared_xa(run, result).await,
-        None => None,
+    // InnoDB's list is only the fallback, because a monitor that polls it keeps it from being refreshed.
+    let prepared = match run.query(XA_RECOVER).await {
+        Ok(sets) => sets.first().and_then(describe_recovered),
+        Err(_) => match run.query(xa_query(run.flavor())).await?.first() {
+            Some(result) => prepared_xa(run, result).await,
+            None => None,
+        },
     };
     let unfenceable = [(PREPARED_XA, prepared), (UNSEEN_EVENTS, events::check_invisible_events(run).await?)];
     let found = unfenceable.into_iter().filter_map(|(kind, statement)| Some((kind, statement?)));

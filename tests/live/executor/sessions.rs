@@ -15,6 +15,7 @@ on_both! {
     blockers_are_listed_and_writers_killed,
     a_running_scheduled_event_is_listed_as_a_blocker,
     prepared_xa_transactions_are_named,
+    a_monitor_does_not_hide_a_prepared_transaction,
     a_transaction_that_has_just_ended_is_not_taken_for_prepared,
 }
 
@@ -303,17 +304,35 @@ async fn prepared_xa_transactions_are_named(install: Install) {
     let description = named().await;
     assert!(description.contains("1 prepared XA transaction ('pay-7')"), "{description}");
 
-    // InnoDB's list is not refreshed while a monitor polls it, so it goes on showing the transaction.
     let mut monitor = server.root().await;
     for sql in [LIST_TRANSACTIONS, "XA COMMIT 'pay-7'"] {
         monitor.query_drop(sql).await.expect(sql);
     }
+    let blockers = async || done(run(&executor(1), &target, list.clone()).await).blockers;
+    assert_eq!(with_stale_list(&mut monitor, blockers()).await, []);
+}
+
+/// Runs `work` while a monitor polls InnoDB's list of transactions, which keeps it from being refreshed.
+async fn with_stale_list<T>(monitor: &mut mysql_async::Conn, work: impl Future<Output = T>) -> T {
+    monitor.query_drop(LIST_TRANSACTIONS).await.expect("the first poll");
     let poll = async { while monitor.query_drop(LIST_TRANSACTIONS).await.is_ok() {} };
-    let executor = executor(1);
     tokio::select! {
-        end = run(&executor, &target, list.clone()) => assert_eq!(done(end).blockers, []),
+        output = work => output,
         () = poll => panic!("the monitor was disconnected"),
     }
+}
+
+async fn a_monitor_does_not_hide_a_prepared_transaction(install: Install) {
+    let server = Server::start(&install, 1, &[]).await;
+    if install.flavor == Flavor::MySql && !install.is_mysql_5_7() {
+        server.sql(&format!("GRANT XA_RECOVER_ADMIN ON *.* TO '{}'@'%'", account().user)).await;
+    }
+    let list = async {
+        prepare_xa(&server).await;
+        run(&executor(1), &server.target().await, Action::ListBlockers { older_than_ms: 60_000 }).await
+    };
+    let report = done(with_stale_list(&mut server.root().await, list).await);
+    assert!(report.blockers.iter().any(|blocker| blocker.kind == PREPARED_XA), "{report:?}");
 }
 
 /// InnoDB's list is cached, so it shows a committed transaction for a moment, as it shows its own brief ones.
