@@ -119,6 +119,7 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
     (3207344, "a former primary's last write is not errant if its successor fails before the next probe"),
+    (3304652, "a failed stop does not start the old channel of a new primary"),
     (3107461, "an old primary that loses writes during a switchover does not become an acker"),
     (2902584, "a reseed saves a write that reused a lost GTID in quarantine"),
     (2802212, "a stop is refused during a reseed, which would undo it"),

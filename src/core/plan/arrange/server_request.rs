@@ -5,7 +5,10 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    plan::{applied::is_applied, placement},
+    plan::{
+        applied::{is_applied, is_closed},
+        placement,
+    },
     refusal::Refusal,
     replicated::{
         Job, JobKind, State,
@@ -13,7 +16,7 @@ use crate::{
     },
     step::{ServerCommand, SourceOptions},
 };
-use quorate_model::{policy::OnWritableReplica, server::ServerId};
+use quorate_model::{facts::Receiver, policy::OnWritableReplica, server::ServerId};
 
 /// The lag from which an acker cannot be expected to catch up while a reset waits for it.
 const RESET_LAG_MAX_S: u64 = 5;
@@ -106,7 +109,12 @@ pub fn plan(
         }
         ServerRequest::Start => (vec![job(replicate(true)?, None)], format!("start replication on {name}")),
         ServerRequest::Stop => {
-            (vec![job(replicate(false)?, Some(replicate(true)?))], format!("stop replication on {name}"))
+            let mut channels = entry.facts.iter().flat_map(|facts| &facts.channels);
+            let was_started = channels.any(|channel| channel.receiver != Receiver::Stopped);
+            (
+                vec![job(replicate(false)?, was_started.then_some(replicate(true)?))],
+                format!("stop replication on {name}"),
+            )
         }
         ServerRequest::Restart => (
             vec![job(replicate(false)?, Some(replicate(true)?)), job(replicate(true)?, None)],
@@ -198,6 +206,9 @@ fn only_channel(entry: &TopologyEntry<'_>) -> Result<String, Refusal> {
     match entry.facts.map(|facts| &facts.channels[..]) {
         None => Err(Refusal::Invalid(format!("{address} is unreachable"))),
         Some([]) => Err(Refusal::Invalid(format!("{address} is not a replica"))),
+        Some([channel]) if is_closed(channel) => {
+            Err(Refusal::Invalid(format!("{address} is not a replica: a promotion has closed its channel")))
+        }
         Some([channel]) => Ok(channel.name.clone()),
         Some(many) => Err(Refusal::Invalid(format!(
             "{address} has {} sources; Quorate does not change multi-source replicas",

@@ -39,3 +39,16 @@ fn no_marker_leads_to_a_source_that_reorders_commits() {
     topology.reordering.insert(&source);
     assert!(plan(&topology, &requested).unwrap_err().to_string().contains("in any order"));
 }
+
+#[test]
+fn the_rollback_of_a_stop_starts_only_a_channel_that_was_started() {
+    for (receiver, is_rolled_back) in [(Receiver::Running, true), (Receiver::Stopped, false)] {
+        let (cluster, mut facts) = random_topology(&mut 0, 2);
+        facts.get_mut(&samples::id(2)).unwrap().channels[0].receiver = receiver;
+        let topology = ClusterTopology::new(&cluster, &facts);
+        let (plan, _) =
+            server_request::plan(&samples::state(), &topology, &samples::id(2), &ServerRequest::Stop)
+                .unwrap();
+        assert_eq!(plan.stages[0][0].rollback_job().is_some(), is_rolled_back);
+    }
+}
