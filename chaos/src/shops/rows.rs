@@ -257,6 +257,15 @@ const CHANNELS: &[Row] = &[
         let retries = shop.pick("SOURCE_CONNECT_RETRY=2, SOURCE_RETRY_COUNT=5000", "MASTER_CONNECT_RETRY=2");
         shop.add_channel_option(servers, retries);
     }),
+    row(AnyServers, "few-retries", "an IO thread gives up after two attempts to connect", |shop, servers| {
+        let retries = shop.pick("SOURCE_CONNECT_RETRY=2, SOURCE_RETRY_COUNT=2", "MASTER_CONNECT_RETRY=2");
+        shop.add_channel_option(servers, retries);
+        if shop.flavor == Mariadb {
+            shop.add_option(servers, "--master-retry-count=2");
+        }
+    })
+    .without(&["retries"])
+    .in_percent(6),
     row(AnyServers, "channel-tls", "replication is encrypted", |shop, servers| {
         shop.offers_tls = true;
         shop.add_channel_option(servers, shop.pick("SOURCE_SSL=1", "MASTER_SSL=1"));

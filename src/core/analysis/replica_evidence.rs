@@ -203,6 +203,12 @@ pub fn is_connection_error(number: u32) -> bool {
     matches!(number, 2002 | 2003 | 2005 | 2006 | 2012 | 2013 | 2055 | 1053 | 1158..=1161)
 }
 
+/// Returns whether an error means that the source is unreachable or has too many connections. Both can pass.
+pub(crate) fn is_source_unavailable(number: u32) -> bool {
+    const TOO_MANY_CONNECTIONS: u32 = 1040;
+    is_connection_error(number) || number == TOO_MANY_CONNECTIONS
+}
+
 // Released names, kept for compatibility.
 #[doc(hidden)]
 #[deprecated = "renamed"]

@@ -105,7 +105,7 @@ pub(crate) fn displaced(state: &State, id: &ClusterId, epoch: u64) -> Vec<Server
 }
 
 /// Returns whether an operation moved or detached the server at or after log index `since`.
-fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
+pub(crate) fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
     let done =
         state.operations.range(since..).filter(|(_, operation)| operation.course == OperationStatus::Done);
     let mut jobs = done.flat_map(|(_, operation)| operation.stages.iter().flatten());

@@ -1,5 +1,5 @@
-//! Reconnects a replica whose connection is half-open, because its source has restarted or has dropped it. The replica
-//! would do that itself after `replica_net_timeout`, and keeps its source, so no majority is needed.
+//! Reconnects a replica whose connection is half-open, or that has used up its attempts to connect. The replica keeps
+//! its source, and with other limits would reconnect by itself, so no majority is needed.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -7,7 +7,9 @@ use super::{
     context::Context,
     intent::{AfterStep, Response, Task},
     primary::restarted_read_only,
+    repairs::stays_primary,
     rules::Finding,
+    stopped::ended_while_reconnecting,
 };
 use crate::{
     analysis::receiver,
@@ -16,6 +18,7 @@ use crate::{
         applied::has_nothing_to_lose,
         durability::has_replica_side,
         guard::{self, Chosen, Use},
+        placement::was_moved,
         succession::commits_hang,
     },
     step::{Step, added::AddedAction},
@@ -101,6 +104,46 @@ pub(super) fn confirm(cx: &Context<'_>, subject: &str, response: Response) -> Op
     let silent = silent_replicas(cx).find(|silent| silent.member.address.to_string() == subject)?;
     let source = response.facts_at(&silent.source.address)?.as_ref().ok()?;
     silent.is_unlisted(source).then(|| silent.reconnect(cx))
+}
+
+/// Finds receivers that have stopped trying to reach a source which is back.
+pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
+    let (state, cluster) = (cx.state, cx.cluster);
+    let finding = |(member, facts): (&Member, &ServerFacts)| {
+        let channel = facts.channels.first().filter(|it| facts.channels.len() == 1 && has_given_up(it))?;
+        let (server, source) = (&member.server, cluster.source_of(channel)?);
+        let is_left_behind = !cx.is_primary(&source.server)
+            && state
+                .left_behind_by(&cluster.id, cluster.epoch, server)
+                .is_some_and(|id| !was_moved(state, server, id));
+        // A restart of the replica can empty its set of received GTIDs.
+        let from_source = facts.executed.written_by(&source.identity);
+        let is_due = !is_left_behind
+            && cx.fresh.get(&source.server)?.executed.contains(&from_source)
+            && may_attach(cx, (member, facts), source)
+            && has_no_rival(cx, cx.primary()?);
+        let start = AddedAction::Reconnect { channel: channel.name.clone(), only_start: true };
+        let finding = Finding::new(cx.run(member, start.into(), AfterStep::Refresh));
+        is_due.then(|| finding.about(&member.address).version(cx.reachability_version()))
+    };
+    cx.members().filter_map(finding).collect()
+}
+
+/// Returns whether the receiver has ended while it reconnected, and the applier shows no sign of an operator.
+fn has_given_up(channel: &Channel) -> bool {
+    ended_while_reconnecting(channel) && channel.applier_running && !channel.has_until_condition
+}
+
+/// Returns whether the primary may get back receivers that a failover, or an operator who promotes by hand, may have
+/// stopped. A writable server that still has a source was not promoted.
+fn has_no_rival(cx: &Context<'_>, primary: (&Member, &ServerFacts)) -> bool {
+    let looks_promoted = |(member, facts): (&Member, &ServerFacts)| {
+        !cx.is_primary(&member.server) && facts.writable() && facts.channels.is_empty()
+    };
+    stays_primary(cx, primary)
+        || primary.1.writable()
+            && cx.state.failed_promotions(cx.cluster).next().is_none()
+            && !cx.members().any(looks_promoted)
 }
 
 /// Returns whether the replica may receive from `source` now. A restarted primary without GTIDs stays read-only until its

@@ -100,7 +100,7 @@ fn stopped_in_rollback<'a>(cx: &Context<'a>, member: &Member, facts: &ServerFact
 }
 
 /// Returns whether the primary keeps its role after a failed recovery. Until that is clear, it gets no ackers.
-fn stays_primary(cx: &Context<'_>, primary: (&Member, &ServerFacts)) -> bool {
+pub(super) fn stays_primary(cx: &Context<'_>, primary: (&Member, &ServerFacts)) -> bool {
     let (state, cluster) = (cx.state, cx.cluster);
     let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
     primary.1.writable() && !succession::commits_hang(cluster, primary.1)

@@ -251,6 +251,10 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         Pacing::repair("start a receiver that a recovery left stopped").after(GRACE_MS),
         repairs::stopped_by_recovery,
     ),
+    Rule::repairs(
+        Pacing::repair("start a receiver that is out of retries").after(GRACE_MS).backoff(2_000, 8_000),
+        dead_connections::out_of_retries,
+    ),
     // Failures that a majority of the nodes must see.
     Rule::repairs(Pacing::repair("move the replicas of a dead source"), repairs::dead_source)
         .then(repairs::move_replicas),

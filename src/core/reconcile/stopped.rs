@@ -3,10 +3,11 @@
 
 use super::{context::Context, intent::Task, rules::Finding};
 use crate::{
+    analysis::replica_evidence::is_source_unavailable,
     replicated::{Change, state::READINESS_LEVEL},
     structure::{Member, MemberState, desired::StoppedThreads},
 };
-use quorate_model::facts::ServerFacts;
+use quorate_model::facts::{Channel, Receiver, ServerFacts};
 
 pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     let is_idle = cx.state.feature_level >= READINESS_LEVEL && cx.view.moving.is_empty();
@@ -32,6 +33,13 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(Task::Propose(change)).version(stopped)]
 }
 
+/// Returns whether a receiver has used up its attempts to connect, or was stopped between two of them. Only the text of
+/// the error differs.
+pub(super) fn ended_while_reconnecting(channel: &Channel) -> bool {
+    channel.receiver == Receiver::Stopped
+        && channel.receiver_error.as_ref().is_some_and(|(number, _)| is_source_unavailable(*number))
+}
+
 /// Returns the member's threads that are stopped, and were either recorded so or stopped during a downtime.
 fn on_purpose(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> StoppedThreads {
     let server = &member.server;
@@ -48,10 +56,12 @@ fn on_purpose(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Stopped
             || cx.state.left_behind_by(&cx.cluster.id, cx.cluster.epoch, server).is_some()
             || cx.state.stopped_by_failed_failover(cx.cluster, (server, facts)).is_some()
     };
-    // An applier that had failed before the operator's stop keeps its error.
-    let is_still_stopped = recorded.applier && facts.channels.iter().any(|channel| !channel.applier_running);
+    // A thread that had failed or was reconnecting before the operator's stop keeps its error.
+    let applier_stays = recorded.applier && facts.channels.iter().any(|channel| !channel.applier_running);
+    let receiver_stays =
+        recorded.receiver && (now.receiver || facts.channels.iter().any(ended_while_reconnecting));
     StoppedThreads {
-        applier: is_still_stopped || now.applier && (recorded.applier || is_by_hand),
-        receiver: now.receiver && (recorded.receiver || is_by_hand && !may_be_ours()),
+        applier: applier_stays || now.applier && (recorded.applier || is_by_hand),
+        receiver: receiver_stays || now.receiver && is_by_hand && !may_be_ours(),
     }
 }

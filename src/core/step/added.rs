@@ -19,7 +19,7 @@ pub enum AddedAction {
     /// Look for a clean shutdown of MySQL from this binlog on, or else in the last closed one. The report is `unmatched`
     /// unless there was none.
     FindShutdown { from: Option<String> },
-    /// Restart a receiver that has nothing unapplied, or only start it if that was interrupted.
+    /// Restart a receiver that has nothing unapplied, or only start one that has stopped.
     Reconnect { channel: String, only_start: bool },
 }
 

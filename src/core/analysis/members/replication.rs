@@ -6,13 +6,13 @@ use super::{
 };
 use crate::{
     analysis::{
-        Class, Code, Repair, Severity, receiver::STALLED_AFTER_MS, replica_evidence::is_connection_error,
+        Class, Code, Repair, Severity,
+        receiver::STALLED_AFTER_MS,
+        replica_evidence::{is_connection_error, is_source_unavailable},
     },
     structure::MemberState,
 };
 use quorate_model::facts::{Channel, Receiver};
-
-const TOO_MANY_CONNECTIONS: u32 = 1040;
 
 pub(super) const ROWS: &[MemberRow] = &[
     MemberRow {
@@ -94,8 +94,7 @@ pub(super) fn is_halted(s: &ServerView<'_>) -> bool {
 fn errors(s: &ServerView<'_>) -> Vec<String> {
     let Some(channel) = s.channel else { return Vec::new() };
     let receiver = channel.receiver_error.as_ref().filter(|(number, _)| {
-        let of_source = is_connection_error(*number) || *number == TOO_MANY_CONNECTIONS;
-        channel.receiver != Receiver::Running && (s.source_answers || !of_source)
+        channel.receiver != Receiver::Running && (s.source_answers || !is_source_unavailable(*number))
     });
     let applier = channel.applier_error.as_ref().filter(|_| !channel.applier_running);
     let describe = |thread: &str, (number, text): &(u32, String)| {

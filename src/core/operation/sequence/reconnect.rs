@@ -13,9 +13,11 @@ use quorate_model::server::ClusterId;
 const MAX_STARTS: u32 = 3;
 const RETRY_DELAY_MS: u64 = 1_000;
 
-/// Returns the sequence that carries out `step`, if that is a reconnection.
+/// Returns the sequence that carries out `step`, if that restarts a receiver.
 pub fn of(state: &State, cluster: &ClusterId, step: &Step) -> Option<impl Sequence + use<>> {
-    let Some(AddedAction::Reconnect { channel, .. }) = step.action.added() else { return None };
+    let Some(AddedAction::Reconnect { channel, only_start: false }) = step.action.added() else {
+        return None;
+    };
     let (cluster, target) = (cluster.clone(), step.target.clone());
     let earlier = last_change(state, &cluster, &target);
     Some(Reconnection { cluster, target, channel, earlier, starts: 0, phase: Phase::Due })

@@ -161,6 +161,8 @@ pub(super) const TABLES: &[Table] = &[
         ("it is stopped outside downtime", stop_applier, NOTHING),
         ("the downtime has ended", |w| { stop_applier(w); w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: false, applier: true }); }, NOTHING),
         ("it had failed before", |w| { stop_applier(w); w.facts(3).channels[0].applier_error = Some((1062, String::new())); w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: false, applier: true }); }, NOTHING),
+        ("a receiver ends in downtime while it reconnects", |w| { w.downtime(3); super::repairs::out_of_retries(w) }, NOTHING),
+        ("it was stopped by a command", |w| { super::repairs::out_of_retries(w); w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: true, applier: false }); }, NOTHING),
         ("it runs again", |w| { w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: false, applier: true }); }, "SetDesired"),
     ]),
 ];

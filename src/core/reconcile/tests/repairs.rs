@@ -134,6 +134,11 @@ fn stopped_by_failed_failover(w: &mut World) {
     w.facts(3).channels[0].receiver = Receiver::Stopped;
 }
 
+pub fn out_of_retries(w: &mut World) {
+    let channel = &mut w.facts(3).channels[0];
+    (channel.receiver, channel.receiver_error) = (Receiver::Stopped, Some((2003, String::new())));
+}
+
 fn diverged(w: &mut World) {
     failed_promotion(w);
     with_candidates_write(w, 2);
@@ -209,6 +214,29 @@ pub const TABLES: &[Table] = &[
         ("it was stopped after the rollback", |w| receiver_stopped_after(w, StepResult::Done), NOTHING),
         ("it is in downtime", |w| { receiver_stopped_after(w, StepResult::Failed); w.downtime(2) }, NOTHING),
         ("the primary is down", |w| { receiver_stopped_after(w, StepResult::Failed); w.kill(1) }, NOTHING),
+    ]),
+    ("start a receiver that is out of retries", &[
+        ("its source is back", out_of_retries, "Reconnect"),
+        ("its source is a replica", |w| { w.follow(3, 2); out_of_retries(w) }, "Reconnect"),
+        ("commits wait for it", |w| { out_of_retries(w); w.semi_sync_of(1).source_clients = Some(0) }, "Reconnect"),
+        ("a replica is writable meanwhile", |w| { out_of_retries(w); w.semi_sync_of(1).source_clients = Some(0); w.set_read_only(2, false) }, "Reconnect"),
+        ("it looks promoted", |w| { out_of_retries(w); w.semi_sync_of(1).source_clients = Some(0); w.set_read_only(2, false); w.facts(2).channels.clear() }, NOTHING),
+        ("the primary has restarted read-only", |w| {
+            out_of_retries(w); w.set_read_only(1, true);
+            w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::RestartedReadOnly;
+        }, "Reconnect"),
+        ("a failover left it behind", |w| { w.after_failover().left_behind = vec![(id(3), "down".into())]; w.follow(3, 2); out_of_retries(w) }, NOTHING),
+        ("it has applied what its source has lost", |w| { out_of_retries(w); w.facts(3).executed = primary_gtids(11) }, NOTHING),
+        ("it applies until a position", |w| { out_of_retries(w); w.facts(3).channels[0].has_until_condition = true }, NOTHING),
+        ("its source is down", |w| { w.follow(3, 2); out_of_retries(w); w.kill(2) }, NOTHING),
+        ("its source has lost a transaction", |w| { out_of_retries(w); w.facts(3).channels[0].received = primary_gtids(11) }, NOTHING),
+        ("it still tries", |w| { out_of_retries(w); w.facts(3).channels[0].receiver = Receiver::Connecting }, NOTHING),
+        ("it was stopped while connected", |w| { out_of_retries(w); w.facts(3).channels[0].receiver_error = None }, NOTHING),
+        ("its login was rejected", |w| { out_of_retries(w); w.facts(3).channels[0].receiver_error = Some((1045, String::new())) }, NOTHING),
+        ("its SQL thread is stopped too", |w| { out_of_retries(w); w.facts(3).channels[0].applier_running = false }, NOTHING),
+        ("its stop is on record", |w| { out_of_retries(w); w.cluster().desired.stopped.entry(id(3)).or_default().receiver = true }, NOTHING),
+        ("it is in downtime", |w| { out_of_retries(w); w.downtime(3) }, NOTHING),
+        ("a failed candidate has not been compared", |w| { stopped_by_failed_failover(w); out_of_retries(w) }, NOTHING),
     ]),
     ("rejoin a server", &[
         ("it is fenced", |w| drop(w.state.orders.insert(7, samples::order(3))), "Rejoin"),
