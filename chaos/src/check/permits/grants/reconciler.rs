@@ -42,7 +42,28 @@ pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
         }
     }
     grants.extend(reconnections(evidence));
+    grants.extend(receiver_starts(evidence, events, &primaries));
     grants
+}
+
+/// Returns a grant for each start of a replica's IO thread while no recovery runs, whose stops it could undo.
+fn receiver_starts(evidence: &Evidence, events: &[Event], primaries: &[(f64, Option<usize>)]) -> Vec<Grant> {
+    let all = evidence.statements.as_deref().unwrap_or_default();
+    let starts = all.iter().filter(|it| is_starting_receiver(&it.sql)).filter_map(|start| {
+        let count =
+            |kind: &str| events.iter().filter(|it| it.kind == kind && it.time_ms <= start.to_ms).count();
+        let (_, primary) = primaries.iter().rfind(|(from_ms, _)| *from_ms <= start.to_ms)?;
+        let is_allowed =
+            *primary != Some(start.server) && count("recovery_started") == count("recovery_ended");
+        let grant = Grant::any("the start of an IO thread".into(), start.from_ms, start.to_ms);
+        is_allowed.then_some(Grant {
+            server: Some(start.server),
+            node: start.node,
+            only: Some(is_starting_receiver),
+            ..grant
+        })
+    });
+    starts.collect()
 }
 
 /// Returns a grant for each stop of an IO thread that the same node starts again at once, with nothing else between.
@@ -107,6 +128,10 @@ fn is_reconnecting(sql: &str) -> bool {
             || part.starts_with("SET GLOBAL SLAVE_NET_TIMEOUT=")
             || part.starts_with("SET GLOBAL RPL_SEMI_SYNC_SLAVE_KILL_CONN_TIMEOUT=")
     })
+}
+
+fn is_starting_receiver(sql: &str) -> bool {
+    is_reconnecting(sql) && sql.contains("START ") && !sql.contains("STOP ")
 }
 
 fn is_starting_scheduler(sql: &str) -> bool {
