@@ -1,5 +1,5 @@
 //! Reconnects a replica whose connection is half-open, or that has used up its attempts to connect. The replica keeps
-//! its source, and with other limits would reconnect by itself, so no majority is needed.
+//! its source, so this needs no agreement of the other nodes.
 
 use std::{collections::BTreeSet, sync::Arc};
 
