@@ -8,7 +8,7 @@ use super::{
     inventory::FiltersAndEvents,
     lag::LagBy,
     ownership::OwnershipMarker,
-    server::{Identity, ReplicationGroup, Version},
+    server::{Flavor, Identity, ReplicationGroup, Version},
 };
 
 /// Returns whether two start times, in Unix seconds, describe the same start of a server. A start time is the
@@ -45,7 +45,8 @@ pub struct ServerFacts {
     pub offline_mode: Option<bool>,
     /// MySQL: `@@gtid_mode` is `ON`. MariaDB: always true.
     pub gtid_on: bool,
-    /// MySQL: `@@gtid_executed`. MariaDB: `@@gtid_binlog_state` merged with `@@gtid_slave_pos`.
+    /// MySQL: `@@gtid_executed`. MariaDB: `@@gtid_binlog_state` merged with `@@gtid_slave_pos`, except where the
+    /// binlog shows that the latter counts unapplied transactions.
     pub executed: GtidSet,
     /// MySQL: `@@gtid_purged`. MariaDB: the GTID position at the start of the oldest binlog; inventory only.
     pub purged: Option<GtidSet>,
@@ -100,6 +101,20 @@ impl ServerFacts {
             all.merge(&channel.received);
         }
         all
+    }
+
+    /// Returns whether `gtid_slave_pos` may count unapplied transactions. Whenever a MariaDB receiver connects by binlog
+    /// position, it sets that variable to the end of the relay log. The applier's next commit sets it back.
+    #[doc(hidden)]
+    pub fn may_overstate_position(&self) -> bool {
+        self.identity.flavor == Flavor::MariaDb
+            && self.channels.iter().any(|it| !it.by_gtid && it.read_position != it.executed_position)
+    }
+
+    /// Returns whether the server has one source, and logs all that it applies from it.
+    #[doc(hidden)]
+    pub fn logs_its_only_source(&self) -> bool {
+        self.log_bin && self.log_replica_updates && matches!(&self.channels[..], [only] if !only.filtered)
     }
 
     /// Returns the transactions that a replica with the set `held` would need but this server has purged.

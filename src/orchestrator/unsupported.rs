@@ -19,7 +19,8 @@ const NO_OPS: &[(&str, &str)] = &[
 const ALTERNATIVES: &[(&str, &str)] = &[
     (
         "enable-gtid",
-        "set SOURCE_AUTO_POSITION=1 (MariaDB: MASTER_USE_GTID=slave_pos) on the replica yourself",
+        "set SOURCE_AUTO_POSITION=1 (MariaDB: MASTER_USE_GTID=slave_pos) on the replica yourself, after it has applied \
+         its relay log",
     ),
     ("disable-gtid", "Quorate needs GTID to promote a replica safely"),
     ("restart-replica-statements", "use `restart-replica`; Quorate does not run custom statements"),

@@ -193,7 +193,13 @@ impl Observation {
                 && !has_restarted
                 && now.executed.at_or_before(&lost).is_empty()
                 && !now.executed.intersection(&before.executed).is_empty();
-            !lost.is_empty() && !is_domain_deleted
+            // While MariaDB runs, only `gtid_slave_pos` can step back within another server's transactions, as it does
+            // after a receiver has connected by position. The binlog has lost nothing then.
+            let is_position_corrected = now.identity.flavor == Flavor::MariaDb
+                && !has_restarted
+                && lost.written_by(&now.identity).is_empty()
+                && lost.of_origins_in(&now.executed) == lost;
+            !lost.is_empty() && !is_domain_deleted && !is_position_corrected
         };
         let has_shrunk = !now.executed.contains(&before.executed) && has_shrunk();
         if has_shrunk || has_restarted && !self.discontinuity.as_ref().is_some_and(shows_loss) {
@@ -227,3 +233,23 @@ pub struct Advance {
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::ProbeResult as AttemptEnd;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples;
+
+    #[test]
+    fn a_primarys_position_in_its_source_may_step_back() {
+        let server = samples::facts(Flavor::MariaDb, 1);
+        let reading = |text: &str| {
+            let text = text.replace("own", &server.identity.server_id.to_string());
+            ServerFacts { executed: GtidSet::parse(Flavor::MariaDb, &text).unwrap(), ..server.clone() }
+        };
+        for (now, is_loss) in [("0-own-5,7-900-3", false), ("0-own-4,7-900-3", true), ("", true)] {
+            let mut observation = Observation { facts: Some(reading(now).into()), ..Observation::default() };
+            observation.note_discontinuity(&reading("0-own-5,7-900-12"), (1, None));
+            assert_eq!(observation.discontinuity.is_some(), is_loss, "{now}");
+        }
+    }
+}

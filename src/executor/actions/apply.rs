@@ -171,8 +171,8 @@ fn describe_missing(facts: &ServerFacts, channel: &Channel, until: &GtidSet) -> 
 
 /// Waits until the server has executed `goal`, at most for `timeout`, and returns its facts.
 ///
-/// MySQL 5.7 rounds the timeout down to whole seconds and so may return early. The rest of the time is then
-/// spent polling.
+/// MySQL 5.7 rounds the timeout down to whole seconds and so may return early, as does MariaDB while it overstates
+/// its position. The rest of the time is then spent polling.
 pub(super) async fn wait_for(
     run: &mut StepRun<'_>,
     goal: &GtidSet,
@@ -182,7 +182,9 @@ pub(super) async fn wait_for(
     let remaining = || until.saturating_duration_since(Instant::now());
     loop {
         let facts = run.read_after(&[wait_statement(goal, remaining())]).await?;
-        if run.flavor() == Flavor::MariaDb || facts.executed.contains(goal) || remaining() <= POLL_INTERVAL {
+        let has_waited = run.flavor() == Flavor::MariaDb
+            && (!facts.may_overstate_position() || facts.executed.contains(&facts.executed_or_received()));
+        if has_waited || facts.executed.contains(goal) || remaining() <= POLL_INTERVAL {
             return Ok(facts);
         }
         run.sleep(POLL_INTERVAL).await;

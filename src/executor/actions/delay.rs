@@ -95,8 +95,9 @@ pub(super) async fn restore(run: &mut StepRun<'_>, name: &str, seconds: u64) -> 
     applier::prepare_stop(run, name, &facts).await?;
     let syntax = run.syntax()?;
     let mut statements = Vec::new();
-    // If the receiver is connected, the source can send the relay log again.
-    if facts.executed.contains(&found.received) || found.receiver == Receiver::Running {
+    // If the receiver is connected, the source can send the relay log again, but only from the position that it is given.
+    let is_sent_again = found.receiver == Receiver::Running && !facts.may_overstate_position();
+    if facts.executed.contains(&found.received) || is_sent_again {
         let change = format!("{}, {}", delay_option(run, seconds)?, gtid_option(run, true)?);
         statements.extend([syntax.control("STOP", "", name), change_statement(run, &found, &change)?]);
     } else {

@@ -50,6 +50,9 @@ pub(super) async fn refetch(
     if let Some((_, why)) = CONDITIONS.iter().find(|(column, _)| !is(column)) {
         return Ok(unmatched(why));
     }
+    if facts.may_overstate_position() && !facts.logs_its_only_source() {
+        return Ok(unmatched("its gtid_slave_pos may count transactions that it has not applied"));
+    }
     let settings = ChannelSettings::choose(run, options, channel(&facts, name)).await?;
     settings.refusal_reason().map_or(Ok(()), |why| Err(run.refuse(why)))?;
     if facts.semi_sync.source_enabled == Some(true) {

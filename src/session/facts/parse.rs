@@ -71,15 +71,11 @@ pub(super) fn facts(
     let gtids = |name: &str| results.gtids(variables.get(name).unwrap_or_default());
     let (executed, purged) = match profile.flavor {
         Flavor::MySql => (gtids("gtid_executed")?, Some(gtids("gtid_purged")?)),
-        Flavor::MariaDb => {
-            let mut executed = gtids("gtid_binlog_state")?;
-            executed.merge(&gtids("gtid_replica_pos")?);
-            (executed, before_the_oldest_binlog(&results))
-        }
+        Flavor::MariaDb => (gtids("gtid_binlog_state")?, before_the_oldest_binlog(&results)),
     };
     let connections = status.number("threads_connected").zip(variables.number("max_connections"));
     let (started_at_s, uptime_s) = status.start_and_uptime(variables.number("now_s"));
-    Ok(ServerFacts {
+    let mut facts = ServerFacts {
         identity: identity(profile.flavor, &variables)?,
         version,
         started_at_s,
@@ -113,7 +109,25 @@ pub(super) fn facts(
             .get(Part::Alliance)
             .zip(profile.replication_group)
             .and_then(|(set, kind)| replication_group::read(kind, set)),
-    })
+    };
+    if profile.flavor == Flavor::MariaDb {
+        add_replica_position(&mut facts, gtids("gtid_replica_pos")?);
+    }
+    Ok(facts)
+}
+
+/// Adds MariaDB's `gtid_slave_pos` to facts whose executed set is the binlog state. The part that may be unapplied
+/// counts only as received. A domain that the binlog lacks usually came with a backup, and counts as executed.
+fn add_replica_position(facts: &mut ServerFacts, mut position: GtidSet) {
+    if facts.may_overstate_position()
+        && facts.logs_its_only_source()
+        && let (GtidSet::MariaDb(reported), GtidSet::MariaDb(logged)) = (&position, &facts.executed)
+    {
+        let unapplied = GtidSet::MariaDb(reported.ahead_of(logged));
+        position = position.subtract(&unapplied);
+        facts.channels[0].received.merge(&unapplied);
+    }
+    facts.executed.merge(&position);
 }
 
 /// Parses the flush settings. The InnoDB-based binlog ignores `sync_binlog`, and is as durable as the tables.
@@ -268,4 +282,31 @@ fn dump_client(row: &Row<'_>) -> Option<DumpClient> {
         user: row.sanitized("user", NAME_MAX),
         host: host.rsplit_once(':').map_or(host, |(host, _)| host).to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::samples;
+
+    #[test]
+    fn a_position_beyond_the_binlog_is_only_received_while_a_channel_by_position_has_a_backlog() {
+        let set = |text| GtidSet::parse(Flavor::MariaDb, text).unwrap();
+        for (by_gtid, backlog, logs, filtered, executed) in [
+            (false, 9, true, false, "0-1-2,5-1-3"),
+            (true, 9, true, false, "0-1-12,5-1-3"),
+            (false, 0, true, false, "0-1-12,5-1-3"),
+            (false, 9, false, false, "0-1-12,5-1-3"),
+            (false, 9, true, true, "0-1-12,5-1-3"),
+        ] {
+            let mut channel = samples::channel(Flavor::MariaDb, 1);
+            (channel.by_gtid, channel.filtered, channel.received) = (by_gtid, filtered, set(""));
+            channel.executed_position = channel.read_position.clone();
+            channel.read_position.1 += backlog;
+            let mut facts = samples::facts(Flavor::MariaDb, 2);
+            (facts.executed, facts.log_replica_updates, facts.channels) = (set("0-1-2"), logs, vec![channel]);
+            add_replica_position(&mut facts, set("0-1-12,5-1-3"));
+            assert_eq!((facts.executed_or_received(), facts.executed), (set("0-1-12,5-1-3"), set(executed)));
+        }
+    }
 }

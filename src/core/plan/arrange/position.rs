@@ -35,7 +35,7 @@ pub fn obstacle<'a>(
 ) -> Option<String> {
     if source.member.is_binlog_server() {
         let why = "it replicates by file and position, and a binlog server supports only GTID; switch it \
-             to GTID first (CHANGE MASTER TO MASTER_USE_GTID=slave_pos)";
+             to GTID first (see `quorate explain NoReplicaByGtid`)";
         return Some(why.to_owned());
     }
     if reference_server(order, replica, source).is_some() {

@@ -212,7 +212,7 @@ pub fn check_detach(replica: &TopologyEntry<'_>) -> Result<(), String> {
         }
         ([channel], _) if !channel.by_gtid => Err(format!(
             "{address} replicates by file and position, so it could not be attached again; switch it \
-             to GTID first"
+             to GTID first (see `quorate explain NoReplicaByGtid`)"
         )),
         ([channel], _) if channel.delay_s > CATCH_UP_S && !is_applied(facts, channel) => Err(format!(
             "{address} is delayed by {} s and must first apply its relay log. Remove the delay with \

@@ -199,8 +199,7 @@ pub(super) fn implied_by_position(
     }
     // If the server logs everything that it applies, its executed set is complete, so only the unapplied part
     // of the position implies anything.
-    let executed_is_complete = facts.log_bin && facts.log_replica_updates && !channel.filtered;
-    let position = match executed_is_complete {
+    let position = match facts.logs_its_only_source() {
         true => channel.received.position().subtract(&facts.executed),
         false => channel.received.position(),
     };

@@ -70,6 +70,19 @@ fn has_advanced_without_gtids(before: &ServerFacts, after: &ServerFacts) -> bool
     channels.any(|(before, after)| !after.by_gtid && before.executed_position != after.executed_position)
 }
 
+/// Returns the transactions that later readings will show too, unless the server loses them.
+fn lasting_transactions(facts: &ServerFacts) -> GtidSet {
+    match (facts.may_overstate_position(), facts.logs_its_only_source()) {
+        (false, _) => facts.executed_or_received(),
+        (true, true) => facts.executed.clone(),
+        (true, false) => {
+            let mut lasting = facts.executed.written_by(&facts.identity);
+            facts.channels.iter().for_each(|channel| lasting.merge(&channel.received));
+            lasting
+        }
+    }
+}
+
 /// Returns whether two readings show the same executed and received transactions.
 fn has_same_transactions(one: &ServerFacts, other: &ServerFacts) -> bool {
     one.executed == other.executed
@@ -210,7 +223,9 @@ impl Watch {
         }
         self.track_source(observation, at_ms, channel);
         let is_in_watermark = self.high_water.is_some()
-            && observation.facts.as_deref().is_some_and(|before| has_same_transactions(before, &facts));
+            && observation.facts.as_deref().is_some_and(|before| {
+                !before.may_overstate_position() && has_same_transactions(before, &facts)
+            });
         if !is_in_watermark {
             self.raise_watermark(&facts);
         }
@@ -281,9 +296,8 @@ impl Watch {
     /// Merges into the watermark instead of replacing it. MariaDB reports only the end position of received
     /// but unapplied transactions, so neither of two readings need contain the other.
     fn raise_watermark(&mut self, facts: &ServerFacts) {
-        let watermark = self.high_water.get_or_insert_with(|| facts.executed.clone());
-        watermark.merge(&facts.executed);
-        facts.channels.iter().for_each(|channel| watermark.merge(&channel.received));
+        let watermark = self.high_water.get_or_insert_with(|| GtidSet::empty(facts.executed.flavor()));
+        watermark.merge(&lasting_transactions(facts));
     }
 
     /// Updates the catch-up state from a response that arrived at `at_ms`.
@@ -293,7 +307,7 @@ impl Watch {
         if !had_passed && self.life.as_ref().is_some_and(ServerRun::has_passed_goal) {
             // The server has everything that it can have acknowledged. Anything else it had before a restart
             // was never promised to a client.
-            self.high_water = Some(facts.executed_or_received());
+            self.high_water = Some(lasting_transactions(facts));
         }
     }
 
@@ -480,6 +494,37 @@ mod tests {
         assert_eq!(reads(1_001, 2, false), Some((1, true)));
         assert_eq!(reads(1_002, 0, false), Some((0, false)), "the uptime fell");
         assert_eq!(reads(1_050, 3, true), Some((3, true)), "another start time");
+    }
+
+    #[test]
+    fn an_overstated_position_enters_the_watermark_only_once_it_is_applied() {
+        let maria = |text: &str| GtidSet::parse(Flavor::MariaDb, text).unwrap();
+        for (logs, executed, received, held) in
+            [(true, "0-1-4", "0-1-12", "0-1-4"), (false, "0-1-12", "", "0-1-2")]
+        {
+            let (mut watch, mut observation) = Watch::begun(0);
+            let mut reads = |executed, received, backlog: u64| {
+                let mut channel = samples::channel(Flavor::MariaDb, 1);
+                (channel.by_gtid, channel.received) = (false, maria(received));
+                channel.executed_position = channel.read_position.clone();
+                channel.read_position.1 += backlog;
+                let mut facts = samples::facts(Flavor::MariaDb, 3);
+                (facts.executed, facts.log_replica_updates, facts.channels) =
+                    (maria(executed), logs, vec![channel]);
+                watch.attempt(
+                    &mut observation,
+                    100,
+                    ProbeResult::Answered,
+                    Some(Arc::new(facts)),
+                    None,
+                    None,
+                );
+                watch.watermark().unwrap().held
+            };
+            reads("0-1-2", "", 0);
+            assert_eq!(reads(executed, received, 9), maria(held));
+            assert_eq!(reads("0-1-12", "", 0), maria("0-1-12"));
+        }
     }
 
     /// A MariaDB replica has not yet applied up to a switchover, and then loses its relay log. The watermark
