@@ -148,6 +148,10 @@ fn story(rng: &mut StdRng, servers: usize) -> Vec<Step> {
         let mut step = Step::of(main);
         if may_recover && rng.random_bool(0.5) {
             step.actions.insert(0, action(rng, CIRCUMSTANCES, servers));
+            // A reconnection matters most while a backlog builds up.
+            if step.actions[0].kind() == "report" && rng.random_bool(0.5) {
+                step.actions.insert(1, action(rng, &[(1, "reconnect replicas")], servers));
+            }
         }
         if may_recover && rng.random_bool(0.25) {
             let moment = *Moment::value_variants().choose(rng).expect("there are moments");

@@ -52,6 +52,8 @@ pub enum Fault {
     Lag,
     /// A source drops the connection of a replica, which does not notice
     HalfOpen,
+    /// An administrator restarts a replica's IO thread
+    Reconnect,
     /// Packets between a node and the servers are dropped during the step
     Blind,
     /// The server's wall clock steps back by 3 s

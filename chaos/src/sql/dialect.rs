@@ -66,6 +66,14 @@ impl Flavor {
         self.start_replica(channel).replacen("START", "STOP", 1)
     }
 
+    /// Stops and starts the IO thread of a channel.
+    pub fn restart_receiver(self, channel: &str) -> [String; 2] {
+        ["STOP", "START"].map(|verb| match self {
+            Flavor::Mysql => format!("{verb} REPLICA IO_THREAD FOR CHANNEL '{channel}'"),
+            Flavor::Mariadb => format!("{verb} SLAVE '{channel}' IO_THREAD"),
+        })
+    }
+
     /// Removes a stopped channel.
     pub fn remove_channel(self, channel: &str) -> String {
         match self {

@@ -13,7 +13,7 @@ use crate::{
         snapshot::Outage,
         story::{CLUSTER, Fault, Moment, Target, name},
     },
-    sql::Db,
+    sql::{Db, dialect::ReplicaStatus},
     wait, wall,
 };
 use anyhow::{Context, Result};
@@ -200,6 +200,7 @@ impl Run<'_> {
             }
             _ if is_primary => {}
             Fault::HalfOpen => self.drop_connection(server).await?,
+            Fault::Reconnect => restart_receivers(server).await?,
             Fault::Write => self.write_locally(number, false).await?,
             Fault::Drift => {
                 self.injected.borrow_mut().drifted.insert(number);
@@ -445,4 +446,16 @@ impl Injected {
         let open = self.outages.iter_mut().filter(|it| it.server == server && it.to_ms.is_infinite());
         open.for_each(|outage| outage.to_ms = wall::now());
     }
+}
+
+/// Restarts the IO thread of each channel that replicates. The SQL thread keeps running, and with it the relay log.
+async fn restart_receivers(replica: &Server) -> Result<()> {
+    let (flavor, mut db) = (replica.flavor(), replica.root(ADMIN_TIMEOUT));
+    let rows = db.named_rows(flavor.replica_status()).await?;
+    for status in rows.iter().map(ReplicaStatus::read).filter(ReplicaStatus::is_running) {
+        for statement in flavor.restart_receiver(&status.channel) {
+            db.exec(&statement).await?;
+        }
+    }
+    Ok(())
 }
