@@ -292,7 +292,15 @@ pub(crate) fn decide_after(
             || candidates.iter().any(|c| c.member.server == member.server)
             || AddedMutant::UnacknowledgedCommitRequired.is_injected()
     });
-    loss::check_semi_sync(state, cluster, recovery, inputs, &required, &resumed.complete)?;
+    loss::check_semi_sync(
+        state,
+        cluster,
+        recovery,
+        inputs,
+        &required,
+        &resumed.complete,
+        positions.is_some(),
+    )?;
     let empty = GtidSet::empty(cluster.flavor);
     let (compared, held, required) = match &positions {
         Some(positions) => {

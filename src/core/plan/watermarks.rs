@@ -94,7 +94,7 @@ pub fn possible_loss(
         watermark.caught_up.iter().any(|caught_up| is_same_start(*caught_up, started))
     });
     (!caught_up_since_start && !is_injected(Mutant::RestartedAckerTrusted)).then(|| {
-        "it has not been seen caught up with the primary since it was started, so it may have lost \
+        "it has not been seen caught up with the primary since it was started or reset, so it may have lost \
          transactions that it received earlier"
             .into()
     })

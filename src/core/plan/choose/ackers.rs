@@ -48,6 +48,7 @@ pub(super) fn assign(
             inputs.facts.get(&member.server).is_none_or(|facts| {
                 let implied = implied_by_position(state, recovery, facts, inputs);
                 watermarks::possible_loss(inputs.marks.get(&member.server), facts, &implied).is_some()
+                    || facts.may_overstate_position()
             })
         };
         let unread = cluster.silent_retired().filter(is_unproven);

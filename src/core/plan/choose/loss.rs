@@ -12,9 +12,14 @@ use crate::{
         recovery::{Ending, Recovery, RecoveryKind, Waiver},
         state::State,
     },
+    step::{Coordinates, position::order},
     structure::{Cluster, Durability, Member, MemberState},
 };
-use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::ServerId};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
+};
 
 /// Checks that no acknowledged write can be missing (promise P6). Each write was acknowledged by k semi-sync
 /// replicas (ackers). If k or more ackers are unreachable, may have lost transactions, or have transactions
@@ -27,19 +32,37 @@ pub(super) fn check_semi_sync(
     inputs: &DecisionInputs,
     held: &GtidSet,
     complete: &BTreeSet<ServerId>,
+    is_by_position: bool,
 ) -> Result<(), Refusal> {
     let Some((acks, ackers)) = &recovery.semi_sync else { return Ok(()) };
     if recovery.kind == RecoveryKind::Switchover || recovery.waived.contains(&Waiver::Loss) {
         return Ok(());
     }
+    let possible_loss = |server: &ServerId, facts: &ServerFacts| {
+        let implied = implied_by_position(state, recovery, facts, inputs);
+        watermarks::possible_loss(inputs.marks.get(server), facts, &implied)
+    };
+    let old = &recovery.old_primary;
+    // Whether `held` has everything up to that position in the old primary's binlogs.
+    let is_held_up_to = |position: &Coordinates| {
+        inputs.facts.iter().any(|(server, facts)| {
+            let [channel] = &facts.channels[..] else { return false };
+            channel.by_gtid
+                && channel.is_from(&old.identity, &old.address)
+                && cluster.members.get(server).is_some_and(|it| it.source.as_ref() == Some(&old.server))
+                && order(&channel.read_position) >= order(position)
+                && held.contains(&channel.received)
+                && possible_loss(server, facts).is_none()
+        })
+    };
     let doubt = |acker: &ServerId| {
         let Some(facts) = inputs.facts.get(acker) else { return Some("unreachable".into()) };
-        watermarks::possible_loss(
-            inputs.marks.get(acker),
-            facts,
-            &implied_by_position(state, recovery, facts, inputs),
-        )
-        .or_else(|| not_counted(cluster.members.get(acker)?, facts, held))
+        possible_loss(acker, facts).or_else(|| not_counted(cluster.members.get(acker)?, facts, held)).or_else(|| {
+            let end = end_of_unlisted_backlog(recovery, facts).filter(|_| !is_by_position)?;
+            (!is_held_up_to(end)).then(|| {
+                "it replicates by position and has received more than the others, so it must apply its relay log first".into()
+            })
+        })
     };
     let doubts: Vec<String> = ackers
         .iter()
@@ -59,6 +82,16 @@ pub(super) fn check_semi_sync(
             ),
         }),
     }
+}
+
+/// Returns where an unapplied relay log from the old primary ends, if the server does not list its GTIDs. That is so on
+/// MariaDB by position. A replica that still receives, as in a dry run, gets no further than the others.
+fn end_of_unlisted_backlog<'a>(recovery: &Recovery, facts: &'a ServerFacts) -> Option<&'a Coordinates> {
+    let old = &recovery.old_primary;
+    let channel = facts.channels.iter().find(|it| it.is_from(&old.identity, &old.address))?;
+    let is_unlisted = facts.identity.flavor == Flavor::MariaDb && !channel.by_gtid;
+    let has_backlog = order(&channel.read_position) > order(&channel.executed_position);
+    (is_unlisted && has_backlog && channel.receiver == Receiver::Stopped).then_some(&channel.read_position)
 }
 
 /// Returns a reason if the acker has transactions outside `held` because it is not in service. It is recorded
@@ -157,7 +190,6 @@ pub(super) fn check_lag(state: &State, recovery: &Recovery, best: &Candidate<'_>
 mod tests {
     use super::*;
     use crate::{plan::choose::decide, replicated::Decision, samples};
-    use quorate_model::server::Flavor;
 
     fn kept_under_semi_sync(flavor: Flavor, decision: Decision) -> Recovery {
         Recovery {
@@ -216,6 +248,43 @@ mod tests {
                 Decision { must_hold: set("0-1-500"), ..decide(&state, &recovery, &inputs).unwrap() };
             state.recoveries.insert(recovery.id, kept_under_semi_sync(Flavor::MariaDb, decision));
             assert_eq!(decide(&state, &recovery, &inputs).is_ok(), promoted, "{replica_has}");
+        }
+    }
+
+    #[test]
+    fn a_failover_by_gtid_waits_for_a_backlog_that_only_an_acker_by_position_has() {
+        let cluster = samples::cluster(Flavor::MariaDb, 3);
+        let semi_sync = Some((1, [2, 3].map(samples::id).into()));
+        let recovery = Recovery { semi_sync, ..samples::recovery(Flavor::MariaDb) };
+        for (other_read, applied, is_by_position, is_safe) in [
+            (500, 500, false, false),
+            (900, 500, false, true),
+            (500, 900, false, true),
+            (500, 500, true, true),
+        ] {
+            let mut inputs = DecisionInputs::default();
+            for (n, by_gtid, read) in [(2, true, other_read), (3, false, 900)] {
+                let mut facts = samples::facts(Flavor::MariaDb, n);
+                facts.started_at_s = Some(1);
+                let channel = &mut facts.channels[0];
+                (channel.by_gtid, channel.receiver) = (by_gtid, Receiver::Stopped);
+                channel.read_position = ("b.1".into(), read);
+                channel.executed_position = ("b.1".into(), read.min(applied));
+                let watermark = watermarks::Watermark { held: facts.executed.clone(), caught_up: [1].into() };
+                inputs.marks.insert(samples::id(n), watermark);
+                inputs.facts.insert(samples::id(n), facts);
+            }
+            let held = inputs.facts[&samples::id(2)].executed_or_received();
+            let result = check_semi_sync(
+                &samples::state(),
+                &cluster,
+                &recovery,
+                &inputs,
+                &held,
+                &BTreeSet::new(),
+                is_by_position,
+            );
+            assert_eq!(result.is_ok(), is_safe, "{other_read} {applied}: {result:?}");
         }
     }
 

@@ -296,6 +296,8 @@ impl ClusterWatch {
         let is_primary = self.primary.as_ref() == Some(server);
         let role = if is_primary { Role::Primary } else { Role::of_replica(receiver) };
         if let Some(watched) = self.servers.get_mut(server) {
+            let is_quiet = self.topology.as_ref().is_some_and(|topology| !topology.is_recovering);
+            watched.watch.distrust_after_discard(is_quiet.then_some(self.topology_since_ms));
             watched.watch.update_run(facts, role, at_ms);
         }
         if is_primary {
