@@ -92,6 +92,11 @@ const REPLICATION: &[Row] = &[
     })
     .in_percent(25),
     row(Replica, "position", "one replica without GTIDs", by_position).without(&["positions"]),
+    row(Replica, "forgotten-position", "by position, while failovers use GTIDs", |shop, servers| {
+        shop.each(servers).for_each(|server| server.by_position = true);
+    })
+    .with_servers(4)
+    .without(&["positions", "position"]),
     row(Cluster, "semi-sync", "each commit waits for one replica", |shop, _| {
         shop.commands.push("semi-sync on shop".into());
     })
@@ -283,7 +288,7 @@ const CHANNELS: &[Row] = &[
         shop.each(servers).for_each(|server| server.needs_rows = true);
     })
     .only_on(Mysql)
-    .without(&["positions", "position"]),
+    .without(&["positions", "position", "forgotten-position"]),
     row(AnyServers, "applier-account", "PRIVILEGE_CHECKS_USER, with every schema", |shop, servers| {
         checked_applier(shop, servers, "GRANT ALL ON *.* TO applier@localhost");
     })

@@ -127,6 +127,7 @@ impl<'a> Run<'a> {
         let has = |name| shop.settings.iter().any(|setting| setting.row.name == name);
         self.ledger.has_slow_heartbeats = has("stock-heartbeats");
         self.ledger.forbids_known_loss = has("no-known-loss");
+        self.ledger.has_forgotten_position = has("forgotten-position");
         self.ledger.trims_binlogs = has("init-rpl-role");
         self.ledger.has_temporary_tables = has("temporary-tables");
         self.ledger.has_passing_locks = has("reports") || has("backups");

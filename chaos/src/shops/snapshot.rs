@@ -187,6 +187,8 @@ pub struct Ledger {
     pub forbids_known_loss: bool,
     /// Whether the servers have `init_rpl_role=SLAVE`.
     pub trims_binlogs: bool,
+    /// Whether a replica uses positions although `failover_by_position` is off.
+    pub has_forgotten_position: bool,
     /// Whether an application uses temporary tables.
     pub has_temporary_tables: bool,
     /// Whether a failed primary was replaced while no candidate with `binlog_format=STATEMENT` was available.

@@ -67,6 +67,7 @@ pub fn channels(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let is_reported =
             now.events_about(server, "alert").any(|it| it.text.contains("now replicates by GTID"));
         let may_use_gtids = has_been_paired
+            || ledger.has_forgotten_position && now.events.iter().any(|it| it.kind == "decided")
             || may_lack_position && is_reported
             || ledger.switched_to_gtids.contains(&server.number);
         let is_expected = |change| change == POLICY_OPTION || may_use_gtids && BY_GTID.contains(&change);
