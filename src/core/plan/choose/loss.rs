@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Candidate, DecisionInputs, eligibility::implied_by_position};
+use super::{Candidate, DecisionInputs, catch_up::suspended_delays, eligibility::implied_by_position};
 use crate::{
     mutant::{Mutant, is_injected},
     plan::watermarks,
@@ -55,11 +55,22 @@ pub(super) fn check_semi_sync(
                 && possible_loss(server, facts).is_none()
         })
     };
+    // A donor that a recovery has switched to positions still lists what it had received by GTID.
+    let is_listed = |server: &ServerId, facts: &ServerFacts| {
+        let was_switched =
+            recovery.decision.as_ref().is_some_and(|it| it.special.delay_to_restore(server).is_some())
+                || suspended_delays(state, recovery, inputs).iter().any(|(donor, _)| donor == server);
+        was_switched
+            && facts
+                .channels
+                .iter()
+                .any(|it| it.received.contains(&held.written_by(&old.identity).position()))
+    };
     let doubt = |acker: &ServerId| {
         let Some(facts) = inputs.facts.get(acker) else { return Some("unreachable".into()) };
         possible_loss(acker, facts).or_else(|| not_counted(cluster.members.get(acker)?, facts, held)).or_else(|| {
             let end = end_of_unlisted_backlog(recovery, facts).filter(|_| !is_by_position)?;
-            (!is_held_up_to(end)).then(|| {
+            (!is_held_up_to(end) && !is_listed(acker, facts)).then(|| {
                 "it replicates by position and has received more than the others, so it must apply its relay log first".into()
             })
         })
