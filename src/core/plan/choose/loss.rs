@@ -47,11 +47,14 @@ pub(super) fn check_semi_sync(
     let is_held_up_to = |position: &Coordinates| {
         inputs.facts.iter().any(|(server, facts)| {
             let [channel] = &facts.channels[..] else { return false };
-            channel.by_gtid
-                && channel.is_from(&old.identity, &old.address)
+            let (listed, listed_up_to) = match channel.by_gtid {
+                true => (&channel.received, &channel.read_position),
+                false => (&facts.executed, &channel.executed_position),
+            };
+            channel.is_from(&old.identity, &old.address)
                 && cluster.members.get(server).is_some_and(|it| it.source.as_ref() == Some(&old.server))
-                && order(&channel.read_position) >= order(position)
-                && held.contains(&channel.received)
+                && order(listed_up_to) >= order(position)
+                && held.contains(listed)
                 && possible_loss(server, facts).is_none()
         })
     };

@@ -138,10 +138,19 @@ impl<'a> Aftermath<'a> {
     /// Returns the inputs that a failover would have after it has read the replicas `read`.
     pub(super) fn into_inputs(mut self, read: &[Revoked]) -> DecisionInputs {
         let mut inputs = self.probes.known.clone();
+        let has_failed = self.written.is_none();
         inputs.old_primary = self.written.or(inputs.old_primary);
         for server in read.iter().map(|replica| &replica.target.server) {
             let facts = self.observations.remove(server).and_then(|observation| observation.facts);
             inputs.facts.extend(facts.map(|facts| (server.clone(), Arc::unwrap_or_clone(facts))));
+        }
+        // A failover by GTID waits for a relay log whose GTIDs are not listed. Its end is known once the primary has failed.
+        if has_failed && !self.state.policy_of(&self.cluster.id).failover_by_position {
+            let unlisted = inputs.facts.values_mut().filter(|facts| facts.may_overstate_position());
+            let channels = unlisted.flat_map(|facts| &mut facts.channels);
+            for channel in channels.filter(|it| !it.by_gtid && it.receiver == Receiver::Connecting) {
+                channel.receiver = Receiver::Stopped;
+            }
         }
         inputs
     }
