@@ -287,7 +287,9 @@ fn dump_client(row: &Row<'_>) -> Option<DumpClient> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::samples;
+    use crate::session::facts::parse_recorded;
+
+    const REPLICA: &str = include_str!("../../../tests/answers/mariadb-10.11.19-replica.txt");
 
     #[test]
     fn a_position_beyond_the_binlog_is_only_received_while_a_channel_by_position_has_a_backlog() {
@@ -299,12 +301,11 @@ mod tests {
             (false, 9, false, false, "0-1-12,5-1-3"),
             (false, 9, true, true, "0-1-12,5-1-3"),
         ] {
-            let mut channel = samples::channel(Flavor::MariaDb, 1);
+            let mut facts = parse_recorded(Flavor::MariaDb, "10.11.19", REPLICA).unwrap();
+            (facts.executed, facts.log_replica_updates) = (set("0-1-2"), logs);
+            let channel = &mut facts.channels[0];
             (channel.by_gtid, channel.filtered, channel.received) = (by_gtid, filtered, set(""));
-            channel.executed_position = channel.read_position.clone();
             channel.read_position.1 += backlog;
-            let mut facts = samples::facts(Flavor::MariaDb, 2);
-            (facts.executed, facts.log_replica_updates, facts.channels) = (set("0-1-2"), logs, vec![channel]);
             add_replica_position(&mut facts, set("0-1-12,5-1-3"));
             assert_eq!((facts.executed_or_received(), facts.executed), (set("0-1-12,5-1-3"), set(executed)));
         }
