@@ -290,6 +290,12 @@ impl SimServer {
                     false => Progress::Wait(Wait::Gtids(set.clone(), until)),
                 }
             }
+            // `super_read_only` allows an empty transaction.
+            Statement::SkipGtid(gtid) => {
+                self.log.skip(gtid, now_ms);
+                self.facts_stale = true;
+                ok()
+            }
             Statement::Rollback => self.set_session(id, |session| session.transaction = None),
             Statement::Begin => {
                 let number = self.id();

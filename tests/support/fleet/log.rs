@@ -263,6 +263,15 @@ impl Log {
         self.entries.len() - 1
     }
 
+    /// Commits an empty transaction with a GTID of another MySQL server, unless that is executed already.
+    pub fn skip(&mut self, gtid: &GtidSet, at_ms: u64) {
+        let id = TxnId { server_id: self.server_id, at_ms, serial: self.written };
+        self.written += 1;
+        let (server_id, gtid, payload) = (self.server_id, gtid.clone(), Payload::Update);
+        let txn = Txn { id, server_id, sequence: 0, gtid, payload, at_ms, is_local: true, previous: None };
+        self.apply(&Arc::new(txn), true, at_ms).expect("an empty transaction has no conflict");
+    }
+
     fn single(&self, server_id: u32, sequence: u64) -> GtidSet {
         let text = match self.flavor {
             Flavor::MySql => format!("{}:{sequence}", self.uuid),

@@ -234,6 +234,8 @@ pub enum Statement {
     WriteProof(String, u64),
     /// A statement that is logged and changes nothing. Its acknowledgement covers all earlier commits.
     EmptyCommit,
+    /// Commits an empty transaction with this GTID (MySQL).
+    SkipGtid(GtidSet),
 }
 
 /// What a backup locks.

@@ -50,6 +50,10 @@ const UNMODELLED_VARIABLES: &[&str] = &[
 pub(super) fn statement(sql: &str) -> Parsed {
     let done = |statements| Some((statements, Shape::Empty));
     assert!(!takes_read_only_for_a_number(sql), "@@read_only is an enumeration on MariaDB 12: {sql}");
+    // The executor opens a transaction only to commit an empty one, which `gtid_next` stands for here.
+    if ["BEGIN", "COMMIT", "SET SESSION gtid_next='AUTOMATIC'"].contains(&sql) {
+        return done(vec![Statement::Ping]);
+    }
     match sql.split_once(' ')? {
         ("SELECT", _) if sql.starts_with("SELECT ~0 + IF(") => done(guard(sql)?),
         ("SET", rest) if rest.starts_with("SESSION ") => done(session_settings(sql)?),
@@ -104,6 +108,7 @@ fn guard(sql: &str) -> Option<Vec<Statement>> {
         (sql.contains("IN ('0','OFF'),1,0)") || sql.contains("super_read_only AND"))
             .then_some(Statement::GuardReadOnly),
         sql.contains("SUM(USER<>'system user')=0").then_some(Statement::GuardApplierWaits),
+        sql.contains("AS quorate_read_only").then_some(Statement::GuardWritableUntil(u64::MAX)),
         write_deadline(sql).map(Statement::GuardWritableUntil),
         between(sql, "GET_LOCK('", '\'').map(|name| Statement::GuardLock(name.to_owned())),
         subset.and_then(|set| GtidSet::parse(Flavor::MySql, set).ok()).map(Statement::GuardSubset),
@@ -115,6 +120,9 @@ fn session_settings(sql: &str) -> Option<Vec<Statement>> {
     let setting = |assignment: &str| match assignment.split_once('=')? {
         ("max_statement_time", seconds) => Some(Statement::MaxStatementTime(milliseconds(seconds)?)),
         ("lock_wait_timeout", seconds) => Some(Statement::LockWaitTimeout(seconds.parse().ok()?)),
+        ("gtid_next", gtid) => {
+            GtidSet::parse(Flavor::MySql, gtid.trim_matches('\'')).ok().map(Statement::SkipGtid)
+        }
         ("wait_timeout", seconds) => Some(Statement::WaitTimeout(seconds.parse().ok()?)),
         _ => None,
     };
