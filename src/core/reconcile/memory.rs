@@ -14,7 +14,7 @@ use crate::{
     analysis::{observation::ProbeResult, repairable::is_unreachable},
     plan::{durability, starved::StarvationTracker},
     replicated::State,
-    structure::Durability,
+    structure::{Durability, starts::WriteMode},
 };
 use quorate_model::{
     gtid::GtidSet,
@@ -241,6 +241,8 @@ pub(super) struct History {
     pub down_before_primary: BTreeSet<ServerId>,
     /// Whether the primary was seen down since it was last seen writable.
     pub was_primary_down: bool,
+    /// When the primary came back writable from being down, although the record has it read-only.
+    pub primary_returned_ms: Option<u64>,
     /// The replicas that no longer receive transactions from their binlog server, each with that server.
     pub starved: Vec<(ServerId, ServerId)>,
     /// The replicas that recently lost the connection to a source that kept responding.
@@ -267,6 +269,13 @@ impl History {
         if is_writable {
             // Down at two passes in a row: the primary has answered in between.
             self.down_before_primary = &unreachable & &self.unreachable;
+            let is_recorded_read_only =
+                cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly);
+            if is_recorded_read_only
+                && cluster.primary.as_ref().is_some_and(|primary| self.unreachable.contains(primary))
+            {
+                self.primary_returned_ms = Some(view.now_ms);
+            }
         }
         let is_primary_down = cluster.primary.as_ref().is_some_and(|primary| unreachable.contains(primary));
         self.was_primary_down = !is_writable && (self.was_primary_down || is_primary_down);

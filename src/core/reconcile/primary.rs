@@ -30,6 +30,9 @@ use quorate_model::{
     server::ServerId,
 };
 
+/// The time in which the leader kills the stale sessions of a primary that has returned, and probes it again.
+const LATE_FENCE_MS: u64 = 2_000;
+
 /// Finds the primary of a cluster that was adopted without one: the only writable member that has no source.
 pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
     let cluster = cx.cluster;
@@ -117,6 +120,15 @@ fn has_restarted(run: PrimaryRun, facts: &ServerFacts) -> bool {
     facts.started_at_s.is_some_and(|started_at_s| !is_same_start(run.started_at_s, started_at_s))
 }
 
+/// Returns whether a fence of a failed recovery may just have reached the primary. It can arrive after the first probes
+/// of a primary that was cut off or frozen, until `housekeeping::stale_sessions` has killed its session.
+fn is_fenced_late(cx: &Context<'_>) -> bool {
+    cx.history.primary_returned_ms.is_some_and(|at_ms| cx.view.now_ms < at_ms + LATE_FENCE_MS)
+        && !cx.cluster.is_read_only_by_request()
+        && cx.cluster.primary.as_ref().is_some_and(|primary| !cx.state.downtimes.contains_key(primary))
+        && cx.state.failed_promotions(cx.cluster).next().is_some()
+}
+
 /// Returns whether the primary restarted writable although an operator had made it read-only through Quorate.
 fn lost_its_read_only(cx: &Context<'_>, facts: &ServerFacts) -> bool {
     cx.cluster.is_read_only_by_request()
@@ -150,7 +162,9 @@ pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
         cx.history.was_primary_down && facts.uptime_s.is_some_and(|up| up < RESTART_DETECTABLE_UPTIME_S);
     let mode = match before.map(|run| run.mode) {
         _ if facts.writable() => WriteMode::Writable,
-        Some(WriteMode::Writable) if restarted || restarted_quickly => WriteMode::RestartedReadOnly,
+        Some(WriteMode::Writable) if restarted || restarted_quickly || is_fenced_late(cx) => {
+            WriteMode::RestartedReadOnly
+        }
         Some(WriteMode::RestartedReadOnly) => WriteMode::RestartedReadOnly,
         Some(WriteMode::Writable | WriteMode::SetReadOnly) | None => WriteMode::SetReadOnly,
     };

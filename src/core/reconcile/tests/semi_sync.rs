@@ -5,7 +5,7 @@ use super::{
     repairs::{
         acker_follows_primary, failed_promotion, overtaken, was_writable, with_acker, with_candidates_write,
     },
-    world::{World, primary_gtids},
+    world::{NOW_MS, World, primary_gtids},
 };
 use crate::{
     analysis::Code,
@@ -22,6 +22,18 @@ use quorate_model::{
 };
 
 const MAY_PERSIST: &str = "SYSTEM_VARIABLES_ADMIN, PERSIST_RO_VARIABLES_ADMIN";
+
+/// Makes the primary read-only `after_ms` after it was found writable again, following a failed failover.
+fn read_only_again(w: &mut World, was_down: bool, after_ms: u64) {
+    failed_promotion(w);
+    w.set_read_only(1, false);
+    w.history.unreachable.extend(was_down.then(|| id(1)));
+    let mut history = std::mem::take(&mut w.history);
+    history.update(&w.view(NOW_MS - after_ms));
+    w.history = history;
+    set_mode(w, WriteMode::Writable);
+    w.set_read_only(1, true);
+}
 
 fn drained_without_gtids(w: &mut World) {
     w.disable_acks(3);
@@ -244,6 +256,11 @@ pub const TABLES: &[Table] = &[
         ("it died read-only before its first record", |w| { w.cluster().starts.primary = None; w.set_read_only(1, true); w.kill(1); }, NOTHING),
         ("old facts do not replace a record", |w| { set_mode(w, WriteMode::SetReadOnly); w.kill(1); }, NOTHING),
         ("an operator set it read-only", |w| w.set_read_only(1, true), "SetReadOnly"),
+        ("a failed recovery's fence arrived after its return", |w| read_only_again(w, true, 300), "RestartedReadOnly"),
+        ("an operator set it read-only well after that return", |w| read_only_again(w, true, 2_000), "SetReadOnly"),
+        ("an operator set it read-only just after Quorate had reopened it", |w| read_only_again(w, false, 300), "SetReadOnly"),
+        ("it is in downtime", |w| { read_only_again(w, true, 300); w.downtime(1); }, "SetReadOnly"),
+        ("no recovery has failed", |w| { read_only_again(w, true, 300); w.state.recoveries.clear(); }, "SetReadOnly"),
         ("and then restarted it", |w| { set_mode(w, WriteMode::SetReadOnly); w.set_read_only(1, true); w.restart(1); }, "SetReadOnly"),
     ]),
     ("make the primary writable", &[
