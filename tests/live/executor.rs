@@ -148,6 +148,10 @@ async fn a_replica_is_revoked_drained_detached_and_made_writable(install: Instal
             done(run(&executor, &target, Action::Detach { channel: channel(), until: goal.clone() }).await);
         assert!(report.facts.expect("facts").channels.is_empty());
     }
+    // Quorate's account can write through MariaDB's `read_only`.
+    let early = run(&executor, &target, Action::VerifyWrite { recovery: "r0".into(), epoch: 2 }).await;
+    assert!(matches!(early, StepEnd::Refused { .. }), "{early}");
+    assert_eq!(replica.facts().await.executed, goal, "a read-only server gets no test row");
     for _ in 0..2 {
         let report = done(run(&executor, &target, make_writable(install.flavor)).await);
         assert!(report.facts.expect("facts").writable());

@@ -87,7 +87,8 @@ const DECIDE_SWITCHOVER: &[&str] =
     &["read_facts on a", "read_facts on b", "make_read_only on p", "decide_promotion"];
 const FAILED_DETACH: &[&str] = &["Pause", "detach on a"];
 const REFUSED_TEST_WRITE: &str = "verify_write on a:3306 by node 1 (Permitted, term 1) is refused";
-const FAILED_TEST_WRITE: &[&str] = &["Pause", "fence on p", REFUSED_TEST_WRITE];
+const FAILED_TEST_WRITE: &[&str] =
+    &["Pause", "fence on p", "enable_semi_sync_source on a", REFUSED_TEST_WRITE];
 
 pub const ALL: &[Scenario] = &[
     Scenario { name: "dead", unreplicated: 1, ..BASE },

@@ -118,6 +118,9 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (3505519, "a fence that arrives after its recovery has failed is not taken for an operator's change"),
+    (3509262, "a candidate that restarts during its test write does not reuse the GTIDs that it has lost"),
+    (3509214, "a replica skips an errant transaction that its new source has purged"),
     (3207344, "a former primary's last write is not errant if its successor fails before the next probe"),
     (3304652, "a failed stop does not start the old channel of a new primary"),
     (3107461, "an old primary that loses writes during a switchover does not become an acker"),

@@ -2,8 +2,8 @@
 
 use crate::{
     core::step::StepEnd,
-    executor::batch::{BatchError, StepRun, done},
-    session::literal,
+    executor::batch::{BatchError, GUARD_ERROR, StepRun, done},
+    session::{READ_ONLY_IS_OFF, literal},
 };
 
 /// Unknown database; no such table.
@@ -22,7 +22,8 @@ const NOT_ALLOWED: u16 = 1142;
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 /// Writes a row keyed by `recovery`. Administrative accounts can write despite `read_only`, so the read-only
-/// settings are checked too. Only both together prove that clients can write.
+/// settings are checked too. Only both together prove that clients can write. A read-only server gets no row: it has
+/// probably restarted, and the row could reuse a GTID that it has lost.
 ///
 /// If the row cannot be written for a reason that does not affect clients, such as a missing grant, the
 /// settings alone decide and the note says so. That is better than leaving the cluster without a primary.
@@ -30,12 +31,13 @@ pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> 
     if let Some(obstacle) = run.options.write_obstacle(&run.target().address) {
         return verify_by_settings(run, &obstacle.to_string()).await;
     }
-    let insert = insert_statement(run, recovery, epoch);
+    let guard = format!("SELECT ~0 + IF({READ_ONLY_IS_OFF},0,1) AS quorate_read_only");
+    let insert = [guard, insert_statement(run, recovery, epoch)];
     let code = |failure: &BatchError| match failure {
         BatchError::Statement(_, error) => error.code(),
         BatchError::StepEnded(_) => None,
     };
-    let written = match run.change(std::slice::from_ref(&insert)).await {
+    let written = match run.change(&insert).await {
         Err(failure) if code(&failure) == Some(NOT_ALLOWED) => {
             return verify_by_settings(run, "GRANT ALL ON quorate.* is missing").await;
         }
@@ -53,7 +55,7 @@ pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> 
                 Err(failure) => Err(failure),
                 Ok(_) => {
                     run.note("created the schema `quorate`");
-                    run.change(&[insert]).await
+                    run.change(&insert).await
                 }
             }
         }
@@ -64,6 +66,9 @@ pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> 
         Ok(_) => Err(run.unknown(
             "the test row was written, but clients cannot write because the server is read-only".to_owned(),
         )),
+        Err(failure) if code(&failure) == Some(GUARD_ERROR) => {
+            Err(run.refuse("the server is read-only, so no test row was written"))
+        }
         Err(failure) => Err(run.fail(failure)),
     }
 }

@@ -1,4 +1,4 @@
-//! Ends a recovery whose candidate stopped responding after the point of no return.
+//! Ends a recovery whose candidate stopped responding or restarted after the point of no return.
 //!
 //! The ackers already replicate from that candidate. Left there, they would not count as replicas of the
 //! recorded primary, so the next failover could neither confirm the failure nor promote one of them. They are

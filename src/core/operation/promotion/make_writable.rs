@@ -23,10 +23,14 @@ use crate::{
         Change,
         command::TAKE_BACK_LEVEL,
         recovery::{Decision, Ending, Phase},
+        state::RESUME_LEVEL,
     },
     step::{Action, StepEnd},
 };
-use quorate_model::server::ServerId;
+use quorate_model::{
+    facts::{ServerFacts, is_same_start},
+    server::ServerId,
+};
 
 /// Attempts per step before the candidate is made read-only again.
 const MAX_ATTEMPTS: u32 = 5;
@@ -53,6 +57,8 @@ pub(super) struct CommitState {
     keeps_channel: bool,
     /// The number of failed attempts at the current step.
     pub(super) failed_attempts: u32,
+    /// The candidate may have restarted since the stage `Ackers`, which would have switched semi-sync off.
+    is_semi_sync_in_doubt: bool,
     /// When to retry the current step.
     retry_at_ms: Option<u64>,
     /// When to fence the old primary again, if no fence has succeeded.
@@ -72,7 +78,8 @@ pub(super) struct CommitState {
 impl CommitState {
     /// Returns the initial state for a recovery that has reached `phase` in the log.
     pub(super) fn new(phase: Phase) -> Self {
-        Self { intent_committed: matches!(phase, Phase::Intent | Phase::Published), ..Self::default() }
+        let intent_committed = matches!(phase, Phase::Intent | Phase::Published);
+        Self { intent_committed, is_semi_sync_in_doubt: intent_committed, ..Self::default() }
     }
 }
 
@@ -131,6 +138,8 @@ impl PromotionMachine {
         }
         if end.is_done() {
             self.commit.detached = true;
+            self.commit.is_semi_sync_in_doubt |=
+                end.facts().is_some_and(|facts| facts.semi_sync.source_enabled == Some(false));
             let facts = end.facts().filter(|_| self.fence_can_leak(context));
             self.repoint.applied_at_detach = facts.map(|facts| facts.executed.clone());
             self.repoint.old_channel_removed = end.facts().is_some_and(|facts| facts.channels.is_empty());
@@ -155,9 +164,17 @@ impl PromotionMachine {
     }
 
     fn writable_step(&mut self) -> Effect {
-        let candidate = self.current_decision().candidate;
-        let must_hold = self.current_decision().must_hold;
-        self.run(StepPurpose::Writable, candidate, Action::MakeWritable { must_hold }, SHORT_TIMEOUT_MS)
+        let Decision { candidate, must_hold, .. } = self.current_decision();
+        let actions =
+            [self.restore_semi_sync(), Some((Action::MakeWritable { must_hold }, SHORT_TIMEOUT_MS))];
+        self.run_in_order(StepPurpose::Writable, candidate, actions.into_iter().flatten().collect())
+    }
+
+    /// Returns the action that enables semi-sync on the candidate again, if a restart may have switched it off (P6).
+    fn restore_semi_sync(&mut self) -> Option<(Action, u64)> {
+        let is_in_doubt = std::mem::take(&mut self.commit.is_semi_sync_in_doubt);
+        let acks = self.current_decision().semi_sync_acks.filter(|_| is_in_doubt)?;
+        Some((Action::EnableSemiSyncSource { acks }, SHORT_TIMEOUT_MS))
     }
 
     pub(super) fn on_writable_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
@@ -178,6 +195,7 @@ impl PromotionMachine {
         let write =
             Action::VerifyWrite { recovery: self.recovery.id.to_string(), epoch: self.recovery.epoch + 1 };
         let actions = [
+            self.restore_semi_sync(),
             self.commit.keeps_channel.then(|| (self.detach_action(), DETACH_TIMEOUT_MS)),
             self.policy.verify_by_write.then_some((write, SHORT_TIMEOUT_MS)),
         ];
@@ -238,6 +256,7 @@ impl PromotionMachine {
     /// recovery.
     fn on_attempt_failed(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
         self.commit.failed_attempts += 1;
+        self.commit.is_semi_sync_in_doubt = true;
         // If a node does not understand `TakeBack` yet, this recovery fails and the next one promotes another
         // replica.
         let may_take_back =
@@ -284,8 +303,8 @@ impl PromotionMachine {
     /// Handles the attempt to make the candidate read-only again after a failed promotion.
     ///
     /// If clients have already committed on it, a rollback would lose their writes, so the promotion is
-    /// retried. If it may have been made writable and read-only cannot be confirmed, the recovery fails, and the
-    /// first node that reaches the candidate fences it.
+    /// retried. If it may have been made writable, and may have lost writes or cannot be confirmed read-only, the recovery
+    /// fails, and the first node that reaches the candidate fences it.
     pub(super) fn on_candidate_read_only(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         let Some(why) = self.commit.take_back_reason.take() else { return Vec::new() };
         let Some(facts) = end.facts() else {
@@ -305,6 +324,10 @@ impl PromotionMachine {
         if let Some(why) = self.lost_own_writes(&end, context) {
             return self.finish(Ending::Failed, why, context);
         }
+        if self.may_have_lost_writes(facts) && context.state.feature_level >= RESUME_LEVEL {
+            return self
+                .abandon_candidate(format!("{why}; it has restarted, and may have lost writes"), context);
+        }
         let written = facts.executed.subtract(&self.current_decision().must_hold);
         // Without GTIDs, nothing shows that no client has written.
         if !written.is_empty() || !facts.gtid_on && self.writable_was_sent() {
@@ -317,6 +340,14 @@ impl PromotionMachine {
             return vec![self.writable_step()];
         }
         self.take_back(why)
+    }
+
+    /// Returns whether a candidate that may have been writable has restarted since this recovery read it. Only a resumed
+    /// promotion, which reads its replicas first, may then make it writable again.
+    fn may_have_lost_writes(&self, now: &ServerFacts) -> bool {
+        let read = self.inputs.facts.get(&self.current_decision().candidate.server);
+        let starts = read.and_then(|facts| facts.started_at_s).zip(now.started_at_s);
+        self.writable_was_sent() && starts.is_some_and(|(then, now)| !is_same_start(then, now))
     }
 
     /// Returns why a candidate that may have been writable must stay read-only: a restart has cost it writes that a

@@ -113,6 +113,35 @@ fn a_candidate_that_clients_wrote_to_is_not_taken_back() {
     assert_eq!(promoted(&world), Some(id(2)));
 }
 
+#[test]
+fn a_candidate_that_has_restarted_is_not_made_writable_again() {
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+    world.ends.insert(("verify_write", id(2)), refused("the server is read-only"));
+    let mut restarted = facts(2, &format!("{OLD}:1-10,{}:1-3", id(2).0), "");
+    restarted.started_at_s = Some(100);
+    let report = StepReport { facts: Some(Box::new(restarted)), ..StepReport::default() };
+    world.ends.insert(("make_read_only", id(2)), StepEnd::Done(report));
+    begin(&mut world, 1_000);
+    assert_eq!(world.recovery().ending, Some(Ending::Failed), "{:?}", world.trace);
+    assert!(world.last("make_writable db2") < world.position("make_read_only db2"), "{:?}", world.trace);
+}
+
+/// The failure may have been a restart, which switches semi-sync off.
+#[test]
+fn semi_sync_is_enabled_again_before_a_failed_step_is_repeated() {
+    for action in ["make_writable", "verify_write"] {
+        let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+        world.ends.insert((action, id(2)), refused("connection refused"));
+        begin(&mut world, 60);
+        world.ends.clear();
+        world.trace.clear();
+        world.wait(100);
+        assert_eq!(promoted(&world), Some(id(2)), "{:?}", world.trace);
+        let steps = ["enable_semi_sync_source db2", &format!("{action} db2")].map(|it| world.position(it));
+        assert!(steps.is_sorted(), "{:?}", world.trace);
+    }
+}
+
 /// Between attempts the candidate is read-only and the recovery is before its point of no return, so it can
 /// still be rolled back if the old primary returns.
 #[test]
