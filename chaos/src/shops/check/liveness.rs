@@ -164,6 +164,7 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             is_broken || now.is_in_downtime(source)
         });
         let is_excused = may_be_ahead
+            || (!facts.logs_updates && facts.has_received_more)
             || has_failed_after_crash(replica, ledger)
             || (ledger.had_to_promote_row_format
                 && facts.logs_only_statements

@@ -33,6 +33,8 @@ const LAGS: &str = " lags by ";
 /// A plan's warning about a stopped candidate, and the cause of the rollback that it announces.
 const MUST_CATCH_UP: &str = "must catch up while writes pause";
 const NOT_CAUGHT_UP: &str = "did not apply its relay log within";
+/// A plan's warning about starting an SQL thread that has failed.
+const FAILS_AGAIN: &str = "will fail again unless the cause is fixed";
 /// A problem that refuses a drill until Quorate has repaired it, and how long the operator waits for that.
 const DRIFT: &str = "ReplicaSemiSyncDrift";
 const DRIFT_REPAIRED_WITHIN: Duration = Duration::from_secs(10);
@@ -119,7 +121,8 @@ impl Run<'_> {
         let plan = plan.filter(|plan| !may_be_locked(plan) && !may_be_locked(&run));
         let says =
             |answer: &Answer, cause: &str| answer.refusal.as_ref().is_some_and(|it| it.1.contains(cause));
-        let is_announced = text.contains(MUST_CATCH_UP) && says(&run, NOT_CAUGHT_UP);
+        let is_announced = text.contains(MUST_CATCH_UP) && says(&run, NOT_CAUGHT_UP)
+            || text.contains(FAILS_AGAIN) && run.refusal.as_ref().is_some_and(|it| it.0 == "NOT_SUCCEEDED");
         let plan = plan.filter(|plan| !is_announced && !says(plan, LAGS));
         let violation =
             plan.and_then(|plan| predictions::dry_run(&self.latest, &words.join(" "), &plan, &run));

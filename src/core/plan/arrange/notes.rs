@@ -26,10 +26,24 @@ fn for_job(topology: &ClusterTopology<'_>, job: &Job) -> Option<String> {
         JobKind::Leave { .. } => {
             Some(format!("{server} will stop receiving transactions until you run `quorate attach {server}`"))
         }
+        JobKind::Tend {
+            chore: ServerCommand::Replicate { channel, on: true } | ServerCommand::StartApplier { channel },
+            ..
+        } => failed_applier_note(topology, &job.server, channel),
         JobKind::Tend { chore, .. } => {
             for_command(topology, &job.server, chore).map(|what| format!("{server}: {what}"))
         }
     }
+}
+
+/// Returns a warning if the applier that is about to be started has stopped with an error.
+fn failed_applier_note(topology: &ClusterTopology<'_>, server: &ServerId, channel: &str) -> Option<String> {
+    let channel = topology.entry(server).ok()?.facts?.channel(channel)?;
+    let (code, _) = channel.applier_error.as_ref().filter(|_| !channel.applier_running)?;
+    Some(format!(
+        "the SQL thread of {} has stopped with error {code}, and will fail again unless the cause is fixed",
+        topology.name(server)
+    ))
 }
 
 /// Returns a warning if the job ends a state that an operator has set.

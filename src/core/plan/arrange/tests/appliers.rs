@@ -41,6 +41,20 @@ fn no_marker_leads_to_a_source_that_reorders_commits() {
 }
 
 #[test]
+fn the_start_of_a_failed_applier_comes_with_a_warning() {
+    for error in [Some((1062, "Duplicate entry".to_owned())), None] {
+        let (cluster, mut facts) = random_topology(&mut 1, 2);
+        let channel = &mut facts.get_mut(&id(2)).unwrap().channels[0];
+        (channel.applier_running, channel.applier_error) = (false, error.clone());
+        let topology = ClusterTopology::new(&cluster, &facts);
+        let (plan, _) =
+            server_request::plan(&samples::state(), &topology, &id(2), &ServerRequest::Start).unwrap();
+        let notes = notes::for_plan(&topology, &plan);
+        assert_eq!(notes.iter().any(|note| note.contains("error 1062")), error.is_some(), "{notes:?}");
+    }
+}
+
+#[test]
 fn the_rollback_of_a_stop_starts_only_a_channel_that_was_started() {
     for (receiver, is_rolled_back) in [(Receiver::Running, true), (Receiver::Stopped, false)] {
         let (cluster, mut facts) = random_topology(&mut 0, 2);
