@@ -185,12 +185,12 @@ pub fn has_unrecorded_rewind(world: &World) -> bool {
         && world.fleet.servers().iter().any(is_ahead)
 }
 
-/// Returns whether a semi-sync primary has refused all its replicas after a power failure, in a group that is held at a
-/// feature level without a record of rewinds.
+/// Returns whether a semi-sync primary has refused all its replicas after a power failure, without GTIDs or in a
+/// group that is held at a feature level without a record of rewinds.
 fn has_rejected_its_replicas(world: &World, primary: &SimServer) -> bool {
     let channels = world.fleet.servers().iter().flat_map(|server| &server.channels);
     let mut own = channels.filter(|channel| channel.options.source == primary.spec.address).peekable();
-    is_held_below_readiness(world)
+    (is_held_below_readiness(world) || !primary.spec.has_gtids())
         && primary.semi.source_enabled
         && primary.spec.sync_binlog == 0
         && primary.power_failed_ms.is_some()

@@ -75,6 +75,7 @@ impl Check for Undone {
                     .is_some_and(|(_, rewind)| rewind.holders.contains(&target.server));
             let must_be_running = is_direct_replica(cluster, &target.server)
                 && !holds_lost_transactions
+                && !state.downtimes.contains_key(&target.server)
                 && !reported
                 && !is_moving;
             if must_be_running
