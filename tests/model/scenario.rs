@@ -170,7 +170,7 @@ pub const ALL: &[Scenario] = &[
             FAILED_TEST_WRITE,
             FAILED_TEST_WRITE,
         ],
-        depth: 12,
+        depth: 13,
         reaches: &[TakenBack, NextCandidatePublished],
         ..BASE
     },
