@@ -297,7 +297,12 @@ async fn planned(dispatcher: &Dispatcher, change: &RoleChange) -> Result<pb::Pla
         view.refused_by =
             view.refused_by.into_iter().map(|refusal| counted_down(refusal, state, now_ms)).collect();
         let cluster = or_status(state.find_cluster(&change.cluster.0))?;
-        Ok(plan(cluster, change.kind, &view, index))
+        let mut plan = plan(cluster, change.kind, &view, index);
+        let waives_loss = change.kind != RecoveryKind::Switchover && change.waived.contains(&Waiver::Loss);
+        if waives_loss && plan.lost.is_empty() && plan.loss_doubt.is_empty() {
+            plan.loss_doubt = "`loss` is waived, so unreachable servers may have more".to_owned();
+        }
+        Ok(plan)
     })
 }
 

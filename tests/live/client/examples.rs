@@ -134,7 +134,10 @@ pub async fn watch_switch_over_and_acknowledge(flavor: Flavor) {
         assert_ne!(new, old, "{name}");
         assert_eq!(printed, format!("switched over from {old} to {new}\n"), "{name}");
 
-        let failover = env.group.json(2, &["failover", "orders", "--waive", "verdict", "--waive", "loss"]);
+        let forced = ["failover", "orders", "--waive", "verdict", "--waive", "loss"];
+        let plan = env.group.json(2, &[&forced[..], &["--dry-run"]].concat());
+        assert!(plan["lost"] != "" || plan["loss_doubt"] != "", "a waived loss is not ruled out: {plan}");
+        let failover = env.group.json(2, &forced);
         let (id, comment) = (failover["id"].to_string(), "the \"disk\" was replaced");
         let printed = example.run(&env, &["ack", "orders", comment]);
         assert!(printed.contains(&format!("acknowledged recovery {id}\n")), "{name}: {printed}");
