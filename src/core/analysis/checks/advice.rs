@@ -5,6 +5,9 @@ use std::fmt::Display;
 use crate::analysis::members::server::ServerView;
 use quorate_model::{access::OLD_SEMI_SYNC_NAMES, server::Flavor};
 
+/// The recommended heartbeat period, as an option of a channel.
+pub(super) const SHORT_HEARTBEAT: &str = "HEARTBEAT_PERIOD=0.5";
+
 /// What determines the syntax of a fix.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Advice {
@@ -57,8 +60,14 @@ impl Advice {
     pub(super) fn change_receiver(self, channel: &str, option: &str) -> String {
         let (noun, change) = match self.flavor {
             Flavor::MariaDb => {
+                // Any `CHANGE MASTER` resets the heartbeat period.
+                let heartbeat = match option == SHORT_HEARTBEAT {
+                    true => String::new(),
+                    false => format!(", MASTER_{SHORT_HEARTBEAT}"),
+                };
                 return format!(
-                    "STOP SLAVE '{channel}'; CHANGE MASTER '{channel}' TO MASTER_{option}; START SLAVE '{channel}'"
+                    "STOP SLAVE '{channel}'; CHANGE MASTER '{channel}' TO MASTER_{option}{heartbeat}; \
+                     START SLAVE '{channel}'"
                 );
             }
             _ if self.is_mysql_since((8, 0, 23)) => ("REPLICA", "REPLICATION SOURCE TO SOURCE"),
@@ -91,6 +100,14 @@ mod tests {
             "STOP SLAVE IO_THREAD FOR CHANNEL ''; CHANGE MASTER TO MASTER_SSL=1 FOR CHANNEL ''; \
              START SLAVE IO_THREAD FOR CHANNEL ''"
         );
+    }
+
+    #[test]
+    fn a_fix_of_a_mariadb_channel_sets_the_heartbeat_period_once() {
+        let advice = Advice { flavor: Flavor::MariaDb, ..mysql((10, 11, 0), false) };
+        for option in ["SSL=1", SHORT_HEARTBEAT] {
+            assert_eq!(advice.change_receiver("", option).matches("MASTER_HEARTBEAT_PERIOD=0.5").count(), 1);
+        }
     }
 
     #[test]

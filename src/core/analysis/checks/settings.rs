@@ -1,6 +1,6 @@
 //! Checks the server settings that determine how soon a failure is detected and which data survives it.
 
-use super::advice::Advice;
+use super::advice::{Advice, SHORT_HEARTBEAT};
 use crate::{
     analysis::{checks::Issues, members::server::ServerView},
     structure::{Durability, boot_settings::TIMEOUT_MAX_MS},
@@ -36,7 +36,7 @@ pub(super) fn heartbeat(server: &ServerView<'_>) -> Issues {
     let Some(period_ms) = channel.heartbeat_period_ms.filter(|ms| *ms == 0 || *ms > HEARTBEAT_MAX_MS) else {
         return Vec::new();
     };
-    let fix = Advice::of(server).change_receiver(&channel.name, "HEARTBEAT_PERIOD=0.5");
+    let fix = Advice::of(server).change_receiver(&channel.name, SHORT_HEARTBEAT);
     let heartbeat = match period_ms {
         0 => "replication heartbeats are off".to_owned(),
         ms => format!("its heartbeat period is {} s", ms as f64 / 1000.0),
