@@ -493,7 +493,7 @@ fn best<'a, 'b>(
             ),
         });
     }
-    explain(recovery.kind, first, &candidates[1..], held, considered);
+    explain(recovery, first, &candidates[1..], held, considered);
     Ok(first)
 }
 

@@ -1,19 +1,22 @@
 //! The sentences that say why one candidate was chosen and the others were not.
 
 use super::{Candidate, not_chosen};
-use crate::{refusal::Considered, replicated::recovery::RecoveryKind};
+use crate::{
+    refusal::Considered,
+    replicated::recovery::{Recovery, RecoveryKind},
+};
 use quorate_model::gtid::GtidSet;
 
 /// Adds one sentence for each candidate to `considered`.
 pub(super) fn explain(
-    kind: RecoveryKind,
+    recovery: &Recovery,
     chosen: &Candidate<'_>,
     others: &[Candidate<'_>],
     held: &GtidSet,
     considered: &mut Vec<Considered>,
 ) {
     let lacks = held.subtract(&chosen.will_hold());
-    let holds = match (lacks.is_empty(), kind) {
+    let holds = match (lacks.is_empty(), recovery.kind) {
         (true, _) if chosen.catch_up.is_some() => {
             "will have everything that the replicas received".to_owned()
         }
@@ -39,19 +42,19 @@ pub(super) fn explain(
         ),
     });
     for other in others {
-        considered.push(not_chosen(other.member, why_ranked_lower(kind, chosen, other, held)));
+        considered.push(not_chosen(other.member, why_ranked_lower(recovery, chosen, other, held)));
     }
 }
 
 /// Returns why `other` is ranked after the chosen candidate: the first criterion in which they differ.
 fn why_ranked_lower(
-    kind: RecoveryKind,
+    recovery: &Recovery,
     chosen: &Candidate<'_>,
     other: &Candidate<'_>,
     held: &GtidSet,
 ) -> String {
     let lacks = held.subtract(&other.will_hold());
-    if kind == RecoveryKind::Switchover {
+    if recovery.kind == RecoveryKind::Switchover {
         if other.lags() && !chosen.lags() {
             return match other.lag_s {
                 Some(lag) => format!("it lags by {lag} s"),
@@ -91,6 +94,9 @@ fn why_ranked_lower(
             "it is no more up to date than the chosen server, and replicates through {}",
             source.address
         );
+    }
+    if recovery.to.is_some() {
+        return format!("{} was requested", chosen.member.address);
     }
     format!("it has received as much; {} was preferred by datacenter, lag or address", chosen.member.address)
 }

@@ -32,6 +32,13 @@ fn a_switchover_goes_by_the_rules_unless_the_preferred_lags() {
 }
 
 #[test]
+fn an_equal_replica_gives_way_to_the_requested_one() {
+    let mut case = Case::with_kind(RecoveryKind::Switchover);
+    case.recovery.to = Some(id(3));
+    assert_eq!(case.reason_for(2), "db3:3306 was requested");
+}
+
+#[test]
 fn a_replica_that_receives_nothing_ranks_after_one_that_lags() {
     let mut case = Case::with_kind(RecoveryKind::Switchover);
     case.set_applied(2, 3);
