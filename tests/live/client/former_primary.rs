@@ -80,7 +80,8 @@ pub async fn a_drains_dry_run_fails_if_its_switchover_would(flavor: Flavor) {
     env.adopt();
     let (primary, second, third) = (env.address(1), env.address(2), env.address(3));
     let drain = ["drain", "--for", "1h", "--why", "new disks", &primary, &second];
-    env.succeeds(&[&drain[..], &["--dry-run"]].concat());
+    let predicted = env.succeeds(&[&drain[..], &["--dry-run"]].concat());
+    assert!(predicted.contains("would be in downtime for 1h"), "{predicted}");
     env.is_refused(&[&drain[..], &[&third, "--dry-run"]].concat(), "must_not");
     env.is_refused(&[&drain[..], &[&third]].concat(), "must_not");
     assert!(env.has_primary(1));

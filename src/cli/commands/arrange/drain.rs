@@ -13,6 +13,7 @@ use crate::{
         args::DrainArgs,
         commands::operate,
         connect::Session,
+        duration::format_duration,
         error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
         json,
         show::{cluster_name, style::Style},
@@ -33,7 +34,7 @@ pub async fn drain_servers(
     let request = pb::DrainServersRequest { servers, ..drain_request(session, work) };
     let cluster = only_cluster(follow(session, out, &Call::Drain(request)).await?)?;
     let footer = match work.dry_run {
-        true => String::new(),
+        true => dry_run_footer(&cluster, work),
         false => {
             format!("drained; when the work is done, run `quorate return {}`\n", cluster.servers.join(" "))
         }
@@ -68,7 +69,10 @@ pub async fn evacuate(
     let request =
         pb::DrainServersRequest { datacenter: datacenter.to_owned(), ..drain_request(session, work) };
     let clusters = follow(session, out, &Call::Drain(request)).await?;
-    print_datacenter(out, datacenter, &clusters, drain_json, drain_text)
+    print_datacenter(out, datacenter, &clusters, drain_json, |cluster, paint| match work.dry_run {
+        true => drain_text(cluster, paint) + &dry_run_footer(cluster, work),
+        false => drain_text(cluster, paint),
+    })
 }
 
 /// Returns all servers of a datacenter to service.
@@ -231,6 +235,11 @@ fn drain_text(cluster: &pb::ClusterDrain, paint: Style) -> String {
     text + &show::notes(&cluster.notes, paint) + &operation_text(cluster, paint)
 }
 
+fn dry_run_footer(cluster: &pb::ClusterDrain, work: &DrainArgs) -> String {
+    let (servers, duration) = (cluster.servers.join(" "), format_duration(work.for_.ms()));
+    format!("{servers} would be in downtime for {duration}, with the promotion rule must_not\n")
+}
+
 fn operation_json(cluster: &pb::ClusterDrain) -> Value {
     cluster.operation.as_ref().map_or(Value::Null, json::operation)
 }
@@ -252,7 +261,7 @@ fn print_datacenter(
     datacenter: &str,
     clusters: &[pb::ClusterDrain],
     to_json: fn(&pb::ClusterDrain) -> Value,
-    to_text: fn(&pb::ClusterDrain, Style) -> String,
+    to_text: impl Fn(&pb::ClusterDrain, Style) -> String,
 ) -> Result<(), CliError> {
     if clusters.is_empty() {
         return Err(CliError::usage(format!(
