@@ -137,6 +137,16 @@ fn try_parse(mut command: clap::Command) -> Result<Cli, clap::Error> {
         command = args::listing_all(command);
         words.pop();
     }
+    // The help is printed during parsing, before the flag has a value.
+    let has_color = |when: &str| {
+        words.windows(2).any(|pair| pair[0] == "--color" && pair[1] == when)
+            || words.iter().any(|word| *word == *format!("--color={when}"))
+    };
+    if has_color("never") {
+        command = command.color(clap::ColorChoice::Never);
+    } else if has_color("always") {
+        command = command.color(clap::ColorChoice::Always);
+    }
     let matches = command.try_get_matches_from_mut(words)?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
     if let (Command::Init(init), Some((_, of_init))) = (&mut cli.verb, matches.subcommand()) {

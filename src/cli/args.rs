@@ -38,7 +38,7 @@ use super::duration::{DurationArg, parse_duration};
 const MAIN_HELP_FOOTER: &str = "\
 Names:
   CLUSTER  an alias, a cluster id, or the address of any member
-  SERVER   HOST:PORT, a server id, or HOST alone if that is unambiguous
+  SERVER   HOST:PORT, its id in JSON output, or HOST alone if unambiguous
 
 Any node accepts commands and forwards them to the leader. To try several:
   export QUORATE_ENDPOINTS=a:7201,b:7201,c:7201

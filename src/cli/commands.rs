@@ -32,7 +32,7 @@ use super::{
     write_out,
 };
 use crate::{
-    model::guide,
+    model::{guide, suggest::similar_names},
     orchestrator::pseudo_gtid,
     proto::v1::{self as pb, recovery_client::RecoveryClient, topology_client::TopologyClient},
 };
@@ -285,8 +285,22 @@ async fn problems(
 }
 
 async fn explain(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
-    let response = ask!(session, recovery, explain, pb::ExplainRequest { cluster, stale: session.stale })?;
+    let request = pb::ExplainRequest { cluster: cluster.clone(), stale: session.stale };
+    let response =
+        ask!(session, recovery, explain, request).map_err(|error| suggest_code(error, &cluster))?;
     out.print(|| json::derive(&response), |paint| show::recovery::explain(&response, paint))
+}
+
+/// Adds the problem codes that resemble `word`, if no cluster has that name.
+fn suggest_code(mut error: CliError, word: &str) -> CliError {
+    let codes = guide::PROBLEMS.lines().filter_map(|line| line.strip_prefix("### ")).map(str::to_lowercase);
+    let similar = similar_names(&word.to_lowercase(), codes);
+    if error.reason == "NOT_FOUND"
+        && let Some((code, _)) = similar.first().and_then(|code| guide::lookup(code))
+    {
+        error.text += &format!("; did you mean the problem code {code}?");
+    }
+    error
 }
 
 async fn plan(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {

@@ -209,6 +209,26 @@ fn a_code_is_explained_without_a_node() {
     assert!(explain(&["SLOT_HELD", "--json"]).contains(r#""code": "SLOT_HELD""#));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_misspelt_code_gets_a_suggestion() {
+    let node = Fake::leading(Log::with_orders()).serve().await;
+    let error = run(node, &["explain", "deadprimry"]).await.err;
+    assert!(error.contains("did you mean the problem code DeadPrimary?"), "{error}");
+    let error = run(node, &["explain", "payroll"]).await.err;
+    assert!(error.contains("payroll") && !error.contains("problem code"), "{error}");
+}
+
+#[test]
+fn the_help_follows_the_colour_flag() {
+    let is_styled = |args: &[&str], is_forced: &str| {
+        let mut quorate = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+        quorate.env_clear().env("CLICOLOR_FORCE", is_forced).args(args).arg("--help");
+        quorate.output().unwrap().stdout.contains(&0x1b)
+    };
+    assert!(is_styled(&[], "1") && !is_styled(&["--color", "never"], "1"));
+    assert!(!is_styled(&[], "") && is_styled(&["--color=always"], ""));
+}
+
 #[test]
 fn the_help_is_grouped_and_shows_own_options_and_examples() {
     let help = |args: &[&str]| {
