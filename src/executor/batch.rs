@@ -253,7 +253,10 @@ impl<'a> StepRun<'a> {
     }
 
     pub(super) fn note(&mut self, note: impl Into<String>) {
-        self.notes.push(note.into());
+        let note = note.into();
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
     }
 
     /// Runs statements that change nothing, in one round trip.

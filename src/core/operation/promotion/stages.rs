@@ -343,7 +343,7 @@ impl PromotionMachine {
             other if self.recovery.kill_writers && !self.switchover.kill_writers_tried => {
                 self.switchover.kill_writers_tried = true;
                 self.undo.not_undone.push(format!(
-                    "writers were killed after the first attempt to set read-only failed ({other})"
+                    "the writers' sessions stay killed, after a first attempt to set read-only failed ({other})"
                 ));
                 vec![self.run(
                     StepPurpose::KillWriters,

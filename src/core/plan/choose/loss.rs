@@ -88,8 +88,8 @@ pub(super) fn check_semi_sync(
         true => Ok(()),
         false => Err(Refusal::PossibleDataLoss {
             why: format!(
-                "a commit waits for {acks} of {} semi-sync replicas, and {} of them may lack what they \
-                 acknowledged ({})",
+                "a commit waits for {acks} of {} semi-sync replicas, and {} of them may have acknowledged \
+                 commits that the new primary would lack ({})",
                 ackers.len(),
                 doubts.len(),
                 doubts.join("; ")

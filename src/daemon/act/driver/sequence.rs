@@ -103,7 +103,12 @@ impl Driver {
         let may_take_effect = matches!(end, StepEnd::Unknown { .. });
         let (why, is_repeatable) = match &step.action {
             // The job's record already names the command.
-            Action::Tend(command) => (end.to_string(), command.is_idempotent() || !may_take_effect),
+            Action::Tend(command) => match &end {
+                StepEnd::Unknown { why } => {
+                    (format!("{why}; the command may have taken effect"), command.is_idempotent())
+                }
+                _ => (end.to_string(), true),
+            },
             _ => (format!("{step}: {end}"), true),
         };
         *is_local_failure |= is_repeatable && !self.context.ports.host.ran_since(began);
