@@ -22,7 +22,7 @@ use crate::{
     replicated::{
         Change,
         command::TAKE_BACK_LEVEL,
-        recovery::{Decision, Ending, Phase},
+        recovery::{Decision, Ending, Phase, RecoveryKind},
         state::RESUME_LEVEL,
     },
     step::{Action, StepEnd},
@@ -325,8 +325,13 @@ impl PromotionMachine {
             return self.finish(Ending::Failed, why, context);
         }
         if self.may_have_lost_writes(facts) && context.state.feature_level >= RESUME_LEVEL {
-            return self
-                .abandon_candidate(format!("{why}; it has restarted, and may have lost writes"), context);
+            let mut why = format!("{why}; it has restarted, and may have lost writes");
+            if self.recovery.kind == RecoveryKind::Switchover {
+                let candidate = self.current_decision().candidate.address;
+                why +=
+                    &format!(" (if no server becomes writable, switch over again with `--to {candidate}`)");
+            }
+            return self.abandon_candidate(why, context);
         }
         let written = facts.executed.subtract(&self.current_decision().must_hold);
         // Without GTIDs, nothing shows that no client has written.

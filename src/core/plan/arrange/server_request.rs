@@ -7,7 +7,9 @@ use super::{
 use crate::{
     plan::{
         applied::{is_applied, is_closed},
+        opening::{self, Obstacle},
         placement,
+        watermarks::Watermarks,
     },
     refusal::Refusal,
     replicated::{
@@ -226,16 +228,42 @@ fn check_may_be_writable(
     on: bool,
 ) -> Result<(), Refusal> {
     let is_primary = topology.cluster.primary.as_ref() == Some(&entry.member.server);
-    match on
-        || is_primary
-        || state.policy_of(&topology.cluster.id).on_writable_replica == OnWritableReplica::Tell
-    {
+    if is_primary && !on {
+        return check_has_candidates_writes(state, topology, entry);
+    }
+    match on || state.policy_of(&topology.cluster.id).on_writable_replica == OnWritableReplica::Tell {
         true => Ok(()),
         false => Err(Refusal::Invalid(format!(
             "{} is not the primary and would be made read-only again at once; to allow writable \
              replicas, run `quorate policy set on_writable_replica=tell`",
             entry.member.address
         ))),
+    }
+}
+
+/// Refuses to reopen a primary that lacks writes which an unfinished promotion would keep.
+fn check_has_candidates_writes(
+    state: &State,
+    topology: &ClusterTopology<'_>,
+    primary: &TopologyEntry<'_>,
+) -> Result<(), Refusal> {
+    let cluster = topology.cluster;
+    let candidate = cluster.members.values().find(|member| {
+        state.unfinished_promotion(cluster, member).is_some() && !state.has_reopened_after(cluster, member)
+    });
+    let (Some(candidate), Some(facts)) = (candidate, primary.facts) else { return Ok(()) };
+    let read = |server: &ServerId| topology.entry(server).ok()?.facts;
+    match opening::check_candidates_writes(state, cluster, (primary.member, facts), read, &Watermarks::new())
+    {
+        Err(obstacle @ Obstacle::LacksCandidatesWrites { .. }) => Err(Refusal::Invalid(format!(
+            "{} lacks writes: {obstacle}. To keep them, run `quorate switchover {} --to {}`. To give them up, \
+             turn `read_only` off with SQL",
+            primary.member.address,
+            cluster.name(),
+            candidate.address
+        ))),
+        // The operator may know more than the evidence that is missing.
+        _ => Ok(()),
     }
 }
 
