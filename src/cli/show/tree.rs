@@ -46,12 +46,14 @@ fn summary_line(cluster: &pb::Cluster, paint: Style) -> String {
     let durability = cluster.durability.clone().unwrap_or_default();
     let durable = match durability.mode.as_str() {
         "semi_sync" if !durability.may_start_writable.is_empty() => format!(
-            "semi-sync, waits for {} of {}, {}",
+            "semi-sync, waits for {} of {} replicas, {}",
             durability.acks,
             durability.ackers.len(),
             paint.warn("conditionally protected")
         ),
-        "semi_sync" => format!("semi-sync, waits for {} of {}", durability.acks, durability.ackers.len()),
+        "semi_sync" => {
+            format!("semi-sync, waits for {} of {} replicas", durability.acks, durability.ackers.len())
+        }
         "unprotected" => paint.warn(&format!("unprotected: {}", durability.why)),
         _ => "asynchronous".to_owned(),
     };

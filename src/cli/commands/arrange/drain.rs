@@ -236,7 +236,7 @@ fn drain_text(cluster: &pb::ClusterDrain, paint: Style) -> String {
 }
 
 fn dry_run_footer(cluster: &pb::ClusterDrain, work: &DrainArgs) -> String {
-    let (servers, duration) = (cluster.servers.join(" "), format_duration(work.for_.ms()));
+    let (servers, duration) = (cluster.servers.join(", "), format_duration(work.for_.ms()));
     format!("{servers} would be in downtime for {duration}, with the promotion rule must_not\n")
 }
 

@@ -104,9 +104,8 @@ impl Driver {
         let (why, is_repeatable) = match &step.action {
             // The job's record already names the command.
             Action::Tend(command) => match &end {
-                StepEnd::Unknown { why } => {
-                    (format!("{why}; the command may have taken effect"), command.is_idempotent())
-                }
+                StepEnd::Unknown { why } if command.is_idempotent() => (why.clone(), true),
+                StepEnd::Unknown { why } => (format!("{why}; the command may have taken effect"), false),
                 _ => (end.to_string(), true),
             },
             _ => (format!("{step}: {end}"), true),
