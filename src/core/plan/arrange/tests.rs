@@ -3,10 +3,11 @@
 
 mod appliers;
 mod errant_gtids;
+mod reopening;
 
 use super::*;
 use crate::{
-    replicated::{Decision, Ending, Operation, OperationStatus, Recovery, State},
+    replicated::{Operation, OperationStatus, State},
     samples,
     structure::{
         Cluster, Durability, MemberState,
@@ -264,43 +265,6 @@ fn no_change_is_planned_for_an_unreachable_server() {
         let refusal =
             server_request::plan(&samples::state(), &topology, &samples::id(1), &request).unwrap_err();
         assert!(refusal.to_string().contains("is unreachable"), "{refusal}");
-    }
-}
-
-#[test]
-fn a_primary_is_not_reopened_without_the_writes_of_a_failed_candidate() {
-    for (has_written, ending, is_planned) in
-        [(true, Ending::Failed, false), (false, Ending::Failed, true), (true, Ending::Cancelled, true)]
-    {
-        let (mut cluster, mut facts) = random_topology(&mut 1, 2);
-        let candidate = cluster.members.get_mut(&samples::id(2)).unwrap();
-        candidate.state = MemberState::Replaced;
-        if has_written {
-            let written = samples::set(&format!("{}:1-3", candidate.server));
-            facts.get_mut(&candidate.server).unwrap().executed.merge(&written);
-        }
-        let decision = Decision {
-            candidate: candidate.target(),
-            channel: String::new(),
-            must_hold: samples::set(""),
-            lost: samples::set(""),
-            semi_sync_acks: None,
-            unprotected: None,
-            ackers: vec![],
-            siblings: vec![],
-            considered: vec![],
-            special: Default::default(),
-        };
-        let recovery = Recovery {
-            epoch: cluster.epoch,
-            decision: Some(decision),
-            ending: Some(ending),
-            ..samples::recovery(Flavor::MySql)
-        };
-        let state = State { recoveries: [(0, recovery)].into(), ..samples::state() };
-        let topology = ClusterTopology::new(&cluster, &facts);
-        let plan = server_request::plan(&state, &topology, &samples::id(1), &ServerRequest::ReadOnly(false));
-        assert_eq!(plan.is_ok(), is_planned, "{has_written} {ending:?}");
     }
 }
 

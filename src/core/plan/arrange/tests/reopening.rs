@@ -1,0 +1,41 @@
+//! Tests when an operator may make the primary writable again.
+
+use super::*;
+use crate::replicated::{Decision, Ending, Recovery};
+
+#[test]
+fn a_primary_is_not_reopened_without_the_writes_of_a_failed_candidate() {
+    for (has_written, ending, is_planned) in
+        [(true, Ending::Failed, false), (false, Ending::Failed, true), (true, Ending::Cancelled, true)]
+    {
+        let (mut cluster, mut facts) = random_topology(&mut 1, 2);
+        let candidate = cluster.members.get_mut(&samples::id(2)).unwrap();
+        candidate.state = MemberState::Replaced;
+        if has_written {
+            let written = samples::set(&format!("{}:1-3", candidate.server));
+            facts.get_mut(&candidate.server).unwrap().executed.merge(&written);
+        }
+        let decision = Decision {
+            candidate: candidate.target(),
+            channel: String::new(),
+            must_hold: samples::set(""),
+            lost: samples::set(""),
+            semi_sync_acks: None,
+            unprotected: None,
+            ackers: vec![],
+            siblings: vec![],
+            considered: vec![],
+            special: Default::default(),
+        };
+        let recovery = Recovery {
+            epoch: cluster.epoch,
+            decision: Some(decision),
+            ending: Some(ending),
+            ..samples::recovery(Flavor::MySql)
+        };
+        let state = State { recoveries: [(0, recovery)].into(), ..samples::state() };
+        let topology = ClusterTopology::new(&cluster, &facts);
+        let plan = server_request::plan(&state, &topology, &samples::id(1), &ServerRequest::ReadOnly(false));
+        assert_eq!(plan.is_ok(), is_planned, "{has_written} {ending:?}");
+    }
+}
