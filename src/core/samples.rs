@@ -123,6 +123,23 @@ pub fn recovery(flavor: Flavor) -> Recovery {
     }
 }
 
+/// Returns a decision to promote MySQL server `n` without semi-sync.
+#[cfg(test)]
+pub(crate) fn decision(n: u32) -> crate::replicated::Decision {
+    crate::replicated::Decision {
+        candidate: member(Flavor::MySql, n).target(),
+        channel: String::new(),
+        must_hold: set(""),
+        lost: set(""),
+        semi_sync_acks: None,
+        unprotected: None,
+        ackers: vec![],
+        siblings: vec![],
+        considered: vec![],
+        special: Default::default(),
+    }
+}
+
 /// Returns rejoin task 7 for MySQL server `n`, which was replaced and is fenced.
 pub fn order(n: u32) -> RejoinTask {
     RejoinTask {

@@ -225,7 +225,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        replicated::{Decision, Phase, StepRecord},
+        replicated::{Phase, StepRecord},
         samples,
     };
     use quorate_model::access::{Access, Login};
@@ -323,18 +323,7 @@ mod tests {
             ending: Some(Ending::Succeeded),
             ..samples::recovery(Flavor::MySql)
         };
-        recovery.decision = Some(Decision {
-            candidate: samples::member(Flavor::MySql, 2).target(),
-            channel: String::new(),
-            must_hold: samples::set(""),
-            lost: samples::set(""),
-            semi_sync_acks: None,
-            unprotected: None,
-            ackers: vec![],
-            siblings: vec![],
-            considered: vec![],
-            special: Default::default(),
-        });
+        recovery.decision = Some(samples::decision(2));
         let state = State {
             clusters: [(cluster.id.clone(), cluster)].into(),
             recoveries: [(5, recovery)].into(),

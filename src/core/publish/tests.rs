@@ -4,13 +4,10 @@ use std::collections::BTreeMap;
 
 use super::{orchestrator::HookVariables, *};
 use crate::{
-    replicated::{
-        EventKind,
-        recovery::{Decision, Revoked},
-    },
+    replicated::{EventKind, recovery::Revoked},
     samples,
 };
-use quorate_model::{gtid::GtidSet, server::Flavor};
+use quorate_model::server::Flavor;
 
 /// Returns the state and the event after a failover from `db1` to `db2` in a cluster of three.
 fn state_after_failover() -> (State, AuditEntry) {
@@ -25,18 +22,7 @@ fn state_after_failover() -> (State, AuditEntry) {
         phase: Phase::Published,
         revoked: vec![revoked(2), revoked(3)],
         left_behind: vec![(samples::id(3), "unreachable".into())],
-        decision: Some(Decision {
-            candidate: target(2),
-            channel: String::new(),
-            must_hold: GtidSet::empty(Flavor::MySql),
-            lost: GtidSet::empty(Flavor::MySql),
-            semi_sync_acks: None,
-            unprotected: None,
-            ackers: vec![],
-            siblings: vec![],
-            considered: vec![],
-            special: Default::default(),
-        }),
+        decision: Some(samples::decision(2)),
         ..samples::recovery(Flavor::MySql)
     };
     let entry = AuditEntry {

@@ -1,7 +1,7 @@
 //! Tests when an operator may make the primary writable again.
 
 use super::*;
-use crate::replicated::{Decision, Ending, Recovery};
+use crate::replicated::{Ending, Recovery};
 
 #[test]
 fn a_primary_is_not_reopened_without_the_writes_of_a_failed_candidate() {
@@ -15,21 +15,9 @@ fn a_primary_is_not_reopened_without_the_writes_of_a_failed_candidate() {
             let written = samples::set(&format!("{}:1-3", candidate.server));
             facts.get_mut(&candidate.server).unwrap().executed.merge(&written);
         }
-        let decision = Decision {
-            candidate: candidate.target(),
-            channel: String::new(),
-            must_hold: samples::set(""),
-            lost: samples::set(""),
-            semi_sync_acks: None,
-            unprotected: None,
-            ackers: vec![],
-            siblings: vec![],
-            considered: vec![],
-            special: Default::default(),
-        };
         let recovery = Recovery {
             epoch: cluster.epoch,
-            decision: Some(decision),
+            decision: Some(samples::decision(2)),
             ending: Some(ending),
             ..samples::recovery(Flavor::MySql)
         };
