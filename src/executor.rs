@@ -34,6 +34,7 @@ use tokio::{runtime::Handle, time::Instant};
 
 #[doc(hidden)]
 pub use self::environment::Environment;
+pub(crate) use self::write_probe::is_releasing_write;
 pub(crate) use self::{
     actions::applications::{may_log_temporary_tables, replicated_temporary_tables},
     binlog::{

@@ -96,6 +96,12 @@ pub(super) fn writers_query() -> String {
     locks.map(|lock| format!("SELECT IS_USED_LOCK('{lock}') AS id")).collect::<Vec<_>>().join(" UNION ALL ")
 }
 
+/// Returns whether a step releases waiting commits with a write, which needs no session of the executor.
+pub(crate) fn is_releasing_write(step: &Step) -> bool {
+    matches!(step.action, Action::Tend(ServerCommand::ReleaseCommits { .. }))
+        && step.target.identity.flavor == Flavor::MySql
+}
+
 /// One running probe write.
 pub(super) struct WriteProbe<'a> {
     pub(super) write: Write,
@@ -114,7 +120,7 @@ impl WriteProbes {
         match (command, step.target.identity.flavor) {
             (ServerCommand::WriteProbe, _) => Some(Write::Probe),
             (ServerCommand::Mark { name }, Flavor::MySql) => marker::statement(name).map(Write::Marker),
-            (ServerCommand::ReleaseCommits { .. }, Flavor::MySql) => {
+            _ if is_releasing_write(step) => {
                 Some(Write::Release(self.releases.fetch_add(1, Ordering::Relaxed) % RELEASE_LOCKS.len()))
             }
             _ => None,

@@ -219,6 +219,7 @@ enum StepPurpose {
     Detach,
     Writable,
     Verify,
+    ReleaseTestWrite,
     Promote,
     MakeCandidateReadOnly,
     ReturnAcker,

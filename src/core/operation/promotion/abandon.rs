@@ -86,7 +86,12 @@ impl PromotionMachine {
 
     /// Returns whether an acker is known to be in the run in which it was pointed at the candidate. No start is recorded
     /// while a recovery runs, so the record serves a leader that has taken this one over.
-    fn has_kept_running(&self, server: &ServerId, now: &ServerFacts, context: &Context<'_>) -> bool {
+    pub(super) fn has_kept_running(
+        &self,
+        server: &ServerId,
+        now: &ServerFacts,
+        context: &Context<'_>,
+    ) -> bool {
         let cluster = context.state.clusters.get(&self.recovery.cluster);
         let recorded =
             cluster.and_then(|cluster| cluster.starts.servers.get(server)).map(|start| start.started_at_s);

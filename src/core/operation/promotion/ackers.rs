@@ -88,6 +88,11 @@ impl PromotionMachine {
     /// Points the ackers at the candidate, except those for which that step is already running.
     pub(super) fn point_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let (decision, mut effects) = (self.current_decision(), Vec::new());
+        let timeout_ms = match self.stage {
+            Stage::Ackers => self.cap_to_write_pause(POINT_TIMEOUT_MS, context),
+            // The write pause is no limit after the point of no return, but `abandon` must not wait for this step.
+            _ => SHORT_TIMEOUT_MS,
+        };
         for acker in decision.ackers.clone() {
             let mut running = self.running.values();
             if running.any(|r| r.purpose == StepPurpose::Acker && r.step.target.server == acker.target.server)
@@ -99,8 +104,7 @@ impl PromotionMachine {
             let action = self.point_at(&decision.candidate, &acker.channel, Some(true), None);
             let actions =
                 decision.preparations(&acker.target.server, &acker.channel).into_iter().chain([action]);
-            let actions =
-                actions.map(|action| (action, self.cap_to_write_pause(POINT_TIMEOUT_MS, context))).collect();
+            let actions = actions.map(|action| (action, timeout_ms)).collect();
             effects.push(self.run_in_order(StepPurpose::Acker, acker.target, actions));
         }
         effects
@@ -130,7 +134,9 @@ impl PromotionMachine {
             }
         }
         if self.stage != Stage::Ackers {
-            return Vec::new();
+            let has_restarted =
+                end.facts().is_some_and(|facts| !self.has_kept_running(&acker.server, facts, context));
+            return Vec::from_iter(if has_restarted { self.release_test_write() } else { None });
         }
         if purpose == StepPurpose::Acker && !end.is_done() {
             self.setbacks.failed_ackers.insert(acker.server.clone());

@@ -175,7 +175,8 @@ impl PromotionMachine {
             }
             StepPurpose::Detach => self.on_detach_ended(end, context),
             StepPurpose::Writable => self.on_writable_ended(end, context),
-            StepPurpose::Verify => self.on_verify_ended(end, context),
+            StepPurpose::Verify => self.on_verify_step_ended(&running.step.action, end, began_ms, context),
+            StepPurpose::ReleaseTestWrite => Vec::new(),
             StepPurpose::Promote => self.on_direct_promotion_ended(end, context),
             StepPurpose::MakeCandidateReadOnly => self.on_candidate_read_only(end, context),
             StepPurpose::ReturnAcker => self.on_acker_return_ended(&running.step, &end, context),
@@ -273,10 +274,7 @@ impl PromotionMachine {
             {
                 self.on_take_back_committed(context)
             }
-            Stage::Commit => {
-                self.commit.intent_committed = true;
-                self.maybe_promote(context)
-            }
+            Stage::Commit => self.on_intent_committed(context),
             Stage::Publish => {
                 self.recovery.phase = Phase::Published;
                 self.start_repoint(context)

@@ -25,11 +25,11 @@ use crate::{
         recovery::{Decision, Ending, Phase, RecoveryKind},
         state::RESUME_LEVEL,
     },
-    step::{Action, StepEnd},
+    step::{Action, ServerCommand, StepEnd},
 };
 use quorate_model::{
     facts::{ServerFacts, is_same_start},
-    server::ServerId,
+    server::{Flavor, ServerId},
 };
 
 /// Attempts per step before the candidate is made read-only again.
@@ -44,6 +44,10 @@ const REFENCE_INTERVAL_MS: u64 = 250;
 pub(super) const DETACH_TIMEOUT_MS: u64 = SHORT_TIMEOUT_MS + 5_000;
 /// How long running statements may delay making the candidate read-only again.
 const READ_ONLY_LOCK_WAIT_S: u64 = 1;
+/// A test write that fails only after this long has been waiting, probably for an acknowledgement.
+const HANGING_WRITE_MS: u64 = 1_000;
+/// No server restarts in less time.
+const FASTEST_RESTART_MS: u64 = 200;
 
 /// The state of the `Commit` stage and of `Writable` and `Verify`, which share its retries.
 #[derive(Debug, Clone, Default)]
@@ -59,6 +63,8 @@ pub(super) struct CommitState {
     pub(super) failed_attempts: u32,
     /// The candidate may have restarted since the stage `Ackers`, which would have switched semi-sync off.
     is_semi_sync_in_doubt: bool,
+    /// The last test write has hung, and the candidate has not gone silent since.
+    awaits_acknowledgement: bool,
     /// When to retry the current step.
     retry_at_ms: Option<u64>,
     /// When to fence the old primary again, if no fence has succeeded.
@@ -151,7 +157,15 @@ impl PromotionMachine {
         )
     }
 
-    pub(super) fn maybe_promote(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn on_intent_committed(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        self.commit.intent_committed = true;
+        // No step fails if the candidate restarts while the machine only waits for the log.
+        self.commit.is_semi_sync_in_doubt |= self.commit.detached
+            && context.now_ms.saturating_sub(self.stage_entered_ms) >= FASTEST_RESTART_MS;
+        self.maybe_promote(context)
+    }
+
+    fn maybe_promote(&mut self, context: &Context<'_>) -> Vec<Effect> {
         if self.stage != Stage::Commit || !self.commit.intent_committed || !self.commit.detached {
             return Vec::new();
         }
@@ -200,6 +214,24 @@ impl PromotionMachine {
             self.policy.verify_by_write.then_some((write, SHORT_TIMEOUT_MS)),
         ];
         self.run_in_order(StepPurpose::Verify, candidate, actions.into_iter().flatten().collect())
+    }
+
+    pub(super) fn on_verify_step_ended(
+        &mut self,
+        action: &Action,
+        end: StepEnd,
+        began_ms: u64,
+        context: &Context<'_>,
+    ) -> Vec<Effect> {
+        self.commit.awaits_acknowledgement = match (action, &end) {
+            (Action::VerifyWrite { .. }, StepEnd::Unknown { .. }) => {
+                context.now_ms.saturating_sub(began_ms) >= HANGING_WRITE_MS
+            }
+            // On MySQL, the session of a write that waits cannot be killed, and every later step is refused.
+            (_, StepEnd::Refused { .. }) => self.commit.awaits_acknowledgement,
+            _ => false,
+        };
+        self.on_verify_ended(end, context)
     }
 
     pub(super) fn on_verify_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
@@ -264,16 +296,39 @@ impl PromotionMachine {
         if self.commit.failed_attempts < MAX_ATTEMPTS && !(may_take_back && self.write_pause_expired(context))
         {
             self.commit.retry_at_ms = Some(context.now_ms + RETRY_DELAY_MS);
-            // An acker may have stopped meanwhile. The test write then waits for an acknowledgement and
-            // blocks later steps on the candidate, so point the ackers at it again.
-            return if self.commit.failed_attempts == 1 { self.point_ackers(context) } else { Vec::new() };
+            return match self.commit.failed_attempts {
+                1 => self.point_ackers(context),
+                _ => self.revive_ackers(context),
+            };
         }
         if !may_take_back {
             return self.finish(Ending::Failed, why, context);
         }
         self.commit.take_back_reason = Some(why);
         self.commit.failed_attempts = 0;
-        vec![self.read_only_step()]
+        let mut effects = self.revive_ackers(context);
+        effects.push(self.read_only_step());
+        effects
+    }
+
+    /// Points the ackers at the candidate again while the test write waits for them, and blocks later steps. An acker
+    /// that has restarted reconnects without acknowledging, and the reconciler does not act during a recovery.
+    fn revive_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        if self.commit.awaits_acknowledgement { self.point_ackers(context) } else { Vec::new() }
+    }
+
+    /// Releases a test write that a restarted acker has received before it was enabled again. On MariaDB, the next step
+    /// kills that write.
+    pub(super) fn release_test_write(&mut self) -> Option<Effect> {
+        let is_due = self.stage == Stage::Verify
+            && self.commit.awaits_acknowledgement
+            && self.recovery.old_primary.identity.flavor == Flavor::MySql
+            && !self.is_running(StepPurpose::ReleaseTestWrite);
+        is_due.then(|| {
+            let Decision { candidate, must_hold: held, .. } = self.current_decision();
+            let release = Action::Tend(ServerCommand::ReleaseCommits { held });
+            self.run(StepPurpose::ReleaseTestWrite, candidate, release, SHORT_TIMEOUT_MS)
+        })
     }
 
     fn read_only_step(&mut self) -> Effect {
@@ -307,6 +362,7 @@ impl PromotionMachine {
     /// fails, and the first node that reaches the candidate fences it.
     pub(super) fn on_candidate_read_only(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         let Some(why) = self.commit.take_back_reason.take() else { return Vec::new() };
+        self.commit.awaits_acknowledgement &= matches!(end, StepEnd::Refused { .. });
         let Some(facts) = end.facts() else {
             if !self.writable_was_sent() {
                 self.commit.candidate_is_silent = true;
@@ -316,7 +372,7 @@ impl PromotionMachine {
             if self.commit.failed_attempts < MAX_ATTEMPTS {
                 self.commit.take_back_reason = Some(why);
                 self.commit.retry_at_ms = Some(context.now_ms + RETRY_DELAY_MS);
-                return Vec::new();
+                return self.revive_ackers(context);
             }
             return self
                 .abandon_candidate(format!("{why}; making it read-only again also failed: {end}"), context);

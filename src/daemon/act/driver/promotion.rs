@@ -26,7 +26,7 @@ use crate::{
         step::{Action, Step, StepEnd},
     },
     daemon::base::{context::NodeContext, group::SYSTEM_USER, pause_point, ports::Delegation, watermarks},
-    executor::Permit,
+    executor::{Permit, is_releasing_write},
     model::server::{ClusterId, ServerId},
     mutant::{Mutant, is_injected},
 };
@@ -475,6 +475,10 @@ fn fence_ended(cluster: &ClusterId, node: u64, step: &Step, end: StepEnd) -> Eve
 /// confirmed again. Otherwise a node that stalls here could connect after the next leader has verified that
 /// none of this node's sessions remain on the server.
 async fn run(context: &NodeContext, permit: &mut Permit, step: Step, deadline: Duration) -> StepEnd {
+    // The commit that waits may be this node's test write, which keeps a new session from opening.
+    if is_releasing_write(&step) {
+        return context.ports.servers.run(permit.clone(), step, deadline).await;
+    }
     let until = Instant::now() + deadline;
     let since = match context.ports.servers.open(&step.target, deadline).await {
         Ok(since) => since,

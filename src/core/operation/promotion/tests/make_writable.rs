@@ -341,3 +341,75 @@ fn switchover_succeeds_although_the_channel_cannot_be_removed() {
         assert!(world.last("detach db2") > world.position("publish"), "{:?}", world.trace);
     }
 }
+
+/// Runs a recovery to its end, and calls `before` with each effect that is about to be carried out.
+fn run_with(world: &mut World, mut before: impl FnMut(&mut World, &Effect)) {
+    let mut queue = VecDeque::from(world.feed(Event::Begin { resumed: false }));
+    while world.machine.stage() != Stage::Over {
+        assert!(world.now_ms < 100_000, "{:?}", world.trace);
+        // Steps end before the commands that were proposed with them are committed.
+        let next = queue.iter().position(|effect| matches!(effect, Effect::Run { .. }));
+        let (effect, began_ms) = (queue.remove(next.unwrap_or(0)), world.now_ms);
+        effect.iter().for_each(|effect| before(world, effect));
+        queue.extend(match effect {
+            Some(Effect::Run { id, step, .. }) => {
+                let end = world.end_of(&step);
+                world.feed(Event::StepEnded { id, end, began_ms })
+            }
+            Some(effect) => world.carry_out(effect),
+            None => {
+                world.now_ms += 50;
+                world.feed(Event::Tick)
+            }
+        });
+    }
+}
+
+#[test]
+fn an_acker_that_returns_while_the_test_write_hangs_is_enabled_again() {
+    for (kind, down_ms) in
+        [(RecoveryKind::Failover, 8_000), (RecoveryKind::Failover, 17_000), (RecoveryKind::Switchover, 5_000)]
+    {
+        let mut world = World::new(kind, Some((1, vec![id(2), id(3)])));
+        world.ends.insert(("verify_write", id(2)), StepEnd::Unknown { why: "no answer in time".into() });
+        world.ends.insert(("make_read_only", id(2)), refused("the session is still open"));
+        let (back_ms, mut acknowledges) = (world.now_ms + down_ms, false);
+        run_with(&mut world, |world, effect| {
+            let Effect::Run { step, deadline_ms, .. } = effect else { return };
+            if world.ends.contains_key(&(step.action.name(), step.target.server.clone())) {
+                world.now_ms += deadline_ms;
+                world.facts.get_mut(&id(3)).unwrap().started_at_s = Some(back_ms);
+                world.ends.insert(("enable_semi_sync_source", id(2)), refused("the session is still open"));
+            }
+            match step.action {
+                Action::Point { semi_sync_replica: Some(true), .. } => {
+                    acknowledges |= world.now_ms >= back_ms && *deadline_ms > 1_000;
+                }
+                Action::Tend(crate::step::ServerCommand::ReleaseCommits { .. }) if acknowledges => {
+                    world.ends.clear();
+                    world.facts.get_mut(&id(2)).unwrap().executed.merge(&set(&format!("{}:1", id(2))));
+                }
+                _ => {}
+            }
+        });
+        assert_eq!(promoted(&world), Some(id(2)), "{kind:?} after {down_ms} ms");
+    }
+}
+
+#[test]
+fn semi_sync_is_enabled_again_if_the_candidate_had_time_to_restart_after_its_detach() {
+    for (commit_ms, expected) in [(10, 1), (1_000, 2)] {
+        let (mut world, mut enabled) = (World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)]))), 0);
+        world.facts.get_mut(&id(2)).unwrap().semi_sync.source_enabled = Some(true);
+        run_with(&mut world, |world, effect| match effect {
+            Effect::Propose(Change::RecordIntent { .. }) => world.now_ms += commit_ms,
+            Effect::Run { step, .. } => match step.action {
+                Action::EnableSemiSyncSource { .. } => enabled += 1,
+                Action::MakeWritable { .. } => assert_eq!(enabled, expected, "{commit_ms} ms"),
+                _ => {}
+            },
+            _ => {}
+        });
+        assert_eq!(promoted(&world), Some(id(2)));
+    }
+}
