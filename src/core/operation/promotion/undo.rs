@@ -19,7 +19,7 @@ use crate::{
         recovery::{ByPosition, Ending, Revoked},
     },
     step::{Action, SourceOptions, Step, StepEnd},
-    structure::{MemberState, Target},
+    structure::{Member, MemberState, Target},
 };
 use quorate_model::{gtid::GtidSet, server::ServerId};
 
@@ -264,7 +264,7 @@ impl PromotionMachine {
         // An earlier leader may have given up semi-sync after it had pointed the ackers.
         let gave_up_ackers = self.resumed && self.decision.as_ref().is_some_and(|d| d.unprotected.is_some());
         let moved = moved_earlier
-            || ((self.recovery.supersedes.is_some() || gave_up_ackers) && !stayed)
+            || ((self.supersedes_a_decision(context) || gave_up_ackers) && !stayed)
             || self.decision.as_ref().is_some_and(|d| {
                 let server = &revoked.target.server;
                 d.moves_early(server)
@@ -301,6 +301,13 @@ impl PromotionMachine {
         }
     }
 
+    /// Returns whether a recovery whose rollback this one has inherited had chosen a candidate. No source changes before that.
+    fn supersedes_a_decision(&self, context: &Context<'_>) -> bool {
+        let record = |id: &u64| context.state.recoveries.get(id);
+        let mut superseded = std::iter::successors(self.recovery.supersedes, |id| record(id)?.supersedes);
+        superseded.any(|id| record(&id).is_none_or(|recovery| recovery.decision.is_some()))
+    }
+
     /// Returns whether a replica has a manual state and no recovery of this epoch has had a use for it. It then still
     /// has its source, and pointing it back would only start its threads.
     fn was_left_alone(&self, server: &ServerId, context: &Context<'_>) -> bool {
@@ -318,17 +325,27 @@ impl PromotionMachine {
             })
     }
 
-    /// Returns the options for a replica's original source: its recorded intermediate source or failed candidate, or
+    /// Returns the options for a replica's original source: its intermediate source or failed candidate, or
     /// else the old primary.
     pub(super) fn original_source(&self, server: &ServerId, context: &Context<'_>) -> SourceOptions {
         let old = &self.recovery.old_primary;
         let cluster = context.state.clusters.get(&self.recovery.cluster);
         let source = cluster.and_then(|cluster| {
             let member = cluster.members.get(server)?;
+            // The record follows a failed recovery's moves only after some seconds without a recovery.
+            let first_reading = self
+                .inputs
+                .facts
+                .get(server)
+                .filter(|_| !self.resumed && !self.supersedes_a_decision(context));
+            let found =
+                first_reading.and_then(|facts| cluster.member_at(&facts.channel(&member.channel)?.source));
+            let as_found = Member { source: found.map(|source| source.server.clone()), ..member.clone() };
             // It may have acknowledged that candidate's writes, and must not acknowledge a second history.
-            let is_below_failed_candidate = context.state.was_acker_of_failed_promotion(cluster, member);
-            match member.source.as_ref().filter(|_| is_below_failed_candidate) {
-                Some(candidate) => cluster.members.get(candidate),
+            let is_below_failed_candidate =
+                |it: &&Member| context.state.was_acker_of_failed_promotion(cluster, it);
+            match [&as_found, member].into_iter().find(is_below_failed_candidate) {
+                Some(acker) => cluster.members.get(acker.source.as_ref()?),
                 None => cluster.intermediate_source(&old.server, member),
             }
         });

@@ -247,18 +247,41 @@ fn nothing_is_sent_to_the_old_primary_once_the_recovery_has_ended() {
 /// The superseded recovery pointed replicas at its candidate and could not point them back. If the next one
 /// is rolled back too, starting their receivers is not enough (simulation tier B, seed 21828).
 #[test]
-fn replicas_moved_by_a_superseded_recovery_are_pointed_back() {
-    let mut world = rollback_with_frozen_primary();
-    world.wait(20_000);
-    let mut second = world.recovery().clone();
-    (second.supersedes, second.undo) = (Some(second.id), None);
-    world.machine = PromotionMachine::new(second, Policy::default(), world.now_ms);
-    world.facts.get_mut(&id(2)).unwrap().channels[0].source = Address::new("db3", 3306);
-    world.trace.clear();
-    let effects = world.feed(Event::Begin { resumed: false });
-    world.settle(effects);
-    for step in ["point db2", "point db3", "start_receiver db4"] {
-        assert!(world.trace.contains(&step.to_owned()), "{step}: {:?}", world.trace);
+fn replicas_are_pointed_back_only_if_a_superseded_recovery_may_have_moved_them() {
+    for (decision, action) in [(Some(samples::decision(3)), "point"), (None, "start_receiver")] {
+        let mut world = rollback_with_frozen_primary();
+        world.wait(20_000);
+        let mut second = world.recovery().clone();
+        world.state.recoveries.get_mut(&second.id).unwrap().decision = decision;
+        (second.supersedes, second.undo) = (Some(second.id), None);
+        world.machine = PromotionMachine::new(second, Policy::default(), world.now_ms);
+        world.facts.get_mut(&id(2)).unwrap().channels[0].source = Address::new("db3", 3306);
+        world.trace.clear();
+        let effects = world.feed(Event::Begin { resumed: false });
+        world.settle(effects);
+        for step in [format!("{action} db2"), format!("{action} db3"), "start_receiver db4".into()] {
+            assert!(world.trace.contains(&step), "{step}: {:?}", world.trace);
+        }
+    }
+}
+
+#[test]
+fn an_acker_that_was_found_below_a_failed_candidate_belongs_there() {
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
+    let ackers = vec![Revoked { target: member(3).target(), channel: String::new() }];
+    let decision = Some(Decision { ackers, ..samples::decision(2) });
+    let failed = Recovery { id: 1, ending: Some(Ending::Failed), decision, ..world.recovery().clone() };
+    let state = State {
+        clusters: world.state.clusters.clone(),
+        recoveries: [(1, failed)].into(),
+        ..samples::state()
+    };
+    let context = Context { state: &state, known: &world.known, node: 1, fencers: &world.fencers, now_ms: 0 };
+    for source in [1, 2].map(samples::address) {
+        let mut found = world.facts[&id(3)].clone();
+        found.channels[0].source = source.clone();
+        world.machine.inputs.facts.insert(id(3), found);
+        assert_eq!(world.machine.original_source(&id(3), &context).source, source);
     }
 }
 
