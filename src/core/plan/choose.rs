@@ -34,6 +34,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+pub(crate) use self::last_resort::is_last_resort;
 use self::{
     ackers::is_acker, by_position::Positions, eligibility::eligible, explain::explain, last_resort::Drawbacks,
 };

@@ -241,15 +241,16 @@ impl PromotionMachine {
         stopping.any(|r| canary.is_none_or(|canary| canary.target.server != r.step.target.server))
     }
 
-    /// Returns whether a replica that is still being stopped may have transactions that `decision` would
-    /// lose. Watermarks do not show what a replica by position has received.
-    fn may_lose_unread_transactions(&self, decision: &Decision) -> bool {
+    /// Returns whether a replica that is still being stopped may have transactions that `decision` would lose, or
+    /// may replace a last resort. Watermarks do not show what a replica by position has received.
+    fn may_need_unread_replica(&self, decision: &Decision, context: &Context<'_>) -> bool {
         let mut stopping = self.running.values().filter(|r| r.purpose == StepPurpose::Revoke);
         stopping.any(|r| {
             let watermark = self.inputs.marks.get(&r.step.target.server);
             !decision.lost.is_empty()
                 || decision.special.by_position.is_some()
                 || watermark.is_some_and(|watermark| !decision.must_hold.contains(&watermark.held))
+                || choose::is_last_resort(context.state, &self.recovery, &self.inputs, decision)
         })
     }
 
@@ -381,7 +382,7 @@ impl PromotionMachine {
             // A replica that is still being stopped may be the one that is needed.
             Err(_) if self.is_running(StepPurpose::Revoke) => Vec::new(),
             Ok(decision)
-                if self.may_lose_unread_transactions(&decision) && !self.stops_are_overdue(context) =>
+                if self.may_need_unread_replica(&decision, context) && !self.stops_are_overdue(context) =>
             {
                 Vec::new()
             }

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Candidate, DecisionInputs, errant, not_chosen};
+use super::{Candidate, DecisionInputs, eligible, errant, not_chosen};
 use crate::{
     refusal::Considered,
     replicated::{
-        recovery::{Recovery, RecoveryKind},
+        recovery::{Decision, Recovery, RecoveryKind},
         state::State,
     },
 };
@@ -92,6 +92,20 @@ pub(super) fn assess(
     for candidate in candidates {
         candidate.drawbacks = Drawbacks::assess(state, recovery, candidate, inputs);
     }
+}
+
+/// Returns whether the chosen replica has a drawback.
+pub(crate) fn is_last_resort(
+    state: &State,
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+    decision: &Decision,
+) -> bool {
+    let chosen = state.clusters.get(&recovery.cluster).and_then(|cluster| {
+        let member = cluster.members.get(&decision.candidate.server)?;
+        eligible(state, cluster, recovery, member, inputs, decision.special.by_position.is_some()).ok()
+    });
+    chosen.is_some_and(|chosen| Drawbacks::assess(state, recovery, &chosen, inputs).weight() > 0)
 }
 
 /// Removes each candidate with drawbacks if a candidate without any has received as much. In a switchover any

@@ -95,3 +95,14 @@ fn sessions_on_another_leaders_canary_are_killed_first() {
     assert!(world.position("kill_predecessors db3") < world.position("stop_receiver"), "{:?}", world.trace);
     assert_eq!(world.recovery().ending, Some(Ending::Succeeded));
 }
+
+#[test]
+fn canary_is_awaited_if_the_other_candidates_are_last_resorts() {
+    let mut world = with_canary(4, (1, 1), true, None);
+    for n in [2, 3] {
+        world.facts.insert(id(n), facts(n, &format!("{OLD}:1-10,{}:1", id(n)), &format!("{OLD}:1-10")));
+    }
+    let held = start_with_slow_server(&mut world, &id(4));
+    world.settle(held);
+    assert_eq!(world.recovery().decision.as_ref().unwrap().candidate.server, id(4));
+}
