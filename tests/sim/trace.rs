@@ -313,6 +313,7 @@ fn describe_payload(payload: &EntryPayload) -> String {
         }
         Change::AdvanceOrder { order, stage } => format!(" order {order}: {stage:?}"),
         Change::ReportVerdict { verdict } => format!(" node {} reports {}", verdict.node, verdict.label()),
+        Change::RecordPrimaryRun { run, .. } => format!(" {run:?}"),
         Change::SetDurability { durability, .. } => format!(" {durability:?}"),
         Change::UpdateReseed { update, .. } => format!(" {update:?}"),
         Change::UpdateDrain { drain, update } => format!(" drain {drain}: {update:?}"),

@@ -239,8 +239,10 @@ pub(super) struct History {
     pub seen_down: BTreeSet<ServerId>,
     /// The members that were already down when the primary was last seen writable.
     pub down_before_primary: BTreeSet<ServerId>,
-    /// Whether the primary was seen down since it was last seen writable.
+    /// Whether the primary was seen down, or with a lower uptime, since it was last seen writable.
     pub was_primary_down: bool,
+    /// When a probe last showed that the primary had restarted.
+    restart_noticed_ms: Option<u64>,
     /// When the primary came back writable from being down, although the record has it read-only.
     pub primary_returned_ms: Option<u64>,
     /// The replicas that no longer receive transactions from their binlog server, each with that server.
@@ -278,7 +280,13 @@ impl History {
             }
         }
         let is_primary_down = cluster.primary.as_ref().is_some_and(|primary| unreachable.contains(primary));
-        self.was_primary_down = !is_writable && (self.was_primary_down || is_primary_down);
+        // A restart can be over before any probe has failed.
+        let restart = primary
+            .and_then(|seen| seen.discontinuity.as_ref())
+            .filter(|it| it.has_restarted && it.epoch == cluster.epoch);
+        let noticed_ms = restart.and_then(|restart| restart.noticed_ms);
+        let has_restarted = std::mem::replace(&mut self.restart_noticed_ms, noticed_ms) < noticed_ms;
+        self.was_primary_down = !is_writable && (self.was_primary_down || is_primary_down || has_restarted);
         let is_recorded = matches!(cluster.durability, Durability::SemiSync { .. });
         let facts = primary.and_then(|observation| observation.facts.as_ref());
         let facts = facts.filter(|facts| !is_recorded && durability::weakness(&facts.semi_sync).is_none());
