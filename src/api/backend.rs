@@ -438,6 +438,12 @@ pub trait Backend: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns a sentence for each replica on which writes are blocked, as by a backup's lock.
+    #[doc(hidden)]
+    async fn blocked_replicas(&self, _cluster: &ClusterId) -> Result<Vec<String>, Failure> {
+        Ok(Vec::new())
+    }
+
     /// Registers a proxy of these clusters until the stream is dropped.
     fn watch_holds(&self, _clusters: Vec<String>) -> BoxStream<'static, pb::Hold> {
         Box::pin(futures::stream::empty())

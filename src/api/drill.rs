@@ -76,8 +76,8 @@ fn refuse_if_busy(dispatcher: &Dispatcher, id: &ClusterId) -> Result<(), Status>
     })
 }
 
-/// Runs the checks of `quorate check`, looks for problems and plans the first switchover. Returns that plan and
-/// the replicas' delays.
+/// Runs the checks of `quorate check`, looks for problems and locks, and plans the first switchover. Returns that
+/// plan and the replicas' delays.
 async fn check(
     dispatcher: &Dispatcher,
     id: &ClusterId,
@@ -98,6 +98,7 @@ async fn check(
         "" => format!("check {}: {}", finding.check, finding.text),
         server => format!("check {} on {server}: {}", finding.check, finding.text),
     }));
+    found.extend(dispatcher.backend.blocked_replicas(id).await?);
     let delays = dispatcher.read_state(|state| {
         let cluster = or_status(state.find_cluster(&id.0))?;
         found.extend(obstacles(state, cluster, &facts));

@@ -140,6 +140,11 @@ impl Backend for NodeClient {
         self.run_on_node(|node| async move { node.check_warnings(&cluster, server.as_ref()).await }).await
     }
 
+    async fn blocked_replicas(&self, cluster: &ClusterId) -> Result<Vec<String>, Failure> {
+        let cluster = cluster.clone();
+        self.run_on_node(|node| async move { node.blocked_replicas(&cluster).await }).await
+    }
+
     async fn barrier(&self) -> Result<(), Failure> {
         let call = self.run_on_node(|node| async move { node.barrier().await });
         self.barriers.call(call).await

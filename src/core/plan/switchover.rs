@@ -90,6 +90,20 @@ pub fn lagging_ackers(decision: &Decision, inputs: &DecisionInputs, policy: &Pol
     })
 }
 
+/// Returns a warning for each replica that the promotion must repoint, and on which writes are blocked.
+#[doc(hidden)]
+pub fn blocked_replicas(decision: &Decision, inputs: &DecisionInputs) -> Vec<String> {
+    let meanwhile = if decision.unprotected.is_some() { " while semi-sync is off" } else { "" };
+    let warnings = decision.siblings.iter().filter_map(|sibling| {
+        Some(format!(
+            "the switchover may wait for {}{meanwhile}, and may leave it behind or stopped. On that replica, {}",
+            sibling.target.address,
+            inputs.held_off.get(&sibling.target.server)?
+        ))
+    });
+    warnings.collect()
+}
+
 /// A switchover by position waits for the candidate's IO thread, and does not start it.
 fn disconnected_candidate(decision: &Decision, candidate: &ServerFacts) -> Option<String> {
     let channel = candidate.channel(&decision.channel).filter(|_| decision.special.by_position.is_some())?;
@@ -226,6 +240,20 @@ mod tests {
             });
             assert_eq!(why.contains("binlog_format"), is_refused, "{formats:?}: {why}");
         }
+    }
+
+    #[test]
+    fn the_plan_names_a_locked_replica() {
+        let fixture = Fixture::new(Flavor::MariaDb, 4);
+        let decision =
+            predicted_decision(&fixture.state, fixture.cluster(), &fixture.probes).unwrap().unwrap();
+        let locked = &decision.siblings[1].target;
+        let held_off = [(locked.server.clone(), "a lock".to_owned())].into();
+        let warnings = blocked_replicas(&decision, &DecisionInputs { held_off, ..DecisionInputs::default() });
+        assert!(
+            matches!(&warnings[..], [only] if only.contains(&locked.address.to_string())),
+            "{warnings:?}"
+        );
     }
 
     #[test]

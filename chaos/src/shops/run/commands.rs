@@ -26,7 +26,7 @@ const WITHOUT_DRY_RUN: [&str; 6] =
 const MOMENTARY: [&str; 5] = ["LONG_STATEMENT", "NO_LEADER", "NO_QUORUM", "FATE_UNKNOWN", "NO_ANSWER"];
 /// The reasons with which a locked or lagging candidate is refused.
 const OF_LOCKS: [&str; 2] = ["NO_SAFE_CANDIDATE", "INVALID_ARGUMENT"];
-/// The cause of a switchover's rollback, if a lock was taken on its candidate after the start.
+/// The cause of a switchover's rollback if a lock was taken on its candidate after the start, and of a drill's refusal.
 const LATE_LOCK: &str = "writes would wait for a lock";
 /// The refusal of a candidate that is still catching up.
 const LAGS: &str = " lags by ";
@@ -115,7 +115,9 @@ impl Run<'_> {
         let may_be_locked = |answer: &Answer| {
             self.ledger.has_passing_locks
                 && answer.refusal.as_ref().is_some_and(|it| {
-                    OF_LOCKS.contains(&&*it.0) || it.0 == "NOT_SUCCEEDED" && it.1.contains(LATE_LOCK)
+                    OF_LOCKS.contains(&&*it.0)
+                        || ["NOT_SUCCEEDED", "NOT_READY_FOR_DRILL"].contains(&&*it.0)
+                            && it.1.contains(LATE_LOCK)
                 })
         };
         let plan = plan.filter(|plan| !may_be_locked(plan) && !may_be_locked(&run));

@@ -25,7 +25,11 @@ use crate::{
         observe::observer::{ProbeSnapshot, readiness},
     },
     executor::Permit,
-    model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
+    model::{
+        facts::ServerFacts,
+        gtid::GtidSet,
+        server::{ClusterId, ServerId},
+    },
 };
 
 /// Timeout for listing long-running statements before a switchover.
@@ -72,11 +76,12 @@ impl RoleChanges {
             crate::daemon::lead::procedure::outside::refresh(self, &cluster.id).await;
         }
         let snapshot = self.observer.views().get(&request.cluster).unwrap_or_default();
+        let has_time = request.kind == RecoveryKind::Switchover || request.waived.contains(&Waiver::Verdict);
         // These run concurrently because a switchover waits for all of them.
         let ((mut inputs, is_primary_writable, mut warnings), lock_checks, all_blockers) =
             futures::future::join3(
                 self.read_decision_inputs(&cluster, &snapshot.seen),
-                self.check_replica_locks(&cluster, request),
+                self.check_replica_locks(&cluster, has_time),
                 self.blockers(&cluster, request),
             )
             .await;
@@ -107,6 +112,7 @@ impl RoleChanges {
             if let Ok(decision) = &decision {
                 refused_by
                     .extend(self.silent_receiver_refusal(&cluster, decision, &snapshot.seen, &inputs).await);
+                warnings.extend(switchover::blocked_replicas(decision, &inputs));
             }
             refused_by.extend(self.outside_channel_refusal(&cluster).await);
             let candidate = decision.as_ref().ok().map(|decision| &decision.candidate.server);
@@ -217,10 +223,19 @@ impl RoleChanges {
         (inputs, is_primary_writable, warnings)
     }
 
+    /// Returns a sentence for each replica on which writes are blocked.
+    pub(crate) async fn blocked_replicas(&self, id: &ClusterId) -> Result<Vec<String>, Failure> {
+        let (cluster, mut inputs) = (self.cluster(id)?, DecisionInputs::default());
+        for (server, end) in self.check_replica_locks(&cluster, true).await {
+            inputs.record_lock_check(&server, &end);
+        }
+        let describe = |(server, why)| format!("on {}, {why}", cluster.members[server].address);
+        Ok(inputs.held_off.iter().map(describe).collect())
+    }
+
     /// Checks for each replica whether a lock would block making it writable. A replica that does not respond
     /// in time counts as not blocked.
-    async fn check_replica_locks(&self, cluster: &Cluster, request: &RoleChange) -> Vec<(ServerId, StepEnd)> {
-        let has_time = request.kind == RecoveryKind::Switchover || request.waived.contains(&Waiver::Verdict);
+    async fn check_replica_locks(&self, cluster: &Cluster, has_time: bool) -> Vec<(ServerId, StepEnd)> {
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
         let checks = replicas.map(async |member| {
             let read = || self.read_only_step(Step::new(member.target(), Action::ReadFacts), READ_TIMEOUT);
