@@ -53,6 +53,7 @@ pub fn is_bare(seed: u64) -> bool {
 
 /// Tier A seeds that run with `--kind held`.
 const HELD: &[(u64, &str)] = &[
+    (3708353, "other replicas are reconnected while the canary is unreachable"),
     (2606111, "an operator opens a primary that has lost a transaction, and it reuses the GTID"),
     (2306611, "replicas that a rollback could not reach are reported, although they get no rejoin task"),
     (5, "a held group replaces its primary twice"),
@@ -118,6 +119,10 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (3705883, "an acker that restarts during the test write acknowledges again"),
+    (3703908, "a rollback leaves the ackers of a failed candidate below it"),
+    (3704651, "a failover waits for the canary instead of promoting an errant replica"),
+    (3505234, "a second restart that no failed probe shows is not taken for an operator's change"),
     (3505519, "a fence that arrives after its recovery has failed is not taken for an operator's change"),
     (3509262, "a candidate that restarts during its test write does not reuse the GTIDs that it has lost"),
     (3509214, "a replica skips an errant transaction that its new source has purged"),

@@ -63,6 +63,8 @@ const SECOND_FAULTS: Table = &[
     (1, "freeze candidate"),
     (1, "pause candidate"),
     (2, "kill REPLICA"),
+    (2, "restart REPLICA"),
+    (1, "kill candidate+REPLICA"),
     (1, "restart primary"),
     (2, "kill leader"),
     (1, "isolate leader"),

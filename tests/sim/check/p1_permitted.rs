@@ -101,7 +101,11 @@ fn is_desired(world: &World, server: ServerNo, action: &str, statement: &Stateme
     let manages_semi_sync = cluster.desired.semi_sync != SemiSyncGoal::Unset;
     match statement {
         _ if action == "restart_receiver" => {
-            cluster.witness.as_ref().is_none_or(|canary| canary.settled) && member.source.is_some()
+            cluster
+                .witness
+                .as_ref()
+                .is_none_or(|canary| canary.settled || canary.target.server != member.server)
+                && member.source.is_some()
         }
         Statement::KillConnection(_) => action == "kill_predecessors",
         Statement::WriteProbe(_) => has_been_primary && state.policy.write_probe_interval_ms > 0,
