@@ -333,8 +333,8 @@ impl MemberView<'_> {
         let is_primary = primary == Some(&member.server);
         let fresh = health.is_fresh;
         let primary_facts = primary.and_then(|p| self.live.get(p)).and_then(|o| o.facts.as_ref());
-        // A writable server without a source can only have gained its own transactions since it was read.
-        let is_settled = |primary: &ServerFacts| primary.writable() && primary.channels.is_empty();
+        // A server without a source can only have gained its own transactions since it was read.
+        let is_settled = |primary: &ServerFacts| primary.channels.is_empty();
         let ahead = match primary_facts {
             Some((primary_facts, primary_age_ms))
                 if !is_primary && fresh && (*primary_age_ms <= age_ms || is_settled(primary_facts)) =>
@@ -492,14 +492,14 @@ mod tests {
     fn errant_transactions_show_regardless_of_probe_order() {
         let own = samples::set(&format!("{}:1", samples::id(2)));
         let replica = ServerFacts { executed: own.clone(), ..samples::facts(Flavor::MySql, 2) };
-        for age_ms in [10, 200] {
+        for (age_ms, read_only) in [(10, false), (10, true), (200, false)] {
             let read = |facts, age_ms| {
                 SharedLiveServer::from(LiveServer {
                     facts: Some((facts, age_ms)),
                     last_attempt: Some((ProbeResult::Answered, age_ms)),
                 })
             };
-            let primary = read(samples::facts(Flavor::MySql, 1), 100);
+            let primary = read(ServerFacts { read_only, ..samples::facts(Flavor::MySql, 1) }, 100);
             let live =
                 BTreeMap::from([(samples::id(1), primary), (samples::id(2), read(replica.clone(), age_ms))]);
             let shown = cluster_details(&samples::state(), &samples::cluster(Flavor::MySql, 2), &live, 1, 0);
