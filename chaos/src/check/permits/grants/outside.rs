@@ -21,10 +21,11 @@ pub fn grants(evidence: &Evidence, events: &[Event], statements: &[Statement]) -
         ..Grant::any("the removal of the outside channel".into(), adopted.time_ms, f64::INFINITY)
     }];
     let number = |event: &Event| event.server.as_deref().map_or(Some(1), |address| evidence.number(address));
+    let starts = events.iter().filter(|e| e.kind == "recovery_started");
+    grants.extend(starts.filter_map(|started| fence_grant(events, number(started)?, started)));
     let later = events.iter().filter(|e| e.kind == "published");
     let mut terms = std::iter::once(adopted).chain(later).peekable();
     while let Some(began) = terms.next() {
-        grants.extend(terms.peek().and_then(|next| fence_grant(events, number(began)?, next)));
         let to_ms = terms.peek().map_or(f64::INFINITY, |next| next.time_ms);
         grants.extend(number(began).map(|server| Grant {
             server: Some(server),
@@ -39,14 +40,15 @@ pub fn grants(evidence: &Evidence, events: &[Event], statements: &[Statement]) -
 }
 
 /// Returns the grant for the end of any node's fence, which has switched semi-sync off to stop the channel.
-fn fence_grant(events: &[Event], old_primary: usize, published: &Event) -> Option<Grant> {
-    let started = events.iter().find(|e| e.kind == "recovery_started" && e.recovery == published.recovery)?;
+fn fence_grant(events: &[Event], old_primary: usize, started: &Event) -> Option<Grant> {
+    let is_end = |e: &&Event| e.kind == "published" || e.kind == "recovery_ended";
+    let ended = events.iter().filter(is_end).find(|e| e.recovery == started.recovery)?;
     Some(Grant {
         server: Some(old_primary),
         only: Some(|sql| {
             sql.split(';').filter(|part| is_changing(part)).all(|part| SOURCE_SIDE_ON.contains(&part.trim()))
         }),
-        ..Grant::any("the fence of the outside channel".into(), started.time_ms, published.time_ms)
+        ..Grant::any("the fence of the outside channel".into(), started.time_ms, ended.time_ms)
     })
 }
 
