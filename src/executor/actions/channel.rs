@@ -189,6 +189,20 @@ pub(super) async fn discard_relay_log(run: &mut StepRun<'_>, name: &str) -> Resu
         found.heartbeat_period_ms.map(|ms| format!("{prefix}_HEARTBEAT_PERIOD={:.3}", ms as f64 / 1000.0)),
     );
     let restore = change::statement(&profile, name, &kept);
-    run.change_all(&[syntax.control("STOP", "", name), syntax.reset(name), restore]).await?;
+    run.change_all(&[syntax.control("STOP", "", name)]).await?;
+    // Changing a stopped channel deletes its relay log too.
+    let statements = match may_have_temporary_tables(run).await {
+        true => vec![restore, syntax.control("START", "", name)],
+        false => vec![syntax.reset(name), restore],
+    };
+    run.change_all(&statements).await?;
     Ok(())
+}
+
+/// Returns whether a stopped replica may keep temporary tables for its source's sessions. A reset would drop them, and the
+/// next statement that uses one would fail.
+pub(super) async fn may_have_temporary_tables(run: &mut StepRun<'_>) -> bool {
+    let status = run.query("SHOW GLOBAL STATUS LIKE '%_open_temp_tables'").await.ok();
+    let open: Option<u64> = status.and_then(|sets| sets.first()?.first()?.number("value"));
+    open != Some(0)
 }

@@ -1,6 +1,6 @@
 //! Removes GTIDs from a MySQL replica by resetting its binlogs and setting `gtid_purged`.
 
-use super::{applier, apply, receiver, sessions};
+use super::{applier, apply, channel::may_have_temporary_tables, receiver, sessions};
 use crate::{
     core::step::{StepEnd, StepReport},
     executor::batch::StepRun,
@@ -35,6 +35,11 @@ pub(super) async fn remove_gtids(run: &mut StepRun<'_>, name: &str, set: &GtidSe
         return Err(run.refuse("it is still receiving a transaction"));
     }
     let facts = run.change_all(&[syntax.control("STOP", "", name)]).await?;
+    if may_have_temporary_tables(run).await {
+        run.change_all(&[syntax.control("START", "", name)]).await?;
+        let why = "a reset would drop the temporary tables of its source's sessions; try again when those have ended";
+        return Err(StepEnd::Refused { why: why.into() });
+    }
     let restore = format!("SET GLOBAL gtid_purged={}", literal(&facts.executed.subtract(set).to_string()));
     tracing::warn!(server = %run.target().address, restore, "resetting the server's GTID set; if this is interrupted, run the `restore` statement");
     let reset =
