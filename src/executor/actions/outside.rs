@@ -3,7 +3,7 @@
 use super::{
     fence,
     filters::filter_statement,
-    point::change::{option_prefix, setup_options, statement, tls_options},
+    point::change::{option_prefix, read_setup, setup_options, statement, tls_options},
     semi_sync, sessions,
 };
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
         gtid::GtidSet,
         server::Flavor,
     },
-    session::{Account, channel_setups, literal},
+    session::{Account, literal},
 };
 
 /// The name of the credentials for outside channels whose own name no set has.
@@ -150,9 +150,7 @@ pub(super) async fn start(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
         run.change_all(&statements).await?;
     }
     // Without the same filters, it would apply what the shop has left out. MariaDB's come from its own variables.
-    let status = run.query(&syntax.status(name)).await?;
-    let found = status.first().and_then(|set| channel_setups::from_status(&set.first()?));
-    if found.is_none_or(|found| found.filters != record.setup.filters) {
+    if read_setup(run, name).await?.is_none_or(|found| found.filters != record.setup.filters) {
         if existing.is_none() {
             run.change_all(&[syntax.reset_all(name)]).await?;
         }

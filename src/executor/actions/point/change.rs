@@ -15,7 +15,12 @@ use crate::{
         replication_tls::{self, ReplicationTls, TlsChoice, TlsContext, TlsOptions},
         server::Flavor,
     },
-    session::{Profile, channel_setups::account_literals, keyring::Credentials, literal},
+    session::{
+        Profile,
+        channel_setups::{account_literals, from_status},
+        keyring::Credentials,
+        literal,
+    },
 };
 
 /// How many times a receiver with the policy's interval tries to reconnect: for one day, at one attempt per second.
@@ -78,11 +83,15 @@ impl ChannelSettings {
             Some(source_access) => Some(source_access.offers_tls),
             None => executor.offers_tls(&source.source).await,
         };
-        let address = &run.target().address;
-        let setup = executor.about_channels(address, |known, member| match before {
+        let address = &run.target().address.clone();
+        let mut setup = executor.about_channels(address, |known, member| match before {
             Some(_) => known.own(member),
             None => known.for_new_channel(member),
         });
+        // The channel may be newer than the last inspection. Its options must not be mistaken for the defaults.
+        if let (None, Some(channel)) = (&setup, before) {
+            setup = read_setup(run, &channel.name).await?;
+        }
         let options_before = match &setup {
             Some(setup) => setup.tls.clone(),
             None => channels.known.tls_options(address, &source.source),
@@ -285,6 +294,15 @@ impl ChannelSettings {
     pub(super) fn change_security_options(&self, profile: &Profile, name: &str) -> String {
         partial_statement(profile, name, self.security_options(profile), Some(self.source.heartbeat_ms))
     }
+}
+
+/// Reads the options that a channel's status shows.
+pub(in crate::executor::actions) async fn read_setup(
+    run: &mut StepRun<'_>,
+    name: &str,
+) -> Result<Option<ChannelSetup>, StepEnd> {
+    let status = run.query(&run.syntax()?.status(name)).await?;
+    Ok(status.first().and_then(|set| from_status(&set.first()?)))
 }
 
 fn has_rsa_keys(profile: &Profile) -> bool {
