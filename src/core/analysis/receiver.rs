@@ -54,6 +54,13 @@ pub(crate) fn is_stalled(replica: &Observation, channel: &Channel) -> bool {
     silent_for_ms(replica, channel) >= Some(STALLED_AFTER_MS)
 }
 
+/// Returns whether there is a first sign of a stall: a heartbeat is overdue, or a transaction has not begun to arrive.
+pub(crate) fn may_be_stalled(replica: &Observation) -> bool {
+    let mut channels = replica.facts.iter().flat_map(|facts| &facts.channels);
+    replica.receiver_idle.is_some_and(|idle| idle.missing_since_ms.is_some())
+        || channels.any(|channel| silent_for_ms(replica, channel).is_some())
+}
+
 /// Returns whether a silent IO thread has got nothing from the present run of its source. A source that loses power, or
 /// restarts behind a partition, does not close its connections, and the replica then waits for `replica_net_timeout`.
 pub(crate) fn has_missed_restart(replica: &Observation, source: &Observation) -> bool {

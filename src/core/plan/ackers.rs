@@ -27,6 +27,8 @@ pub(crate) struct Replica<'a> {
     pub is_dead_end: bool,
     /// Commits would wait while it catches up.
     pub is_behind: bool,
+    /// It looks connected, but may not be receiving.
+    pub is_stalled: bool,
     /// As a recorded acker it would block a failover, because it is drained or has just restarted.
     pub is_held_back: bool,
     /// Whether its replica side has been enabled since its last start, if that is known.
@@ -41,6 +43,7 @@ impl<'a> Replica<'a> {
             is_too_close: false,
             is_dead_end: false,
             is_behind: false,
+            is_stalled: false,
             is_held_back: false,
             has_had_replica_side: None,
         }
@@ -175,13 +178,13 @@ impl<'a> View<'a> {
     }
 
     /// Returns whether a replica should not acknowledge while others can.
-    fn is_useless(&self, replica: &Replica<'_>) -> bool {
+    pub fn is_useless(&self, replica: &Replica<'_>) -> bool {
         self.policy() != Ackers::AsTheyAre && replica.is_dead_end
     }
 
     /// Disables replicas, if commits can rely on enough of the `kept` ones.
     fn release(&self, disable: Vec<Replica<'a>>, mut kept: Vec<Replica<'a>>, acks: usize) -> Choice<'a> {
-        kept.retain(|replica| self.is_dependable(replica));
+        kept.retain(|replica| self.is_dependable(replica) && !replica.is_stalled);
         if kept.len() >= acks { Choice { disable, kept, ..Choice::default() } } else { Choice::default() }
     }
 

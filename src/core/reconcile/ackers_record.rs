@@ -247,6 +247,7 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
             && member.channels <= 1
             && acker_placement::is_allowed(cx.state, cx.cluster, primary, member)
             && !semi_sync::is_held_back(cx, &member.server)
+            && !semi_sync::is_useless(cx, &member.server, *acks as usize)
     };
     let stays = |server: &ServerId| {
         // Placeholders and forgotten servers are not members.

@@ -17,6 +17,7 @@ use crate::{
         Code,
         observation::{Observation, ProbeResult},
         problem::View,
+        receiver,
         repairable::{self, RepairableProblems},
     },
     operation::authorization::Authorization,
@@ -231,7 +232,10 @@ impl<'a> Context<'a> {
 
     /// Returns the topology for planning an operation.
     pub fn topology(&self) -> ClusterTopology<'_> {
-        ClusterTopology::new(self.cluster, self.answering()).with_state(self.state)
+        let mut topology = ClusterTopology::new(self.cluster, self.answering()).with_state(self.state);
+        let is_stalled = |server: &&ServerId| self.observation(server).is_some_and(receiver::may_be_stalled);
+        topology.stalled = self.cluster.members.keys().filter(is_stalled).collect();
+        topology
     }
 
     /// Returns the input of the problem analysis.

@@ -161,6 +161,12 @@ pub(super) fn is_held_back(cx: &Context<'_>, server: &ServerId) -> bool {
     is_protected && !has_caught_up || acker_placement::is_drained(cx.state, cx.cluster, server)
 }
 
+/// Returns whether a replica is left off while the others suffice, because no failover could use its copy of a commit.
+pub(super) fn is_useless(cx: &Context<'_>, server: &ServerId, acks: usize) -> bool {
+    let view = view(cx, acks);
+    view.replicas.iter().any(|replica| replica.server() == server && view.is_useless(replica))
+}
+
 /// Returns the connected replicas that have fresh facts, with what the leader remembers of them.
 fn view<'a>(cx: &'a Context<'_>, acks: usize) -> View<'a> {
     let mut view = enough::view(cx.state, &cx.topology());

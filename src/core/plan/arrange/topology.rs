@@ -55,6 +55,8 @@ pub struct ClusterTopology<'a> {
     pub(super) is_fed: bool,
     /// Servers that are known to log transactions in another order than their source.
     pub(super) reordering: BTreeSet<&'a ServerId>,
+    /// Replicas that look connected, but have stopped receiving.
+    pub(crate) stalled: BTreeSet<&'a ServerId>,
 }
 
 impl<'a> ClusterTopology<'a> {
@@ -76,6 +78,7 @@ impl<'a> ClusterTopology<'a> {
             never_promoted: BTreeSet::new(),
             is_fed: false,
             reordering: BTreeSet::new(),
+            stalled: BTreeSet::new(),
         }
     }
 

@@ -8,7 +8,7 @@ use super::{
     world::{NOW_MS, World, primary_gtids},
 };
 use crate::{
-    analysis::Code,
+    analysis::{Code, receiver::ReceiverIdle},
     samples::id,
     structure::{
         Durability, MemberState,
@@ -134,6 +134,9 @@ pub const TABLES: &[Table] = &[
         ("the primary still counts it", |w| w.follow(3, 2), NOTHING),
         ("it is down", |w| { moved_away(w); w.kill(3); }, NOTHING),
         ("its replica side is about to be restored", |w| w.disable_acks(3), NOTHING),
+        ("it stays off because of its filters", |w| {
+            w.disable_acks(3); w.facts(3).channels[0].filtered = true;
+        }, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000002\")]"),
         ("it has a second source", |w| {
             w.disable_acks(3); w.cluster().members.get_mut(&id(3)).unwrap().channels = 2;
         }, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000002\")]"),
@@ -189,6 +192,10 @@ pub const TABLES: &[Table] = &[
         ("no failover could use its copy", |w| w.facts(3).channels[0].filtered = true, "disable the replica side of semi-sync on db3"),
         ("it has two sources", |w| w.member(3).channels = 2, "disable the replica side of semi-sync on db3"),
         ("but the other acker is down", |w| { w.facts(3).channels[0].filtered = true; w.kill(2) }, NOTHING),
+        ("but the other acker receives nothing", |w| {
+            w.facts(3).channels[0].filtered = true;
+            w.observation(2).receiver_idle = Some(ReceiverIdle { since_ms: 99_000, missing_since_ms: Some(99_500) });
+        }, NOTHING),
         ("a restart switched it off", |w| w.disable_acks(3), "enable the replica side of semi-sync on db3"),
         ("it is enabled but not in effect", |w| w.semi_sync_of(3).replica_status = Some(false), "on db3"),
         ("policy chooses the ackers", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::Exact; }, NOTHING),

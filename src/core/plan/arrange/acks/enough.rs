@@ -116,6 +116,7 @@ pub(super) fn replica<'a>(
         is_too_close: topology.is_too_close(&entry.member.server),
         is_dead_end: topology.is_dead_end(entry),
         is_behind: is_far_behind(topology, entry),
+        is_stalled: topology.stalled.contains(&entry.member.server),
         ..Replica::new(entry.member, acknowledges)
     }
 }
