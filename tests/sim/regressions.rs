@@ -65,6 +65,8 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (3503880, "a candidate is replaced when its drain shows that a second-tier replica has more"),
+    (3706592, "an errant candidate is replaced when its lead was only a part of a transaction"),
     (2705233, "a power failure erases the errant write of a fenced replica"),
     (2602251, "a writable replica of a former primary is made read-only first, and quarantined then"),
     (2605170, "a replica at the start of a rotated binlog is preferred to one in the previous file"),

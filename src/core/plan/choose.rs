@@ -47,7 +47,7 @@ use crate::{
     mutant::{AddedMutant, Mutant, is_injected},
     refusal::{Considered, Refusal},
     replicated::{
-        recovery::{CatchUp, Decision, Recovery, RecoveryKind, Revoked, SpecialCases, Waiver},
+        recovery::{CatchUp, Decision, Recovery, RecoveryKind, Revoked, SpecialCases},
         state::{DESIRED_STATE_LEVEL, State},
     },
     step::StepEnd,
@@ -293,7 +293,7 @@ pub(crate) fn decide_after(
             || candidates.iter().any(|c| c.member.server == member.server)
             || AddedMutant::UnacknowledgedCommitRequired.is_injected()
     });
-    loss::check_semi_sync(
+    let margin = loss::check_semi_sync(
         state,
         cluster,
         recovery,
@@ -323,7 +323,8 @@ pub(crate) fn decide_after(
     if !(is_resumed && recovery.kind == RecoveryKind::Switchover) {
         last_resort::remove_unneeded(recovery, &mut candidates, &mut considered);
     }
-    let best = best(state, recovery, &mut candidates, (held, required), &mut considered)?;
+    let best = best(state, recovery, &mut candidates, held, &mut considered)?;
+    loss::check_required(recovery, inputs, best, (required, &margin))?;
     let mut known = union(state, cluster, recovery, compared, |_| true);
     // Without a reading, the promotion may be so old that the servers' GTIDs have been reset since.
     if positions.is_none() && inputs.old_primary.is_some() && !is_injected(Mutant::LossNotNamed) {
@@ -392,7 +393,7 @@ pub(crate) fn decide_after(
     }
     match (&positions, resumed.candidates.get(&best.member.server)) {
         (Some(positions), Some(failed)) => positions.resume(best, failed, &mut decision)?,
-        (Some(positions), None) => positions.complete(best, &mut decision)?,
+        (Some(positions), None) => positions.complete(best, &margin, &mut decision)?,
         (None, _) => {
             ackers::assign(state, cluster, recovery, (inputs, setbacks), (best, &others), &mut decision)?
         }
@@ -447,7 +448,7 @@ fn best<'a, 'b>(
     state: &State,
     recovery: &Recovery,
     candidates: &'b mut [Candidate<'a>],
-    (held, required): (&GtidSet, &GtidSet),
+    held: &GtidSet,
     considered: &mut Vec<Considered>,
 ) -> Result<&'b Candidate<'a>, Refusal> {
     let old_datacenter = state.datacenter_of(&recovery.old_primary.address);
@@ -483,17 +484,6 @@ fn best<'a, 'b>(
     let Some(first) = candidates.first() else {
         return Err(Refusal::NoSafeCandidate { considered: std::mem::take(considered) });
     };
-    let missing = required.subtract(&first.will_hold());
-    let may_lack = is_switchover || recovery.waived.contains(&Waiver::Loss);
-    if recovery.semi_sync.is_some() && !missing.is_empty() && !may_lack {
-        return Err(Refusal::PossibleDataLoss {
-            why: format!(
-                "no candidate has everything that the semi-sync replicas received; {} lacks {missing}{}",
-                first.member.address,
-                first.unusable_donors_text()
-            ),
-        });
-    }
     explain(recovery, first, &candidates[1..], held, considered);
     Ok(first)
 }

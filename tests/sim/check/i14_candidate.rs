@@ -33,6 +33,8 @@ pub struct Candidate {
     /// When each server was last published as the primary. From then on its errant transactions replicate to
     /// the others.
     published: BTreeMap<ServerNo, u64>,
+    /// By recovery, a wrong choice that only the candidate's drain can reveal. It must not reach the point of no return.
+    unrevealed: BTreeMap<u64, String>,
 }
 
 impl Check for Candidate {
@@ -58,6 +60,9 @@ impl Check for Candidate {
             self.published.insert(primary, at);
         }
         let Some((_, command, _)) = applied_command(event) else { return Ok(()) };
+        if let Change::RecordIntent { recovery, .. } = &command.change {
+            return self.unrevealed.remove(recovery).map_or(Ok(()), Err);
+        }
         let (Change::DecidePromotion { recovery, decision }
         | Change::NextCandidate { recovery, decision, .. }) = &command.change
         else {
@@ -94,23 +99,29 @@ impl Check for Candidate {
         // errant.
         let has_unique_transactions =
             server_no.is_some_and(|server_no| has_unique_transaction(world, server_no));
-        if errant && has_unique_transactions && record.kind == RecoveryKind::Failover {
-            let alternative = server_no.and_then(|server_no| {
-                self.find_equal_replica(world, (record, proposed), decision, server_no)
-            });
-            if let Some(other) = alternative {
-                return violation(&format!(
-                    "which holds an errant row, and {other} received as much and holds none"
-                ));
-            }
+        self.unrevealed.remove(recovery);
+        let Some(server_no) = server_no.filter(|_| record.kind != RecoveryKind::Switchover) else {
+            return Ok(());
+        };
+        let equal = self
+            .find_equal_replica(world, (record, proposed), decision, server_no)
+            .filter(|_| errant && has_unique_transactions && record.kind == RecoveryKind::Failover);
+        let (why, needs_drain) =
+            match (self.find_replica_ahead(world, (record, proposed), decision, server_no), equal) {
+                (Some(better), _) => (
+                    format!("and {better} received all that it did, and more"),
+                    state.member_at(&better).is_some_and(|(_, other)| other.source != member.source),
+                ),
+                (_, Some(other)) => {
+                    (format!("which holds an errant row, and {other} received as much and holds none"), true)
+                }
+                (None, None) => return Ok(()),
+            };
+        if needs_drain && decision.special.by_position.is_some() {
+            self.unrevealed.extend(violation(&why).err().map(|text| (*recovery, text)));
+            return Ok(());
         }
-        match server_no
-            .filter(|_| record.kind != RecoveryKind::Switchover)
-            .and_then(|server_no| self.find_replica_ahead(world, (record, proposed), decision, server_no))
-        {
-            Some(better) => violation(&format!("and {better} received all that it did, and more")),
-            None => Ok(()),
-        }
+        violation(&why)
     }
 }
 

@@ -12,7 +12,11 @@
 
 use super::{Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS};
 use crate::{
-    plan::choose::{by_position::may_lose, second_tier},
+    plan::choose::{
+        self,
+        by_position::{after_drain, may_lose, unconfirmed_leads},
+        second_tier,
+    },
     replicated::{
         Change,
         recovery::{ByPosition, Decision},
@@ -178,7 +182,13 @@ impl PromotionMachine {
                 return Ok(self.drain_step(context));
             }
             (Search::FollowDonor, Some(donor), Some(why)) => {
-                if !may_lose(context.state, &self.recovery) {
+                let leads = unconfirmed_leads(
+                    context.state,
+                    &self.recovery,
+                    &self.inputs,
+                    &decision.candidate.server,
+                );
+                if leads.is_none() && !may_lose(context.state, &self.recovery) {
                     return Err(format!(
                         "the candidate cannot fetch what only {} has, because {why}",
                         donor.target.address
@@ -190,6 +200,9 @@ impl PromotionMachine {
             (_, donor, _) => {
                 let (CoordinatePair { applied, written }, facts) = reading?;
                 self.check_not_restarted(&decision.candidate, &facts)?;
+                if let Some(next) = self.replace_if_overrated((&applied, &facts.executed), context) {
+                    return Ok(next);
+                }
                 found.junction.set(donor.as_ref().map_or(&origin, |donor| &donor.target), applied);
                 found.junction.set(&decision.candidate, written);
                 found.junction.written = Some(facts.executed.written_by(&old.identity));
@@ -199,6 +212,38 @@ impl PromotionMachine {
             }
         };
         Ok(self.record_junction(found, decision))
+    }
+
+    /// Proposes another candidate if the drain has shown that this one was chosen for a lead that it does not have: the
+    /// other has more transactions, or has as many and is no last resort.
+    fn replace_if_overrated(
+        &mut self,
+        drained: (&Coordinates, &GtidSet),
+        context: &Context<'_>,
+    ) -> Option<Effect> {
+        let (state, current) = (context.state, self.current_decision());
+        let has_more = |other: &ServerFacts| {
+            !drained.1.contains(&other.executed.written_by(&self.recovery.old_primary.identity))
+        };
+        let is_last_resort = |it| choose::is_last_resort(state, &self.recovery, &self.inputs, it);
+        if self.is_switchover() || !(self.inputs.facts.values().any(has_more) || is_last_resort(&current)) {
+            return None;
+        }
+        let inputs = after_drain(&self.inputs, (&current.candidate.server, &current.channel), drained)?;
+        let best = choose::decide_after(state, &self.recovery, &inputs, &self.setbacks).ok()?;
+        let why = if has_more(inputs.facts.get(&best.candidate.server)?) {
+            "it has applied its relay log, and another replica has more"
+        } else if is_last_resort(&current) && !is_last_resort(&best) {
+            "it is a last resort, and its lead was only a part of a transaction"
+        } else {
+            return None;
+        };
+        let before = std::mem::replace(&mut self.inputs, inputs);
+        let next = self.propose_next_candidate(why.to_owned(), context);
+        if next.is_none() {
+            self.inputs = before;
+        }
+        next
     }
 
     fn record_junction(&mut self, found: ByPosition, mut decision: Decision) -> Effect {
@@ -243,6 +288,11 @@ impl PromotionMachine {
         let mut is_confirmed =
             !lost.is_empty() && (self.recovery.semi_sync.is_none() || self.is_switchover());
         let origin = self.origin(context);
+        let kept = found
+            .donor
+            .as_ref()
+            .map_or(self.current_decision().candidate.server, |it| it.target.server.clone());
+        let leads = unconfirmed_leads(context.state, &self.recovery, &self.inputs, &kept).unwrap_or_default();
         for (server, facts) in &self.inputs.facts {
             let member = cluster.and_then(|cluster| cluster.members.get(server));
             let has_applied_more = facts.channels.iter().any(|channel| {
@@ -255,8 +305,8 @@ impl PromotionMachine {
                 && (has_applied_more || !more.is_empty())
             {
                 found.loses_received = true;
-                is_confirmed |=
-                    self.recovery.semi_sync.as_ref().is_none_or(|(_, ackers)| ackers.contains(server));
+                is_confirmed |= !leads.contains(server)
+                    && self.recovery.semi_sync.as_ref().is_none_or(|(_, ackers)| ackers.contains(server));
                 lost.merge(&more);
             }
         }

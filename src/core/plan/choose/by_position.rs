@@ -8,10 +8,15 @@
 #[cfg(test)]
 mod tests;
 
-use std::{cmp::Ordering, collections::BTreeMap};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use super::{
-    Candidate, DecisionInputs, Setbacks, catch_up, is_acker, left_alone, not_chosen, revoked, second_tier,
+    Candidate, DecisionInputs, Setbacks, catch_up, is_acker, left_alone,
+    loss::{self, Margin},
+    not_chosen, revoked, second_tier, union,
 };
 use crate::{
     mutant::{AddedMutant, Mutant, is_injected},
@@ -80,6 +85,45 @@ pub(crate) fn may_lose(state: &State, recovery: &Recovery) -> bool {
         || recovery.semi_sync.is_none() && state.policy_of(&recovery.cluster).allow_known_loss
 }
 
+/// Returns the replicas that may have received more than `kept`, if semi-sync shows that no client saw any of it commit.
+pub(crate) fn unconfirmed_leads(
+    state: &State,
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+    kept: &ServerId,
+) -> Option<Vec<ServerId>> {
+    let cluster = state.clusters.get(&recovery.cluster).filter(|_| recovery.semi_sync.is_some())?;
+    let positions = Positions::read(state, cluster, recovery, inputs)?;
+    let kept = positions.replica(cluster.members.get(kept)?)?.member;
+    let held = union(state, cluster, recovery, inputs, |member| is_acker(recovery, inputs, member));
+    let margin =
+        loss::check_semi_sync(state, cluster, recovery, inputs, &held, &BTreeSet::new(), true).ok()?;
+    let leads = positions.beyond(kept).chain(positions.compared(kept, None));
+    Some(leads.map(|replica| replica.member.server.clone()).collect()).filter(|leads| margin.covers(leads))
+}
+
+/// Returns the inputs as they are known once `server` has applied everything, up to `applied`. What it had received beyond
+/// that was a part of a transaction, on the other replicas of its source too.
+pub(crate) fn after_drain(
+    inputs: &DecisionInputs,
+    (server, channel): (&ServerId, &str),
+    (applied, executed): (&Coordinates, &GtidSet),
+) -> Option<DecisionInputs> {
+    let own = inputs.facts.get(server)?.channel(channel)?;
+    let mut after = inputs.clone();
+    for other in after.facts.values_mut().flat_map(|facts| &mut facts.channels) {
+        if other.source == own.source
+            && (order(applied)..=order(received(own))).contains(&order(received(other)))
+        {
+            other.read_position.clone_from(applied);
+        }
+    }
+    let drained = after.facts.get_mut(server)?;
+    drained.executed = executed.clone();
+    drained.channels.iter_mut().find(|it| it.name == channel)?.executed_position.clone_from(applied);
+    Some(after)
+}
+
 /// Returns the member as a replica of the old primary, or of an intermediate source that was not read.
 fn as_replica<'a>(
     cluster: &'a Cluster,
@@ -109,10 +153,13 @@ fn origin<'a>(recovery: &Recovery, inputs: &DecisionInputs, replicas: &[Replica<
         |replica: &Replica<'_>| inputs.facts[&replica.member.server].executed.written_by(&old.identity);
     let (direct, second_tier): (Vec<_>, Vec<_>) =
         replicas.iter().partition(|replica| replica.source.server == old.server);
-    let is_behind = |direct: &Replica<'_>, other: &Replica<'_>| {
-        *received(direct.channel) == direct.channel.executed_position
+    // The GTIDs in a relay log are known only from a replica that has applied as much.
+    let is_behind = |replica: &Replica<'_>, other: &Replica<'_>| {
+        direct
+            .iter()
+            .any(|it: &Replica<'_>| order(&it.channel.executed_position) >= order(received(replica.channel)))
             && recovery.semi_sync.is_none()
-            && !written(direct).contains(&written(other))
+            && !written(replica).contains(&written(other))
     };
     let is_requested = |replica: &Replica<'_>| recovery.to.as_ref() == Some(&replica.member.server);
     let none = GtidSet::empty(old.identity.flavor);
@@ -371,15 +418,24 @@ impl<'a> Positions<'a> {
     }
 
     /// Completes the decision: names the donor, refuses a loss, and says which replicas could not be matched.
-    pub fn complete(&self, chosen: &Candidate<'_>, decision: &mut Decision) -> Result<(), Refusal> {
+    pub fn complete(
+        &self,
+        chosen: &Candidate<'_>,
+        margin: &Margin,
+        decision: &mut Decision,
+    ) -> Result<(), Refusal> {
         let (state, recovery, candidate) = (self.state, self.recovery, chosen.member);
         let mut members = self.replicas.iter().map(|replica| replica.member);
         let donor = members.find(|member| chosen.donor_by_position.as_ref() == Some(&member.server));
         let ahead: Vec<&Member> =
             self.beyond(donor.unwrap_or(candidate)).map(|replica| replica.member).collect();
+        let unordered: Vec<&Member> = self.compared(candidate, None).map(|replica| replica.member).collect();
+        let is_allowed = may_lose(state, recovery)
+            || recovery.semi_sync.is_some()
+                && margin.covers(ahead.iter().chain(&unordered).map(|it| &it.server));
         let matters =
             |member: &&&Member| recovery.semi_sync.is_none() || is_acker(recovery, self.inputs, member);
-        if let Some(member) = ahead.iter().find(matters).filter(|_| !may_lose(state, recovery)) {
+        if let Some(member) = ahead.iter().find(matters).filter(|_| !is_allowed) {
             let why = format!(
                 "{} has received more than {}, and cannot pass it on{}",
                 member.address,
@@ -388,8 +444,7 @@ impl<'a> Positions<'a> {
             );
             return Err(Refusal::PossibleDataLoss { why });
         }
-        let unordered: Vec<&Member> = self.compared(candidate, None).map(|replica| replica.member).collect();
-        if let Some(member) = unordered.iter().find(matters).filter(|_| !may_lose(state, recovery)) {
+        if let Some(member) = unordered.iter().find(matters).filter(|_| !is_allowed) {
             let why = format!(
                 "{} and {} stand in different binlogs of {}, whose restart may have shortened the earlier one, so either \
                  may have more",

@@ -21,6 +21,22 @@ use quorate_model::{
     server::{Flavor, ServerId},
 };
 
+/// How many more ackers a failover can do without. A confirmed commit is on k ackers, so what fewer than k have was never
+/// confirmed.
+#[derive(Debug, Default)]
+pub(super) struct Margin {
+    /// The ackers that have not been given up yet.
+    ackers: BTreeSet<ServerId>,
+    spare: usize,
+}
+
+impl Margin {
+    /// Returns whether no client can have seen a commit that only `servers` and the ackers in doubt have.
+    pub fn covers<'a>(&self, servers: impl IntoIterator<Item = &'a ServerId>) -> bool {
+        servers.into_iter().filter(|server| self.ackers.contains(server)).count() <= self.spare
+    }
+}
+
 /// Checks that no acknowledged write can be missing (promise P6). Each write was acknowledged by k semi-sync
 /// replicas (ackers). If k or more ackers are unreachable, may have lost transactions, or have transactions
 /// outside `held` (what the usable replicas have between them), a write may exist on those alone. The ackers in
@@ -33,10 +49,11 @@ pub(super) fn check_semi_sync(
     held: &GtidSet,
     complete: &BTreeSet<ServerId>,
     is_by_position: bool,
-) -> Result<(), Refusal> {
-    let Some((acks, ackers)) = &recovery.semi_sync else { return Ok(()) };
+) -> Result<Margin, Refusal> {
+    let Some((acks, ackers)) = &recovery.semi_sync else { return Ok(Margin::default()) };
+    let mut margin = Margin { ackers: ackers.iter().cloned().collect(), spare: 0 };
     if recovery.kind == RecoveryKind::Switchover || recovery.waived.contains(&Waiver::Loss) {
-        return Ok(());
+        return Ok(margin);
     }
     let possible_loss = |server: &ServerId, facts: &ServerFacts| {
         let implied = implied_by_position(state, recovery, facts, inputs);
@@ -78,14 +95,19 @@ pub(super) fn check_semi_sync(
             })
         })
     };
-    let doubts: Vec<String> = ackers
+    let (doubted, doubts): (Vec<&ServerId>, Vec<String>) = ackers
         .iter()
         .filter(|acker| !complete.contains(*acker))
-        .filter_map(|acker| Some(format!("{}: {}", address(cluster, acker), doubt(acker)?)))
-        .collect();
+        .filter_map(|acker| Some((acker, format!("{}: {}", address(cluster, acker), doubt(acker)?))))
+        .unzip();
+    // The candidate of a failed promotion may have confirmed writes with other ackers, or with none.
+    if state.failed_promotions(cluster).next().is_none() {
+        margin.ackers.retain(|acker| !doubted.contains(&acker));
+        margin.spare = (*acks as usize).saturating_sub(doubted.len() + 1);
+    }
     let accepted = usize::from(is_injected(Mutant::OneAckerTooFewRevoked));
     match doubts.len() < *acks as usize + accepted {
-        true => Ok(()),
+        true => Ok(margin),
         false => Err(Refusal::PossibleDataLoss {
             why: format!(
                 "a commit waits for {acks} of {} semi-sync replicas, and {} of them may have acknowledged \
@@ -96,6 +118,35 @@ pub(super) fn check_semi_sync(
             ),
         }),
     }
+}
+
+/// Refuses a failover under semi-sync whose candidate lacks a part of `required` that a client may have seen commit.
+pub(super) fn check_required(
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+    best: &Candidate<'_>,
+    (required, margin): (&GtidSet, &Margin),
+) -> Result<(), Refusal> {
+    let (held, old) = (best.will_hold(), &recovery.old_primary.identity);
+    let missing = required.subtract(&held);
+    let may_lack = recovery.kind == RecoveryKind::Switchover || recovery.waived.contains(&Waiver::Loss);
+    if recovery.semi_sync.is_none() || missing.is_empty() || may_lack {
+        return Ok(());
+    }
+    let is_ahead = |facts: &ServerFacts| !held.contains(&facts.executed_or_received().written_by(old));
+    let ackers = recovery.semi_sync.iter().flat_map(|(_, ackers)| ackers);
+    let ahead: Vec<_> = ackers.filter(|acker| inputs.facts.get(*acker).is_some_and(is_ahead)).collect();
+    // The ackers on record say nothing about the commits of an earlier primary.
+    if missing.written_by(old) == missing && !ahead.is_empty() && margin.covers(ahead) {
+        return Ok(());
+    }
+    Err(Refusal::PossibleDataLoss {
+        why: format!(
+            "no candidate has everything that the semi-sync replicas received; {} lacks {missing}{}",
+            best.member.address,
+            best.unusable_donors_text()
+        ),
+    })
 }
 
 /// Returns where an unapplied relay log from the old primary ends, if the server does not list its GTIDs. That is so on

@@ -83,17 +83,17 @@ fn check_transactions(
         return;
     }
     let counts = |member: &&Member| member.state == MemberState::Normal && is_acker(recovery, inputs, member);
-    for acker in cluster.members.values().filter(counts) {
+    let is_ahead = |acker: &&Member| {
         let facts = &inputs.facts[&acker.server];
         let received = facts.executed_or_received().written_by(&recovery.old_primary.identity);
         let missing = received.subtract(&received.written_by(&facts.identity)).subtract(&chosen.will_hold());
-        invariant!(
-            missing.is_empty()
-                || missing.flavor() != cluster.flavor
-                || recovery.waived.contains(&Waiver::Loss),
-            "{} lacks {missing}, which {} may have acknowledged (P6)",
-            candidate.address,
-            acker.address
-        );
-    }
+        !missing.is_empty() && missing.flavor() == cluster.flavor
+    };
+    let ahead = cluster.members.values().filter(counts).filter(is_ahead).count();
+    invariant!(
+        recovery.semi_sync.as_ref().is_none_or(|(acks, _)| ahead < (*acks).max(1) as usize)
+            || recovery.waived.contains(&Waiver::Loss),
+        "{} lacks transactions that {ahead} replicas may have acknowledged (P6)",
+        candidate.address
+    );
 }

@@ -9,7 +9,10 @@ mod switchover;
 
 use super::*;
 use crate::{
-    replicated::{recovery::PassedOver, state::Rule},
+    replicated::{
+        recovery::{PassedOver, Waiver},
+        state::Rule,
+    },
     samples::{self, id, set},
     structure::Suspension,
 };

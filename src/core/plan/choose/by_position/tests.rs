@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    plan::choose::decide,
+    plan::{choose::decide, watermarks::Watermark},
     samples::{self, id},
     structure::starts::{PrimaryRun, WriteMode},
 };
@@ -215,5 +215,41 @@ fn of_two_replicas_that_have_received_as_much_the_shorter_backlog_wins() {
             }
         });
         assert_eq!(made.unwrap().candidate.server, id(4));
+    }
+}
+
+#[test]
+fn a_lead_of_fewer_ackers_than_a_commit_waits_for_was_never_confirmed() {
+    for (acks, has_restarted, is_safe) in [(1, false, false), (2, false, true), (2, true, false)] {
+        let made = decision(|state, recovery, inputs| {
+            recovery.semi_sync = Some((acks, [2, 3, 4].map(id).into()));
+            for (server, facts) in &mut inputs.facts {
+                facts.started_at_s = Some(if has_restarted && *server == id(2) { 500 } else { 1 });
+                inputs.marks.insert(
+                    server.clone(),
+                    Watermark { held: facts.executed.clone(), caught_up: [1].into() },
+                );
+            }
+            inputs.facts.get_mut(&id(4)).unwrap().channels[0].delay_s = 60;
+            assert_eq!(unconfirmed_leads(state, recovery, inputs, &id(3)), is_safe.then(|| vec![id(4)]));
+            assert_eq!(unconfirmed_leads(state, recovery, inputs, &id(2)), None);
+        });
+        assert_eq!(made.ok().map(|it| it.candidate.server), is_safe.then(|| id(3)), "{acks} {has_restarted}");
+    }
+}
+
+#[test]
+fn a_drain_shows_that_the_second_tier_has_more() {
+    for (drained_to, chosen) in [(None, 2), (Some("0-1-9"), 4), (Some("0-1-10"), 2)] {
+        let made = decision_on(Flavor::MariaDb, |state, recovery, inputs| {
+            below_dead_source(state, recovery, inputs);
+            set_executed(inputs, 2, "0-1-8");
+            set_executed(inputs, 4, "0-1-10");
+            inputs.facts.get_mut(&id(2)).unwrap().channels[0].executed_position.1 = 100;
+            if let Some(executed) = drained_to.map(|set| GtidSet::parse(Flavor::MariaDb, set).unwrap()) {
+                *inputs = after_drain(inputs, (&id(2), ""), (&("b.999999".into(), 800), &executed)).unwrap();
+            }
+        });
+        assert_eq!(made.unwrap().candidate.server, id(chosen), "{drained_to:?}");
     }
 }

@@ -116,3 +116,20 @@ fn a_promotion_does_not_depend_on_an_acker_that_cannot_be_repointed() {
         assert_eq!(case.decide().unwrap_err().reason(), "TOO_FEW_ACKERS", "{kind:?}");
     }
 }
+
+#[test]
+fn what_fewer_ackers_have_than_a_commit_waits_for_does_not_block_the_failover() {
+    for (ahead, unreached, is_safe) in
+        [(&[3][..], None, true), (&[3, 4], None, false), (&[3], Some(4), false)]
+    {
+        let mut case = Case::new();
+        case.semi_sync(2, &[2, 3, 4]);
+        for &n in ahead {
+            case.set_applied(n, 12);
+            case.channel(n).filtered = true;
+        }
+        case.inputs.facts.retain(|server, _| Some(server) != unreached.map(id).as_ref());
+        let left = case.decide().ok().map(|decision| decision.special.ahead);
+        assert_eq!(left, is_safe.then(|| vec![id(3)]), "{ahead:?} {unreached:?}");
+    }
+}
