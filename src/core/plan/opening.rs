@@ -21,6 +21,10 @@ use quorate_model::{
     server::ServerId,
 };
 
+/// The advice for a primary and a failed candidate that each have writes which the other lacks.
+pub(super) const CHOOSE_A_HISTORY: &str =
+    "`quorate explain ReadOnlyPrimary` shows how to choose between them";
+
 /// A reason for which a server must not be made writable.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub(crate) enum Obstacle {
@@ -32,6 +36,8 @@ pub(crate) enum Obstacle {
         "recovery {recovery} failed after it may have made {candidate} writable, which may hold later writes"
     )]
     UnsettledCandidate { recovery: u64, candidate: Address },
+    #[error("it lacks {errant}, which {candidate} has from a failed recovery. {}", CHOOSE_A_HISTORY)]
+    DivergedCandidate { candidate: Address, errant: String },
     #[error("{0} is unreachable, and may have acknowledged a write of a failed recovery's candidate")]
     UnreadAcker(Address),
     #[error("{0} is writable")]
@@ -126,13 +132,16 @@ fn check_record(
             MemberState::Replaced => by_gtid && is_compared(member),
         }
     };
-    match open_failures(state, cluster).find(|(_, decision)| !is_settled(decision)) {
-        Some((recovery, decision)) => Err(Obstacle::UnsettledCandidate {
-            recovery: recovery.id,
-            candidate: decision.candidate.address.clone(),
-        }),
-        None => Ok(()),
-    }
+    let Some((recovery, decision)) = open_failures(state, cluster).find(|(_, it)| !is_settled(it)) else {
+        return Ok(());
+    };
+    let candidate = decision.candidate.address.clone();
+    Err(match &cluster.members[&decision.candidate.server].state {
+        MemberState::Quarantined { errant, .. } if !errant.is_empty() => {
+            Obstacle::DivergedCandidate { candidate, errant: errant.clone() }
+        }
+        _ => Obstacle::UnsettledCandidate { recovery: recovery.id, candidate },
+    })
 }
 
 /// Checks the log and the readings. `read` returns the fresh facts of a member.
@@ -171,7 +180,7 @@ pub(crate) fn check<'a>(
 }
 
 /// Checks that the server which is about to become writable has all that the candidates of failed recoveries wrote.
-pub(super) fn check_candidates_writes<'a>(
+pub(crate) fn check_candidates_writes<'a>(
     state: &State,
     cluster: &Cluster,
     (member, facts): (&Member, &ServerFacts),

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::{
     choose::DecisionInputs,
     durability,
-    opening::{self, Obstacle},
+    opening::{self, CHOOSE_A_HISTORY, Obstacle},
     preview::{self, PreviewRequest},
     revoked,
     watermarks::Watermarks,
@@ -29,13 +29,12 @@ pub(crate) enum Hindrance {
     Obstacle(#[from] Obstacle),
     #[error("{0}")]
     Refused(Refusal),
-    #[error(
-        "{holder} has {missing}, which the primary wrote and may have confirmed. Choose with `quorate set-primary`"
-    )]
+    #[error("{holder} has {missing}, which the primary wrote and may have confirmed. {}", CHOOSE_A_HISTORY)]
     TwoHistories { holder: Address, missing: GtidSet },
     #[error(
         "its old channel has fetched {0} from the primary, which may have overwritten its own writes. Compare the \
-         data, and choose with `quorate set-primary`"
+         two servers' data. {advice}",
+        advice = CHOOSE_A_HISTORY
     )]
     Mixed(GtidSet),
     #[error(

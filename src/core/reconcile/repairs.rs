@@ -52,6 +52,16 @@ fn has_failed_in_place(cx: &Context<'_>, facts: &ServerFacts) -> bool {
     })
 }
 
+/// Returns whether a replica is below a failed candidate that an operator may yet prefer to the read-only primary. A rejoin
+/// task would quarantine it for that candidate's writes.
+fn awaits_choice_of_history(cx: &Context<'_>, replica: &Member) -> bool {
+    let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
+    cx.state.was_acker_of_failed_promotion(cx.cluster, replica)
+        && cx.primary().filter(|(_, facts)| !facts.writable()).is_some_and(|primary| {
+            opening::check_candidates_writes(cx.state, cx.cluster, primary, read, cx.view.watermarks).is_err()
+        })
+}
+
 /// Finds replicas that a change of the primary or a rollback left behind. Each gets a rejoin task.
 pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |change: Change| {
@@ -60,6 +70,9 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
         // Only a reading shows whether an operator has stopped a replica in downtime.
         let is_unread = facts.is_none() && cx.state.downtimes.contains_key(server);
         let is_manual = is_unread || manual::of(cx.state, cx.cluster, server, facts).is_some();
+        if awaits_choice_of_history(cx, cx.cluster.members.get(server)?) {
+            return None;
+        }
         // Its task could only wait, and would block the start of its receiver and the operator's repair.
         let is_direct = cx.cluster.members.get(server)?.source == cx.cluster.primary;
         if is_direct && facts.is_none_or(|facts| has_failed_in_place(cx, facts)) {

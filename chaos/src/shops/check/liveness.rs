@@ -25,6 +25,7 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         Some(facts) if facts.is_writable => {
             Some(Violation::of(primary, "liveness/commits-hang", "is writable, but acknowledges no write"))
         }
+        Some(_) if has_diverged_from_candidate(now, ledger) => None,
         Some(_) if has_trimmed(now, ledger) && has_no_successor() => None,
         Some(_) => {
             Some(Violation::of(primary, "liveness/stays-read-only", "has every write, but stays read-only"))
@@ -79,12 +80,22 @@ pub(super) fn waits_for_locked_replica(now: &Snapshot, ledger: &Ledger) -> bool 
     has_free_candidate && furthest(true) > furthest(false)
 }
 
-/// Returns whether a recovery has passed its point of no return without publishing, and its candidate is down.
-fn has_unreachable_writer(now: &Snapshot) -> bool {
+/// Returns the candidate of a recovery that has passed its point of no return without publishing.
+fn unpublished_candidate(now: &Snapshot) -> Option<&ServerState> {
     let last = now.events.iter().rfind(|event| event.kind == "intent" || event.kind == "published");
-    let candidate =
-        last.filter(|event| event.kind == "intent").and_then(|event| now.at(event.server.as_ref()?));
-    candidate.is_some_and(|candidate| candidate.is_down)
+    last.filter(|event| event.kind == "intent").and_then(|event| now.at(event.server.as_ref()?))
+}
+
+fn has_unreachable_writer(now: &Snapshot) -> bool {
+    unpublished_candidate(now).is_some_and(|candidate| candidate.is_down)
+}
+
+/// Returns whether the primary and a failed candidate each have a write that the other lacks, and neither may be lost.
+fn has_diverged_from_candidate(now: &Snapshot, ledger: &Ledger) -> bool {
+    let facts = unpublished_candidate(now).and_then(|candidate| candidate.facts.as_ref());
+    ledger.forbids_known_loss
+        && now.status.as_ref().is_some_and(|status| status.durability.acks == 0)
+        && facts.is_some_and(|facts| facts.has_errant_gtids == Some(true) && !facts.has_every_write)
 }
 
 /// Returns whether too few replicas are left for the commits of a semi-sync primary.

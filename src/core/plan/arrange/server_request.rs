@@ -256,8 +256,8 @@ fn check_has_candidates_writes(
     match opening::check_candidates_writes(state, cluster, (primary.member, facts), read, &Watermarks::new())
     {
         Err(obstacle @ Obstacle::LacksCandidatesWrites { .. }) => Err(Refusal::Invalid(format!(
-            "{} lacks writes: {obstacle}. To keep them, run `quorate switchover {} --to {}`. To give them up, \
-             turn `read_only` off with SQL",
+            "{} lacks writes: {obstacle}. To keep them, run `quorate switchover {} --to {}`. If that is \
+             refused, or to give them up, see `quorate explain ReadOnlyPrimary`",
             primary.member.address,
             cluster.name(),
             candidate.address
