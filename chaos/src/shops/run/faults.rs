@@ -321,8 +321,10 @@ impl Run<'_> {
             return Ok(());
         }
         self.env.group.long_transactions.suspend().await;
-        let is_caught_up = old.root(ADMIN_TIMEOUT).exec(flavor.set_read_only()).await.is_ok()
-            && self.has_caught_up(new, &old).await;
+        // A statement that only its client gives up would still take effect later.
+        let is_caught_up =
+            old.admin(&["SET SESSION lock_wait_timeout=3", flavor.set_read_only()]).await.is_ok()
+                && self.has_caught_up(new, &old).await;
         if is_caught_up && new.root(ADMIN_TIMEOUT).exec(&flavor.stop_channel(&channel)).await.is_ok() {
             new.make_writable().await?;
             let record = ["set-primary", &new.address(), "--yes"];
