@@ -88,6 +88,12 @@ pub(super) fn check_semi_sync(
     };
     let doubt = |acker: &ServerId| {
         let Some(facts) = inputs.facts.get(acker) else { return Some("unreachable".into()) };
+        if is_by_position
+            && !facts.gtid_on
+            && !facts.channels.iter().any(|it| it.is_from(&old.identity, &old.address))
+        {
+            return Some("it has neither GTIDs nor a position in the primary's binlogs to compare".into());
+        }
         possible_loss(acker, facts).or_else(|| not_counted(cluster.members.get(acker)?, facts, held)).or_else(|| {
             let end = end_of_unlisted_backlog(recovery, facts).filter(|_| !is_by_position)?;
             (!is_held_up_to(end) && !is_listed(acker, facts)).then(|| {

@@ -222,14 +222,8 @@ fn of_two_replicas_that_have_received_as_much_the_shorter_backlog_wins() {
 fn a_lead_of_fewer_ackers_than_a_commit_waits_for_was_never_confirmed() {
     for (acks, has_restarted, is_safe) in [(1, false, false), (2, false, true), (2, true, false)] {
         let made = decision(|state, recovery, inputs| {
-            recovery.semi_sync = Some((acks, [2, 3, 4].map(id).into()));
-            for (server, facts) in &mut inputs.facts {
-                facts.started_at_s = Some(if has_restarted && *server == id(2) { 500 } else { 1 });
-                inputs.marks.insert(
-                    server.clone(),
-                    Watermark { held: facts.executed.clone(), caught_up: [1].into() },
-                );
-            }
+            wait_for(acks, recovery, inputs);
+            inputs.facts.get_mut(&id(2)).unwrap().started_at_s = Some(if has_restarted { 500 } else { 1 });
             inputs.facts.get_mut(&id(4)).unwrap().channels[0].delay_s = 60;
             assert_eq!(unconfirmed_leads(state, recovery, inputs, &id(3)), is_safe.then(|| vec![id(4)]));
             assert_eq!(unconfirmed_leads(state, recovery, inputs, &id(2)), None);
@@ -251,5 +245,28 @@ fn a_drain_shows_that_the_second_tier_has_more() {
             }
         });
         assert_eq!(made.unwrap().candidate.server, id(chosen), "{drained_to:?}");
+    }
+}
+
+#[test]
+fn an_acker_without_a_position_may_have_any_commit() {
+    for (acks, is_other_ahead, is_safe) in [(1, false, false), (2, true, false), (2, false, true)] {
+        let made = decision(|_, recovery, inputs| {
+            wait_for(acks, recovery, inputs);
+            inputs.facts.get_mut(&id(2)).unwrap().channels.clear();
+            inputs.facts.get_mut(&id(4)).unwrap().channels[0].delay_s = if is_other_ahead { 60 } else { 0 };
+        });
+        assert_eq!(made.is_ok(), is_safe, "{acks} {is_other_ahead}: {made:?}");
+    }
+}
+
+/// Makes every replica an acker that has been seen caught up.
+fn wait_for(acks: u32, recovery: &mut Recovery, inputs: &mut DecisionInputs) {
+    recovery.semi_sync = Some((acks, inputs.facts.keys().cloned().collect()));
+    for (server, facts) in &mut inputs.facts {
+        facts.started_at_s = Some(1);
+        inputs
+            .marks
+            .insert(server.clone(), Watermark { held: facts.executed.clone(), caught_up: [1].into() });
     }
 }
