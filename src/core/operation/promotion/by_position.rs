@@ -223,7 +223,7 @@ impl PromotionMachine {
     ) -> Option<Effect> {
         let (state, current) = (context.state, self.current_decision());
         let has_more = |other: &ServerFacts| {
-            !drained.1.contains(&other.executed.written_by(&self.recovery.old_primary.identity))
+            !drained.1.contains(&other.executed_or_received().written_by(&self.recovery.old_primary.identity))
         };
         let is_last_resort = |it| choose::is_last_resort(state, &self.recovery, &self.inputs, it);
         if self.is_switchover() || !(self.inputs.facts.values().any(has_more) || is_last_resort(&current)) {

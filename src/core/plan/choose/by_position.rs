@@ -149,8 +149,8 @@ fn as_replica<'a>(
 /// show that those of an intermediate source have more.
 fn origin<'a>(recovery: &Recovery, inputs: &DecisionInputs, replicas: &[Replica<'a>]) -> Option<&'a Member> {
     let old = &recovery.old_primary;
-    let written =
-        |replica: &Replica<'_>| inputs.facts[&replica.member.server].executed.written_by(&old.identity);
+    let facts = |replica: &Replica<'_>| &inputs.facts[&replica.member.server];
+    let written = |replica: &Replica<'_>| facts(replica).executed_or_received().written_by(&old.identity);
     let (direct, second_tier): (Vec<_>, Vec<_>) =
         replicas.iter().partition(|replica| replica.source.server == old.server);
     // The GTIDs in a relay log are known only from a replica that has applied as much.
