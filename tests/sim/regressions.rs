@@ -121,6 +121,8 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (4101379, "the reconciler does not reconnect a canary during its test"),
+    (3904765, "a fence that an incomplete transaction blocks is completed when MySQL gives that up"),
     (3705883, "an acker that restarts during the test write acknowledges again"),
     (3703908, "a rollback leaves the ackers of a failed candidate below it"),
     (3704651, "a failover waits for the canary instead of promoting an errant replica"),

@@ -160,5 +160,6 @@ fn may_attach(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), source
         && guard::may(cx.state, cx.cluster, (member, Some(facts)), attach, Chosen::Automatically).is_ok()
         && !cx.state.downtimes.contains_key(server)
         && !cx.view.moving.contains(server)
+        && cx.cluster.witness.as_ref().is_none_or(|canary| canary.settled || canary.target.server != *server)
         && cx.state.rejoin_task_of(server).is_none()
 }

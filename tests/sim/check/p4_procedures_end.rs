@@ -54,9 +54,13 @@ fn unfinished_reseeds(world: &World) -> impl Iterator<Item = &Reseed> {
 
 /// Returns whether work is running whose own time limit outlasts the run. A reseed waits 60 s for a MySQL applier
 /// inside an incomplete transaction and 120 s for an operator, and `quorate replica start` waits 45 s for the source.
+/// Such an applier also keeps a fence from getting further than `offline_mode`.
 pub fn needs_overtime(world: &World) -> bool {
     let running = world.group.state.operations.values().filter(|operation| !operation.course.ended());
     let mut jobs = running.flat_map(|operation| operation.stages.iter().flatten());
     jobs.any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::Replicate { on: true, .. }, .. }))
         || unfinished_reseeds(world).next().is_some()
+        || world.fleet.servers().iter().any(|server| {
+            server.switches.offline && server.channels.iter().any(|channel| channel.gives_up_ms.is_some())
+        })
 }
