@@ -17,6 +17,7 @@ use crate::{
         state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
     step::{ServerCommand, SourceOptions},
+    structure::MemberState,
 };
 use quorate_model::{facts::Receiver, policy::OnWritableReplica, server::ServerId};
 
@@ -241,7 +242,7 @@ fn check_may_be_writable(
     }
 }
 
-/// Refuses to reopen a primary that lacks writes which an unfinished promotion would keep.
+/// Refuses to reopen a primary that lacks the writes of a failed recovery's candidate.
 fn check_has_candidates_writes(
     state: &State,
     topology: &ClusterTopology<'_>,
@@ -249,7 +250,10 @@ fn check_has_candidates_writes(
 ) -> Result<(), Refusal> {
     let cluster = topology.cluster;
     let candidate = cluster.members.values().find(|member| {
-        state.unfinished_promotion(cluster, member).is_some() && !state.has_reopened_after(cluster, member)
+        let is_quarantined = matches!(member.state, MemberState::Quarantined { .. })
+            && state.failed_promotions(cluster).any(|(_, failed)| failed.candidate.server == member.server);
+        (is_quarantined || state.unfinished_promotion(cluster, member).is_some())
+            && !state.has_reopened_after(cluster, member)
     });
     let (Some(candidate), Some(facts)) = (candidate, primary.facts) else { return Ok(()) };
     let read = |server: &ServerId| topology.entry(server).ok()?.facts;

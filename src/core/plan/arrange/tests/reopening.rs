@@ -5,12 +5,17 @@ use crate::replicated::{Ending, Recovery};
 
 #[test]
 fn a_primary_is_not_reopened_without_the_writes_of_a_failed_candidate() {
-    for (has_written, ending, is_planned) in
-        [(true, Ending::Failed, false), (false, Ending::Failed, true), (true, Ending::Cancelled, true)]
-    {
+    let quarantined = || MemberState::Quarantined { errant: String::new(), why: String::new() };
+    for (candidate_state, has_written, ending, is_planned) in [
+        (MemberState::Replaced, true, Ending::Failed, false),
+        (MemberState::Replaced, false, Ending::Failed, true),
+        (MemberState::Replaced, true, Ending::Cancelled, true),
+        (quarantined(), true, Ending::Failed, false),
+        (quarantined(), false, Ending::Failed, true),
+    ] {
         let (mut cluster, mut facts) = random_topology(&mut 1, 2);
         let candidate = cluster.members.get_mut(&samples::id(2)).unwrap();
-        candidate.state = MemberState::Replaced;
+        candidate.state = candidate_state;
         if has_written {
             let written = samples::set(&format!("{}:1-3", candidate.server));
             facts.get_mut(&candidate.server).unwrap().executed.merge(&written);
