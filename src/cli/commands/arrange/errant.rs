@@ -70,8 +70,8 @@ fn last_probed(cluster: &pb::Cluster, member: &pb::Member, is_named: bool) -> Re
     let live =
         member.live.as_ref().filter(|live| live.fresh || is_named).ok_or("the server is not responding")?;
     let primary = cluster.members.iter().find(|member| member.role() == pb::Role::Primary);
-    if !live.gtid_on && live.gtid_executed.is_empty() {
-        Err("it has no GTIDs")
+    if !live.gtid_on && live.gtid_ahead.is_empty() {
+        Err("its gtid_mode is not ON")
     } else if is_named || !live.gtid_ahead.is_empty() {
         Ok(live.gtid_ahead.clone())
     } else if member.channels > 1 {
