@@ -85,24 +85,39 @@ pub struct Connect {
         global = true,
         value_name = "HOST:PORT",
         env = "QUORATE_ENDPOINTS",
+        hide_env_values = true,
         value_delimiter = ',',
         default_value = "127.0.0.1:7201"
     )]
     pub endpoints: Vec<String>,
     /// PEM file of the CA that signed the nodes' certificates; enables TLS.
-    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_TLS_CA")]
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_TLS_CA", hide_env_values = true)]
     pub tls_ca: Option<PathBuf>,
     /// PEM file of your client certificate.
-    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_TLS_CERT", requires = "tls_key")]
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "QUORATE_TLS_CERT",
+        hide_env_values = true,
+        requires = "tls_key"
+    )]
     pub tls_cert: Option<PathBuf>,
     /// PEM file of your client certificate's private key.
-    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_TLS_KEY", requires = "tls_cert")]
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "QUORATE_TLS_KEY",
+        hide_env_values = true,
+        requires = "tls_cert"
+    )]
     pub tls_key: Option<PathBuf>,
     /// Name in the nodes' certificates, if it differs from the endpoint's host.
-    #[arg(long, global = true, value_name = "NAME", env = "QUORATE_TLS_NAME")]
+    #[arg(long, global = true, value_name = "NAME", env = "QUORATE_TLS_NAME", hide_env_values = true)]
     pub tls_name: Option<String>,
     /// File that contains your NAME:PASSWORD, if the nodes require a login.
-    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_LOGIN_FILE")]
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_LOGIN_FILE", hide_env_values = true)]
     pub login_file: Option<PathBuf>,
     /// How long to wait for each response.
     #[arg(long, global = true, value_name = "TIME", default_value = "30s", value_parser = parse_duration)]
@@ -111,7 +126,7 @@ pub struct Connect {
     #[arg(long, global = true)]
     pub stale: bool,
     /// Name recorded in the audit log (default: your login and host).
-    #[arg(long, global = true, value_name = "NAME", env = "QUORATE_BY")]
+    #[arg(long, global = true, value_name = "NAME", env = "QUORATE_BY", hide_env_values = true)]
     pub by: Option<String>,
     /// Idempotency key: a change repeated with the same id is applied only once (default: a random id).
     #[arg(long, global = true, value_name = "ID")]
@@ -453,7 +468,7 @@ pub enum Command {
     /// Run a Quorate node.
     Serve {
         /// The node's configuration file; see deploy/quorate.toml.
-        #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
+        #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG", hide_env_values = true)]
         config: PathBuf,
         /// Validate the configuration and the files that it refers to, then exit.
         #[arg(long)]

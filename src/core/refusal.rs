@@ -141,9 +141,11 @@ pub enum Refusal {
     /// The new primary would have too few semi-sync replicas, and policy forbids promoting it without
     /// semi-sync.
     #[error(
-        "{} would be promoted without semi-sync: a commit waits for {acks} acknowledgements, but \
-         only {left} semi-sync replicas are left, and policy `on_too_few_ackers` is `refuse`",
-        .candidate
+        "{} would be promoted without semi-sync: a commit waits for {}, but \
+         it would have {}, and policy `on_too_few_ackers` is `refuse`",
+        .candidate,
+        quorate_model::text::count(.acks, "acknowledgement"),
+        quorate_model::text::count(.left, "semi-sync replica")
     )]
     TooFewAckers {
         /// The address of the candidate.

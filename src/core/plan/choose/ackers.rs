@@ -154,9 +154,10 @@ fn too_few_ackers(
     }
     Ok(Some(format!(
         "new writes may be lost in a later failover: semi-sync is off on the new primary, because \
-         commits need {} and only {left} semi-sync replicas are left for {}. Quorate \
+         commits need {} and {} would have {}. Quorate \
          switches it on again when enough replicas can acknowledge",
         count(acks, "acknowledgement"),
-        candidate.address
+        candidate.address,
+        count(left, "semi-sync replica")
     )))
 }

@@ -98,7 +98,7 @@ fn policy_decides_whether_to_promote_with_too_few_ackers() {
     case.state.policy.on_too_few_ackers = TooFewAckers::PromoteUnprotected;
     let decision = case.decide().unwrap();
     assert_eq!((decision.semi_sync_acks, decision.ackers.len()), (None, 0));
-    assert!(decision.unprotected.unwrap().contains("1 semi-sync replicas are left for db2:3306"));
+    assert!(decision.unprotected.unwrap().contains("db2:3306 would have 1 semi-sync replica."));
 }
 
 #[test]
