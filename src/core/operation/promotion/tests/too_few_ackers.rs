@@ -29,7 +29,7 @@ fn candidate_is_promoted_without_semi_sync_and_an_alert_is_raised() {
         let durability = &world.state.clusters[&ClusterId("c".into())].durability;
         assert!(matches!(durability, Durability::Unprotected { .. }), "{durability}");
         let why = decision.unprotected.as_ref().unwrap();
-        assert!(why.contains("need 1") && why.contains("only 0 semi-sync replicas"), "{why}");
+        assert!(why.contains("need 1") && why.contains("have 0 semi-sync replicas"), "{why}");
         let alerts: Vec<&str> = world
             .state
             .audit
@@ -48,7 +48,7 @@ fn refuse_policy_rolls_the_failover_back() {
     assert!(world.run(false));
     let recovery = world.recovery();
     assert_eq!(recovery.ending, Some(Ending::Cancelled));
-    assert!(recovery.reason.contains("only 0 semi-sync replicas"), "{}", recovery.reason);
+    assert!(recovery.reason.contains("have 0 semi-sync replicas"), "{}", recovery.reason);
     assert!(world.trace.iter().all(|t| !t.starts_with("make_writable")));
     assert!(world.trace.contains(&"start_receiver db2".to_owned()));
 }
