@@ -7,7 +7,6 @@ use super::{
 };
 use crate::{
     analysis::{Class, Code, Repair, Severity},
-    plan::guard::passes_everything_on,
     structure::{
         Durability,
         desired::{SemiSyncGoal, waits_without_ackers},
@@ -168,7 +167,7 @@ fn replica_drift(s: &ServerView<'_>) -> Option<bool> {
     let is_recorded = s.cluster.durability.ackers().contains(&s.member.server);
     // Quorate switches off a replica whose applier has failed or is stuck, which has a problem of its own.
     let is_stuck = s.channel.is_some_and(|it| it.applier_error.is_some() || it.lag_s > Some(s.policy.lag_s));
-    let is_dead_end = s.member.channels > 1 || !passes_everything_on(s.facts?);
+    let is_dead_end = !s.facts?.logs_its_only_source();
     let may_be_off = (is_stuck || is_dead_end) && !is_recorded
         || s.policy.semi_sync_ackers == Ackers::Exact
         || s.downtime.is_some()
