@@ -26,7 +26,7 @@ pub fn needs_current_level(seed: u64) -> bool {
 pub fn held_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
     match tier {
         Tier::A => HELD,
-        Tier::B => &[(1, "a held group on the real Raft")],
+        Tier::B => &[(4, "a held group promotes on the real Raft")],
     }
 }
 
