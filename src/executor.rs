@@ -21,6 +21,7 @@ mod records;
 mod session_cache;
 mod session_lock;
 mod stall_detector;
+mod start_lock;
 mod write_blockers;
 mod write_probe;
 

@@ -11,7 +11,7 @@ use super::{
     actions::applier,
     open_transactions::{self, OpenTransactions},
     session_cache::{self, SessionLease},
-    write_blockers,
+    start_lock, write_blockers,
 };
 use crate::core::step::FenceFindings;
 use crate::{
@@ -335,7 +335,7 @@ impl<'a> StepRun<'a> {
         let facts_sql = self.lease.inner.reader.sql(self.brief);
         let preamble = self.preamble();
         let mut sql = preamble.join("; ");
-        for statement in statements {
+        for statement in statements.iter().flat_map(|statement| start_lock::around(statement)) {
             sql += "; ";
             sql += statement;
         }
@@ -357,6 +357,11 @@ impl<'a> StepRun<'a> {
         self.open_transactions =
             reads_open_transactions.then(|| OpenTransactions::take_from(&mut response)).flatten();
         let BatchResult { mut sets, error } = response;
+        start_lock::remove_results(&mut sets, preamble.len(), statements);
+        if error.is_some() && statements.iter().any(|statement| start_lock::is_start(statement)) {
+            // The error has ended the batch. If this fails too, a lock that is still held only delays a kill.
+            let _ = self.send(start_lock::RELEASE).await;
+        }
         match error {
             Some(error) if sets.len() < preamble.len() => Err(self.on_guard_failed(error).await.into()),
             Some(error) if sets.len() < preamble.len() + statements.len() => {

@@ -23,7 +23,7 @@ use super::{
     actions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection},
     admin,
     keepalive::{Demand, Keepalive},
-    session_lock,
+    session_lock, start_lock,
 };
 use crate::{
     core::step::StepEnd,
@@ -403,10 +403,11 @@ impl OpenSession {
     }
 
     async fn kill(&mut self, connection: u64, within: Duration) -> Result<(), SessionError> {
-        match self.session.run(&kill_connection(connection), within).await {
-            Err(error) if error.code() != Some(NO_SUCH_THREAD) => Err(error),
-            _ => Ok(()),
-        }
+        let until = Instant::now() + within;
+        let sql = [start_lock::ACQUIRE, &kill_connection(connection), start_lock::RELEASE].join("; ");
+        let Some(error) = self.session.run_all(&sql, within).await?.error else { return Ok(()) };
+        self.session.run(start_lock::RELEASE, until.saturating_duration_since(Instant::now())).await?;
+        if error.code() == Some(NO_SUCH_THREAD) { Ok(()) } else { Err(error) }
     }
 }
 

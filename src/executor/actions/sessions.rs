@@ -8,7 +8,10 @@ use tokio::time::Instant;
 use super::{events, semi_sync::WAITS_FOR_ACK, write_barrier};
 use crate::{
     core::step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS},
-    executor::batch::{BatchError, StepRun},
+    executor::{
+        batch::{BatchError, StepRun},
+        start_lock,
+    },
     model::{facts::ServerFacts, server::Flavor},
     mutant::{Mutant, is_injected},
     session::{ResultSet, Row},
@@ -505,12 +508,15 @@ impl OtherNodeSessions {
     /// Kills the sessions and lists those that remain. This takes one round trip unless one has already
     /// ended.
     async fn kill(&self, run: &mut StepRun<'_>, ids: &[u64]) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
-        let kills: Vec<String> = ids.iter().map(|id| kill_connection(*id)).collect();
-        match self.list_after(run, &kills).await {
+        let release = [start_lock::RELEASE.to_owned()];
+        let mut statements = vec![start_lock::ACQUIRE.to_owned()];
+        statements.extend(ids.iter().map(|id| kill_connection(*id)).chain(release.clone()));
+        match self.list_after(run, &statements).await {
             Ok(sessions) => Ok(sessions),
             Err(BatchError::Statement(..)) => {
-                kill(run, ids).await?;
-                self.list(run).await
+                let killed = kill(run, ids).await;
+                let remaining = self.list_after(run, &release).await;
+                killed.and(remaining.map_err(|failure| run.fail(failure)))
             }
             Err(failure) => Err(run.fail(failure)),
         }

@@ -10,6 +10,7 @@ on_both! {
     executor_sessions_of_other_nodes_are_killed,
     a_receiver_that_was_started_is_not_stopped_by_another_node,
     a_receiver_that_was_stopped_is_not_started_by_another_node,
+    a_kill_waits_a_second_for_a_start,
     a_stale_session_of_this_node_is_killed_first,
     a_permit_does_not_cover_a_session_that_took_its_lock_later,
     blockers_are_listed_and_writers_killed,
@@ -123,6 +124,24 @@ async fn a_receiver_that_was_stopped_is_not_started_by_another_node(install: Ins
         done(run(&executor, &target, stop.clone()).await);
         assert_eq!(lock_holder(&replica, 2).await, Some(holder));
     }
+}
+
+/// The test plays a `START REPLICA` that hangs, by holding the start lock.
+async fn a_kill_waits_a_second_for_a_start(install: Install) {
+    let (_primary, replica) = pair(&install).await;
+    let target = replica.target().await;
+    let (executor, other) = (executor(1), executor(2));
+    done(run(&other, &target, Action::StartReceiver { channel: channel() }).await);
+    assert_eq!(replica.value("SELECT IS_USED_LOCK('quorate/start')").await, None);
+    let mut starting = replica.root().await;
+    starting.query_drop("DO GET_LOCK('quorate/start', 0)").await.unwrap();
+    let began = Instant::now();
+    assert_eq!(done(run(&executor, &target, Action::KillPredecessors).await).killed, 1);
+    assert!(began.elapsed() >= Duration::from_millis(900), "the kill did not wait");
+    starting.query_drop("DO RELEASE_LOCK('quorate/start')").await.unwrap();
+    done(run(&other, &target, Action::ReadFacts).await);
+    assert_eq!(done(run(&executor, &target, Action::KillPredecessors).await).killed, 1);
+    assert_eq!(replica.value("SELECT IS_USED_LOCK('quorate/start')").await, None);
 }
 
 /// A former leader may still be stopping the receiver when this node starts it or changes its source.

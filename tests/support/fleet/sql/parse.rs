@@ -55,6 +55,8 @@ pub(super) fn statement(sql: &str) -> Parsed {
         return done(vec![Statement::Ping]);
     }
     match sql.split_once(' ')? {
+        // The model starts a replication thread in one step, so no kill can interrupt that.
+        ("SELECT", _) if sql.ends_with("AS quorate_start_lock") => done(Vec::new()),
         ("SELECT", _) if sql.starts_with("SELECT ~0 + IF(") => done(guard(sql)?),
         ("SET", rest) if rest.starts_with("SESSION ") => done(session_settings(sql)?),
         ("SET", rest) if !rest.starts_with("STATEMENT ") => done(vec![set(rest)?]),
