@@ -1,6 +1,9 @@
 //! Converts clusters and members to protobuf messages.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use super::{Addresses, alias_of, counted_down, health::MemberHealth, severity_name};
 use crate::{
@@ -170,7 +173,8 @@ pub fn cluster_details(
     now_ms: u64,
 ) -> pb::Cluster {
     let addresses = Addresses::from_cluster(Some(cluster));
-    let view = MemberView { state: Some(state), cluster, addresses: &addresses, live, now_ms };
+    let observed = with_observed_sources(state, cluster, live);
+    let view = MemberView { state: Some(state), cluster: &observed, addresses: &addresses, live, now_ms };
     pb::Cluster {
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
@@ -192,6 +196,29 @@ pub fn cluster_details(
         readiness: None,
         datacenter_readiness: None,
     }
+}
+
+/// Returns the cluster with the sources that fresh probes show, if a recovery runs. That moves replicas, but the record
+/// follows only when it ends.
+fn with_observed_sources<'a>(
+    state: &State,
+    cluster: &'a Cluster,
+    live: &BTreeMap<ServerId, SharedLiveServer>,
+) -> Cow<'a, Cluster> {
+    if cluster.slot.is_none() {
+        return Cow::Borrowed(cluster);
+    }
+    let source_of = |member: &Member| {
+        let health =
+            MemberHealth::new(state.policy_of(&cluster.id), cluster, member, live.get(&member.server)?)?;
+        let source = cluster.source_of(health.channel.filter(|_| health.is_fresh)?)?;
+        (cluster.primary.as_ref() != Some(&member.server)).then(|| source.server.clone())
+    };
+    let mut observed = cluster.clone();
+    for member in observed.members.values_mut() {
+        member.source = source_of(member).or(member.source.take());
+    }
+    Cow::Owned(observed)
 }
 
 /// Returns the members of a cluster that may not have been adopted yet, in tree order and without probe
@@ -504,6 +531,19 @@ mod tests {
                 BTreeMap::from([(samples::id(1), primary), (samples::id(2), read(replica.clone(), age_ms))]);
             let shown = cluster_details(&samples::state(), &samples::cluster(Flavor::MySql, 2), &live, 1, 0);
             assert_eq!(shown.members[1].live.as_ref().unwrap().gtid_ahead, own.to_string(), "{age_ms}");
+        }
+    }
+
+    #[test]
+    fn during_a_recovery_a_replica_is_shown_below_its_current_source() {
+        let mut facts = samples::facts(Flavor::MySql, 3);
+        facts.channels = vec![samples::channel(Flavor::MySql, 2)];
+        let cluster = Cluster { slot: Some(7), ..samples::cluster(Flavor::MySql, 3) };
+        for (age_ms, source, depth) in [(10, 2, 2), (60_000, 1, 1)] {
+            let probed = LiveServer { facts: Some((facts.clone(), age_ms)), last_attempt: None };
+            let live = BTreeMap::from([(samples::id(3), probed.into())]);
+            let shown = &cluster_details(&samples::state(), &cluster, &live, 1, 0).members[2];
+            assert_eq!((&shown.source_server, shown.depth), (&samples::id(source).0, depth));
         }
     }
 
