@@ -1,4 +1,4 @@
-//! Scheduled events that do not run on a primary: they are still in the status in which they arrived by replication,
+//! Scheduled events that do not run on a primary: they are still in the status that replication or a fence gave them,
 //! or the scheduler has died.
 
 use super::{MemberRow, server::ServerView};
@@ -6,6 +6,7 @@ use crate::analysis::{Class, Code, Repair, Severity};
 use quorate_model::{
     inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
     policy::ScheduledEvents,
+    server::Flavor,
 };
 
 /// Time that the leader is given to set the events of a new primary, in seconds.
@@ -36,8 +37,19 @@ fn has_dead_scheduler(server: &ServerView<'_>) -> bool {
 fn undecided<'a>(server: &ServerView<'a>) -> Vec<&'a ScheduledEvent> {
     let managed =
         settled_inventory(server).filter(|_| server.policy.scheduled_events != ScheduledEvents::Leave);
-    let events = managed.into_iter().flat_map(|inventory| &inventory.events);
-    events.filter(|event| event.status == EventStatus::Replicated).collect()
+    let Some(inventory) = managed else { return Vec::new() };
+    // A fence disables events on MariaDB, and a promotion by hand does not enable them again.
+    let may_be_fenced = |event: &ScheduledEvent| {
+        server.cluster.flavor == Flavor::MariaDb
+            && server.cluster.epoch > 1
+            && Some(event.altered_at_s) <= inventory.writable_since_s
+    };
+    let is_undecided = |event: &&ScheduledEvent| match event.status {
+        EventStatus::Replicated => true,
+        EventStatus::StoppedHere => may_be_fenced(event),
+        EventStatus::Running | EventStatus::SchedulerOff | EventStatus::Disabled => false,
+    };
+    inventory.events.iter().filter(is_undecided).collect()
 }
 
 fn message(server: &ServerView<'_>) -> String {
