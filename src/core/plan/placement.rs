@@ -5,7 +5,7 @@
 use super::guard;
 use crate::{
     replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State, state::READINESS_LEVEL},
-    structure::{Cluster, Member, MemberState, Target, rejoin_tasks::RejoinCause},
+    structure::{Cluster, Member, MemberState, Target, rejoin_tasks::RejoinCause, starts::WriteMode},
 };
 use quorate_model::{
     facts::{Receiver, ServerFacts},
@@ -131,8 +131,29 @@ impl WritableReplica {
     /// primary must have been read *after* the server: an operator who changes roles manually makes the old
     /// primary read-only before making the new one writable.
     pub fn order(&self, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
-        let both = primary.writable() && self.primary.identity.matches(&primary.identity);
-        both.then(|| Change::IssueOrder {
+        self.order_if(primary.writable(), server, primary)
+    }
+
+    /// Like [`Self::order`], and also if the primary only waits for this fence.
+    #[doc(hidden)]
+    pub fn order_in(&self, state: &State, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
+        self.order_if(primary.writable() || self.blocks_reopening(state, server), server, primary)
+    }
+
+    /// Returns whether restarts explain both the read-only primary and the writable replica, so that no operator is
+    /// changing roles. The primary is not made writable while the replica is (`opening`).
+    fn blocks_reopening(&self, state: &State, server: &ServerId) -> bool {
+        let Some(cluster) = state.clusters.get(&self.cluster) else { return false };
+        !self.detached
+            && cluster.starts.servers.get(server).is_some_and(|start| start.read_only == Some(false))
+            && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
+            && !cluster.is_read_only_by_request()
+            && state.policy_of(&cluster.id).reopen_restarted_primary
+            && state.suspension_refusal(cluster).is_none()
+    }
+
+    fn order_if(&self, keeps_role: bool, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
+        (keeps_role && self.primary.identity.matches(&primary.identity)).then(|| Change::IssueOrder {
             cluster: self.cluster.clone(),
             epoch: self.epoch,
             server: server.clone(),
@@ -212,7 +233,7 @@ mod tests {
     use crate::{
         replicated::{Command, Outcome, Phase},
         samples,
-        structure::{Cluster, Suspension, rejoin_tasks::RejoinTask},
+        structure::{Cluster, Suspension, rejoin_tasks::RejoinTask, starts::PrimaryRun},
     };
     use quorate_model::{policy::Policy, server::Flavor};
 
@@ -272,6 +293,33 @@ mod tests {
         // The old primary was made read-only first, so an operator is changing roles.
         let read_only_primary = ServerFacts { read_only: true, super_read_only: Some(true), ..primary };
         assert_eq!(found.order(&samples::id(3), &read_only_primary), None);
+    }
+
+    #[test]
+    fn a_replica_that_has_restarted_writable_is_fenced_for_a_primary_that_has_restarted_read_only() {
+        let is_fenced = |change: fn(&mut State, &mut ServerFacts)| {
+            let (mut state, mut facts, id) = (state(), rebooted(), samples::id(3));
+            let run = PrimaryRun {
+                epoch: cluster(&mut state).epoch,
+                started_at_s: 1,
+                mode: WriteMode::RestartedReadOnly,
+            };
+            cluster(&mut state).starts.primary = Some(run);
+            cluster(&mut state).starts.servers.get_mut(&id).unwrap().read_only = Some(false);
+            change(&mut state, &mut facts);
+            let primary = ServerFacts { read_only: true, ..samples::facts(Flavor::MySql, 1) };
+            writable_replica(&state, &id, &facts).unwrap().order_in(&state, &id, &primary).is_some()
+        };
+        assert!(is_fenced(|_, _| {}));
+        assert!(!is_fenced(|_, facts| facts.channels[0].receiver = Receiver::Stopped));
+        assert!(!is_fenced(|state, _| state.policy.reopen_restarted_primary = false));
+        assert!(!is_fenced(|state, _| cluster(state).recoveries.enabled = false));
+        assert!(!is_fenced(
+            |state, _| cluster(state).starts.primary.as_mut().unwrap().mode = WriteMode::SetReadOnly
+        ));
+        assert!(!is_fenced(|state, _| {
+            cluster(state).starts.servers.get_mut(&samples::id(3)).unwrap().read_only = Some(true);
+        }));
     }
 
     #[test]

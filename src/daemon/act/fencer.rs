@@ -116,7 +116,7 @@ impl Fencer {
     }
 
     /// Handles a writable server that has no pending fence. One is requested if the primary turns out to be
-    /// writable too.
+    /// writable too, or to wait for that fence.
     fn on_unexpected_writer(&self, server: &ServerId, facts: &ServerFacts) {
         let Some(second_writer) =
             self.context.read(|state| placement::writable_replica(state, server, facts))
@@ -152,7 +152,9 @@ impl Fencer {
             return tracing::warn!(%server, "a server other than the primary is writable, but is not fenced because the primary \
                  could not be read");
         };
-        let Some(change) = second_writer.order(server, &primary) else { return };
+        let Some(change) = self.context.read(|state| second_writer.order_in(state, server, &primary)) else {
+            return;
+        };
         match self.context.group.submit(change, SYSTEM_USER, None).await {
             Ok((_, outcome)) => {
                 let is_refused = matches!(outcome, crate::core::replicated::Outcome::Refused(_));

@@ -139,7 +139,7 @@ fn writable(s: &ServerView<'_>) -> String {
             "policy only reports this, so set read_only on it yourself".to_owned()
         }
         (None, OnWritableReplica::Close) => {
-            "it will be made read-only once the primary is confirmed writable".to_owned()
+            "it will be made read-only once the primary is confirmed to keep its role".to_owned()
         }
     };
     format!("{} is writable although {} is the primary; {what}", s.title(), primary(s))
