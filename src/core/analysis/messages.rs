@@ -133,7 +133,8 @@ pub(super) fn read_only(d: &PrimaryView<'_>) -> String {
         .flatten()
         .flatten()
         .collect();
-    format!("primary {} rejects writes: {} is ON", d.primary.address, variables.join(", "))
+    let verb = if variables.len() > 1 { "are" } else { "is" };
+    format!("primary {} rejects writes: {} {verb} ON", d.primary.address, variables.join(" and "))
 }
 
 pub(super) fn without_replicas(d: &PrimaryView<'_>) -> String {

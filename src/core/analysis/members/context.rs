@@ -61,7 +61,7 @@ fn unacknowledged_commits(view: &View<'_>, server: &ServerView<'_>) -> Option<St
     let age_ms = view.now_ms.saturating_sub(at_ms);
     (server.is_primary && age_ms < UNACKNOWLEDGED_SHOWN_MS).then(|| {
         format!(
-            "{} has ended {count} commit{} without an acknowledgement, the last {} ago; after a KILL QUERY, the client \
+            "{} has ended {count} commit{} without an acknowledgement, the last {} ago; after a timeout or a KILL QUERY, the client \
              sees such a commit succeed, and a failover can lose it unless a replica has received it",
             server.title(),
             if count == 1 { "" } else { "s" },

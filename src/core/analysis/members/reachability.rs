@@ -45,7 +45,9 @@ pub(super) const ROWS: &[MemberRow] = &[
         repair: Repair::Nothing,
         describes: "neither an intermediate source nor any of its replicas responds",
         applies: |s| is_unreachable_source(s) && s.followers.is_empty(),
-        says: |s| format!("{}; none of its {} replicas responds either", unreachable_message(s), s.replicas),
+        says: |s| {
+            format!("{}; no replica of it responds either (it has {})", unreachable_message(s), s.replicas)
+        },
     },
     MemberRow {
         code: Code::UnreachableIntermediateSource,
@@ -76,10 +78,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         },
         says: |s| {
             let (all, answer) = (s.replicas, s.followers.len());
-            format!(
-                "{} responds, but none of its {all} replicas replicates from it ({answer} reachable)",
-                s.title()
-            )
+            format!("{} responds, but no replica replicates from it ({answer} of {all} reachable)", s.title())
         },
     },
     MemberRow {
