@@ -45,6 +45,7 @@ mod p8_fail_static;
 mod p9_proposals;
 mod p9_reads;
 mod p9_votes;
+mod two_histories;
 
 use std::borrow::Cow;
 

@@ -12,7 +12,7 @@ use quorate::{
     model::server::ServerId,
 };
 
-use super::Check;
+use super::{Check, two_histories::awaits_choice_of_history};
 use crate::{
     fleet::{
         ServerNo, SimServer,
@@ -51,7 +51,7 @@ impl Check for Converges {
                 if recovery.is_rolling_back() { ", rolling back" } else { "" }
             ));
         }
-        if (needs_operator(world) || has_two_histories(world)) && world.shows_critical_problem() {
+        if (needs_operator(world) || awaits_choice_of_history(world)) && world.shows_critical_problem() {
             return Ok(());
         }
         let Some(primary) = world.primary() else { return Err("the cluster has no primary".into()) };
@@ -127,33 +127,6 @@ fn needs_operator(world: &World) -> bool {
             || spec.is_some_and(|spec| !spec.has_gtids() && spec.sync_binlog != 1)
             || ackers.any(|acker| awaits_confirmation(&acker.target.server))
     })
-}
-
-/// Returns whether the primary and the candidate of a failed recovery have each committed a write that the other lacks,
-/// without semi-sync, and either policy forbids a known loss or the candidate's old channel has mixed the two histories.
-fn has_two_histories(world: &World) -> bool {
-    let state = &world.group.state;
-    let failed =
-        state.recoveries.values().rev().take_while(|recovery| recovery.ending != Some(Ending::Succeeded));
-    let decisions =
-        failed.filter(|recovery| recovery.ending == Some(Ending::Failed)).flat_map(|it| &it.decision);
-    let mut candidates = decisions.filter_map(|decision| world.server_at(&decision.candidate.address));
-    let has_more = |one: ServerNo, other: ServerNo| {
-        let (one, other) = (world.fleet.server(one), world.fleet.server(other));
-        !other.log.executed_as_read().contains(&one.log.executed_as_read().written_by(&one.spec.identity()))
-    };
-    let has_fetched_more = |candidate: ServerNo| {
-        let server = world.fleet.server(candidate);
-        server.channels.iter().any(|channel| !server.log.executed_as_read().contains(&channel.received))
-    };
-    state.clusters.values().all(|cluster| cluster.durability.ackers().is_empty())
-        && world.primary().is_some_and(|primary| {
-            candidates.any(|it| {
-                has_more(it, primary)
-                    && has_more(primary, it)
-                    && (!state.policy.allow_known_loss || has_fetched_more(it))
-            })
-        })
 }
 
 /// Returns whether Quorate reports that a primary has lost transactions, and a power failure has really caused that.

@@ -189,6 +189,13 @@ impl Candidate {
         let donor = donor.and_then(|donor| world.server_at(&donor.target.address));
         donor.into_iter().for_each(|donor| gtids.merge(&executed_or_received(world, donor)));
         let gtids = gtids.subtract(&local_by_position(world));
+        // Nothing shows whether a candidate without GTIDs took writes before its promotion failed.
+        let is_resumed = (world.group.state.find_server(&decision.candidate.server.0))
+            .is_ok_and(|(_, member)| member.state == MemberState::Replaced);
+        let may_lose = record.semi_sync.is_none() && world.group.state.policy.allow_known_loss;
+        if is_resumed && may_lose && !world.fleet.server(candidate).spec.has_gtids() {
+            return None;
+        }
         // Without GTIDs, nothing relates the replicas of two sources.
         let source_of = |server: &ServerId| {
             let (_, member) = world.group.state.find_server(&server.0).ok()?;
@@ -255,7 +262,18 @@ impl Candidate {
             let Some(server_no) = world.server_at(&other.address) else { return false };
             let applier_healthy =
                 world.fleet.server(server_no).channels.iter().all(|channel| channel.applier_error.is_none());
+            let sources =
+                world.fleet.server(server_no).channels.iter().map(|channel| &channel.options.source);
+            let mut sources = sources
+                .filter(|source| **source != record.old_primary.address)
+                .filter_map(|it| world.server_at(it));
+            let has_errant_of_source = sources.any(|source| {
+                let written = executed_or_received(world, server_no)
+                    .written_by(&world.fleet.server(source).spec.identity());
+                world.errant.contains_key(&source) && !decision.must_hold.contains(&written)
+            });
             applier_healthy
+                && !has_errant_of_source
                 && !world.errant.contains_key(&server_no)
                 && !world.restarted.contains(&server_no)
                 && wanted(&other.server, &without_errant(executed_or_received(world, server_no)))
