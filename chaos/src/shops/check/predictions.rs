@@ -24,7 +24,11 @@ pub fn readiness(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let has_just_restarted = |it: &Outage| {
         !it.is_pause && it.to_ms.is_finite() && it.to_ms + RESTART_DOUBT_MS > ledger.step_began_ms
     };
-    let is_doubt_ending = ledger.outages.iter().any(has_just_restarted);
+    // A reseed restarts its server too.
+    let mut rejoins = now.servers.iter().flat_map(|server| now.events_about(server, "rejoined"));
+    let just_before = ledger.step_began_ms - RESTART_DOUBT_MS..ledger.step_began_ms;
+    let is_doubt_ending =
+        ledger.outages.iter().any(has_just_restarted) || rejoins.any(|it| just_before.contains(&it.time_ms));
     let fault = faults.find(|obstacle| !(is_doubt_ending && obstacle.reason == "POSSIBLE_DATA_LOSS"));
     let may_lack_writes = ledger.forbids_known_loss && complete_candidate(now, ledger).is_none();
     if readiness.ready && !is_replaced && !may_lack_writes && !waits_for_locked_replica(now, ledger) {
