@@ -136,15 +136,27 @@ impl WritableReplica {
 
     /// Like [`Self::order`], and also if the primary only waits for this fence.
     #[doc(hidden)]
-    pub fn order_in(&self, state: &State, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
-        self.order_if(primary.writable() || self.blocks_reopening(state, server), server, primary)
+    pub fn order_in(
+        &self,
+        state: &State,
+        (server, facts): (&ServerId, &ServerFacts),
+        primary: &ServerFacts,
+    ) -> Option<Change> {
+        // A server that has writes of its own may be the primary of the applications by now.
+        let has_nothing_more = facts.gtid_on && primary.executed.contains(&facts.executed);
+        self.order_if(
+            primary.writable() || has_nothing_more && self.blocks_reopening(state, server),
+            server,
+            primary,
+        )
     }
 
-    /// Returns whether restarts explain both the read-only primary and the writable replica, so that no operator is
-    /// changing roles. The primary is not made writable while the replica is (`opening`).
+    /// Returns whether restarts explain both the read-only primary and the writable replica, and nothing suggests that an
+    /// operator is changing roles. The primary is not made writable while the replica is (`opening`).
     fn blocks_reopening(&self, state: &State, server: &ServerId) -> bool {
         let Some(cluster) = state.clusters.get(&self.cluster) else { return false };
         !self.detached
+            && cluster.replicas_of(server).next().is_none()
             && cluster.starts.servers.get(server).is_some_and(|start| start.read_only == Some(false))
             && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
             && !cluster.is_read_only_by_request()
@@ -308,9 +320,14 @@ mod tests {
             cluster(&mut state).starts.servers.get_mut(&id).unwrap().read_only = Some(false);
             change(&mut state, &mut facts);
             let primary = ServerFacts { read_only: true, ..samples::facts(Flavor::MySql, 1) };
-            writable_replica(&state, &id, &facts).unwrap().order_in(&state, &id, &primary).is_some()
+            writable_replica(&state, &id, &facts).unwrap().order_in(&state, (&id, &facts), &primary).is_some()
         };
         assert!(is_fenced(|_, _| {}));
+        assert!(!is_fenced(|_, facts| facts.executed.merge(&samples::set(&format!("{}:1", samples::id(3))))));
+        assert!(!is_fenced(|_, facts| facts.gtid_on = false));
+        assert!(!is_fenced(|state, _| {
+            cluster(state).members.get_mut(&samples::id(2)).unwrap().source = Some(samples::id(3));
+        }));
         assert!(!is_fenced(|_, facts| facts.channels[0].receiver = Receiver::Stopped));
         assert!(!is_fenced(|state, _| state.policy.reopen_restarted_primary = false));
         assert!(!is_fenced(|state, _| cluster(state).recoveries.enabled = false));

@@ -127,11 +127,10 @@ impl Fencer {
         {
             return;
         }
-        let id = server.clone();
-        self.spawn_exclusive(
-            server,
-            move |this| async move { this.request_fence(&id, &second_writer).await },
-        );
+        let (id, facts) = (server.clone(), facts.clone());
+        self.spawn_exclusive(server, move |this| async move {
+            this.request_fence(&id, &facts, &second_writer).await
+        });
     }
 
     fn writable_for_ms(&self, server: &ServerId) -> u64 {
@@ -143,7 +142,7 @@ impl Fencer {
         now_ms.saturating_sub(*since)
     }
 
-    async fn request_fence(&self, server: &ServerId, second_writer: &WritableReplica) {
+    async fn request_fence(&self, server: &ServerId, facts: &ServerFacts, second_writer: &WritableReplica) {
         let began_ms = self.context.now_ms();
         let read = self.context.ports.servers.read(&second_writer.primary.address);
         let Some(Ok(primary)) = self.context.within(READ_PRIMARY_TIMEOUT, read).await else {
@@ -152,7 +151,9 @@ impl Fencer {
             return tracing::warn!(%server, "a server other than the primary is writable, but is not fenced because the primary \
                  could not be read");
         };
-        let Some(change) = self.context.read(|state| second_writer.order_in(state, server, &primary)) else {
+        let Some(change) =
+            self.context.read(|state| second_writer.order_in(state, (server, facts), &primary))
+        else {
             return;
         };
         match self.context.group.submit(change, SYSTEM_USER, None).await {

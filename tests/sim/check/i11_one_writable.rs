@@ -1,7 +1,10 @@
 //! While semi-sync is in force, the old primary acknowledges no write that it accepted after its
 //! replicas were stopped and another server was chosen.
 
-use quorate::core::replicated::{Phase, Recovery, RecoveryKind, recovery::Waiver};
+use quorate::core::{
+    replicated::{Phase, Recovery, RecoveryKind, recovery::Waiver},
+    structure::MemberState,
+};
 
 use super::{Check, i16_relay_log::executed_or_received};
 use crate::{
@@ -34,7 +37,7 @@ impl Check for OneWritable {
         if primary == *server || is_promoted(world, *server) || world.lost_semi_sync_at_restart(*server) {
             return Ok(());
         }
-        if self.timeout_made_finite {
+        if self.timeout_made_finite || has_restarted_writable_as_replica(world, *server, primary) {
             return Ok(());
         }
         let last = state.recoveries.values().rev().find(|recovery| {
@@ -60,6 +63,17 @@ impl Check for OneWritable {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns whether a server that had rejoined has restarted writable, and the primary is down or read-only.
+fn has_restarted_writable_as_replica(world: &World, server: ServerNo, primary: ServerNo) -> bool {
+    let (own, primary) = (world.fleet.server(server), world.fleet.server(primary));
+    let state = &world.group.state;
+    let has_rejoined = state.member_at(&own.spec.address).is_some_and(|(cluster, member)| {
+        member.state == MemberState::Normal
+            && cluster.starts.servers.get(&member.server).is_some_and(|start| start.read_only == Some(false))
+    });
+    has_rejoined && (!primary.runs() || primary.switches.read_only)
 }
 
 /// Returns whether the acknowledgement came from replicas that the recovery left behind and that have
