@@ -372,6 +372,4 @@ const BARE: &[(u64, &str)] = &[
         23338,
         "on MariaDB a replica whose applier stops again at once is re-pointed without stopping its receiver",
     ),
-    (4101656, "a promotion is resumed if the old primary's fence got no further than offline_mode"),
-    (4205881, "a replica that has restarted writable is fenced for a primary that has restarted read-only"),
 ];

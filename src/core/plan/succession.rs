@@ -102,8 +102,8 @@ fn lacks_nothing(candidate: &ServerFacts, primary: &ServerFacts) -> bool {
 }
 
 fn confirms_nothing(cluster: &Cluster, primary: &ServerFacts) -> bool {
-    // A fence may have got no further than `offline_mode`.
-    !primary.writable() || commits_hang(cluster, primary)
+    // Privileged accounts write despite `offline_mode`, so that is not enough.
+    primary.read_only || commits_hang(cluster, primary)
 }
 
 /// Returns whether a writable primary waits without a limit for more replicas than are connected, as when it has

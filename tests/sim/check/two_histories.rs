@@ -35,9 +35,11 @@ impl Histories<'_> {
         let Self { world, primary, candidate, .. } = *self;
         let state = &world.group.state;
         let is_protected = state.clusters.values().any(|cluster| !cluster.durability.ackers().is_empty());
+        let switches = &world.fleet.server(primary).switches;
+        let is_half_fenced = switches.offline && !switches.read_only;
         let may_be_confirmed = match is_protected {
             true => self.replica_has_more(primary, candidate),
-            false => !state.policy.allow_known_loss && self.has_more(primary, candidate),
+            false => (!state.policy.allow_known_loss || is_half_fenced) && self.has_more(primary, candidate),
         };
         let is_short_of_ackers = is_protected && state.policy.on_too_few_ackers == TooFewAckers::Refuse;
         self.has_more(candidate, primary)
