@@ -61,10 +61,15 @@ pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
         adopt_ackers(cx, &mut after);
     }
     if let (None, Some(other)) = (&before.pair, cx.cluster.co_primary()) {
+        // While an operator reverses the two roles, the record alone looks like a pair.
         let channel = facts.channel_from(&other.identity, &other.address, "");
-        after.pair = channel
-            .filter(|channel| channel.replicates())
-            .map(|_| [primary.server.clone(), other.server.clone()]);
+        let back = cx
+            .fresh
+            .get(&other.server)
+            .and_then(|it| it.channel_from(&primary.identity, &primary.address, ""));
+        let is_pair =
+            facts.writable() && channel.is_some_and(|channel| channel.replicates()) && back.is_some();
+        after.pair = is_pair.then(|| [primary.server.clone(), other.server.clone()]);
     }
     if before.pair.is_some() && before.partner_of(&primary.server).is_none() {
         after.pair = None;

@@ -165,6 +165,8 @@ pub const TABLES: &[Table] = &[
         ("a restart switched it off", |w| w.set_semi_sync_source(1, false), NOTHING),
         ("a new replica acknowledges", |w| w.add(4), "000000000004\"): true"),
         ("a pair was set up by hand", |w| w.follow(1, 2), "pair: Some"),
+        ("an operator has reversed the roles", |w| { w.follow(1, 2); w.facts(2).channels.clear(); }, NOTHING),
+        ("an operator is reversing them", |w| { w.follow(1, 2); w.set_read_only(1, true); }, NOTHING),
         ("a third server was promoted", |w| w.cluster().desired.pair = Some([id(2), id(3)]), "pair has ended"),
     ]),
     ("restore semi-sync on the primary", &[
