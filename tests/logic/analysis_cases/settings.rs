@@ -4,7 +4,7 @@
 //! - Any server: `no_log by_position gtid_off format version`.
 //! - `undecided_event=SECONDS`: the server has been writable for that long and has a replicated event that is
 //!   still disabled.
-//! - `stopped_here=SECONDS`: this MariaDB server itself disabled that event, so long after it became writable.
+//! - `stopped_here=EPOCH`: this MariaDB server itself disabled that event, and the cluster is in that primary epoch.
 //! - `dead_scheduler=SECONDS`: the server has been writable for that long and has no scheduler thread.
 
 use quorate::model::{
@@ -42,10 +42,9 @@ pub fn apply_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str) -
             });
         }
         "stopped_here" => {
-            (fleet.cluster.flavor, fleet.cluster.epoch) = (Flavor::MariaDb, 2);
+            (fleet.cluster.flavor, fleet.cluster.epoch) = (Flavor::MariaDb, value.parse().expect("an epoch"));
             let inventory = fleet.facts(name).routine.as_mut().expect("it has an event");
             inventory.events[0].status = EventStatus::StoppedHere;
-            inventory.events[0].altered_at_s = value.parse().expect("seconds");
         }
         "dead_scheduler" => {
             let inventory = fleet.facts(name).routine.get_or_insert_default();

@@ -39,14 +39,10 @@ fn undecided<'a>(server: &ServerView<'a>) -> Vec<&'a ScheduledEvent> {
         settled_inventory(server).filter(|_| server.policy.scheduled_events != ScheduledEvents::Leave);
     let Some(inventory) = managed else { return Vec::new() };
     // A fence disables events on MariaDB, and a promotion by hand does not enable them again.
-    let may_be_fenced = |event: &ScheduledEvent| {
-        server.cluster.flavor == Flavor::MariaDb
-            && server.cluster.epoch > 1
-            && Some(event.altered_at_s) <= inventory.writable_since_s
-    };
+    let may_be_fenced = server.cluster.flavor == Flavor::MariaDb && server.cluster.epoch > 1;
     let is_undecided = |event: &&ScheduledEvent| match event.status {
         EventStatus::Replicated => true,
-        EventStatus::StoppedHere => may_be_fenced(event),
+        EventStatus::StoppedHere => may_be_fenced,
         EventStatus::Running | EventStatus::SchedulerOff | EventStatus::Disabled => false,
     };
     inventory.events.iter().filter(is_undecided).collect()
