@@ -87,7 +87,14 @@ pub(super) fn check_semi_sync(
                 .any(|it| it.received.contains(&held.written_by(&old.identity).position()))
     };
     let doubt = |acker: &ServerId| {
-        let Some(facts) = inputs.facts.get(acker) else { return Some("unreachable".into()) };
+        let Some(facts) = inputs.facts.get(acker) else {
+            return Some(match cluster.members.get(acker).map(|member| &member.state) {
+                Some(MemberState::Quarantined { .. }) => {
+                    "it is quarantined and does not count until it is reseeded".into()
+                }
+                _ => "unreachable".into(),
+            });
+        };
         if is_by_position
             && !facts.gtid_on
             && !facts.channels.iter().any(|it| it.is_from(&old.identity, &old.address))
