@@ -107,7 +107,7 @@ async fn wait(
 ) -> Result<pb::RecoveryRecord, CliError> {
     let id = started.id;
     if !out.json && started.state() == pb::RecoveryState::Running {
-        eprintln!("{} {id} is running ...", json::kind_name(started.kind()));
+        eprintln!("{} {id} is running ...", show::recovery::noun(started.kind()));
     }
     let mut record = started;
     let mut last_response = Instant::now();

@@ -106,6 +106,11 @@ fn transactions(gtids: &str) -> String {
     }
 }
 
+/// Returns the name of a kind of recovery, for a sentence.
+pub(crate) fn noun(kind: pb::Kind) -> String {
+    if kind == pb::Kind::Forced { "forced failover".into() } else { kind_name(kind) }
+}
+
 /// Formats a table of recoveries.
 pub fn list(records: &[pb::RecoveryRecord], paint: Style) -> String {
     if records.is_empty() {
@@ -159,7 +164,7 @@ pub fn details(record: &pb::RecoveryRecord, paint: Style) -> String {
 pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryContext, paint: Style) -> String {
     let mut text = format!(
         "{} {} of {}: {} after {}{}\n",
-        kind_name(record.kind()),
+        noun(record.kind()),
         paint.bold(&record.id.to_string()),
         cluster_name(&record.alias, &record.cluster),
         state(record, paint),
