@@ -109,6 +109,8 @@ pub struct ReseedMachine {
     reported_ms: u64,
     /// The primary's position that the recipient must reach, and when it was read.
     goal: Option<(GtidSet, u64)>,
+    /// The recipient's own writes when it was first read as read-only in this stage, and when that was.
+    own_writes: Option<(GtidSet, u64)>,
     /// Whether the stage's step that no reading can confirm has been requested.
     has_requested_once: bool,
     /// The latest log time that was seen, and when. An idle log does not advance it.
@@ -170,7 +172,7 @@ impl ReseedMachine {
             return action;
         }
         let decision = match reseed.stage {
-            ReseedStage::LeavingSemiSync => prepare::leave_semi_sync(&turn),
+            ReseedStage::LeavingSemiSync => self.leave_semi_sync(&turn),
             ReseedStage::Isolating => self.isolate(&turn),
             ReseedStage::Saving => prepare::wait_for_files(&turn).and_then(|()| self.begin_copy(&turn)),
             ReseedStage::Copying => self.follow_copy(&turn),

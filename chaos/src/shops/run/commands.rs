@@ -35,6 +35,8 @@ const MUST_CATCH_UP: &str = "must catch up while writes pause";
 const NOT_CAUGHT_UP: &str = "did not apply its relay log within";
 /// A plan's warning about starting an SQL thread that has failed.
 const FAILS_AGAIN: &str = "will fail again unless the cause is fixed";
+/// What precedes the GTIDs in the failure of a reseed whose recipient is still being written to.
+const STILL_WRITTEN: &str = "keeps taking writes despite read_only (";
 /// A problem that refuses a drill until Quorate has repaired it, and how long the operator waits for that.
 const DRIFT: &str = "ReplicaSemiSyncDrift";
 const DRIFT_REPAIRED_WITHIN: Duration = Duration::from_secs(10);
@@ -125,10 +127,22 @@ impl Run<'_> {
             |answer: &Answer, cause: &str| answer.refusal.as_ref().is_some_and(|it| it.1.contains(cause));
         let is_announced = text.contains(MUST_CATCH_UP) && says(&run, NOT_CAUGHT_UP)
             || text.contains(FAILS_AGAIN) && run.refusal.as_ref().is_some_and(|it| it.0 == "NOT_SUCCEEDED");
-        let plan = plan.filter(|plan| !is_announced && !says(plan, LAGS));
+        let plan = plan.filter(|plan| !is_announced && !says(plan, LAGS) && !self.has_met_a_heartbeat(&run));
         let violation =
             plan.and_then(|plan| predictions::dry_run(&self.latest, &words.join(" "), &plan, &run));
         Ok(Outcome { args, is_done: run.refusal.is_none(), violation, switched_to_gtids })
+    }
+
+    /// Returns whether a command has failed only because of a heartbeat that was written through `read_only` meanwhile.
+    fn has_met_a_heartbeat(&self, run: &Answer) -> bool {
+        let Some(writer) = self.ledger.heartbeat_writer else { return false };
+        let heartbeats = format!("{writer}-{}-", self.env.topology.server(writer).server_id());
+        let are_heartbeats = |gtids: &str| gtids.split(',').all(|gtid| gtid.starts_with(&heartbeats));
+        let output = run.output.to_string();
+        let written = output.split_once(STILL_WRITTEN).and_then(|(_, rest)| rest.split(')').next());
+        let lost = run.output["lost"].as_str().filter(|_| run.output["state"] == "succeeded");
+        run.refusal.is_some()
+            && (written.is_some_and(|it| it.contains(&heartbeats)) || lost.is_some_and(are_heartbeats))
     }
 
     /// Runs a command. During a reseed, it also restarts the recipient as systemd would.

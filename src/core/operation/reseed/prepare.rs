@@ -12,19 +12,13 @@ use crate::{
     replicated::reseed::ReseedUpdate,
     step::{Action, ServerCommand},
 };
-use quorate_model::facts::{Receiver, ServerFacts};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    server::Flavor,
+};
 
-pub(super) fn leave_semi_sync(turn: &Turn<'_>) -> Decision {
-    turn.check_role()?;
-    turn.without_recovery()?;
-    let is_acker = turn.cluster.durability.ackers().contains(&turn.member.server);
-    if durability::has_replica_side(turn.recipient()?) && is_acker {
-        let channel = turn.member.channel.clone();
-        return Ok(NextAction::Run(Action::Tend(ServerCommand::Acknowledge { channel, on: false })));
-    }
-    turn.without_acknowledged_writes()?;
-    Ok(NextAction::Commit(ReseedUpdate::Isolate))
-}
+/// How long a recipient with writes of its own must take no further one. Heartbeats usually come every second.
+const WITHOUT_WRITES_MS: u64 = 2_000;
 
 /// Makes sure that the recipient has no replicas, and gains no transactions from clients or from a source.
 pub(super) fn ensure_isolated(turn: &Turn<'_>, facts: &ServerFacts) -> Decision<()> {
@@ -38,13 +32,51 @@ pub(super) fn ensure_isolated(turn: &Turn<'_>, facts: &ServerFacts) -> Decision<
 }
 
 impl ReseedMachine {
-    pub(super) fn isolate(&self, turn: &Turn<'_>) -> Decision {
+    pub(super) fn leave_semi_sync(&mut self, turn: &Turn<'_>) -> Decision {
+        turn.check_role()?;
+        turn.without_recovery()?;
+        let facts = turn.recipient()?;
+        self.ensure_no_writer(turn, facts)?;
+        let is_acker = turn.cluster.durability.ackers().contains(&turn.member.server);
+        if durability::has_replica_side(facts) && is_acker {
+            let channel = turn.member.channel.clone();
+            return Ok(NextAction::Run(Action::Tend(ServerCommand::Acknowledge { channel, on: false })));
+        }
+        turn.without_acknowledged_writes()?;
+        Ok(NextAction::Commit(ReseedUpdate::Isolate))
+    }
+
+    /// Makes sure that no privileged account keeps writing to a read-only MariaDB server. It would also write to the
+    /// copy as soon as that starts, so the data would be erased for a reseed that cannot finish.
+    fn ensure_no_writer(&mut self, turn: &Turn<'_>, facts: &ServerFacts) -> Decision<()> {
+        let (address, has_written) =
+            (&turn.member.address, !turn.reseed.errant.written_by(&facts.identity).is_empty());
+        // An automatic reseed has watched the server throughout its notice.
+        let is_watched = turn.reseed.automatic.is_some();
+        if turn.cluster.flavor != Flavor::MariaDb || !facts.read_only || !has_written || is_watched {
+            return Ok(());
+        }
+        let own = facts.executed.written_by(&facts.identity);
+        let (before, since_ms) = self.own_writes.get_or_insert_with(|| (own.clone(), turn.now_ms));
+        if !before.contains(&own) {
+            return Err(fail(format!(
+                "{address} keeps taking writes despite read_only ({own}); stop what writes to it, such as a heartbeat"
+            )));
+        }
+        match turn.now_ms < *since_ms + WITHOUT_WRITES_MS {
+            true => Err(wait(format!("checking that nothing writes to {address}"))),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn isolate(&mut self, turn: &Turn<'_>) -> Decision {
         turn.check_role()?;
         let Some(facts) = turn.recipient_unless_stopped_by_command()? else {
             let (errant, shared) = (turn.reseed.errant.clone(), turn.reseed.shared.clone());
             return Ok(NextAction::Commit(ReseedUpdate::Save { errant, shared }));
         };
         ensure_isolated(turn, facts)?;
+        self.ensure_no_writer(turn, facts)?;
         let primary = turn.primary()?.1;
         let only_copy = holds_only_copy(turn.cluster, turn.member, facts, primary);
         // The primary may still be committing what the recipient received last.

@@ -331,6 +331,22 @@ fn no_data_is_overwritten_when_a_late_check_fails() {
 }
 
 #[test]
+fn a_server_that_keeps_taking_writes_is_not_erased() {
+    for stage in [ReseedStage::LeavingSemiSync, ReseedStage::Isolating] {
+        let (mut world, mut machine) = (World::at(Flavor::MariaDb, stage), ReseedMachine::default());
+        for last in 13..16 {
+            if world.reseed().is_running() {
+                world.fixture.facts(4).executed.merge(&written(Flavor::MariaDb, 4, last));
+                world.turn(&mut machine);
+                world.turn(&mut machine);
+            }
+        }
+        assert!(world.reseed().message.contains("keeps taking writes"), "{:?}", world.reseed());
+        assert_eq!(world.is_in_service(), stage == ReseedStage::LeavingSemiSync);
+    }
+}
+
+#[test]
 fn the_log_refuses_a_copy_before_the_transactions_are_saved_or_while_the_recipient_is_an_acker() {
     let mut world = World::at(Flavor::MySql, ReseedStage::Saving);
     let (donor, empty) = (world.fixture.member(2).target(), GtidSet::empty(Flavor::MySql));
