@@ -309,7 +309,8 @@ impl<'a> Run<'a> {
             let injected = self.injected.borrow();
             (ledger.outages, ledger.lagging) = (injected.outages.clone(), injected.lagging.clone());
             ledger.locked.clone_from(&injected.locked);
-            for (_, given) in ledger.given.iter_mut().filter(|(number, _)| injected.logging.contains(number))
+            for (_, given) in
+                ledger.given.iter_mut().filter(|(number, _)| injected.logging.contains_key(number))
             {
                 let names = ["log_slave_updates", "log_replica_updates"];
                 given.variables.extend(names.map(|name| (name.into(), "ON".into())));

@@ -50,7 +50,11 @@ pub fn nothing_invented(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
 }
 
 /// Forbids that a replica's heartbeats are reported as errant transactions.
-pub fn no_errant_heartbeats(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
+pub fn no_errant_heartbeats(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+    // A former primary may hold writes that its successor lacks.
+    if ledger.heartbeat_writer.is_some_and(|writer| ledger.primaries.contains(&writer)) {
+        return Vec::new();
+    }
     let reported = |server: &ServerState| {
         server.facts.as_ref().filter(|facts| facts.has_only_heartbeats)?;
         let mut problems = now.status.as_ref()?.problems.iter();

@@ -19,7 +19,7 @@ use crate::{
 use anyhow::{Context, Result};
 use futures::future::{join_all, try_join_all};
 use rustix::process::Signal;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -223,7 +223,7 @@ impl Run<'_> {
                         Flavor::Mariadb => "--log-slave-updates=ON",
                     };
                     server.add_options("an administrator has enabled it", [option]);
-                    self.injected.borrow_mut().logging.insert(number);
+                    self.injected.borrow_mut().logging.insert(number, self.gtids_of_earlier_primaries());
                     self.revive_server(server).await?;
                 }
             }
@@ -238,6 +238,16 @@ impl Run<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns the last GTIDs that the primary has from its predecessors (MariaDB).
+    fn gtids_of_earlier_primaries(&self) -> String {
+        let Some(primary) = self.latest.primary().filter(|_| self.ledger.is_mariadb) else {
+            return String::new();
+        };
+        let own = format!("-{}-", self.env.topology.server(primary.number).server_id());
+        let gtids = primary.facts.iter().flat_map(|facts| &facts.gtids).flat_map(|state| state.split(','));
+        gtids.filter(|gtid| !gtid.contains(&own)).collect::<Vec<_>>().join(",")
     }
 
     /// Leaves the connection of a replica half-open, and waits until Quorate or the server has replaced it.
@@ -440,7 +450,8 @@ pub struct Injected {
     /// Servers with an unlogged local change.
     pub drifted: BTreeSet<usize>,
     /// Servers on which an administrator has enabled `log_replica_updates`.
-    pub logging: BTreeSet<usize>,
+    /// Each has GTIDs that it applied before, and that neither its binlog nor its position shows.
+    pub logging: BTreeMap<usize, String>,
 }
 
 impl Injected {

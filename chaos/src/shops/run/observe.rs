@@ -78,16 +78,16 @@ impl Run<'_> {
             // The primary is read again, so that what a replica has just received from it is not errant.
             let of_primary =
                 logged_gtids(self.env.topology.flavor, &mut self.sessions[at]).await.ok().flatten();
+            let unlogged = self.injected.borrow().logging.get(&(at + 1)).cloned().unwrap_or_default();
+            let of_primary = of_primary.map(|logged| format!("{logged},{unlogged}"));
             for facts in states.iter_mut().filter_map(|state| state.facts.as_mut()) {
                 let sets = facts.gtids.as_ref().zip(of_primary.as_ref());
                 facts.has_errant_gtids = sets.map(|(own, primary)| !is_subset(own, primary));
                 facts.has_received_more = of_primary.as_ref().is_some_and(|primary| {
                     facts.channels.iter().any(|it| !is_subset(&it.received_gtids, primary))
                 });
-                // A former primary may hold writes that its successor lacks.
-                let writer = self.ledger.heartbeat_writer.filter(|writer| {
-                    !facts.local_writes_of.contains(writer) && !self.ledger.primaries.contains(writer)
-                });
+                let writer =
+                    self.ledger.heartbeat_writer.filter(|writer| !facts.local_writes_of.contains(writer));
                 facts.has_only_heartbeats = sets.zip(writer).is_some_and(|((own, primary), writer)| {
                     let heartbeats = format!("{writer}-{}-", servers[writer - 1].server_id());
                     let rest: Vec<&str> =
