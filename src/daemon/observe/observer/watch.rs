@@ -236,7 +236,15 @@ impl Watch {
             observation.ack_wait_since_ms = None;
             let is_comparable = before.executed.flavor() == facts.executed.flavor();
             let added = is_comparable.then(|| facts.executed.position().subtract(&before.executed));
-            observation.last_advance = added.map(|added| Advance { at_ms, added });
+            // A local heartbeat must not hide that a replica's applier is blocked.
+            let is_local = |added: &GtidSet| {
+                facts.read_only
+                    && channel.is_some_and(|channel| channel.lag_s > Some(0))
+                    && added.written_by(&facts.identity) == *added
+            };
+            if !added.as_ref().is_some_and(is_local) {
+                observation.last_advance = added.map(|added| Advance { at_ms, added });
+            }
         } else if observation
             .facts
             .as_deref()

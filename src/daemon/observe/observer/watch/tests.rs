@@ -61,6 +61,24 @@ fn a_stall_does_not_make_a_busy_primary_look_idle() {
 }
 
 #[test]
+fn a_lagging_replicas_own_heartbeats_are_no_advance() {
+    let (mut watch, mut observation) = Watch::begun(0);
+    for (at_ms, executed, advanced_ms) in [
+        (100, "0-1-5,2-2-1", None),
+        (200, "0-1-5,2-2-2", None),
+        (300, "0-1-6,2-2-3", Some(300)),
+        (400, "0-1-6,2-2-4", Some(300)),
+    ] {
+        let mut facts = samples::facts(Flavor::MariaDb, 2);
+        (facts.executed, facts.read_only) = (GtidSet::parse(Flavor::MariaDb, executed).unwrap(), true);
+        facts.channels[0].lag_s = Some(3);
+        let channel = facts.channels[0].clone();
+        watch.on_response(&mut observation, at_ms, Arc::new(facts), Some(&channel));
+        assert_eq!(observation.last_advance.as_ref().map(|advance| advance.at_ms), advanced_ms);
+    }
+}
+
+#[test]
 fn the_first_reading_of_a_run_is_kept_until_the_server_restarts() {
     let (mut watch, mut observation) = Watch::begun(0);
     let mut reads = |started_at_s, uptime_s, read_only| {
