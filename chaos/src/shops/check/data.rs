@@ -1,6 +1,6 @@
 //! Checks that the servers in service hold the primary's data.
 
-use super::Violation;
+use super::{Violation, liveness::running_candidate};
 use crate::shops::{
     applications::LOCAL_WRITES_TABLE,
     snapshot::{Ledger, ServerState, Snapshot},
@@ -48,5 +48,7 @@ pub fn local_writes_stay(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
 pub fn one_writable_server(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
     let is_writable = |server: &&ServerState| server.facts.as_ref().is_some_and(|facts| facts.is_writable);
     let strays = now.replicas().filter(|_| now.has_quorum && now.primary().is_some()).filter(is_writable);
+    let strays =
+        strays.filter(|it| running_candidate(now).is_none_or(|candidate| candidate.number != it.number));
     strays.map(|it| Violation::of(it, "data/second-writer", "is writable, but is not the primary")).collect()
 }

@@ -31,7 +31,7 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             Some(Violation::of(primary, "liveness/stays-read-only", "has every write, but stays read-only"))
         }
         None if has_unread_ackers(now, ledger, primary) || waits_for_locked_replica(now, ledger) => None,
-        None if has_no_donor(now, ledger, primary) => None,
+        None if has_no_donor(now, ledger, primary) || has_lost_its_ackers(now) => None,
         None => complete_candidate(now, ledger).map(|replica| {
             let text = format!("has every write, but does not replace {primary}");
             Violation::of(replica, "liveness/not-promoted", text)
@@ -84,6 +84,20 @@ pub(super) fn waits_for_locked_replica(now: &Snapshot, ledger: &Ledger) -> bool 
 fn unpublished_candidate(now: &Snapshot) -> Option<&ServerState> {
     let last = now.events.iter().rfind(|event| event.kind == "intent" || event.kind == "published");
     last.filter(|event| event.kind == "intent").and_then(|event| now.at(event.server.as_ref()?))
+}
+
+/// Returns the candidate of a recovery that is still running after its point of no return.
+pub(super) fn running_candidate(now: &Snapshot) -> Option<&ServerState> {
+    let last = now.events.iter().rfind(|event| event.kind == "intent" || event.kind == "recovery_ended");
+    last.filter(|event| event.kind == "intent").and(unpublished_candidate(now))
+}
+
+/// Returns whether a candidate's commits wait for more replicas than are up, after its point of no return.
+fn has_lost_its_ackers(now: &Snapshot) -> bool {
+    unpublished_candidate(now).is_some_and(|candidate| {
+        let others = now.replicas().filter(|it| it.number != candidate.number && !it.is_down);
+        others.count() < candidate.facts.as_ref().map_or(0, |facts| facts.acks_needed)
+    })
 }
 
 fn has_unreachable_writer(now: &Snapshot) -> bool {
