@@ -372,4 +372,5 @@ const BARE: &[(u64, &str)] = &[
         23338,
         "on MariaDB a replica whose applier stops again at once is re-pointed without stopping its receiver",
     ),
+    (4403430, "a replica by position has not rejoined while its source was left behind too"),
 ];

@@ -9,6 +9,7 @@ use crate::{
         acker_placement, binlog_gap,
         guard::{self, Hold},
         manual::{self, ManualState},
+        placement,
         rejoin::{
             self, Comparison,
             origin::{self, Circumstances},
@@ -173,10 +174,13 @@ impl Rejoin {
 
     fn begin(&self, state: &State, returned: &ServerFacts) -> Result<(Phase, NextAction), String> {
         let is_served = |channel: &Channel| {
-            let source =
-                state.clusters.get(&self.order.cluster).and_then(|cluster| cluster.source_of(channel));
-            let is_in_service = source.is_some_and(|source| {
-                source.state == MemberState::Normal && state.rejoin_task_of(&source.server).is_none()
+            let cluster = state.clusters.get(&self.order.cluster);
+            let source = cluster.and_then(|cluster| Some((cluster, cluster.source_of(channel)?)));
+            // A source that was left behind too may not have its own task yet.
+            let is_in_service = source.is_some_and(|(cluster, source)| {
+                source.state == MemberState::Normal
+                    && state.rejoin_task_of(&source.server).is_none()
+                    && placement::why_left_behind(state, cluster, source).is_none()
             });
             is_in_service && !channel.by_gtid && channel.replicates()
         };
