@@ -29,7 +29,13 @@ pub fn readiness(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let just_before = ledger.step_began_ms - RESTART_DOUBT_MS..ledger.step_began_ms;
     let is_doubt_ending =
         ledger.outages.iter().any(has_just_restarted) || rejoins.any(|it| just_before.contains(&it.time_ms));
-    let fault = faults.find(|obstacle| !(is_doubt_ending && obstacle.reason == "POSSIBLE_DATA_LOSS"));
+    let mut earlier = ledger.before_step.status.iter().flat_map(|status| &status.problems);
+    let is_rejoining = earlier.any(|it| it.code == "LeftBehindReplica");
+    let fault = faults.find(|obstacle| match obstacle.reason.as_str() {
+        "POSSIBLE_DATA_LOSS" => !is_doubt_ending,
+        "NO_REPLICA" | "NO_SAFE_CANDIDATE" => !is_rejoining,
+        _ => true,
+    });
     let may_lack_writes = ledger.forbids_known_loss && complete_candidate(now, ledger).is_none();
     if readiness.ready && !is_replaced && !may_lack_writes && !waits_for_locked_replica(now, ledger) {
         let text = "was not replaced, although the cluster was ready just before it failed";

@@ -37,6 +37,8 @@ const NOT_CAUGHT_UP: &str = "did not apply its relay log within";
 const FAILS_AGAIN: &str = "will fail again unless the cause is fixed";
 /// What precedes the GTIDs in the failure of a reseed whose recipient is still being written to.
 const STILL_WRITTEN: &str = "keeps taking writes despite read_only (";
+/// The error of an applier on a copy that was made while the application had its temporary table.
+const NO_TEMPORARY_TABLE: &str = "'app.scratch' doesn't exist";
 /// A problem that refuses a drill until Quorate has repaired it, and how long the operator waits for that.
 const DRIFT: &str = "ReplicaSemiSyncDrift";
 const DRIFT_REPAIRED_WITHIN: Duration = Duration::from_secs(10);
@@ -127,6 +129,10 @@ impl Run<'_> {
             |answer: &Answer, cause: &str| answer.refusal.as_ref().is_some_and(|it| it.1.contains(cause));
         let is_announced = text.contains(MUST_CATCH_UP) && says(&run, NOT_CAUGHT_UP)
             || text.contains(FAILS_AGAIN) && run.refusal.as_ref().is_some_and(|it| it.0 == "NOT_SUCCEEDED");
+        let lacks_table = self.ledger.has_temporary_tables
+            && borrowed[0] == "reseed"
+            && run.output.to_string().contains(NO_TEMPORARY_TABLE);
+        let plan = plan.filter(|_| !lacks_table);
         let plan = plan.filter(|plan| !is_announced && !says(plan, LAGS) && !self.has_met_a_heartbeat(&run));
         let violation =
             plan.and_then(|plan| predictions::dry_run(&self.latest, &words.join(" "), &plan, &run));
