@@ -373,4 +373,5 @@ const BARE: &[(u64, &str)] = &[
         "on MariaDB a replica whose applier stops again at once is re-pointed without stopping its receiver",
     ),
     (4403430, "a replica by position has not rejoined while its source was left behind too"),
+    (4402793, "a move does not lock the cluster while it waits for the primary to get an errant write"),
 ];

@@ -94,6 +94,16 @@ impl GtidMove {
                     source.address
                 ));
             }
+            let missing = needed.subtract(&source_facts.executed);
+            let errant = missing.subtract(&missing.written_by(&source_facts.identity));
+            let is_primary = cluster.primary.as_ref() == Some(&source.server);
+            if is_primary && source_facts.channels.is_empty() && !errant.is_empty() {
+                let server = &server.address;
+                return Err(format!(
+                    "{server} has errant transactions {errant}, which the primary lacks (see `quorate errant \
+                     {server}`)"
+                ));
+            }
             if context.ms >= *until_ms {
                 let (source, lacks, server) =
                     (&source.address, source_facts.executed.count_missing(&needed), &server.address);

@@ -107,6 +107,19 @@ fn a_server_is_pointed_only_at_a_source_that_holds_all_it_had_when_it_stopped() 
 }
 
 #[test]
+fn a_move_does_not_wait_for_the_primary_to_receive_an_errant_transaction() {
+    let trace = run_sequence(&mut *moving(1, false), |n, _| {
+        let mut facts = facts_up_to(n, 12);
+        if n == 3 {
+            facts.executed.merge(&samples::set(&format!("{}:1", id(4))));
+            facts.channels[0].receiver = Receiver::Stopped;
+        }
+        reports(facts)
+    });
+    assert!(matches!(&trace[..], [only] if only.contains("db3:3306 has errant transactions")), "{trace:?}");
+}
+
+#[test]
 fn finished_move_does_nothing_and_rollback_to_a_dead_source_starts_the_receiver() {
     assert_eq!(run_sequence(&mut *moving(1, false), |n, _| reports(facts_up_to(n, 5))), [""; 0]);
     let dead = |n, _: &Action| if n == 3 { reports(facts_up_to(3, 5)) } else { fails(false) };
