@@ -116,6 +116,7 @@ impl Check for Rejoined {
                     && !is_refused
                     && !has_more
                     && !has_local_write
+                    && !has_inherited_local_write(server, primary)
                     && !has_no_position
                     && !(was_replica
                         && server.spec.by_position.is_some()
@@ -174,6 +175,20 @@ fn can_detect_own_loss(server: &SimServer, lost: &GtidSet) -> bool {
     let executed = server.log.executed_as_read();
     let is_past_lost = executed.is_empty() || lost.at_or_before(&executed).contains(lost);
     !executed.written_by(&server.spec.identity()).is_empty() || !is_past_lost
+}
+
+/// Returns whether a server by position has a write that the primary lacks, and that a former primary made while it
+/// was a replica.
+fn has_inherited_local_write(server: &SimServer, primary: &SimServer) -> bool {
+    let transactions = || server.log.entries().iter().map(|entry| &entry.txn);
+    let was_primary = |writer| transactions().any(|txn| txn.server_id == writer && !txn.is_local);
+    server.spec.by_position.is_some()
+        && transactions().any(|txn| {
+            txn.is_local
+                && txn.server_id != server.spec.identity().server_id
+                && was_primary(txn.server_id)
+                && !primary.holds(txn.id)
+        })
 }
 
 /// Returns whether a server by position has no marker within the primary's last ten binlogs, which is as far as a match goes.
