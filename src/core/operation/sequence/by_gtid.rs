@@ -38,14 +38,21 @@ enum Phase {
     Pointed,
 }
 
+/// The age of the new source's reading compared with the replica's. Only a newer one shows what the source lacks.
+#[derive(PartialEq)]
+enum SourceReading {
+    Older,
+    Newer,
+}
+
 impl Sequence for GtidMove {
     fn next(&mut self, last: ActionResult, context: &SequenceContext<'_>) -> Result<NextAction, String> {
         let (phase, action) = match mem::replace(&mut self.phase, Phase::Waited) {
             Phase::Waited => (Phase::SourceRead, NextAction::read_briefly(&self.spec.source)),
-            Phase::SourceRead => self.compare(&facts(last)?, context)?,
+            Phase::SourceRead => self.compare(&facts(last)?, SourceReading::Newer, context)?,
             Phase::Stopped(source_facts) => {
                 (self.replica_facts, self.poll_interval_ms) = (facts(last)?, POLL_INTERVAL_MS);
-                self.compare(&source_facts, context)?
+                self.compare(&source_facts, SourceReading::Older, context)?
             }
             Phase::Pointed => last.map(|_| (Phase::Pointed, self.spec.done()))?,
         };
@@ -62,6 +69,7 @@ impl GtidMove {
     fn compare(
         &mut self,
         source_facts: &ServerFacts,
+        reading: SourceReading,
         context: &SequenceContext<'_>,
     ) -> Result<(Phase, NextAction), String> {
         let MoveSpec { server, channel, source, until_ms } = &self.spec;
@@ -97,7 +105,8 @@ impl GtidMove {
             let missing = needed.subtract(&source_facts.executed);
             let errant = missing.subtract(&missing.written_by(&source_facts.identity));
             let is_primary = cluster.primary.as_ref() == Some(&source.server);
-            if is_primary && source_facts.channels.is_empty() && !errant.is_empty() {
+            let receives_nothing = is_primary && source_facts.channels.is_empty();
+            if receives_nothing && reading == SourceReading::Newer && !errant.is_empty() {
                 let server = &server.address;
                 return Err(format!(
                     "{server} has errant transactions {errant}, which the primary lacks (see `quorate errant \

@@ -120,6 +120,23 @@ fn a_move_does_not_wait_for_the_primary_to_receive_an_errant_transaction() {
 }
 
 #[test]
+fn what_the_primary_commits_under_another_origin_during_a_move_is_not_errant() {
+    let mut is_stopped = false;
+    let trace = run_sequence(&mut *moving(1, false), |n, action| {
+        let mut facts = facts_up_to(n, 12);
+        is_stopped |= matches!(action, Action::StopReceiver { .. });
+        if is_stopped {
+            facts.executed.merge(&samples::set(&format!("{}:1", id(4))));
+            facts.channels.iter_mut().for_each(|channel| channel.receiver = Receiver::Stopped);
+        } else {
+            facts.channels.iter_mut().for_each(|channel| channel.source = samples::address(2));
+        }
+        reports(facts)
+    });
+    assert_eq!(trace, ["3 stop_receiver", "3 point"]);
+}
+
+#[test]
 fn finished_move_does_nothing_and_rollback_to_a_dead_source_starts_the_receiver() {
     assert_eq!(run_sequence(&mut *moving(1, false), |n, _| reports(facts_up_to(n, 5))), [""; 0]);
     let dead = |n, _: &Action| if n == 3 { reports(facts_up_to(3, 5)) } else { fails(false) };
