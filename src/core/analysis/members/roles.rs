@@ -138,6 +138,10 @@ fn writable(s: &ServerView<'_>) -> String {
         (None, OnWritableReplica::Tell) => {
             "policy only reports this, so set read_only on it yourself".to_owned()
         }
+        (None, OnWritableReplica::Close) if s.primary.is_some_and(|primary| !primary.writable()) => format!(
+            "the primary is read-only, so you may have to choose. To keep the primary, run `quorate read-only on {}`",
+            s.member.address
+        ),
         (None, OnWritableReplica::Close) => {
             "it will be made read-only once the primary is confirmed to keep its role".to_owned()
         }
