@@ -374,4 +374,5 @@ const BARE: &[(u64, &str)] = &[
     ),
     (4403430, "a replica by position has not rejoined while its source was left behind too"),
     (4402793, "a move does not lock the cluster while it waits for the primary to get an errant write"),
+    (4509120, "an automatic reseed erases nothing if a write arrives just before its copy"),
 ];

@@ -29,8 +29,11 @@ impl Check for AutomaticReseed {
             .map(|address| world.fleet.server(world.server_at(address).expect("it is a member")));
         for entry in recipient.log.entries() {
             let Payload::Rows(rows) = &entry.txn.payload else { continue };
-            let is_confirmed =
-                rows.iter().any(|row| *row >= ERRANT_ROWS || world.clients.rows.contains_key(row));
+            // An errant write after the save makes the copy refuse to start. P13 checks that it is not erased.
+            let is_saved = reseed.errant.contains(&entry.txn.gtid);
+            let is_confirmed = rows
+                .iter()
+                .any(|row| *row >= ERRANT_ROWS && is_saved || world.clients.rows.contains_key(row));
             if is_confirmed && !primary.holds(entry.txn.id) {
                 return Err(format!("reseed {} erases {} (rows {rows:?})", reseed.id, entry.txn.gtid));
             }
