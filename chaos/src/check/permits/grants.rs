@@ -249,6 +249,14 @@ fn recovery_grants(
         events_of_kind("taken_over").map(|e| (e.time_ms, successor(&e.text))).collect();
     let mut grants = vec![fence];
     grants.extend(unknown_steps(evidence, recovery, id, started));
+    // The write that releases the candidate's test write has a session of its own, which names no node.
+    grants.extend(events_of_kind("intent").filter_map(|intent| {
+        Some(Grant {
+            server: Some(evidence.number(intent.server.as_deref()?)?),
+            only: Some(|sql| sql.trim().starts_with("DROP VIEW IF EXISTS quorate.release_commits_")),
+            ..Grant::any(format!("the test write of recovery {id}"), intent.time_ms, ended)
+        })
+    }));
     // A rollback may ask another node to unfence the old primary, and then records that node.
     let unfences =
         recovery["steps"].as_array().into_iter().flatten().filter(|step| step["step"] == "unfence");
