@@ -82,7 +82,6 @@ impl Net {
             process::run(&ip, &["addr", "add", &format!("{GATEWAY}/24"), "dev", BRIDGE])?;
             process::run(&ip, &["link", "set", BRIDGE, "up"])?;
         }
-        process::run(&ip, &["neighbor", "flush", "dev", BRIDGE])?;
         Ok(Net { namespaces: true, next_host: AtomicU8::new(10), delay: None })
     }
 
@@ -123,7 +122,10 @@ impl Net {
         .await?;
         let ip = install::tool("ip")?;
         let (outer, pid_text) = (format!("qv{host}"), pid.to_string());
+        let address = IpAddr::V4(Ipv4Addr::new(10, 77, 0, host));
+        // An earlier run's host can outlive its processes, and answers ARP requests until its link is deleted.
         let _ = process::run(&ip, &["link", "del", &outer]);
+        process::run(&ip, &["neighbor", "flush", "to", &address.to_string(), "dev", BRIDGE])?;
         process::run(
             &ip,
             &["link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &pid_text],
@@ -132,7 +134,7 @@ impl Net {
         let inside = format!("--net=/proc/{pid}/ns/net");
         let ip_program = ip.display().to_string();
         // With a delay, a host has no neighbors and sends everything through the harness's namespace.
-        let subnet = format!("10.77.0.{host}/{}", if self.delay.is_some() { 32 } else { 24 });
+        let subnet = format!("{address}/{}", if self.delay.is_some() { 32 } else { 24 });
         let mut commands = vec![
             vec!["addr", "add", &subnet, "dev", "eth0"],
             vec!["link", "set", "eth0", "up"],
@@ -146,7 +148,6 @@ impl Net {
             all.extend(args);
             process::run("nsenter", &all)?;
         }
-        let address = IpAddr::V4(Ipv4Addr::new(10, 77, 0, host));
         Ok(NetHost { ip: address, namespace: Some(pid), _holder: Some(Arc::new(holder)) })
     }
 
