@@ -10,7 +10,7 @@ use super::{Verdict, evidence::Evidence};
 use std::collections::BTreeSet;
 
 /// Writes further apart than this belong to separate bursts.
-const BURST_GAP_MS: f64 = 250.0;
+pub const BURST_GAP_MS: f64 = 250.0;
 
 /// Returns how many milliseconds two servers accepted writes at the same time; at least 1 if they did at all.
 /// Each item of `moments` is a server number and the time of a write.

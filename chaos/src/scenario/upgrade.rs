@@ -1,7 +1,7 @@
 //! A rolling upgrade of the nodes from an earlier release, and its rollback, under load.
 
 use super::{Scenario, harmless_partitions::wait_for_write, node_faults::server_settings};
-use crate::{record::Outcome, test_env::TestEnv, wait};
+use crate::{check::one_writer::BURST_GAP_MS, record::Outcome, test_env::TestEnv, wait};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use std::time::Duration;
@@ -63,6 +63,7 @@ async fn upgrade(env: &mut TestEnv<'_>) -> Result<()> {
 
 /// Drains the primary, and returns it to service as a replica.
 async fn drain_and_return(env: &mut TestEnv<'_>, gone: &[usize]) -> Result<()> {
+    await_full_burst(env).await?;
     let (primary, since) = (env.primary().address(), env.mark_fault());
     env.log_action(format!("{primary} is drained"));
     env.group.json_with_retry(&["drain", &primary, "--for", "10m", "--why", "upgrading"]).await?;
@@ -130,6 +131,7 @@ async fn fail_over(env: &mut TestEnv<'_>, gone: &mut Vec<usize>, when: &str) -> 
         env.group.wait_durability("semi_sync").await?;
         env.group.wait_ackers_known(&primary.address()).await?;
     }
+    await_full_burst(env).await?;
     let since = env.mark_fault();
     env.log_action(format!("{} dies {when}", primary.address()));
     gone.push(primary.number);
@@ -138,6 +140,18 @@ async fn fail_over(env: &mut TestEnv<'_>, gone: &mut Vec<usize>, when: &str) -> 
     env.await_recovery(gone, since).await?;
     ensure!(env.record.outcome == Outcome::Recovered, "no failover {when}: {}", env.record.reason);
     Ok(())
+}
+
+/// Waits until the primary has taken writes for longer than the gap between two bursts. If its predecessor were
+/// promoted again sooner, the check for one writer could not tell that it had stopped in between.
+async fn await_full_burst(env: &TestEnv<'_>) -> Result<()> {
+    wait::until("a burst of writes on the primary", SETTLED_WITHIN, async || {
+        let acks = env.client().acks();
+        let latest = acks.last()?.at;
+        let first = acks.iter().rev().take_while(|ack| ack.server == env.primary).last()?;
+        (latest.duration_since(first.at).as_secs_f64() * 1000.0 > BURST_GAP_MS).then_some(())
+    })
+    .await
 }
 
 async fn replace_all(env: &mut TestEnv<'_>, ids: impl Iterator<Item = u64>, release: Release) -> Result<()> {
