@@ -1,6 +1,6 @@
 //! Which options a server's channel gets when it becomes a replica, and whether the replicas can apply Quorate's own writes.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::guard;
 use crate::{
@@ -136,15 +136,21 @@ impl Channels<'_> {
                 Some(format!("{} will apply as {account}, like its siblings, and cannot replicate unless it has that account", old.address))
             }));
         }
-        let by_position = |old: &&Member| self.own(old).is_some_and(|own| own.by_gtid == Some(false));
-        if let Some(old) = self.cluster.primary_member().filter(by_position)
-            && decision.special.by_position.is_none()
-            && !self.state.policy_of(&self.cluster.id).failover_by_position
-        {
-            notes.push(format!(
-                "{} will replicate by GTID like the others, and not by position as before",
-                old.address
-            ));
+        let by_position = |it: &&Member| self.own(it).is_some_and(|own| own.by_gtid == Some(false));
+        let pointed =
+            decision.siblings.iter().chain(&decision.ackers).filter_map(|it| member(&it.target.server));
+        if decision.special.by_position.is_none() {
+            // A recovery does not read a replica with several sources, so that one cannot make it work by position.
+            let keeps_positions = self.state.policy_of(&self.cluster.id).failover_by_position;
+            let replicas = pointed.clone().filter(|it| !keeps_positions || it.channels > 1);
+            let switched: BTreeSet<String> = replicas
+                .chain(self.cluster.primary_member().filter(|_| !keeps_positions))
+                .filter(by_position)
+                .map(|it| it.address.to_string())
+                .collect();
+            notes.extend(switched.iter().map(|address| {
+                format!("{address} will replicate by GTID like the others, and not by position as before")
+            }));
         }
         let paired = member(&decision.candidate.server)
             .filter(|it| self.cluster.desired.partner_of(&it.server).is_some());
@@ -155,8 +161,6 @@ impl Channels<'_> {
             ));
         }
         let period_ms = self.state.policy_of(&self.cluster.id).heartbeat_ms;
-        let pointed =
-            decision.siblings.iter().chain(&decision.ackers).filter_map(|it| member(&it.target.server));
         let mut chosen: Vec<String> = (pointed.chain(member(&decision.candidate.server)))
             .filter(|it| heartbeat_ms(it).is_some_and(|ms| ms != period_ms && ms != STOCK_HEARTBEAT_MS))
             .map(|it| it.address.to_string())

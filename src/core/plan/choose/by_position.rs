@@ -213,7 +213,10 @@ impl<'a> Positions<'a> {
             MemberState::Quarantined { .. } => false,
             _ if is_acker(recovery, inputs, member) => true,
             MemberState::Normal => {
-                left_alone::manual_state(state, recovery, inputs, &member.server).is_none()
+                // A dry run also has the probes of a replica with several sources, which the recovery does not read.
+                let is_read = member.channels <= 1
+                    || recovery.revoked.iter().any(|read| read.target.server == member.server);
+                is_read && left_alone::manual_state(state, recovery, inputs, &member.server).is_none()
             }
             MemberState::Changed { .. } | MemberState::Replaced => false,
         };
