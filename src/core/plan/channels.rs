@@ -140,9 +140,8 @@ impl Channels<'_> {
         let pointed =
             decision.siblings.iter().chain(&decision.ackers).filter_map(|it| member(&it.target.server));
         if decision.special.by_position.is_none() {
-            // A recovery does not read a replica with several sources, so that one cannot make it work by position.
             let keeps_positions = self.state.policy_of(&self.cluster.id).failover_by_position;
-            let replicas = pointed.clone().filter(|it| !keeps_positions || it.channels > 1);
+            let replicas = pointed.clone().filter(|it| !decision.special.ahead.contains(&it.server));
             let switched: BTreeSet<String> = replicas
                 .chain(self.cluster.primary_member().filter(|_| !keeps_positions))
                 .filter(by_position)

@@ -14,7 +14,7 @@ use std::{
 };
 
 use super::{
-    Candidate, DecisionInputs, Setbacks, catch_up, is_acker, left_alone,
+    Candidate, DecisionInputs, Setbacks, catch_up, is_acker, is_sibling, left_alone,
     loss::{self, Margin},
     not_chosen, revoked, second_tier, union,
 };
@@ -209,14 +209,16 @@ impl<'a> Positions<'a> {
         {
             return None;
         }
+        // A recovery does not read a replica with several sources, although a dry run has its probes.
+        let is_unread = |member: &Member| {
+            member.channels > 1 && recovery.revoked.iter().all(|read| read.target.server != member.server)
+        };
         let counts = |member: &&Member| match member.state {
+            _ if is_unread(member) => false,
             MemberState::Quarantined { .. } => false,
             _ if is_acker(recovery, inputs, member) => true,
             MemberState::Normal => {
-                // A dry run also has the probes of a replica with several sources, which the recovery does not read.
-                let is_read = member.channels <= 1
-                    || recovery.revoked.iter().any(|read| read.target.server == member.server);
-                is_read && left_alone::manual_state(state, recovery, inputs, &member.server).is_none()
+                left_alone::manual_state(state, recovery, inputs, &member.server).is_none()
             }
             MemberState::Changed { .. } | MemberState::Replaced => false,
         };
@@ -232,8 +234,13 @@ impl<'a> Positions<'a> {
                     && replicas.iter().any(|one| replicas.iter().any(|other| suggests_restart(one, other))))
             && replicas.iter().all(|replica| !inputs.facts[&replica.member.server].gtid_on);
         let mut ways: Vec<bool> = replicas.iter().map(|replica| replica.channel.by_gtid).collect();
-        if is_allowed && recovery.kind == RecoveryKind::Switchover {
-            ways.extend(state.channel_setup(&recovery.old_primary.server).and_then(|own| own.by_gtid));
+        if is_allowed {
+            let unread =
+                cluster.members.values().filter(|it| is_unread(it) && is_sibling(cluster, recovery, it));
+            let old =
+                Some(&recovery.old_primary.server).filter(|_| recovery.kind == RecoveryKind::Switchover);
+            let recorded = unread.map(|it| &it.server).chain(old);
+            ways.extend(recorded.filter_map(|server| state.channel_setup(server)?.by_gtid));
         }
         applies(state.policy_of(&cluster.id), &ways).then_some(Self {
             state,

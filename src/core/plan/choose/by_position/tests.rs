@@ -3,6 +3,7 @@
 use super::*;
 use crate::{
     plan::{choose::decide, watermarks::Watermark},
+    replicated::{Command, extension::AddedChange},
     samples::{self, id},
     structure::starts::{PrimaryRun, WriteMode},
 };
@@ -268,5 +269,25 @@ fn wait_for(acks: u32, recovery: &mut Recovery, inputs: &mut DecisionInputs) {
         inputs
             .marks
             .insert(server.clone(), Watermark { held: facts.executed.clone(), caught_up: [1].into() });
+    }
+}
+
+#[test]
+fn the_recorded_channel_of_a_replica_with_two_sources_counts_with_or_without_its_probes() {
+    for (by_gtid, is_probed) in [(false, false), (false, true), (true, false), (true, true)] {
+        let made = decision(|state, recovery, inputs| {
+            for n in [2, 3] {
+                inputs.facts.insert(id(n), samples::facts(Flavor::MySql, n));
+            }
+            inputs.facts.retain(|server, _| is_probed || *server != id(4));
+            state.clusters.get_mut(&recovery.cluster).unwrap().members.get_mut(&id(4)).unwrap().channels = 2;
+            let mut setup = quorate_model::channel_setup::ChannelSetup::new("", samples::address(1), "repl");
+            setup.by_gtid = Some(by_gtid);
+            let (cluster, setups) = (recovery.cluster.clone(), [(id(4), setup)].into());
+            let change = AddedChange::RecordChannels { cluster, setups }.into();
+            let by = "test".into();
+            state.apply(1, &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by, request_id: None, change });
+        });
+        assert_eq!(made.unwrap().special.by_position.is_none(), by_gtid, "probed: {is_probed}");
     }
 }
