@@ -47,6 +47,13 @@ pub(super) async fn follow(run: &mut StepRun<'_>, request: &Follow) -> Result<St
         found.source == options.source
             || junction.source_of(found).is_some_and(|(source, _)| source.address == options.source)
     });
+    // A former co-primary already has the channel, and without GTIDs only its binlogs show what it kept to itself.
+    let own = junction.on(&run.target().address).filter(|(file, _)| !file.is_empty());
+    if let Some(own) = own.filter(|_| is_pointed && *wait && !facts.gtid_on)
+        && !pseudo_gtid::writes_end_at(run, own, Some(facts.identity.server_id)).await?
+    {
+        return leave_unmatched(run, before, does_not_end_at(own)).await;
+    }
     let mut statements = Vec::new();
     if !is_pointed {
         settings.refusal_reason().map_or(Ok(()), |why| Err(run.refuse(why)))?;
@@ -143,9 +150,7 @@ async fn match_former_primary(
                 None => pseudo_gtid::match_on(run, &facts, (address, junction)).await,
             };
         }
-        Some((file, position)) => format!(
-            "its binlogs do not end at {file}:{position}, where the new primary took over, so client writes may be lost"
-        ),
+        Some(own) => does_not_end_at(own),
         None => "its position at the time of the promotion is not known".to_owned(),
     };
     // The position of a candidate that used GTIDs may be too early. There is none if the failover compared the binlogs of an
@@ -157,6 +162,12 @@ async fn match_former_primary(
         true => pseudo_gtid::match_on(run, &facts, (address, junction)).await,
         false => Ok(Err(why)),
     }
+}
+
+fn does_not_end_at((file, position): &Coordinates) -> String {
+    format!(
+        "its binlogs do not end at {file}:{position}, where the new primary took over, so client writes may be lost"
+    )
 }
 
 /// Returns whether GTIDs can place a former primary whose position was not found. MySQL's can whatever the replicas use.

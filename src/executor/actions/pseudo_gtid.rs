@@ -310,14 +310,23 @@ async fn compare(
 
 /// Returns whether the target's binlogs reach the coordinates, and have no transaction after them.
 pub(super) async fn ends_at(run: &mut StepRun<'_>, at: &Coordinates) -> Result<bool, StepEnd> {
+    writes_end_at(run, at, None).await
+}
+
+/// Like [`ends_at`], but if `writer` is given, only the transactions of that `server_id` count.
+pub(super) async fn writes_end_at(
+    run: &mut StepRun<'_>,
+    at: &Coordinates,
+    writer: Option<u32>,
+) -> Result<bool, StepEnd> {
     let check = async {
         let mut reader = Reader::open(&run.options, &run.target().address, run.until).await?;
         let log = Log::open(&mut reader, LogKind::Binlog).await?;
         let mut is_end = log.reaches(at);
         if is_end {
-            log.read(&mut reader, (at, &log.end.at), &mut |_| {
-                is_end = false;
-                ControlFlow::Break(())
+            log.read(&mut reader, (at, &log.end.at), &mut |transaction| {
+                is_end = writer.is_some_and(|id| id != transaction.fingerprint.writer);
+                if is_end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })
             .await?;
         }
