@@ -155,6 +155,9 @@ impl PromotionMachine {
                 let revoked = running.purpose == StepPurpose::Revoke;
                 self.note_late_stop(context);
                 self.revoke.failures.extend(end.failure().map(|why| format!("{}: {why}", running.step)));
+                if revoked && end.facts().is_none() {
+                    self.revoke.failed_at_ms.insert(server.clone(), context.now_ms);
+                }
                 // Readings taken while waiting in `Drain` are not stored, because later readings are compared
                 // with the first one.
                 if let Some(facts) = end.facts().filter(|_| self.stage != Stage::Drain || revoked) {
@@ -207,6 +210,12 @@ impl PromotionMachine {
             && end.is_done()
         {
             // This read only checks that the donor still responds, between two waits for the candidate.
+            return None;
+        }
+        if running.purpose == StepPurpose::Revoke
+            && !end.is_done()
+            && self.drain.retried_stops.contains(&running.step.target.server)
+        {
             return None;
         }
         let repeats = matches!(
@@ -340,7 +349,7 @@ impl PromotionMachine {
         }
         match self.stage {
             Stage::Revoke => self.maybe_decide(context),
-            Stage::Drain => self.retry_drain_if_due(context),
+            Stage::Drain => [self.retry_drain_if_due(context), self.retry_failed_stops(context)].concat(),
             Stage::Ackers => self.maybe_finish_ackers(context),
             Stage::Commit | Stage::Writable | Stage::Verify => {
                 self.refence_if_due(context).into_iter().chain(self.retry_if_due(context)).collect()

@@ -8,8 +8,9 @@
 //! Waiting helps only a candidate that is still applying. The candidate is therefore read before a failed drain is
 //! repeated, and is replaced if it does not respond, its applier has failed, or a restart has cost it its relay log.
 //! It is also replaced if it has missed the deadline without getting as far as the next candidate was before it.
+//! A replica that was down at the decision can be that next candidate, once it is back and its receiver is stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     mutant::AddedMutant,
@@ -32,7 +33,7 @@ use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::DrainPolicy, serv
 const DRAIN_RETRY_MS: u64 = 1_000;
 /// Polling interval for a candidate that is blocked by a lock.
 const BLOCKED_CANDIDATE_POLL_MS: u64 = 50;
-/// Polling interval for the other replicas that are blocked by a lock.
+/// Polling interval for the other replicas that are blocked by a lock, or could not be stopped.
 const BLOCKED_REPLICAS_POLL_MS: u64 = 1_000;
 
 /// A failure of the candidate while it applies its relay log.
@@ -60,6 +61,8 @@ pub(super) struct DrainState {
     recheck_blocked_at_ms: u64,
     /// Later readings of the replicas that had relay log to apply when the candidate was chosen.
     pub(super) progress: BTreeMap<ServerId, ServerFacts>,
+    /// The replicas whose stop has been repeated. Only their first failure is recorded.
+    pub(super) retried_stops: BTreeSet<ServerId>,
     /// The last step result while waiting for the candidate, kept so that repeats are recorded only once.
     pub(super) last_result: Option<String>,
 }
@@ -317,6 +320,25 @@ impl PromotionMachine {
         others
             .map(|other| self.run(StepPurpose::Read, other.target, Action::ReadFacts, SHORT_TIMEOUT_MS))
             .collect()
+    }
+
+    /// Tries again to stop the replicas that the decision had to do without, unless the recovery has used them since.
+    pub(super) fn retry_failed_stops(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        let decision = self.current_decision();
+        let mut due = self.recovery.revoked.clone();
+        due.retain(|replica| {
+            let server = &replica.target.server;
+            let since_ms = self.revoke.failed_at_ms.get(server).map(|at| self.stage_entered_ms.max(*at));
+            since_ms.is_some_and(|since_ms| context.now_ms >= since_ms + BLOCKED_REPLICAS_POLL_MS)
+                && !decision.moves_early(server)
+                && !self.ackers.moved.contains(server)
+        });
+        let stops = due.into_iter().map(|replica| {
+            self.revoke.failed_at_ms.remove(&replica.target.server);
+            self.drain.retried_stops.insert(replica.target.server.clone());
+            self.stop_receiver(replica, context)
+        });
+        stops.collect()
     }
 
     pub(super) fn retry_drain_if_due(&mut self, context: &Context<'_>) -> Vec<Effect> {

@@ -1,6 +1,6 @@
 //! The stages `Clear`, `Revoke`, `Fence`, `Decide` and `Finish`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     mutant::{Mutant, is_injected},
@@ -55,6 +55,8 @@ pub(super) struct RevokeState {
     pub(super) stop_was_interrupted: bool,
     /// Why replicas could not be stopped or read. A refusal knows only that their readings are missing.
     pub(super) failures: BTreeSet<String>,
+    /// The replicas whose last stop has failed, and when. A failover that has to wait tries them again.
+    pub(super) failed_at_ms: BTreeMap<ServerId, u64>,
 }
 
 /// The state of a switchover's `Fence` stage.
@@ -148,28 +150,33 @@ impl PromotionMachine {
     }
 
     pub(super) fn stop_receivers(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        let revoked: Vec<Revoked> = self.usable(self.recovery.revoked.clone());
-        let mut effects = Vec::new();
-        for Revoked { target, channel } in revoked {
-            let (state, server) = (context.state, &target.server);
-            let may_be_manual =
-                self.recovery.to.as_ref() != Some(server) && state.feature_level >= READINESS_LEVEL;
-            let cluster = state.clusters.get(&self.recovery.cluster).filter(|_| may_be_manual);
-            let is_manual = cluster.is_some_and(|cluster| manual::recorded(cluster, server).is_some());
-            // Even a replica that is left alone must stop acknowledging the old primary's commits (P6).
-            let is_acker =
-                self.recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| ackers.contains(server));
-            let action = if is_manual && !is_acker || self.is_fed_by_intermediate_source(server, context) {
-                Action::ReadFacts
-            } else {
-                self.touched.insert(target.server.clone());
-                Action::StopReceiver { channel }
-            };
-            let deadline = self.policy.revoke_deadline_ms + SLOW_STOP_MS;
-            effects.push(self.run(StepPurpose::Revoke, target, action, deadline));
-        }
+        let revoked = self.usable(self.recovery.revoked.clone());
+        let mut effects: Vec<Effect> =
+            revoked.into_iter().map(|it| self.stop_receiver(it, context)).collect();
         effects.extend(self.maybe_decide(context));
         effects
+    }
+
+    /// Stops a replica's receiver and reads the replica. One that must go on receiving is only read.
+    pub(super) fn stop_receiver(
+        &mut self,
+        Revoked { target, channel }: Revoked,
+        context: &Context<'_>,
+    ) -> Effect {
+        let (state, server) = (context.state, &target.server);
+        let may_be_manual =
+            self.recovery.to.as_ref() != Some(server) && state.feature_level >= READINESS_LEVEL;
+        let cluster = state.clusters.get(&self.recovery.cluster).filter(|_| may_be_manual);
+        let is_manual = cluster.is_some_and(|cluster| manual::recorded(cluster, server).is_some());
+        // Even a replica that is left alone must stop acknowledging the old primary's commits (P6).
+        let is_acker = self.recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| ackers.contains(server));
+        let action = if is_manual && !is_acker || self.is_fed_by_intermediate_source(server, context) {
+            Action::ReadFacts
+        } else {
+            self.touched.insert(target.server.clone());
+            Action::StopReceiver { channel }
+        };
+        self.run(StepPurpose::Revoke, target, action, self.policy.revoke_deadline_ms + SLOW_STOP_MS)
     }
 
     pub(super) fn is_fed_by_intermediate_source(&self, server: &ServerId, context: &Context<'_>) -> bool {

@@ -159,6 +159,21 @@ fn a_replica_that_catches_up_later_replaces_a_blocked_candidate() {
     assert_eq!(promoted(&world), Some(id(4)));
 }
 
+#[test]
+fn a_replica_that_returns_from_a_restart_replaces_a_blocked_candidate() {
+    for is_back in [true, false] {
+        let mut world = two_preferred_are_behind();
+        world.ends.insert(("stop_receiver", id(4)), StepEnd::Unknown { why: "connection closed".into() });
+        assert!(!run_until(&mut world, "next_candidate", 20));
+        world.ends.retain(|(step, _), _| !(is_back && *step == "stop_receiver"));
+        world.wait(1_500);
+        assert_eq!(world.trace.iter().filter(|step| *step == "stop_receiver db4").count(), 2);
+        world.now_ms += world.state.policy.drain_deadline_ms - 2_000;
+        run_to_end(&mut world);
+        assert_eq!(promoted(&world) == Some(id(4)), is_back, "{:?}", world.trace);
+    }
+}
+
 /// A broken applier is polled at an interval, not in a tight loop.
 #[test]
 fn refused_drain_is_retried_after_a_delay() {
