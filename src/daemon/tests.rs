@@ -118,6 +118,23 @@ async fn leadership_is_confirmed_again_after_opening_a_session() {
     fakes.wait_for_start(&format!("promote of {id}")).await;
 }
 
+/// P7. A stop that ran last would leave the replica without a receiver.
+#[tokio::test(start_paused = true)]
+async fn a_rollback_does_not_overtake_a_stop_that_waits_for_a_read_barrier() {
+    let fakes = FakePorts::new();
+    fakes.require_new_sessions();
+    fakes.next_barrier_ms.store(100, std::sync::atomic::Ordering::Relaxed);
+    let (id, handle) = start_failover(&fakes);
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    let cancel = crate::core::operation::promotion::Event::Cancel { why: "a test".into() };
+    handle.events.send(cancel).await.expect("the driver runs");
+    fakes.wait_for_start(&format!("start_receiver of {id}")).await;
+    let ran = fakes.ran();
+    let stops =
+        ran.iter().take_while(|name| *name != "start_receiver").filter(|name| *name == "stop_receiver");
+    assert_eq!(stops.count(), fakes.recovery(id).revoked.len(), "{ran:?}");
+}
+
 /// P1. Another node takes the recovery over right after the intent. The driver learns that its intent was
 /// committed before it is stopped, and must not send another step.
 #[tokio::test(start_paused = true)]

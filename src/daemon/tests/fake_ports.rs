@@ -71,6 +71,8 @@ pub struct FakePorts {
     opens_new_sessions: Mutex<bool>,
     /// Whether read barriers fail.
     pub is_cut_off: AtomicBool,
+    /// How long the next read barrier takes.
+    pub next_barrier_ms: AtomicU64,
     /// Whether the process has stalled unnoticed. The next step of an operation detects it.
     has_stalled: AtomicBool,
     stall_ended_at: Mutex<Option<Instant>>,
@@ -103,6 +105,7 @@ impl FakePorts {
             step_started: Notify::new(),
             opens_new_sessions: Mutex::new(false),
             is_cut_off: AtomicBool::new(false),
+            next_barrier_ms: AtomicU64::new(0),
             has_stalled: AtomicBool::new(false),
             stall_ended_at: Mutex::new(None),
             next_unique_id: AtomicU64::new(0),
@@ -346,7 +349,11 @@ impl Log for FakePorts {
             return future::ready(Err(ReadError::NoQuorum)).boxed();
         }
         self.apply_injected("read_barrier");
-        future::ready(Ok(*self.applied.borrow())).boxed()
+        let index = *self.applied.borrow();
+        match self.next_barrier_ms.swap(0, Ordering::Relaxed) {
+            0 => future::ready(Ok(index)).boxed(),
+            ms => sleep(Duration::from_millis(ms)).map(move |()| Ok(index)).boxed(),
+        }
     }
 }
 

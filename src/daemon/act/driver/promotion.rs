@@ -7,11 +7,16 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::future::join_all;
-use tokio::{sync::mpsc, task::JoinSet, time::Instant};
+use tokio::{
+    sync::{Mutex, mpsc},
+    task::JoinSet,
+    time::Instant,
+};
 
 use super::{priority::Priority, proxies, temporary_tables::TemporaryTables};
 use crate::{
@@ -70,6 +75,7 @@ pub fn drive(
         fencers: membership.voters,
         priority: Priority::new(&context),
         attempts: BTreeMap::new(),
+        queues: BTreeMap::new(),
         old_primary: recovery.old_primary.server.clone(),
         unfencer: context.node_id(),
         delegated_step: None,
@@ -113,6 +119,8 @@ struct RecoveryDriver {
     work: JoinSet<()>,
     /// The steps that are running on this node.
     attempts: BTreeMap<Interrupted, Attempt>,
+    /// Keeps the steps for each server in the order in which they were started.
+    queues: BTreeMap<ServerId, Arc<Mutex<()>>>,
     priority: Priority,
     /// The total time for which this node had stalled when the deadlines were last extended.
     stalled_ms: u64,
@@ -376,13 +384,14 @@ impl RecoveryDriver {
         self.attempts.insert(work, Attempt { confirmed: self.confirmed, via, ..attempt });
         let (context, events) = (self.context.clone(), self.events.clone());
         let (cluster, recovery) = (self.cluster.clone(), self.id);
+        let queue = self.queues.entry(step.target.server.clone()).or_default().clone();
         self.work.spawn(self.context.task(async move {
             let node = context.node_id();
             hold_at(node, points, "before").await;
             let end = match (via, temporary_tables) {
-                (None, None) => run(&context, &mut permit, step.clone(), deadline).await,
+                (None, None) => run(&context, (&mut permit, &queue), step.clone(), deadline).await,
                 (None, Some(tables)) => {
-                    let fence = run(&context, &mut permit, step.clone(), deadline).await;
+                    let fence = run(&context, (&mut permit, &queue), step.clone(), deadline).await;
                     tables.end_behind(&context, (&permit, &step.target), fence, until).await
                 }
                 (Some(other), _) => {
@@ -474,13 +483,25 @@ fn fence_ended(cluster: &ClusterId, node: u64, step: &Step, end: StepEnd) -> Eve
 /// Runs a step over a session that its permit covers. If the session is newer than the permit, leadership is
 /// confirmed again. Otherwise a node that stalls here could connect after the next leader has verified that
 /// none of this node's sessions remain on the server.
-async fn run(context: &NodeContext, permit: &mut Permit, step: Step, deadline: Duration) -> StepEnd {
+///
+/// The step holds the server's `queue` until it asks for the session. Otherwise a later step could overtake it
+/// during that confirmation, and a rollback could start a receiver before the recovery has stopped it.
+async fn run(
+    context: &NodeContext,
+    (permit, queue): (&mut Permit, &Mutex<()>),
+    step: Step,
+    deadline: Duration,
+) -> StepEnd {
     // The commit that waits may be this node's test write, which keeps a new session from opening.
     if is_releasing_write(&step) {
         return context.ports.servers.run(permit.clone(), step, deadline).await;
     }
     let until = Instant::now() + deadline;
-    let since = match context.ports.servers.open(&step.target, deadline).await {
+    let left = || until.saturating_duration_since(Instant::now());
+    let Some(turn) = context.within(deadline, queue.lock()).await else {
+        return StepEnd::Refused { why: format!("another step is still running on {}", step.target.address) };
+    };
+    let since = match context.ports.servers.open(&step.target, left()).await {
         Ok(since) => since,
         Err(why) => return StepEnd::Refused { why },
     };
@@ -493,8 +514,8 @@ async fn run(context: &NodeContext, permit: &mut Permit, step: Step, deadline: D
             Err(why) => return StepEnd::Refused { why },
         }
     }
-    let left = until.saturating_duration_since(Instant::now());
-    context.ports.servers.run(permit.clone(), step, left).await
+    drop(turn);
+    context.ports.servers.run(permit.clone(), step, left()).await
 }
 
 /// Asks another node to run a step of a committed recovery.
