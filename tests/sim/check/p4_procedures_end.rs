@@ -1,10 +1,12 @@
-//! P4: once the faults are over, every drain, return, drill and reseed ends.
+//! P4: once the faults are over, every drain, return, drill and reseed ends. An automatic repair only delays a drain.
 
 use super::Check;
 use crate::{trace::Event, world::World};
 use quorate::core::{
+    refusal::Refusal,
     replicated::{
         JobKind,
+        drain::{DrainFailure, DrainStage},
         reseed::{Reseed, ReseedStage},
     },
     step::ServerCommand,
@@ -17,7 +19,18 @@ impl Check for ProceduresEnd {
         "P4 a procedure ends"
     }
 
-    fn on_event(&mut self, _: u64, _: &Event, _: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+        let state = &world.group.state;
+        let Event::Committed { .. } = event else { return Ok(()) };
+        for part in state.drains.values().flat_map(|drain| &drain.parts) {
+            let DrainStage::Failed(DrainFailure::Refused(Refusal::Held { by, .. })) = &part.stage else {
+                continue;
+            };
+            if state.operations.values().any(|it| it.each && by.starts_with(&format!("operation {} ", it.id)))
+            {
+                return Err(format!("a drain has failed instead of waiting for the automatic {by}"));
+            }
+        }
         Ok(())
     }
 

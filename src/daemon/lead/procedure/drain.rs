@@ -7,7 +7,7 @@ use crate::{
     api::backend::{Failure, RoleChange},
     core::{
         plan::{
-            arrange::change_request::ChangeRequest,
+            arrange::change_request::{ChangeRequest, ClusterReading},
             drain::{DrainAction, DrainView, check_ackers},
         },
         refusal::Refusal,
@@ -106,6 +106,8 @@ impl Procedure for Runner {
             )
         });
         let Some((action, part)) = next else { return Turn::Ended };
+        let began = node.read(|state| ClusterReading::begin_now(state, &part.cluster));
+        let met_repair = || began.is_ok_and(|began| !node.read(|state| began.is_free_of_repairs(state)));
         let result = match action {
             DrainAction::Wait => return Turn::Waiting,
             DrainAction::CheckAndBegin => self.check_and_begin(&part).await,
@@ -114,7 +116,10 @@ impl Procedure for Runner {
             DrainAction::Commit(update) => self.commit(&part, update).await,
         };
         let is_in_grace = self.grace_until_ms.is_some_and(|until_ms| node.now_ms() < until_ms);
+        let is_held_by_repair = matches!(result, Err(Failure::Refused(Refusal::Held { .. }))) && met_repair();
         match result {
+            // The drain's own downtime sets off repairs, such as that of the ackers.
+            _ if is_held_by_repair => Turn::Retry,
             // The cluster has changed since the decision, which is made again.
             Err(Failure::Refused(Refusal::Outdated { .. })) => Turn::Retry,
             Err(Failure::Refused(_))
