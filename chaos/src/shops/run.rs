@@ -339,6 +339,8 @@ impl<'a> Run<'a> {
     async fn settle(&mut self, checks: &[Check], depth: Depth) {
         self.last_action = Instant::now();
         let began = self.last_action;
+        // How long replicas with slow heartbeats took to notice that the primary is down.
+        let mut waited = Duration::ZERO;
         let checksums = |now: &Snapshot| -> Vec<_> {
             now.servers.iter().map(|server| server.facts.as_ref().map(|it| it.checksums.clone())).collect()
         };
@@ -365,14 +367,13 @@ impl<'a> Run<'a> {
                     (status.is_none() && now.has_quorum).then(|| "`quorate status` could not be read".into())
                 }
             };
+            let is_waiting = self.ledger.has_slow_heartbeats && now.primary().is_some_and(|it| it.is_down);
+            if is_waiting {
+                waited = self.last_action.elapsed().min(NET_TIMEOUT);
+            }
             let watch_for = match depth {
-                _ if !violations.is_empty()
-                    && self.ledger.has_slow_heartbeats
-                    && now.primary().is_some_and(|it| it.is_down) =>
-                {
-                    NET_TIMEOUT + SETTLE_WITHIN
-                }
-                _ if !violations.is_empty() || unread.is_some() => SETTLE_WITHIN,
+                _ if !violations.is_empty() && is_waiting => NET_TIMEOUT + SETTLE_WITHIN,
+                _ if !violations.is_empty() || unread.is_some() => waited + SETTLE_WITHIN,
                 Depth::AtRest => Duration::ZERO,
                 Depth::UnderLoad if is_busy => WATCH_OUTAGE,
                 Depth::UnderLoad => WATCH_AT_LEAST,
