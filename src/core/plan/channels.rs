@@ -277,3 +277,45 @@ pub fn shared_name<'a>(members: impl Iterator<Item = &'a Member>) -> Option<Stri
     let mut names = members.filter(|member| member.source.is_some()).map(|member| &member.channel);
     names.next().filter(|first| names.all(|name| name == *first)).cloned()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        plan::choose::{DecisionInputs, decide},
+        replicated::{Command, extension::AddedChange},
+        samples::{self, id},
+    };
+    use quorate_model::server::Flavor;
+
+    #[test]
+    fn a_plan_names_the_replicas_by_position_that_it_will_switch_to_gtids() {
+        let cluster = samples::cluster(Flavor::MySql, 4);
+        let mut state =
+            State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..samples::state() };
+        let setup = |by_gtid| {
+            let mut setup = ChannelSetup::new("", samples::address(1), "repl");
+            setup.by_gtid = Some(by_gtid);
+            setup
+        };
+        let setups = [(id(2), setup(true)), (id(3), setup(true)), (id(4), setup(false))].into();
+        let change = AddedChange::RecordChannels { cluster: cluster.id.clone(), setups }.into();
+        let by = "test".into();
+        state.apply(1, &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by, request_id: None, change });
+        let facts = (2..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
+        let inputs = DecisionInputs { facts, ..DecisionInputs::default() };
+        let mut decision = decide(&state, &samples::recovery(Flavor::MySql), &inputs).unwrap();
+        let switches = |decision: &Decision| {
+            let channels = Channels { state: &state, cluster: &cluster, inspected: &|_| None };
+            let mut notes = channels.changes((RecoveryKind::Failover, decision), |_| None);
+            notes.retain(|note| note.contains("by GTID"));
+            notes
+        };
+        assert_eq!(
+            switches(&decision),
+            ["db4:3306 will replicate by GTID like the others, and not by position as before"]
+        );
+        decision.special.ahead.push(id(4));
+        assert!(switches(&decision).is_empty(), "a replica that is left behind keeps its channel");
+    }
+}
