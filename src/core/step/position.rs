@@ -9,6 +9,7 @@ use quorate_model::{address::Address, facts::Channel, gtid::GtidSet};
 /// One moment of the old primary's history, with its coordinates in the binlogs of several servers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Junction {
+    /// The origin comes first: the old primary, or the intermediate source whose binlogs were compared.
     pub coordinates: Vec<(Target, Coordinates)>,
     /// The old primary's own transactions up to that moment, where the servers have GTIDs.
     pub written: Option<GtidSet>,
@@ -31,8 +32,16 @@ impl Junction {
     }
 
     pub(crate) fn set(&mut self, server: &Target, at: Coordinates) {
-        self.coordinates.retain(|(other, _)| other.server != server.server);
-        self.coordinates.push((server.clone(), at));
+        match self.coordinates.iter_mut().find(|(other, _)| other.server == server.server) {
+            Some(entry) => *entry = (server.clone(), at),
+            None => self.coordinates.push((server.clone(), at)),
+        }
+    }
+
+    /// Returns the server's coordinates if it is the origin. The new primary lacks whatever it has written after them.
+    #[doc(hidden)]
+    pub fn on_origin(&self, address: &Address) -> Option<&Coordinates> {
+        self.coordinates.first().filter(|(origin, _)| origin.address == *address).map(|(_, at)| at)
     }
 }
 

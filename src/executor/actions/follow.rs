@@ -47,12 +47,13 @@ pub(super) async fn follow(run: &mut StepRun<'_>, request: &Follow) -> Result<St
         found.source == options.source
             || junction.source_of(found).is_some_and(|(source, _)| source.address == options.source)
     });
-    // A former co-primary already has the channel, and without GTIDs only its binlogs show what it kept to itself.
-    let own = junction.on(&run.target().address).filter(|(file, _)| !file.is_empty());
-    if let Some(own) = own.filter(|_| is_pointed && *wait && !facts.gtid_on)
-        && !pseudo_gtid::writes_end_at(run, own, Some(facts.identity.server_id)).await?
+    // A former co-primary has a channel like any replica, and may have applied the new primary's markers through it.
+    // Without GTIDs, only its binlogs show what it has kept to itself.
+    let own = junction.on_origin(&run.target().address);
+    if let Some(own) = own.filter(|_| before.is_some() && *wait && !facts.gtid_on)
+        && (own.0.is_empty() || !pseudo_gtid::writes_end_at(run, own, Some(facts.identity.server_id)).await?)
     {
-        return leave_unmatched(run, before, does_not_end_at(own)).await;
+        return leave_unmatched(run, before, why_not_at(Some(own))).await;
     }
     let mut statements = Vec::new();
     if !is_pointed {
@@ -143,16 +144,15 @@ async fn match_former_primary(
     let facts = point::make_read_only(run, facts).await?;
     let (address, junction) = (&request.options.source, &request.junction);
     let own = junction.on(&run.target().address).filter(|(file, _)| !file.is_empty());
-    let why = match own {
-        Some(own) if pseudo_gtid::ends_at(run, own).await? => {
-            return match junction.on(address) {
-                Some(at) => Ok(Ok(at.clone())),
-                None => pseudo_gtid::match_on(run, &facts, (address, junction)).await,
-            };
-        }
-        Some(own) => does_not_end_at(own),
-        None => "its position at the time of the promotion is not known".to_owned(),
-    };
+    if let Some(own) = own
+        && pseudo_gtid::ends_at(run, own).await?
+    {
+        return match junction.on(address) {
+            Some(at) => Ok(Ok(at.clone())),
+            None => pseudo_gtid::match_on(run, &facts, (address, junction)).await,
+        };
+    }
+    let why = why_not_at(own);
     // The position of a candidate that used GTIDs may be too early. There is none if the failover compared the binlogs of an
     // intermediate source, or if an operator has removed the channel. Only GTIDs can then show that it has nothing more.
     if own.is_some() && !request.new_channel_by_gtid {
@@ -164,10 +164,14 @@ async fn match_former_primary(
     }
 }
 
-fn does_not_end_at((file, position): &Coordinates) -> String {
-    format!(
-        "its binlogs do not end at {file}:{position}, where the new primary took over, so client writes may be lost"
-    )
+/// Explains why a former primary does not stand at the junction, in which it has the coordinates `own`.
+fn why_not_at(own: Option<&Coordinates>) -> String {
+    match own.filter(|(file, _)| !file.is_empty()) {
+        Some((file, position)) => format!(
+            "its binlogs do not end at {file}:{position}, where the new primary took over, so client writes may be lost"
+        ),
+        None => "its position at the time of the promotion is not known".to_owned(),
+    }
 }
 
 /// Returns whether GTIDs can place a former primary whose position was not found. MySQL's can whatever the replicas use.

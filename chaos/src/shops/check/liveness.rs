@@ -181,8 +181,10 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let is_stranded = |replica: &&ServerState| {
         let Some(facts) = &replica.facts else { return false };
         let number = replica.number;
-        // Without GTIDs, only a primary can have written what the others lack.
-        let may_be_ahead = facts.has_errant_gtids.unwrap_or(ledger.primaries.contains(&number));
+        // Without GTIDs, only a primary can have written what the others lack. It must then be quarantined.
+        let is_quarantined = now.member(replica).is_some_and(|member| member.state == "quarantined");
+        let may_be_ahead =
+            facts.has_errant_gtids.unwrap_or(ledger.primaries.contains(&number) && is_quarantined);
         let source = replica.source().map(|source| now.server(source));
         let waits_for_source = source.is_some_and(|source| {
             let is_broken = source.facts.is_some() && !now.follows_primary(source);

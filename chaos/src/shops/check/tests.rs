@@ -217,6 +217,15 @@ fn a_crash_excuses_a_failed_applier_only_without_gtids() {
 }
 
 #[test]
+fn a_former_primary_without_gtids_must_replicate_unless_it_is_quarantined() {
+    finds(&["liveness/replica-applier-failed"], |now, ledger| {
+        stop(now, 2);
+        facts(now, 2).channels[0].applier_failed = true;
+        (facts(now, 2).has_errant_gtids, ledger.primaries) = (None, vec![2, 1]);
+    });
+}
+
+#[test]
 fn readiness_must_agree_with_the_outcome() {
     let ready = Readiness { ready: true, ..Readiness::default() };
     finds(&["predictions/ready-but-not-replaced"], |_, ledger| {

@@ -17,7 +17,7 @@ use crate::{
         succession,
     },
     replicated::{Change, Decision, EventKind, State, channels::BinlogGap, recovery::ByPosition},
-    step::{Action, SourceOptions, StepReport, added::AddedAction},
+    step::{Action, SourceOptions, StepReport, added::AddedAction, position::UNKNOWN},
     structure::{
         MemberState, Target,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
@@ -395,7 +395,16 @@ impl Rejoin {
         let wait = !(is_failed_candidate && primary.offline_mode == Some(true));
         let point = Action::Point { channel, options, semi_sync_replica, wait };
         actions.push_back(match self.by_position(state) {
-            Some(found) => NextAction::run(server, found.translate(point), MATCH_TIMEOUT_MS),
+            Some(found) => {
+                let (mut found, recovery) = (found.clone(), state.recoveries.get(&self.order.recovery));
+                // The recovery may have compared the binlogs of an intermediate source instead.
+                if recovery.is_some_and(|it| it.old_primary.server == server.server)
+                    && found.junction.on(&server.address).is_none()
+                {
+                    found.junction.coordinates.insert(0, (server.clone(), UNKNOWN));
+                }
+                NextAction::run(server, found.translate(point), MATCH_TIMEOUT_MS)
+            }
             // The others use GTIDs, but the recovery has not read this server.
             None if self.keeps_positions(state, returned) => {
                 self.fallback = Some(NextAction::run(server, point.clone(), POINT_TIMEOUT_MS));
