@@ -39,9 +39,9 @@ const FAILS_AGAIN: &str = "will fail again unless the cause is fixed";
 const STILL_WRITTEN: &str = "keeps taking writes despite read_only (";
 /// The error of an applier on a copy that was made while the application had its temporary table.
 const NO_TEMPORARY_TABLE: &str = "'app.scratch' doesn't exist";
-/// A problem that refuses a drill until Quorate has repaired it, and how long the operator waits for that.
-const DRIFT: &str = "ReplicaSemiSyncDrift";
-const DRIFT_REPAIRED_WITHIN: Duration = Duration::from_secs(10);
+/// The problems that refuse a drill but end without an operator, and how long the operator waits for that.
+const PASSING_PROBLEMS: [&str; 2] = ["ReplicaSemiSyncDrift", "PausedPrimary"];
+const PROBLEMS_PASS_WITHIN: Duration = Duration::from_secs(12);
 
 impl Run<'_> {
     /// Runs `quorate --json` against the nodes that can be reached, and returns its exit code and both outputs.
@@ -84,9 +84,10 @@ impl Run<'_> {
         }
         let borrowed: Vec<&str> = args.iter().map(String::as_str).collect();
         if borrowed[0] == "drill" {
-            // The repair would otherwise end between the dry run and the run. If it stays out, both are refused.
-            let _ = wait::until("the repair of semi-sync", DRIFT_REPAIRED_WITHIN, async || {
-                self.run_quorate(&["problems"]).await.ok().filter(|(_, listed, _)| !listed.contains(DRIFT))
+            // Such a problem could otherwise end between the dry run and the run. If it stays, both are refused.
+            let _ = wait::until("the end of passing problems", PROBLEMS_PASS_WITHIN, async || {
+                let (_, listed, _) = self.run_quorate(&["problems"]).await.ok()?;
+                PASSING_PROBLEMS.iter().all(|code| !listed.contains(code)).then_some(())
             })
             .await;
         }
