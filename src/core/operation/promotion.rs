@@ -45,6 +45,7 @@ mod fence_wait;
 mod fences;
 mod incomplete;
 mod invariants;
+mod latecomers;
 mod make_writable;
 mod repeat;
 mod repoint;
@@ -212,6 +213,7 @@ enum StepPurpose {
     Drain,
     RecheckCandidate,
     ReadProgress,
+    StopLatecomer,
     CatchUp,
     EndIncomplete,
     Acker,

@@ -120,6 +120,9 @@ impl PromotionMachine {
             StepPurpose::Undo => return self.on_undo_step_ended(&running.step, &end, began_ms, context),
             // These reads repeat while the recovery waits, so they are left out of the history.
             StepPurpose::RecheckCandidate => return self.on_candidate_rechecked(&end, context),
+            StepPurpose::StopLatecomer => {
+                return self.on_latecomer_stopped(&running.step, &end, began_ms, context);
+            }
             StepPurpose::ReadProgress => {
                 self.drain
                     .progress
@@ -156,7 +159,7 @@ impl PromotionMachine {
                 self.note_late_stop(context);
                 self.revoke.failures.extend(end.failure().map(|why| format!("{}: {why}", running.step)));
                 if revoked && end.facts().is_none() {
-                    self.revoke.failed_at_ms.insert(server.clone(), context.now_ms);
+                    self.drain.latecomers.on_stop_failed(&server, context.now_ms);
                 }
                 // Readings taken while waiting in `Drain` are not stored, because later readings are compared
                 // with the first one.
@@ -188,6 +191,7 @@ impl PromotionMachine {
             StepPurpose::Undo
             | StepPurpose::UnfenceOldPrimary
             | StepPurpose::RecheckCandidate
+            | StepPurpose::StopLatecomer
             | StepPurpose::ReadProgress => {
                 unreachable!("these steps are handled above")
             }
@@ -210,12 +214,6 @@ impl PromotionMachine {
             && end.is_done()
         {
             // This read only checks that the donor still responds, between two waits for the candidate.
-            return None;
-        }
-        if running.purpose == StepPurpose::Revoke
-            && !end.is_done()
-            && self.drain.retried_stops.contains(&running.step.target.server)
-        {
             return None;
         }
         let repeats = matches!(

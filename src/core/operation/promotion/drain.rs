@@ -8,14 +8,14 @@
 //! Waiting helps only a candidate that is still applying. The candidate is therefore read before a failed drain is
 //! repeated, and is replaced if it does not respond, its applier has failed, or a restart has cost it its relay log.
 //! It is also replaced if it has missed the deadline without getting as far as the next candidate was before it.
-//! A replica that was down at the decision can be that next candidate, once it is back and its receiver is stopped.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::{
     mutant::AddedMutant,
     operation::promotion::{
-        Context, Effect, PromotionMachine, Stage, StepPurpose, catch_up::Progress, stages::SHORT_TIMEOUT_MS,
+        Context, Effect, PromotionMachine, Stage, StepPurpose, catch_up::Progress, latecomers::Latecomers,
+        stages::SHORT_TIMEOUT_MS,
     },
     plan::{
         applied::{applier_failure, has_lost_relay_log, is_applied},
@@ -33,7 +33,7 @@ use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::DrainPolicy, serv
 const DRAIN_RETRY_MS: u64 = 1_000;
 /// Polling interval for a candidate that is blocked by a lock.
 const BLOCKED_CANDIDATE_POLL_MS: u64 = 50;
-/// Polling interval for the other replicas that are blocked by a lock, or could not be stopped.
+/// Polling interval for the other replicas that are blocked by a lock.
 const BLOCKED_REPLICAS_POLL_MS: u64 = 1_000;
 
 /// A failure of the candidate while it applies its relay log.
@@ -61,8 +61,7 @@ pub(super) struct DrainState {
     recheck_blocked_at_ms: u64,
     /// Later readings of the replicas that had relay log to apply when the candidate was chosen.
     pub(super) progress: BTreeMap<ServerId, ServerFacts>,
-    /// The replicas whose stop has been repeated. Only their first failure is recorded.
-    pub(super) retried_stops: BTreeSet<ServerId>,
+    pub(super) latecomers: Latecomers,
     /// The last step result while waiting for the candidate, kept so that repeats are recorded only once.
     pub(super) last_result: Option<String>,
 }
@@ -110,6 +109,9 @@ impl PromotionMachine {
     pub(super) fn on_drain_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         if self.stage != Stage::Drain {
             return Vec::new();
+        }
+        if let Some(effects) = self.give_way_to_latecomer(context) {
+            return effects;
         }
         let candidate = self.current_decision().candidate;
         let blocked_by = self.inputs.held_off.get(&candidate.server).cloned();
@@ -186,7 +188,8 @@ impl PromotionMachine {
             if context.now_ms.saturating_sub(self.stage_entered_ms) < self.policy.drain_deadline_ms / 2 {
                 return vec![self.drain_step(context)];
             }
-            return match end.facts().and_then(|facts| self.replace_if_behind(facts, context)) {
+            let replace = |machine: &mut Self| machine.replace_if_behind(end.facts()?, context);
+            return match self.with_or_without_latecomers(replace) {
                 Some(next) => vec![next],
                 None => self.read_progress().into_iter().chain([self.drain_step(context)]).collect(),
             };
@@ -207,11 +210,19 @@ impl PromotionMachine {
         let (current, limit_ms) = (self.current_decision(), self.policy.drain_deadline_ms);
         let mut setbacks = self.setbacks.clone();
         setbacks.overdue.insert(current.candidate.server);
-        let own = facts.channel(&current.channel)?;
+        let of_primary = |facts: &ServerFacts| facts.executed.written_by(&self.recovery.old_primary.identity);
+        let (own, applied) = (facts.channel(&current.channel)?, of_primary(facts));
         loop {
             let first = choose::decide_after(context.state, &self.recovery, &self.inputs, &setbacks).ok()?;
-            let other = self.last_reading(&first.candidate.server)?.channel(&first.channel)?;
-            if other.source == own.source && order(&other.executed_position) > order(&own.executed_position) {
+            let other = self.last_reading(&first.candidate.server)?;
+            let channel = other.channel(&first.channel)?;
+            // A crash resets MariaDB's executed position, but not its GTIDs.
+            let has_more_gtids =
+                other.executed.contains(&applied) && !facts.executed.contains(&of_primary(other));
+            if has_more_gtids
+                || channel.source == own.source
+                    && order(&channel.executed_position) > order(&own.executed_position)
+            {
                 break;
             }
             if !setbacks.overdue.insert(first.candidate.server) {
@@ -221,7 +232,7 @@ impl PromotionMachine {
         let before = std::mem::replace(&mut self.setbacks, setbacks);
         let why =
             format!("it did not apply its relay log within {limit_ms} ms, and another replica is further");
-        let next = self.propose_next_candidate(why, context);
+        let next = self.propose_from_inputs(why, context);
         if next.is_none() {
             self.setbacks = before;
         }
@@ -275,7 +286,7 @@ impl PromotionMachine {
     /// Returns whether a failed candidate has had `drain_deadline_ms` to come back, and a new failover would promote
     /// another replica without it.
     fn may_give_up_candidate(&self, context: &Context<'_>) -> bool {
-        let mut without = self.inputs.clone();
+        let mut without = self.inputs_with_latecomers();
         without.facts.remove(&self.current_decision().candidate.server);
         let mut recovery = Recovery { decision: None, ..self.recovery.clone() };
         recovery.passed_over.retain(|passed| !self.setbacks.overdue.contains(&passed.server));
@@ -322,25 +333,6 @@ impl PromotionMachine {
             .collect()
     }
 
-    /// Tries again to stop the replicas that the decision had to do without, unless the recovery has used them since.
-    pub(super) fn retry_failed_stops(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        let decision = self.current_decision();
-        let mut due = self.recovery.revoked.clone();
-        due.retain(|replica| {
-            let server = &replica.target.server;
-            let since_ms = self.revoke.failed_at_ms.get(server).map(|at| self.stage_entered_ms.max(*at));
-            since_ms.is_some_and(|since_ms| context.now_ms >= since_ms + BLOCKED_REPLICAS_POLL_MS)
-                && !decision.moves_early(server)
-                && !self.ackers.moved.contains(server)
-        });
-        let stops = due.into_iter().map(|replica| {
-            self.revoke.failed_at_ms.remove(&replica.target.server);
-            self.drain.retried_stops.insert(replica.target.server.clone());
-            self.stop_receiver(replica, context)
-        });
-        stops.collect()
-    }
-
     pub(super) fn retry_drain_if_due(&mut self, context: &Context<'_>) -> Vec<Effect> {
         match self.drain.retry_at_ms.is_some_and(|at| context.now_ms >= at) {
             true if self.drain.was_refused => vec![self.recheck_step()],
@@ -353,6 +345,11 @@ impl PromotionMachine {
 
     /// Proposes another candidate. Returns `None` if no other replica is eligible.
     pub(super) fn propose_next_candidate(&mut self, why: String, context: &Context<'_>) -> Option<Effect> {
+        self.with_or_without_latecomers(|machine| machine.propose_from_inputs(why.clone(), context))
+    }
+
+    /// Proposes another candidate among the replicas whose readings are in the inputs.
+    pub(super) fn propose_from_inputs(&mut self, why: String, context: &Context<'_>) -> Option<Effect> {
         // The junction in the log is this candidate's way back.
         if self.by_position().is_some_and(|found| !found.junction.coordinates.is_empty()) {
             return None;

@@ -1,6 +1,6 @@
 //! The stages `Clear`, `Revoke`, `Fence`, `Decide` and `Finish`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::{
     mutant::{Mutant, is_injected},
@@ -55,8 +55,6 @@ pub(super) struct RevokeState {
     pub(super) stop_was_interrupted: bool,
     /// Why replicas could not be stopped or read. A refusal knows only that their readings are missing.
     pub(super) failures: BTreeSet<String>,
-    /// The replicas whose last stop has failed, and when. A failover that has to wait tries them again.
-    pub(super) failed_at_ms: BTreeMap<ServerId, u64>,
 }
 
 /// The state of a switchover's `Fence` stage.
@@ -152,7 +150,7 @@ impl PromotionMachine {
     pub(super) fn stop_receivers(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let revoked = self.usable(self.recovery.revoked.clone());
         let mut effects: Vec<Effect> =
-            revoked.into_iter().map(|it| self.stop_receiver(it, context)).collect();
+            revoked.into_iter().map(|it| self.stop_receiver(StepPurpose::Revoke, it, context)).collect();
         effects.extend(self.maybe_decide(context));
         effects
     }
@@ -160,6 +158,7 @@ impl PromotionMachine {
     /// Stops a replica's receiver and reads the replica. One that must go on receiving is only read.
     pub(super) fn stop_receiver(
         &mut self,
+        purpose: StepPurpose,
         Revoked { target, channel }: Revoked,
         context: &Context<'_>,
     ) -> Effect {
@@ -176,7 +175,7 @@ impl PromotionMachine {
             self.touched.insert(target.server.clone());
             Action::StopReceiver { channel }
         };
-        self.run(StepPurpose::Revoke, target, action, self.policy.revoke_deadline_ms + SLOW_STOP_MS)
+        self.run(purpose, target, action, self.policy.revoke_deadline_ms + SLOW_STOP_MS)
     }
 
     pub(super) fn is_fed_by_intermediate_source(&self, server: &ServerId, context: &Context<'_>) -> bool {

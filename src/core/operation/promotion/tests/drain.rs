@@ -174,6 +174,54 @@ fn a_replica_that_returns_from_a_restart_replaces_a_blocked_candidate() {
     }
 }
 
+/// Returns the failover of [`two_preferred_are_behind`] shortly before its deadline. db4 has returned with `reading`.
+fn db4_returns(reading: ServerFacts, prepare: impl FnOnce(&mut World)) -> World {
+    let mut world = two_preferred_are_behind();
+    prepare(&mut world);
+    world.ends.insert(("stop_receiver", id(4)), StepEnd::Unknown { why: "connection closed".into() });
+    assert!(!run_until(&mut world, "next_candidate", 20));
+    world.ends.remove(&("stop_receiver", id(4)));
+    world.facts.insert(id(4), reading);
+    world.wait(1_500);
+    world.now_ms += world.state.policy.drain_deadline_ms - 2_000;
+    world
+}
+
+fn applied(n: u32, to: u32) -> ServerFacts {
+    facts(n, &format!("{OLD}:1-{to}"), &format!("{OLD}:1-{to}"))
+}
+
+#[test]
+fn gtids_show_that_a_replica_is_further_although_a_crash_has_reset_its_position() {
+    let mut reading = applied(4, 10);
+    reading.channels[0].executed_position.1 = 4;
+    let mut world = db4_returns(reading, |_| ());
+    run_to_end(&mut world);
+    assert_eq!(promoted(&world), Some(id(4)));
+}
+
+#[test]
+fn a_returning_replica_with_more_transactions_replaces_a_candidate_that_is_ready() {
+    let mut world = db4_returns(applied(4, 12), |_| ());
+    world.ends.clear();
+    run_to_end(&mut world);
+    assert_eq!(promoted(&world), Some(id(4)));
+}
+
+#[test]
+fn a_returning_replica_whose_transactions_cannot_be_kept_matters_only_if_loss_is_forbidden() {
+    for (allows_loss, primary) in [(true, 3), (false, 1)] {
+        let reading = ServerFacts { log_replica_updates: false, ..applied(4, 12) };
+        let mut world = db4_returns(reading, |world| {
+            world.state.policy.allow_known_loss = allows_loss;
+            world.facts.insert(id(3), applied(3, 10));
+            world.state.rules.remove(&id(3));
+        });
+        assert!(run_to_end(&mut world), "{:?}", world.trace);
+        assert_eq!(promoted(&world), Some(id(primary)), "{:?}", world.trace);
+    }
+}
+
 /// A broken applier is polled at an interval, not in a tight loop.
 #[test]
 fn refused_drain_is_retried_after_a_delay() {
