@@ -172,6 +172,22 @@ impl Rejoin {
         state.recoveries.get(&self.order.recovery)?.decision.as_ref()?.special.by_position.as_deref()
     }
 
+    /// Returns a junction whose origin is the server exactly if that is the old primary, because only then must its own
+    /// writes end there. The recovery may have compared the binlogs of an intermediate source instead.
+    fn as_seen_by_server(&self, state: &State, found: &ByPosition) -> ByPosition {
+        let (mut found, server) = (found.clone(), &self.order.target);
+        let recovery = state.recoveries.get(&self.order.recovery);
+        let is_old_primary = recovery.is_some_and(|it| it.old_primary.server == server.server);
+        match (is_old_primary, found.junction.on_origin(&server.address).is_some()) {
+            (true, false) if found.junction.on(&server.address).is_none() => {
+                found.junction.coordinates.insert(0, (server.clone(), UNKNOWN))
+            }
+            (false, true) => drop(found.junction.coordinates.remove(0)),
+            _ => {}
+        }
+        found
+    }
+
     fn begin(&self, state: &State, returned: &ServerFacts) -> Result<(Phase, NextAction), String> {
         let is_served = |channel: &Channel| {
             let cluster = state.clusters.get(&self.order.cluster);
@@ -395,16 +411,11 @@ impl Rejoin {
         let wait = !(is_failed_candidate && primary.offline_mode == Some(true));
         let point = Action::Point { channel, options, semi_sync_replica, wait };
         actions.push_back(match self.by_position(state) {
-            Some(found) => {
-                let (mut found, recovery) = (found.clone(), state.recoveries.get(&self.order.recovery));
-                // The recovery may have compared the binlogs of an intermediate source instead.
-                if recovery.is_some_and(|it| it.old_primary.server == server.server)
-                    && found.junction.on(&server.address).is_none()
-                {
-                    found.junction.coordinates.insert(0, (server.clone(), UNKNOWN));
-                }
-                NextAction::run(server, found.translate(point), MATCH_TIMEOUT_MS)
-            }
+            Some(found) => NextAction::run(
+                server,
+                self.as_seen_by_server(state, found).translate(point),
+                MATCH_TIMEOUT_MS,
+            ),
             // The others use GTIDs, but the recovery has not read this server.
             None if self.keeps_positions(state, returned) => {
                 self.fallback = Some(NextAction::run(server, point.clone(), POINT_TIMEOUT_MS));
