@@ -1,7 +1,10 @@
 //! Checks that each server and channel keeps the options that the shop gave it.
 
 use super::Violation;
-use crate::shops::snapshot::{Ledger, Options, ServerState, Snapshot};
+use crate::{
+    check::evidence::Event,
+    shops::snapshot::{Ledger, Options, ServerState, Snapshot},
+};
 
 /// Prefixes of the variables that follow from a server's role or its progress.
 const CHANGING_VARIABLES: [&str; 12] = [
@@ -66,7 +69,12 @@ pub fn channels(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let may_lack_position = ledger.trims_binlogs || ledger.has_lacked_markers;
         let is_reported =
             now.events_about(server, "alert").any(|it| it.text.contains("now replicates by GTID"));
+        // Only MySQL's channels have this option.
+        let has_mysql_sources = found.contains_key("Auto_Position")
+            && server.facts.as_ref().is_some_and(|facts| facts.channels.len() > 1);
+        let is_failover = |it: &Event| it.kind == "recovery_started" && !it.text.starts_with("switchover");
         let may_use_gtids = has_been_paired
+            || has_mysql_sources && now.events.iter().any(is_failover)
             || ledger.has_forgotten_position && now.events.iter().any(|it| it.kind == "decided")
             || may_lack_position && is_reported
             || ledger.switched_to_gtids.contains(&server.number);

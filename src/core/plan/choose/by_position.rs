@@ -37,7 +37,7 @@ use quorate_model::{
     facts::{Channel, Receiver},
     gtid::GtidSet,
     policy::{Policy, TooFewAckers},
-    server::ServerId,
+    server::{Flavor, ServerId},
 };
 
 /// A position in the binlogs of one server. Positions in the binlogs of different servers have no order.
@@ -235,8 +235,13 @@ impl<'a> Positions<'a> {
             && replicas.iter().all(|replica| !inputs.facts[&replica.member.server].gtid_on);
         let mut ways: Vec<bool> = replicas.iter().map(|replica| replica.channel.by_gtid).collect();
         if is_allowed {
-            let unread =
-                cluster.members.values().filter(|it| is_unread(it) && is_sibling(cluster, recovery, it));
+            // MariaDB's channels share one GTID position, so a switch to GTIDs may break such a replica. On MySQL it is
+            // harmless, and a failover by GTID can keep more transactions.
+            let must_keep = cluster.flavor == Flavor::MariaDb || recovery.kind == RecoveryKind::Switchover;
+            let unread = cluster
+                .members
+                .values()
+                .filter(|it| must_keep && is_unread(it) && is_sibling(cluster, recovery, it));
             let old =
                 Some(&recovery.old_primary.server).filter(|_| recovery.kind == RecoveryKind::Switchover);
             let recorded = unread.map(|it| &it.server).chain(old);

@@ -7,7 +7,6 @@ use crate::{
     samples::{self, id},
     structure::starts::{PrimaryRun, WriteMode},
 };
-use quorate_model::server::Flavor;
 
 fn decision(change: impl Fn(&mut State, &mut Recovery, &mut DecisionInputs)) -> Result<Decision, Refusal> {
     decision_on(Flavor::MySql, change)
@@ -274,10 +273,12 @@ fn wait_for(acks: u32, recovery: &mut Recovery, inputs: &mut DecisionInputs) {
 
 #[test]
 fn the_recorded_channel_of_a_replica_with_two_sources_counts_with_or_without_its_probes() {
-    for (by_gtid, is_probed) in [(false, false), (false, true), (true, false), (true, true)] {
-        let made = decision(|state, recovery, inputs| {
+    let cases = [(false, false), (false, true), (true, false), (true, true)];
+    let cases = cases.into_iter().flat_map(|case| [(Flavor::MariaDb, case), (Flavor::MySql, case)]);
+    for (flavor, (by_gtid, is_probed)) in cases {
+        let made = decision_on(flavor, |state, recovery, inputs| {
             for n in [2, 3] {
-                inputs.facts.insert(id(n), samples::facts(Flavor::MySql, n));
+                inputs.facts.insert(id(n), samples::facts(flavor, n));
             }
             inputs.facts.retain(|server, _| is_probed || *server != id(4));
             state.clusters.get_mut(&recovery.cluster).unwrap().members.get_mut(&id(4)).unwrap().channels = 2;
@@ -288,6 +289,11 @@ fn the_recorded_channel_of_a_replica_with_two_sources_counts_with_or_without_its
             let by = "test".into();
             state.apply(1, &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by, request_id: None, change });
         });
-        assert_eq!(made.unwrap().special.by_position.is_none(), by_gtid, "probed: {is_probed}");
+        let works_by_gtid = by_gtid || flavor == Flavor::MySql;
+        assert_eq!(
+            made.unwrap().special.by_position.is_none(),
+            works_by_gtid,
+            "{flavor:?}, probed: {is_probed}"
+        );
     }
 }
