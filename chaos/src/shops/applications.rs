@@ -212,16 +212,20 @@ impl Context {
     }
 
     /// Writes like an application behind a virtual IP address: only a new connection goes to the new primary.
+    ///
+    /// The main client stands in for that address, but also finds a replaced primary that is writable for a moment. So the
+    /// pool keeps only a connection that has written.
     async fn pool(&self) {
-        let mut db = self.connect().await.1;
+        let (mut db, mut has_written) = (self.connect().await.1, false);
         loop {
             self.client.current_server().await;
             match db.exec("INSERT INTO app.entries VALUES (-1)").await {
                 Ok(()) => {
-                    *self.pool_write.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now())
+                    *self.pool_write.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+                    has_written = true;
                 }
-                Err(SqlError::Server { .. }) => {}
-                Err(SqlError::Io(_) | SqlError::Timeout) => db = self.connect().await.1,
+                Err(SqlError::Server { .. }) if has_written => {}
+                Err(_) => (db, has_written) = (self.connect().await.1, false),
             }
             sleep(Duration::from_millis(100)).await;
         }
