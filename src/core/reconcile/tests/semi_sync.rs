@@ -186,6 +186,7 @@ pub const TABLES: &[Table] = &[
     ("restore semi-sync on replicas", &[
         ("an acker's applier is stuck", |w| w.block_applier(3, 0), "disable the replica side of semi-sync on db3"),
         ("it has been for only a moment", |w| w.block_applier(3, 99_000), NOTHING),
+        ("it has just failed", |w| { let it = &mut w.facts(3).channels[0]; (it.applier_running, it.applier_error) = (false, Some((1032, "no such row".into()))); w.block_applier(3, 99_000); }, "disable the replica side of semi-sync on db3"),
         ("it is delayed", |w| { w.facts(3).channels[0].delay_s = 60; w.block_applier(3, 0); }, NOTHING),
         ("every applier is stuck", |w| { w.block_applier(2, 0); w.block_applier(3, 0); }, NOTHING),
         ("the other acker does not apply either", |w| { w.facts(2).channels[0].applier_running = false; w.block_applier(3, 0); }, NOTHING),
