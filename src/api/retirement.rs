@@ -31,6 +31,20 @@ pub async fn retire_replica(
     Ok(dispatcher.mutate(mutation, |_| Ok(change)).await?.changed())
 }
 
+/// Retires a silent acker that is about to be forgotten, and returns the events. The primary would otherwise have a
+/// semi-sync client that no member explains, which blocks failovers. Does nothing if `retire` would be refused: the
+/// replica may then still matter, and counts as an unknown acker.
+pub(super) async fn retire_before_forgetting(
+    dispatcher: &Dispatcher,
+    server: &str,
+    Mutation { request_id, validate_only, by }: Mutation<'_>,
+) -> Result<Vec<String>, Status> {
+    let Ok(change) = plan(dispatcher, server).await else { return Ok(Vec::new()) };
+    let request_id = if request_id.is_empty() { String::new() } else { format!("{request_id}/retire") };
+    let mutation = Mutation { request_id: &request_id, validate_only, by };
+    Ok(dispatcher.mutate(mutation, |_| Ok(change)).await?.texts)
+}
+
 async fn plan(dispatcher: &Dispatcher, name: &str) -> Result<Change, Status> {
     let (cluster, member) = dispatcher.read_state(|state| {
         let (cluster, member) = or_status(state.find_server(name))?;

@@ -170,12 +170,15 @@ async fn forget_server(
     input: pb::ForgetServerRequest,
 ) -> Result<pb::Changed, Status> {
     let pb::ForgetServerRequest { server, request_id, validate_only, by } = input;
-    let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
-    let effect = dispatcher.mutate(mutation, |state| {
+    let mutation = || Mutation { request_id: &request_id, validate_only, by: &by };
+    let retirement = super::retirement::retire_before_forgetting(&dispatcher, &server, mutation()).await?;
+    let effect = dispatcher.mutate(mutation(), |state| {
         let (cluster, member) = or_status(state.find_server(&server))?;
         Ok(Change::ForgetServer { cluster: cluster.id.clone(), server: member.server.clone() })
     });
-    Ok(effect.await?.changed())
+    let mut effect = effect.await?;
+    effect.texts.splice(..0, retirement);
+    Ok(effect.changed())
 }
 
 async fn forget_cluster(

@@ -9,6 +9,7 @@
 mod ackers_record;
 mod aliases;
 mod attention;
+mod connection_limit;
 mod context;
 mod datacenters;
 mod dead_connections;
@@ -22,7 +23,9 @@ mod primary;
 #[doc(hidden)]
 pub mod problem_history;
 mod repairs;
+mod replica_records;
 mod retirement;
+mod returned_primary;
 mod rewinds;
 pub mod rules;
 mod semi_sync;

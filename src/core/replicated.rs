@@ -23,6 +23,8 @@ pub mod query;
 pub mod recovery;
 pub mod reseed;
 mod restored;
+#[doc(hidden)]
+pub mod returns;
 pub mod state;
 mod unfinished;
 

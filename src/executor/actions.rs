@@ -12,6 +12,7 @@ mod apply;
 mod binlog_server;
 mod channel;
 mod committed;
+mod connection_limit;
 mod coordinates;
 mod delay;
 mod errant;
@@ -77,6 +78,11 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         }
         Some(AddedAction::Reconnect { channel, .. }) => {
             return receiver::restart(run, &channel, crate::core::plan::applied::has_nothing_to_lose).await;
+        }
+        Some(AddedAction::RetryNow { channel }) => return receiver::retry_now(run, &channel).await,
+        Some(AddedAction::StartReplication { channel }) => return receiver::start_both(run, &channel).await,
+        Some(AddedAction::SetConnectionLimit { from, to }) => {
+            return connection_limit::set(run, from, to).await;
         }
         Some(_) => return Err(run.refuse("this action is unknown")),
         None => {}

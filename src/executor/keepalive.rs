@@ -141,6 +141,9 @@ impl Keepalive {
             self.ping_or_open(cache, state, demand).await;
         }
         if driver_kept_until.is_none() {
+            if state.leave_reserved_connection().await {
+                self.due = Instant::now() + MAX_RETRY_INTERVAL;
+            }
             state.current.iter_mut().for_each(|opened| opened.session.release_driver());
         }
         Some(driver_kept_until.map_or(self.due, |until| until.min(self.due)))

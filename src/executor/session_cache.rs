@@ -58,6 +58,8 @@ pub(super) struct OpenSession {
     /// The account's grants when the session was opened, or when they first became known. Later grants apply
     /// only to new sessions.
     grants: Option<Grants>,
+    /// Whether the session is known not to occupy the reserved connection of a full server.
+    is_within_limit: bool,
 }
 
 pub(super) struct CacheState {
@@ -248,6 +250,8 @@ impl SessionCache {
             executed: None,
             drained_at: None,
             grants,
+            // A session can always be opened on the administrative port.
+            is_within_limit: inner.admin.is_some(),
         });
         Ok(())
     }
@@ -412,6 +416,18 @@ impl OpenSession {
 }
 
 impl CacheState {
+    /// Closes an idle session that occupies the reserved connection of a full server, and returns whether it did.
+    pub(super) async fn leave_reserved_connection(&mut self) -> bool {
+        let Some(opened) = self.current.as_mut().filter(|opened| !opened.is_within_limit) else {
+            return false;
+        };
+        opened.is_within_limit =
+            self.reader.is_beyond_limit(&mut *opened.session, PING_TIMEOUT).await != Ok(true);
+        let Some(opened) = self.current.take_if(|opened| !opened.is_within_limit) else { return false };
+        opened.session.close().await;
+        true
+    }
+
     pub(super) fn is_open(&self) -> bool {
         self.current.as_ref().is_some_and(|opened| opened.session.is_open())
     }

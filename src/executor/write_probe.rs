@@ -27,7 +27,7 @@ use crate::{
         structure::Target,
     },
     model::{address::Address, server::Flavor},
-    session::{Link, Purpose, SessionError, identity_condition},
+    session::{FactsReader, Link, Purpose, SessionError, identity_condition},
 };
 
 /// The user-level lock that a session holds while its probe write runs. At most one can hang on a server,
@@ -55,6 +55,7 @@ const PADDING: usize = 1_950;
 pub(super) const CREATE_TABLE: &str = "CREATE TABLE IF NOT EXISTS quorate.write_probe \
     (id TINYINT NOT NULL PRIMARY KEY, at DATETIME(6) NOT NULL, padding VARBINARY(2000) NOT NULL) ENGINE=InnoDB";
 
+const TOO_MANY_CONNECTIONS: u16 = 1040;
 /// Unknown database, and unknown table.
 const NO_TABLE: [u16; 2] = [1049, 1146];
 /// Errors that only postpone the write: the guard's, a lock wait timeout (a backup), and a server that was
@@ -187,6 +188,14 @@ impl WriteProbe<'_> {
 
     async fn connect(&self) -> Result<Box<dyn Link>, SessionError> {
         let mut session = self.options.connect(&self.target.address, Purpose::Executor).await?;
+        // The write may hang, and would keep every node out of a full server.
+        if FactsReader::default().is_beyond_limit(&mut *session, self.time_left()).await? {
+            session.close().await;
+            return Err(SessionError::TooManyConnections {
+                code: TOO_MANY_CONNECTIONS,
+                message: "only the reserved connection is left".into(),
+            });
+        }
         session.run(&format!("SET SESSION wait_timeout={WAIT_TIMEOUT_S}"), self.time_left()).await?;
         Ok(session)
     }

@@ -163,6 +163,12 @@ impl Access {
         matches!(self.setting("rpl_status"), Some("IDLE_SLAVE" | "ACTIVE_SLAVE"))
     }
 
+    /// Returns whether MariaDB syncs InnoDB's commit record before it confirms, so that no confirmed commit is trimmed.
+    #[doc(hidden)]
+    pub fn syncs_after_commit(&self) -> bool {
+        self.setting("innodb_flush_log_at_trx_commit") == Some("3")
+    }
+
     /// Returns the value of a server variable, if it was read.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())

@@ -26,6 +26,8 @@ pub(super) struct Finished {
     pub(super) fresh: bool,
     pub(super) ended: Instant,
     pub(super) result: Result<Reading, ReadError>,
+    /// The connection id of the session, if it was probed.
+    pub(super) id: Option<u32>,
     pub(super) session: Option<Session>,
     /// The connection id of the session, if it left the probe unanswered.
     pub(super) hung: Option<u32>,
@@ -97,7 +99,12 @@ impl Attempt {
                     Err(ReadError::Session(SessionError::Silent { .. })) => finished.hung = id,
                     _ => not_hung.extend(id),
                 }
-                finished.session = Some(session).filter(Session::is_in_sync);
+                let connections = finished.result.as_ref().ok().and_then(|reading| reading.facts.connections);
+                match fresh && connections.is_some_and(|(used, limit)| used > limit) {
+                    // This is the server's reserved connection, which the leader may need to make room.
+                    true => Box::pin(session.close()).await,
+                    false => finished.session = Some(session).filter(Session::is_in_sync),
+                }
                 finished
             }
             None => {
@@ -105,7 +112,7 @@ impl Attempt {
                 self.finished(fresh, Err(error))
             }
         };
-        finished.not_hung = not_hung;
+        (finished.id, finished.not_hung) = (id, not_hung);
         finished
     }
 
@@ -116,6 +123,7 @@ impl Attempt {
             fresh,
             ended,
             result,
+            id: None,
             session: None,
             hung: None,
             not_hung: Vec::new(),

@@ -26,7 +26,7 @@ use super::{
     server_run::{Connection, ServerRun},
     urgent::{UrgentWaiter, UrgentWaiters},
 };
-use crate::session::{Deadline, FactsReader, Reading, Session, keyring::Keyring, next_tick};
+use crate::session::{Deadline, FactsReader, Reading, keyring::Keyring, next_tick};
 
 /// Regular probes start on multiples of this interval, so that many share one wakeup of the thread.
 const TICK: Duration = Duration::from_millis(10);
@@ -324,7 +324,7 @@ impl Prober {
     }
 
     fn finish(&mut self, finished: Finished, now: Instant) -> ProbeEvent {
-        let Finished { attempt, fresh, ended, result, session, hung, not_hung } = finished;
+        let Finished { attempt, fresh, ended, result, id, session, hung, not_hung } = finished;
         self.hung.remove(&not_hung);
         hung.into_iter().for_each(|id| self.hung.add(id));
         let answered = result.is_ok();
@@ -338,7 +338,7 @@ impl Prober {
                 }
                 self.sampler.record(&reading);
                 let Reading { mut facts, lacking, commits } = reading;
-                let (id, earlier) = (session.as_ref().and_then(Session::id), attempt.earlier_connection);
+                let earlier = attempt.earlier_connection;
                 self.server_run.follow(
                     &mut facts,
                     if fresh { Connection::New { id, earlier } } else { Connection::Unbroken },

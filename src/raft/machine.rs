@@ -25,13 +25,13 @@ use super::store::Store;
 use super::types::{Entry, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, sanitize_version};
 use crate::core::replicated::{
     Command, Outcome, State,
-    state::{DESIRED_STATE_LEVEL, READINESS_LEVEL, RESUME_LEVEL},
+    state::{DESIRED_STATE_LEVEL, READINESS_LEVEL, RESUME_LEVEL, RETURN_LEVEL},
 };
 use crate::mutant::{Mutant, is_injected};
 
 /// Newest format of snapshots and backups. A newer format is rejected. When this number is raised, older formats
 /// must be converted on reading.
-pub const SNAPSHOT_FORMAT: u32 = 4;
+pub const SNAPSHOT_FORMAT: u32 = 5;
 
 /// The applied state, shared by the state machine and its readers.
 pub struct AppliedState {
@@ -215,7 +215,8 @@ fn with_injected_bugs(mut state: Cow<'_, State>) -> Cow<'_, State> {
 /// formats are encoded alike. The number makes a release refuse a state of which it would silently drop fields.
 fn format_of(state: &State) -> u32 {
     match state.feature_level {
-        RESUME_LEVEL.. => SNAPSHOT_FORMAT,
+        RETURN_LEVEL.. => SNAPSHOT_FORMAT,
+        RESUME_LEVEL.. => 4,
         READINESS_LEVEL.. => 3,
         DESIRED_STATE_LEVEL.. => 2,
         _ => 1,

@@ -21,6 +21,9 @@ use crate::model::{
     server::{Flavor, Version},
 };
 
+const RETRIES_WHEN_FULL: u32 = 5;
+const RETRY_INTERVAL_WHEN_FULL: Duration = Duration::from_millis(30);
+
 /// Options for opening a session.
 #[derive(Debug, Clone)]
 pub struct SessionOptions {
@@ -125,6 +128,23 @@ impl Session {
     /// Connects, reads the greeting and logs in, all within `options.login_within`. If the server may have
     /// refused the login for lack of TLS, retries with TLS even though the account has no TLS settings.
     pub async fn open(
+        address: &Address,
+        account: &Account,
+        options: &SessionOptions,
+    ) -> Result<Self, SessionError> {
+        // The nodes take turns on the reserved connection of a full server.
+        for _ in 0..RETRIES_WHEN_FULL {
+            match Self::open_once(address, account, options).await {
+                Err(SessionError::TooManyConnections { .. }) => {
+                    tokio::time::sleep(RETRY_INTERVAL_WHEN_FULL.mul_f64(rand::random_range(0.5..1.5))).await;
+                }
+                done => return done,
+            }
+        }
+        Self::open_once(address, account, options).await
+    }
+
+    async fn open_once(
         address: &Address,
         account: &Account,
         options: &SessionOptions,

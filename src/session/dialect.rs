@@ -61,6 +61,9 @@ pub(crate) struct Profile {
     pub(crate) semi_replica: Option<SemiSyncNames>,
     /// Whether InnoDB stores the binlog (`binlog_storage_engine`, from MariaDB 12.3 on).
     pub(crate) has_innodb_binlog: bool,
+    /// Whether the server is MariaDB with the source side of semi-sync enabled. A waiting commit then holds the
+    /// binlog's lock.
+    pub(crate) waiting_commits_lock_binlog: bool,
     /// Whether `@@server_uid` exists (MariaDB).
     server_uid: bool,
     /// Whether `performance_schema` is on. Otherwise its tables of sessions and locks are empty.
@@ -175,6 +178,8 @@ impl Profile {
                 .filter(|_| !has_innodb_binlog),
             semi_replica: names("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled"),
             has_innodb_binlog,
+            waiting_commits_lock_binlog: flavor == Flavor::MariaDb
+                && value("rpl_semi_sync_master_enabled") == Some(true),
             server_uid: has("server_uid"),
             performance_schema: value("performance_schema") == Some(true),
             replication_group: match value("wsrep_on") {

@@ -7,6 +7,7 @@ pub(crate) mod inventory;
 mod parse;
 mod recorded;
 mod replication_group;
+mod reserved_connection;
 mod statements;
 mod worker_errors;
 
@@ -14,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use self::statements::Statements;
+use self::{reserved_connection::NEED_THE_BINLOG, statements::Statements};
 use super::{
     Link, MissingGrant, ResultSet, Session, SessionError,
     dialect::{PROFILE_QUERY, Part, Profile},
@@ -179,6 +180,13 @@ impl FactsReader {
         if scope.inventory {
             // A plug-in may have been loaded or a privilege granted since the last inventory.
             self.forget();
+            self.prepare(session, remaining()).await?;
+            if self.profile().is_some_and(|profile| profile.waiting_commits_lock_binlog) {
+                let light = Box::pin(self.read_scope(session, Scope::default(), remaining())).await?;
+                if reserved_connection::commits_are_stuck(&light.facts) {
+                    self.statements = self.statements.take().map(|all| all.without(&NEED_THE_BINLOG));
+                }
+            }
         }
         loop {
             self.prepare(session, remaining()).await?;

@@ -203,9 +203,11 @@ pub fn is_connection_error(number: u32) -> bool {
     matches!(number, 2002 | 2003 | 2005 | 2006 | 2012 | 2013 | 2055 | 1053 | 1158..=1161)
 }
 
+/// The error of a receiver whose source has no connection left.
+pub(crate) const TOO_MANY_CONNECTIONS: u32 = 1040;
+
 /// Returns whether an error means that the source is unreachable or has too many connections. Both can pass.
 pub(crate) fn is_source_unavailable(number: u32) -> bool {
-    const TOO_MANY_CONNECTIONS: u32 = 1040;
     is_connection_error(number) || number == TOO_MANY_CONNECTIONS
 }
 

@@ -11,10 +11,7 @@ use crate::{
     step::ServerCommand,
     structure::{Cluster, Member},
 };
-use quorate_model::{
-    policy::{Ackers, TooFewAckers},
-    server::ServerId,
-};
+use quorate_model::{policy::Ackers, server::ServerId};
 
 /// A replica that the guard lets acknowledge.
 #[derive(Debug, Clone, Copy)]
@@ -188,19 +185,16 @@ impl<'a> View<'a> {
         if kept.len() >= acks { Choice { disable, kept, ..Choice::default() } } else { Choice::default() }
     }
 
-    /// A failover takes only a replica that is meant to acknowledge, and did not because of its location or a recent
-    /// restart. Across datacenters, one that was added beside the primary later is the last resort before a refusal.
+    /// Returns whether a promotion that has too few ackers may enable this replica. One that an operator has switched off
+    /// stays off.
     fn may_promotion_enable(&self, replica: &Replica<'_>, kind: RecoveryKind) -> bool {
         let (level, is_across) = (self.state.feature_level, self.cluster.desired.across_datacenters);
-        let would_refuse = self.state.policy_of(&self.cluster.id).on_too_few_ackers == TooFewAckers::Refuse;
         let is_allowed = match kind {
             RecoveryKind::Switchover => {
                 level >= DESIRED_STATE_LEVEL && (is_across || self.policy() != Ackers::AsTheyAre)
             }
             RecoveryKind::Failover | RecoveryKind::Forced => {
-                level >= READINESS_LEVEL
-                    && (is_across || self.policy() == Ackers::Enough)
-                    && self.wanted(replica).unwrap_or(is_across && would_refuse)
+                level >= READINESS_LEVEL && (is_across || self.policy() != Ackers::AsTheyAre)
             }
         };
         is_allowed && self.is_spare(replica) && !replica.is_dead_end

@@ -5,6 +5,8 @@
 //! If the failed candidate holds more, its promotion is resumed instead (`succession`), unless no client can have seen
 //! those writes commit.
 
+pub(crate) mod returned;
+
 use super::{guard, watermarks::Watermarks};
 use crate::{
     replicated::{Decision, Recovery, State, state::RESUME_LEVEL},
@@ -19,6 +21,7 @@ use quorate_model::{
     facts::{Receiver, ServerFacts, is_same_start},
     gtid::GtidSet,
     server::ServerId,
+    text::count,
 };
 
 /// The advice for a primary and a failed candidate that each have writes which the other lacks.
@@ -58,6 +61,20 @@ pub(crate) enum Obstacle {
          that replica: quorate failover CLUSTER --to {0} --waive verdict --waive loss"
     )]
     ShortenedBinlog(Address),
+    #[error(
+        "it may have lost data in its restart, and {0}, which may hold a write that it lost, is unreachable"
+    )]
+    UnreadReplica(String),
+    #[error("it may have lost transactions in its restart, and no replica has caught up with it yet")]
+    NoSuccessor,
+    #[error("semi-sync is not in effect on it, so its commits would not be protected")]
+    SemiSyncOff,
+    #[error(
+        "its commits would hang, because they wait for {} and {connected} can acknowledge. Start a replica, or run \
+         `quorate semi-sync off CLUSTER`",
+        count(*acks, "semi-sync replica")
+    )]
+    TooFewAckers { acks: usize, connected: usize },
 }
 
 /// Returns the failed promotions that still count. One does not if the primary has gone on taking writes, and the
@@ -230,17 +247,20 @@ pub(super) fn wrote_unsynced(cluster: &Cluster) -> bool {
     start.is_some_and(|start| start.wrote_unsynced)
 }
 
-/// Returns whether the read-only primary may have lost writes that no GTID shows, so that it must pass
-/// [`check_positions`]. The restart need not be on record yet.
-pub(crate) fn needs_positions(cluster: &Cluster, facts: &ServerFacts) -> bool {
+/// Returns whether the primary is read-only after a restart or a failed recovery, so that [`returned`] applies.
+/// The restart need not be on record yet.
+pub(crate) fn has_returned(cluster: &Cluster, facts: &ServerFacts) -> bool {
     let has_restarted = cluster.primary_run().is_some_and(|run| {
         run.mode == WriteMode::RestartedReadOnly
             || facts.started_at_s.is_some_and(|started_at_s| !is_same_start(run.started_at_s, started_at_s))
     });
-    !facts.gtid_on
-        && facts.read_only
-        && has_restarted
-        && (wrote_unsynced(cluster) || !facts.syncs_every_commit())
+    facts.read_only && has_restarted
+}
+
+/// Returns whether the read-only primary may have lost writes that no GTID shows, so that it must pass
+/// [`check_positions`].
+pub(crate) fn needs_positions(cluster: &Cluster, facts: &ServerFacts) -> bool {
+    !facts.gtid_on && has_returned(cluster, facts) && (wrote_unsynced(cluster) || !facts.syncs_every_commit())
 }
 
 /// Checks that no replica has received more than a restarted primary without GTIDs still has. `ends` has the end of each

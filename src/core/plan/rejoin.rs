@@ -100,11 +100,6 @@ pub(crate) fn trimmed(
 ) -> Option<GtidSet> {
     let lost = returned.executed.missing_own_writes(&returned.identity, &primary.executed);
     let start = cluster.starts.servers.get(&task.target.server);
-    let is_short = returned.connections.is_some_and(|(_, max)| {
-        let mut whole = returned.executed.clone();
-        whole.merge(&lost);
-        returned.executed.count_missing(&whole) <= u64::from(max) * TRIMMED_PER_SESSION
-    });
     // A write after an earlier restart would have reused a trimmed GTID. A semi-sync task records such writes.
     let took_no_writes = task.semi_sync
         || cluster.desired.semi_sync.acks().is_none() && start.is_some_and(|start| start.starts_read_only());
@@ -114,8 +109,17 @@ pub(crate) fn trimmed(
         && start.is_none_or(|start| !start.wrote_unsynced)
         && !returned.executed.written_by(&returned.identity).is_empty()
         && lost.at_or_before(&returned.executed).is_empty()
-        && is_short;
+        && could_be_trimmed(returned, &lost);
     may_be_trimmed.then_some(lost)
+}
+
+/// Returns whether the transactions that a server has `lost` are as few as one crash can trim.
+pub(crate) fn could_be_trimmed(facts: &ServerFacts, lost: &GtidSet) -> bool {
+    facts.connections.is_some_and(|(_, max)| {
+        let mut whole = facts.executed.clone();
+        whole.merge(lost);
+        facts.executed.count_missing(&whole) <= u64::from(max) * TRIMMED_PER_SESSION
+    })
 }
 
 /// Returns whether a recovery failed, even temporarily, to repoint some replica away from the `old` primary.

@@ -83,7 +83,8 @@ fn make_writable(
         && state.rejoin_task_of(&primary.server).is_none()
         && !was_made_read_only_by_operator(state, primary)
         && others().all(|server| read(server).is_some())
-        && opening::check(state, topology.cluster, (primary, facts), read, &Watermarks::new()).is_ok();
+        && opening::check(state, topology.cluster, (primary, facts), read, &Watermarks::new()).is_ok()
+        && opening::returned::check_ackers(topology.cluster, (primary, facts), read).is_ok();
     let command = ServerCommand::ReadOnly { on: false };
     let job = Job { server: primary.server.clone(), deed: JobKind::Tend { chore: command, back: None } };
     if is_allowed { vec![job] } else { Vec::new() }

@@ -20,7 +20,12 @@ use crate::{
     replicated::{Decision, Ending, Recovery, RecoveryKind, State, recovery::Waiver},
     structure::{Cluster, Durability, Member, starts::WriteMode},
 };
-use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
+use quorate_model::{
+    address::Address,
+    facts::{SemiSync, ServerFacts},
+    gtid::GtidSet,
+    server::ServerId,
+};
 
 /// Why a promotion cannot be resumed now.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +46,10 @@ pub(crate) enum Hindrance {
         "its writes were never confirmed, and the primary's may have been, so the primary keeps its role"
     )]
     Overtaken,
+    #[error(
+        "the primary counts semi-sync replicas that do not receive from it, so its commits may be hanging"
+    )]
+    StaleClients,
 }
 
 /// Returns whether the candidate of an unfinished promotion, or one of its replicas, should replace the primary. A
@@ -139,6 +148,12 @@ impl Readings<'_> {
             whole.executed.merge(&other.executed_or_received().written_by(&member.identity));
         }
         if !is_due(state, cluster, (member, &whole), primary) {
+            if self
+                .without_stale_clients(primary)
+                .is_some_and(|it| is_due(state, cluster, (member, &whole), &it))
+            {
+                return Some(Err(Hindrance::StaleClients));
+            }
             let unread = self.check_holds_all(member, facts).err();
             let unread = unread.filter(|why| matches!(why, Obstacle::UnreadAcker(_)) && primary.read_only);
             return unread.map(|why| Err(why.into()));
@@ -182,6 +197,21 @@ impl Readings<'_> {
         });
         // The candidate may have written nothing, which only its rejoin can show without GTIDs.
         outcome.filter(|outcome| outcome.is_ok() || facts.gtid_on || !has_grown)
+    }
+
+    /// Returns the primary's facts as they will be once it has noticed that its ackers have gone, if it counts more
+    /// than can still receive from it. That is so for a moment after a partition.
+    fn without_stale_clients(&self, facts: &ServerFacts) -> Option<ServerFacts> {
+        let (primary, ackers) = (self.cluster.primary_member()?, self.cluster.durability.ackers());
+        let may_receive = |acker: &&ServerId| {
+            **acker != primary.server
+                && self.facts.get(*acker).is_none_or(|it| durability::acknowledges(it, primary))
+        };
+        let source_clients = Some(ackers.iter().filter(may_receive).count() as u32);
+        (source_clients < facts.semi_sync.source_clients).then(|| ServerFacts {
+            semi_sync: SemiSync { source_clients, ..facts.semi_sync.clone() },
+            ..facts.clone()
+        })
     }
 
     /// Returns the request with the server that it would promote, if that has all of the candidate's writes.

@@ -169,6 +169,7 @@ fn is_displaced(facts: &ServerFacts, primary: &Member) -> bool {
 fn connected_retired(cx: &Context<'_>, primary: &Member, counted: impl Fn(&ServerId) -> bool) -> usize {
     let retired = cx.cluster.silent_retired().map(|member| &member.server);
     retired.filter(|server| !counted(server) && may_be_connected(cx, primary, server)).count()
+        + cx.cluster.forgotten_retired().count()
 }
 
 /// Returns how many of the primary's semi-sync clients cannot be one of these ackers, or a retired replica.

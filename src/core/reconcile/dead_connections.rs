@@ -1,18 +1,20 @@
-//! Reconnects a replica whose connection is half-open, or that has used up its attempts to connect. The replica keeps
-//! its source, so this needs no agreement of the other nodes.
+//! Reconnects a replica whose connection is half-open, that sleeps between two attempts to connect or has used them up,
+//! or that a restart has left stopped. The replica keeps its source, so this needs no agreement of the other nodes.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use super::{
+    connection_limit::{needs_acker, was_turned_away},
     context::Context,
     intent::{AfterStep, Response, Task},
-    primary::restarted_read_only,
     repairs::stays_primary,
+    replica_records::is_stopped_by_restart,
+    returned_primary::restarted_read_only,
     rules::Finding,
     stopped::ended_while_reconnecting,
 };
 use crate::{
-    analysis::receiver,
+    analysis::{receiver, replica_evidence::is_source_unavailable},
     operation::{authorization::Authorization, sequence::canary::RESTART_TIMEOUT_MS},
     plan::{
         applied::has_nothing_to_lose,
@@ -21,10 +23,18 @@ use crate::{
         placement::was_moved,
         succession::commits_hang,
     },
-    step::{Step, added::AddedAction},
+    step::{Step, added::AddedAction, position::order},
     structure::Member,
 };
-use quorate_model::facts::{Channel, ServerFacts};
+use quorate_model::{
+    channel_setup::CONNECT_RETRY,
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
+};
+
+/// A receiver that retries at least this often is as quick by itself.
+const SHORT_RETRY_S: u64 = 2;
 
 /// A replica that receives nothing, and whose IO thread may safely be restarted.
 struct Silent<'a> {
@@ -44,13 +54,20 @@ impl Silent<'_> {
     }
 
     fn reconnect(&self, cx: &Context<'_>) -> Task {
-        let action = AddedAction::Reconnect { channel: self.channel.name.clone(), only_start: false };
-        Task::Run {
-            warrant: Authorization::Replica(cx.cluster.id.clone(), self.member.server.clone()),
-            step: Step::new(self.member.target(), action.into()),
-            timeout_ms: RESTART_TIMEOUT_MS,
-            then: AfterStep::Refresh,
-        }
+        restart(
+            cx,
+            self.member,
+            AddedAction::Reconnect { channel: self.channel.name.clone(), only_start: false },
+        )
+    }
+}
+
+fn restart(cx: &Context<'_>, member: &Member, action: AddedAction) -> Task {
+    Task::Run {
+        warrant: Authorization::Replica(cx.cluster.id.clone(), member.server.clone()),
+        step: Step::new(member.target(), action.into()),
+        timeout_ms: RESTART_TIMEOUT_MS,
+        then: AfterStep::Refresh,
     }
 }
 
@@ -106,27 +123,79 @@ pub(super) fn confirm(cx: &Context<'_>, subject: &str, response: Response) -> Op
     silent.is_unlisted(source).then(|| silent.reconnect(cx))
 }
 
-/// Finds receivers that have stopped trying to reach a source which is back.
-pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
-    let (state, cluster) = (cx.state, cx.cluster);
+/// Finds receivers that wait for their next attempt although their source is back. The restart only brings that attempt
+/// forward, so it needs no more evidence than that nothing else is changing the replica.
+pub(super) fn sleeping(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts): (&Member, &ServerFacts)| {
-        let channel = facts.channels.first().filter(|it| facts.channels.len() == 1 && has_given_up(it))?;
-        let (server, source) = (&member.server, cluster.source_of(channel)?);
-        let is_left_behind = !cx.is_primary(&source.server)
-            && state
-                .left_behind_by(&cluster.id, cluster.epoch, server)
-                .is_some_and(|id| !was_moved(state, server, id));
-        // A restart of the replica can empty its set of received GTIDs.
-        let from_source = facts.executed.written_by(&source.identity);
-        let is_due = !is_left_behind
-            && cx.fresh.get(&source.server)?.executed.contains(&from_source)
-            && may_attach(cx, (member, facts), source)
-            && has_no_rival(cx, cx.primary()?);
-        let start = AddedAction::Reconnect { channel: channel.name.clone(), only_start: true };
-        let finding = Finding::new(cx.run(member, start.into(), AfterStep::Refresh));
-        is_due.then(|| finding.about(&member.address).version(cx.reachability_version()))
+        let [channel] = &facts.channels[..] else { return None };
+        let (error, _) =
+            channel.receiver_error.as_ref().filter(|_| channel.receiver == Receiver::Connecting)?;
+        let source = cx.cluster.source_of(channel).filter(|_| is_source_unavailable(*error))?;
+        let of_source = cx.fresh.get(&source.server)?;
+        let is_needed = cx.is_primary(&source.server) && needs_acker(of_source);
+        let retry_s =
+            cx.state.channel_setup(&member.server).and_then(|it| it.option(CONNECT_RETRY)?.parse().ok());
+        let is_quick =
+            retry_s.is_some_and(|retry_s: u64| retry_s <= SHORT_RETRY_S) && !was_turned_away(channel);
+        // Unlike MariaDB's own retry, a restart fetches a partly received transaction again, which would change a
+        // non-transactional table twice.
+        let may_repeat = cx.cluster.flavor == Flavor::MariaDb
+            && channel.by_gtid
+            && order(&channel.read_position) > order(&channel.executed_position);
+        let is_due = !is_quick
+            && channel.applier_running
+            && (is_needed || !may_repeat && !cx.state.downtimes.contains_key(&member.server))
+            && is_free_to_attach(cx, (member, facts), source);
+        let task = restart(cx, member, AddedAction::RetryNow { channel: channel.name.clone() });
+        let version = (cx.reachability_version(), of_source.connections.map(|(_, limit)| limit));
+        is_due.then(|| Finding::new(task).about(&member.address).version(version))
     };
     cx.members().filter_map(finding).collect()
+}
+
+/// Finds receivers that have stopped trying to reach a source which is back.
+pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |(member, facts): (&Member, &ServerFacts)| {
+        let channel = facts.channels.first().filter(|it| facts.channels.len() == 1 && has_given_up(it))?;
+        start(cx, (member, facts), AddedAction::Reconnect { channel: channel.name.clone(), only_start: true })
+    };
+    cx.members().filter_map(finding).collect()
+}
+
+/// Finds replicas whose replication has not started with the server. A restart is not an operator's wish to stop it.
+pub(super) fn stopped_by_restart(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |(member, facts): (&Member, &ServerFacts)| {
+        let channel = facts.channels.first().filter(|_| is_stopped_by_restart(cx, member, facts))?;
+        start(cx, (member, facts), AddedAction::StartReplication { channel: channel.name.clone() })
+    };
+    cx.members().filter_map(finding).collect()
+}
+
+/// Returns the finding that starts the only channel of a replica, if it may receive from its source again.
+fn start(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), action: AddedAction) -> Option<Finding> {
+    let (state, cluster) = (cx.state, cx.cluster);
+    let (server, source) = (&member.server, cluster.source_of(facts.channels.first()?)?);
+    let is_left_behind = !cx.is_primary(&source.server)
+        && state
+            .left_behind_by(&cluster.id, cluster.epoch, server)
+            .is_some_and(|id| !was_moved(state, server, id));
+    // A restart of the replica can empty its set of received GTIDs.
+    let is_due = !is_left_behind
+        && has_sent(cx.fresh.get(&source.server)?, &facts.executed.written_by(&source.identity))
+        && may_attach(cx, (member, facts), source)
+        && has_no_rival(cx, cx.primary()?);
+    let finding = Finding::new(cx.run(member, action.into(), AfterStep::Refresh));
+    is_due.then(|| finding.about(&member.address).version(cx.reachability_version()))
+}
+
+/// Returns whether a source still has the transactions that a replica got from it. MySQL lists its own only once they
+/// are acknowledged, which may be what it needs this replica for.
+fn has_sent(source: &ServerFacts, got: &GtidSet) -> bool {
+    let is_unlisted = source.identity.flavor == Flavor::MySql && source.semi_sync.source_waiting > Some(0);
+    match is_unlisted {
+        true => source.executed.contains(&got.subtract(&got.written_by(&source.identity))),
+        false => source.executed.contains(got),
+    }
 }
 
 /// Returns whether the receiver has ended while it reconnected, and the applier shows no sign of an operator.
@@ -146,19 +215,26 @@ fn has_no_rival(cx: &Context<'_>, primary: (&Member, &ServerFacts)) -> bool {
             && !cx.members().any(looks_promoted)
 }
 
-/// Returns whether the replica may receive from `source` now. A restarted primary without GTIDs stays read-only until its
-/// replicas have reconnected.
+/// Returns whether the replica may receive from `source` now. A restarted primary stays read-only until its replicas have
+/// reconnected.
 fn may_attach(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), source: &Member) -> bool {
-    let (server, attach) = (&member.server, Use::Attach { source: &source.server });
-    let has_what_it_sent = |source: &Arc<ServerFacts>| {
-        facts.channels.iter().all(|channel| !channel.by_gtid || source.executed.contains(&channel.received))
+    let has_what_it_sent =
+        |source: &ServerFacts| facts.channels.iter().all(|it| !it.by_gtid || has_sent(source, &it.received));
+    let is_in_use = |primary: &ServerFacts| {
+        primary.writable() || restarted_read_only(cx) || cx.cluster.is_read_only_by_request()
     };
-    cx.primary().is_some_and(|(primary, facts)| {
-        primary.server != *server && (facts.writable() || restarted_read_only(cx))
-    }) && cx.fresh.get(&source.server).is_some_and(has_what_it_sent)
+    cx.primary().is_some_and(|(_, facts)| is_in_use(facts))
+        && cx.fresh.get(&source.server).is_some_and(|source| has_what_it_sent(source))
+        && !cx.state.downtimes.contains_key(&member.server)
+        && is_free_to_attach(cx, (member, facts), source)
+}
+
+/// Returns whether the guard lets a replica receive from `source`, and no other work is changing its channel.
+fn is_free_to_attach(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), source: &Member) -> bool {
+    let (server, attach) = (&member.server, Use::Attach { source: &source.server });
+    !cx.is_primary(server)
         && guard::in_service(source).is_ok()
         && guard::may(cx.state, cx.cluster, (member, Some(facts)), attach, Chosen::Automatically).is_ok()
-        && !cx.state.downtimes.contains_key(server)
         && !cx.view.moving.contains(server)
         && cx.cluster.witness.as_ref().is_none_or(|canary| canary.settled || canary.target.server != *server)
         && cx.state.rejoin_task_of(server).is_none()

@@ -2,31 +2,28 @@
 
 use super::{
     context::{Context, job},
-    intent::{LIST_BINLOGS, Response, Task},
+    intent::Task,
     rules::Finding,
 };
 use crate::{
     agreement::majority,
-    analysis::{Code, PrimaryEvidence, Verdict},
+    analysis::{PrimaryEvidence, Verdict},
     plan::{
         durability,
         external_change::{self, ExternalChange},
-        opening, repair,
     },
     replicated::{
-        Change, Decision, EventKind,
-        command::REPAIR_LEVEL,
+        Change, EventKind,
         state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
-    step::Coordinates,
     step::ServerCommand,
     structure::{
-        Durability, Member, MemberState,
+        Member,
         starts::{PrimaryRun, WriteMode},
     },
 };
 use quorate_model::{
-    facts::{RESTART_DETECTABLE_UPTIME_S, Receiver, ServerFacts, is_same_start},
+    facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts, is_same_start},
     server::ServerId,
 };
 
@@ -185,119 +182,4 @@ pub(super) fn keep_read_only(cx: &Context<'_>) -> Vec<Finding> {
         Finding::new(cx.repair_with(jobs, description, Vec::new())).version(cx.reachability_version())
     };
     found.map(finding).into_iter().collect()
-}
-
-/// Finds a read-only primary that may be made writable. The other nodes are asked first.
-pub(super) fn read_only(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((primary, facts)) = cx.primary().filter(|(_, facts)| !facts.writable()) else {
-        return Vec::new();
-    };
-    let is_seen = cx.state.feature_level >= REPAIR_LEVEL
-        && cx.servers_with_problem(Code::ReadOnlyPrimary).next().is_some();
-    let is_protected = matches!(cx.cluster.durability, Durability::SemiSync { .. });
-    // Semi-sync must be back before the first write.
-    if !is_seen || is_protected && durability::weakness(&facts.semi_sync).is_some() {
-        return Vec::new();
-    }
-    if cx.cluster.rewinds.get(&primary.server).is_some_and(|rewind| !rewind.is_accepted) {
-        return Vec::new();
-    }
-    let task = match repair::plan(cx.state, &cx.topology(), Code::ReadOnlyPrimary) {
-        Some(_) => cx.ask_nodes(),
-        None if restarted_read_only(cx) => {
-            obstacle(cx, primary, facts).map_or_else(|| cx.ask_nodes(), Task::Fail)
-        }
-        None => return Vec::new(),
-    };
-    let is_refused = matches!(task, Task::Fail(_));
-    // Each replica that reconnects or is rejected may change the result of `opening::check_positions`.
-    let replicas = cx.members().filter(|_| opening::needs_positions(cx.cluster, facts));
-    let positions: Vec<_> = (replicas.flat_map(|(_, facts)| &facts.channels))
-        .map(|channel| (&channel.read_position.0, channel.receiver == Receiver::Stopped))
-        .collect();
-    vec![Finding::new(task).version((cx.reachability_version(), is_refused, positions))]
-}
-
-/// Makes the primary writable if a majority of the nodes sees it read-only.
-pub(super) fn reopen(cx: &Context<'_>, _subject: &str, responses: &[Response]) -> Option<Task> {
-    let agreed = cx.agreed(Code::ReadOnlyPrimary, responses.first()?);
-    let (primary, facts) = cx.primary().filter(|_| !agreed.is_empty())?;
-    if opening::needs_positions(cx.cluster, facts) {
-        let Some(listing) = responses.get(1) else {
-            return Some(Task::Query { addresses: vec![primary.address.clone()], sql: LIST_BINLOGS.into() });
-        };
-        let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
-        if let Err(obstacle) =
-            opening::check_positions(cx.cluster, (primary, &binlog_ends(listing, primary)?), read)
-        {
-            return Some(Task::Fail(format!("{} stays read-only: {obstacle}", primary.address)));
-        }
-    }
-    let (jobs, description) =
-        repair::plan(cx.state, &cx.topology(), Code::ReadOnlyPrimary).unwrap_or_else(|| {
-            let cause = match cx.state.failed_promotions(cx.cluster).next() {
-                Some(_) => "is read-only after a failed recovery",
-                None => "restarted read-only",
-            };
-            let access = cx.observation(&primary.server).and_then(|seen| seen.access.as_ref());
-            let syncs_after_commit =
-                access.and_then(|it| it.setting("innodb_flush_log_at_trx_commit")) == Some("3");
-            let finding = match cx.trims_binlog(&primary.server) && !syncs_after_commit {
-                true => "has all that the replicas have, but its start may have trimmed confirmed commits",
-                false => "has lost nothing",
-            };
-            let description = format!("{} {cause} and {finding}: make it writable again", primary.address);
-            (vec![job(&primary.server, ServerCommand::ReadOnly { on: false })], description)
-        });
-    Some(cx.repair_with(jobs, description, agreed))
-}
-
-/// Returns the end of each binlog in the response to [`LIST_BINLOGS`].
-fn binlog_ends(response: &Response, server: &Member) -> Option<Vec<Coordinates>> {
-    let Response::Rows(rows) = response else { return None };
-    let files = rows.get(&server.address)?.as_ref().ok()?.chunks_exact(2);
-    files.map(|file| Some((file[0].clone()?, file[1].as_ref()?.parse().ok()?))).collect()
-}
-
-pub(super) fn restarted_read_only(cx: &Context<'_>) -> bool {
-    cx.policy.reopen_restarted_primary
-        && cx.desired().is_some_and(|desired| desired.read_only_in_epoch != Some(cx.cluster.epoch))
-        && cx.cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
-}
-
-/// Returns why a primary that a restart or a failed recovery has left read-only must stay so.
-fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<String> {
-    let name = &primary.address;
-    let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
-    if let Err(obstacle) = opening::check(cx.state, cx.cluster, (primary, facts), read, cx.view.watermarks) {
-        return Some(format!("{name} stays read-only: {obstacle}"));
-    }
-    // A recovery has just compared it with the others, and published it read-only.
-    let last =
-        cx.state.recoveries_of(&cx.cluster.id).next_back().filter(|last| last.epoch + 1 == cx.cluster.epoch);
-    let has_restarted = cx.observation(&primary.server).is_none_or(|seen| seen.discontinuity.is_some());
-    if !has_restarted && last.and_then(|last| last.decision.as_ref()).is_some_and(Decision::lacks_ackers) {
-        return None;
-    }
-    // Without durable commits, the primary may have lost a write that now exists only on a replica which went
-    // down with it.
-    let wrote_unsynced =
-        cx.cluster.starts.servers.get(&primary.server).is_some_and(|start| start.wrote_unsynced);
-    // Durable settings say nothing about a restore from a backup. That takes a reading from before the restart.
-    let is_compared = cx
-        .observation(&primary.server)
-        .and_then(|seen| seen.discontinuity.as_ref())
-        .is_some_and(|seen| seen.was_read_before);
-    if facts.syncs_every_commit() && !wrote_unsynced && is_compared && !cx.trims_binlog(&primary.server) {
-        return None;
-    }
-    let in_service = cx.cluster.members.values().filter(|member| member.state == MemberState::Normal);
-    let mut replicas = in_service.map(|member| &member.server).chain(cx.cluster.durability.ackers());
-    let unread = replicas.find(|server| {
-        !cx.fresh.contains_key(*server) && !cx.history.down_before_primary.contains(*server)
-    })?;
-    let unread = cx.cluster.members.get(unread).map_or_else(|| unread.to_string(), |m| m.address.to_string());
-    Some(format!(
-        "{name} may have lost data in its restart, and {unread}, which may hold a write that it lost, is unreachable"
-    ))
 }

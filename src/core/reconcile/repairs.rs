@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{
     context::Context,
     intent::{Response, Task},
-    primary::restarted_read_only,
+    returned_primary::restarted_read_only,
     rules::Finding,
 };
 use crate::{
@@ -22,7 +22,6 @@ use crate::{
         Change, Ending, Recovery, RecoveryKind,
         command::{REPAIR_LEVEL, StartOperation, StartRecovery},
         recovery::{StepResult, Waiver},
-        state::RESUME_LEVEL,
     },
     step::Action,
     structure::{
@@ -367,31 +366,12 @@ pub(super) fn resume_promotion(cx: &Context<'_>) -> Vec<Finding> {
     plans.min_by_key(|(_, plan)| plan.is_err()).and_then(finding).into_iter().collect()
 }
 
-/// Finds a primary that has restarted before it was replaced, and has trimmed transactions from its binlog
-/// (`init_rpl_role=SLAVE`). Clients may have seen them commit and the ackers have them, so it is replaced like a dead one.
-pub(super) fn trimmed_primary(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((primary, facts)) =
-        cx.primary().filter(|(primary, _)| cx.has_restarted_trimming(&primary.server))
-    else {
-        return Vec::new();
-    };
-    let is_allowed = cx.state.feature_level >= RESUME_LEVEL
-        && !cx.cluster.durability.ackers().is_empty()
-        && !facts.writable()
-        && super::primary::restarted_read_only(cx)
-        && may_switch_over(cx);
-    let rewind = cx.cluster.rewinds.get(&primary.server).filter(|rewind| !rewind.is_accepted);
-    let has_only_lost = rewind.is_some_and(|rewind| rewind.kept.contains(&facts.executed));
-    let finding = promote(cx, None, RecoveryKind::Forced, vec![Waiver::Verdict]);
-    finding.filter(|_| is_allowed && has_only_lost).into_iter().collect()
-}
-
-fn may_switch_over(cx: &Context<'_>) -> bool {
+pub(super) fn may_switch_over(cx: &Context<'_>) -> bool {
     cx.state.suspension_refusal(cx.cluster).is_none()
         && cx.state.active_operations(&cx.cluster.id).next().is_none()
 }
 
-fn promote(
+pub(super) fn promote(
     cx: &Context<'_>,
     candidate: Option<ServerId>,
     kind: RecoveryKind,

@@ -111,11 +111,16 @@ pub(super) fn retire_silent(cx: &Context<'_>, subject: &str, responses: &[Respon
     agreed.iter().any(|agreed| agreed.subject == member.server).then(|| read_primary_and_ackers(cx))
 }
 
-/// Finds retired replicas that respond again. The other rules then treat them like any replica.
+/// Finds retired replicas that respond again, which the other rules then treat like any replica, and forgotten ones
+/// that the primary no longer counts.
 pub(super) fn returned(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |server: &ServerId| {
         let change = Change::EndRetirement { cluster: cx.cluster.id.clone(), server: server.clone() };
         Finding::new(Task::Propose(change)).about(server)
     };
-    cx.cluster.retired.keys().filter(|server| cx.fresh.contains_key(*server)).map(finding).collect()
+    let is_uncounted = |_: &&ServerId| {
+        cx.primary().is_some_and(|primary| ackers_record::unconfirmed_clients(cx, primary) == 0)
+    };
+    let responding = cx.cluster.retired.keys().filter(|server| cx.fresh.contains_key(*server));
+    responding.chain(cx.cluster.forgotten_retired().filter(is_uncounted)).map(finding).collect()
 }

@@ -1,11 +1,12 @@
 //! The table of rules. Each has a function that finds where it applies, and the pacing of its attempts.
 
 use super::{
-    ackers_record, aliases,
+    ackers_record, aliases, connection_limit,
     context::{Context, FRESH_MS, GroupContext},
     dead_connections, duplicates, group, housekeeping,
     intent::{Response, Task},
-    members, primary, repairs, retirement, rewinds, semi_sync, starts, stopped,
+    members, primary, repairs, replica_records, retirement, returned_primary, rewinds, semi_sync, starts,
+    stopped,
 };
 
 /// One place where a rule applies.
@@ -255,6 +256,23 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         Pacing::repair("start a receiver that is out of retries").after(GRACE_MS).backoff(2_000, 8_000),
         dead_connections::out_of_retries,
     ),
+    // Replicas that are back.
+    Rule::restarts(
+        Pacing::repair("start replication after a restart").backoff(2_000, 8_000),
+        dead_connections::stopped_by_restart,
+    ),
+    Rule::restarts(
+        Pacing {
+            report: Report::Warning,
+            ..Pacing::repair("wake a receiver that waits to retry").backoff(1_000, 15_000)
+        },
+        dead_connections::sleeping,
+    ),
+    Rule::restarts(
+        Pacing::repair("make room for a semi-sync replica").backoff(500, 8_000),
+        connection_limit::raise,
+    ),
+    Rule::always(Pacing::repair("restore max_connections").after(2_000), connection_limit::restore),
     // Failures that a majority of the nodes must see.
     Rule::repairs(Pacing::repair("move the replicas of a dead source"), repairs::dead_source)
         .then(repairs::move_replicas),
@@ -263,10 +281,17 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         repairs::acker_count,
     )
     .then(repairs::adjust_ackers),
-    Rule::repairs(Pacing::repair("make the primary writable").after(GRACE_MS), primary::read_only)
-        .then_with_all(primary::reopen),
+    Rule::repairs(Pacing::repair("make the primary writable").after(GRACE_MS), returned_primary::read_only)
+        .then_with_all(returned_primary::reopen),
+    Rule::repairs(
+        Pacing::repair("give the primary its replicas back").after(10_000),
+        returned_primary::awaits_replicas,
+    ),
     Rule::repairs(Pacing::repair("resume a promotion that has failed"), repairs::resume_promotion),
-    Rule::repairs(Pacing::repair("replace a primary that has trimmed its binlog"), repairs::trimmed_primary),
+    Rule::repairs(
+        Pacing::repair("replace a primary that has lost transactions").backoff(2_000, 15_000),
+        returned_primary::replace,
+    ),
     // Differences from the desired state.
     Rule::always(Pacing::record("adopt the observed settings").after(GRACE_MS), semi_sync::adopt),
     Rule::restarts(Pacing::repair("restore semi-sync on the primary"), semi_sync::source_side),
@@ -308,6 +333,13 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     // The records of the primary and the members.
     Rule::always(Pacing::record("record the primary's run"), primary::record_run),
     Rule::always(Pacing::record("record how servers start"), starts::record),
+    Rule::always(Pacing::record("record the state of the replicas"), replica_records::changed)
+        .also_in_rollback(),
+    // Replicas that go down just before their primary still show whether it was restored from a backup.
+    Rule::always(
+        Pacing::record("record a replica that has fallen behind").after(10_000),
+        replica_records::fallen_behind,
+    ),
     Rule::always(Pacing::record("adopt a primary"), primary::adopt),
     // After this long, all facts behind the finding were read since it first appeared.
     Rule::always(

@@ -28,6 +28,7 @@ mod recoveries;
 mod rejoin_tasks;
 mod reseeds;
 mod retention;
+mod returns;
 mod rewinds;
 mod rollback;
 mod scope;

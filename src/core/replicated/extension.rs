@@ -15,11 +15,13 @@ use super::{
     channels::{BinlogGap, OutsideChannel},
     loss::{FenceReading, Finding},
     problems::{ProblemChange, ProblemHistory, RecordedProblem},
-    state::RESUME_LEVEL,
+    returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary},
+    state::{RESUME_LEVEL, RETURN_LEVEL},
 };
 use crate::{
     mutant::AddedMutant,
-    structure::{Cluster, Durability},
+    plan::guard::{self, Chosen, Use},
+    structure::{Cluster, Durability, Member},
 };
 use quorate_model::{
     channel_setup::ChannelSetup,
@@ -57,6 +59,12 @@ pub(super) struct Extension {
     pub outside: BTreeMap<ClusterId, OutsideChannel>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub gaps: BTreeMap<ServerId, BinlogGap>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub replicas: BTreeMap<ServerId, ReplicaRecord>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub raised_limits: BTreeMap<ServerId, RaisedLimit>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub returned: BTreeMap<ClusterId, ReturnedPrimary>,
 }
 
 impl Extension {
@@ -64,6 +72,8 @@ impl Extension {
     pub fn forget(&mut self, server: &ServerId) {
         self.channels.remove(server);
         self.gaps.remove(server);
+        self.replicas.remove(server);
+        self.raised_limits.remove(server);
     }
 }
 
@@ -119,11 +129,30 @@ pub enum AddedChange {
         /// The text of the audit event; empty if there is to be none.
         text: String,
     },
+    /// Replaces the records of some replicas.
+    RecordReplicas { cluster: ClusterId, replicas: BTreeMap<ServerId, ReplicaRecord> },
+    /// Records a member's `max_connections` before it is raised, or ends that record.
+    RecordRaisedLimit { cluster: ClusterId, server: ServerId, raised: Option<RaisedLimit> },
+    /// Records what a returned primary holds, before it is replaced.
+    RecordReturnedPrimary { cluster: ClusterId, returned: ReturnedPrimary },
 }
 
 impl AddedChange {
     pub(super) fn level(&self) -> u32 {
-        RESUME_LEVEL
+        match self {
+            Self::SetPolicy { .. }
+            | Self::DeclarePrimary { .. }
+            | Self::SettleSessions { .. }
+            | Self::RecordProblems { .. }
+            | Self::RecordFence { .. }
+            | Self::RecordComparison { .. }
+            | Self::RecordChannels { .. }
+            | Self::RecordGap { .. }
+            | Self::RecordOutside { .. } => RESUME_LEVEL,
+            Self::RecordReplicas { .. }
+            | Self::RecordRaisedLimit { .. }
+            | Self::RecordReturnedPrimary { .. } => RETURN_LEVEL,
+        }
     }
 
     pub(super) fn name(&self) -> &'static str {
@@ -137,6 +166,9 @@ impl AddedChange {
             Self::RecordChannels { .. } => "record_channels",
             Self::RecordGap { .. } => "record_gap",
             Self::RecordOutside { .. } => "record_outside",
+            Self::RecordReplicas { .. } => "record_replicas",
+            Self::RecordRaisedLimit { .. } => "record_raised_limit",
+            Self::RecordReturnedPrimary { .. } => "record_returned_primary",
         }
     }
 }
@@ -180,14 +212,14 @@ impl State {
         own.and_then(|own| group.with_overrides(&own.overrides).ok()).unwrap_or(group)
     }
 
-    /// Returns the policy by which a cluster's failures are detected. Without semi-sync, replacing a primary that has
-    /// only paused can lose confirmed writes, so its silence must last longer.
+    /// Returns the policy by which a cluster's failures are detected. The primary's silence must last longer if a
+    /// wrong guess is expensive: without semi-sync it can lose confirmed writes, and with too few replicas it leaves a
+    /// new primary without semi-sync until the old one is rebuilt.
     #[doc(hidden)]
     pub fn detection_policy_of(&self, cluster: &Cluster) -> Cow<'_, Policy> {
         let mut policy = Cow::Borrowed(self.policy_of(&cluster.id));
         // A failover by position cannot prove that it loses nothing, so such a cluster is shown as unprotected.
-        let is_protected =
-            matches!(cluster.durability, Durability::SemiSync { .. }) && !policy.failover_by_position;
+        let is_protected = self.stays_protected_in_failover(cluster) && !policy.failover_by_position;
         if !is_protected && !AddedMutant::PauseTakenForDeath.is_injected() {
             let more_ms =
                 self.added_policy_of(&cluster.id).unprotected_silence_ms.saturating_sub(policy.silence_ms);
@@ -196,6 +228,19 @@ impl State {
             }
         }
         policy
+    }
+
+    /// Returns whether a cluster has semi-sync, and enough replicas for a new primary and its ackers.
+    fn stays_protected_in_failover(&self, cluster: &Cluster) -> bool {
+        let (Durability::SemiSync { acks, .. }, Some(primary)) = (&cluster.durability, &cluster.primary)
+        else {
+            return false;
+        };
+        let is_available = |member: &&Member| {
+            guard::may(self, cluster, (member, None), Use::Acknowledge, Chosen::Automatically).is_ok()
+                && !cluster.retired.contains_key(&member.server)
+        };
+        cluster.replicas_of(primary).filter(is_available).count() > *acks as usize
     }
 
     /// Returns the former primaries whose sessions are still to be ended, each with the log time of its demotion.
@@ -234,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unprotected_cluster_of_a_new_group_rides_out_a_pause() {
+    fn a_new_group_rides_out_a_pause_unless_a_failover_keeps_semi_sync() {
         let (mut new, mut cluster) = group(&[RESUME_LEVEL]);
         assert_eq!(silence_ms(&new, &cluster), 5_000);
         for levels in [&[READINESS_LEVEL][..], &[READINESS_LEVEL, RESUME_LEVEL]] {
@@ -243,6 +288,8 @@ mod tests {
             assert_eq!(upgraded.added_policy_of(&cluster.id).end_sessions_after_ms, 0);
         }
         cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![samples::id(2)] };
+        assert_eq!(silence_ms(&new, &cluster), 5_000, "a failover would leave no acker");
+        cluster.members.insert(samples::id(3), samples::member(Flavor::MySql, 3));
         assert_eq!(silence_ms(&new, &cluster), 1_200);
         new.policy.failover_by_position = true;
         assert_eq!(silence_ms(&new, &cluster), 5_000);

@@ -31,7 +31,7 @@ use quorate_model::{
 
 /// The highest feature level that this build supports. A feature level is a version of the log's format: a
 /// command may be proposed only once every voter supports the level that introduced it.
-pub const FEATURE_LEVEL: u32 = 12;
+pub const FEATURE_LEVEL: u32 = 13;
 
 /// The initial level of every group. It must not depend on the build, because the same log must produce the
 /// same state on all nodes.
@@ -71,6 +71,10 @@ pub const READINESS_LEVEL: u32 = 11;
 /// commands and the state of [`super::extension`] exist.
 #[doc(hidden)]
 pub const RESUME_LEVEL: u32 = 12;
+
+/// From this level on the log has the records of [`super::returns`], and a forgotten acker stays retired.
+#[doc(hidden)]
+pub const RETURN_LEVEL: u32 = 13;
 
 /// Tag names with their values. A tag without a value has an empty string.
 pub type Tags = BTreeMap<String, String>;

@@ -21,6 +21,12 @@ pub enum AddedAction {
     FindShutdown { from: Option<String> },
     /// Restart a receiver that has nothing unapplied, or only start one that has stopped.
     Reconnect { channel: String, only_start: bool },
+    /// Restart a receiver that is waiting for its next attempt to connect.
+    RetryNow { channel: String },
+    /// Start both threads of a channel whose applier is stopped, without waiting for the connection.
+    StartReplication { channel: String },
+    /// Change `max_connections`, unless something else has changed it since it was read as `from`.
+    SetConnectionLimit { from: u32, to: u32 },
 }
 
 impl AddedAction {
@@ -34,7 +40,9 @@ impl AddedAction {
             Self::RemoveOutside => "remove_outside",
             Self::StartOutside => "start_outside",
             Self::FindShutdown { .. } => "find_shutdown",
-            Self::Reconnect { .. } => "restart_receiver",
+            Self::Reconnect { .. } | Self::RetryNow { .. } => "restart_receiver",
+            Self::StartReplication { .. } => "start_replication",
+            Self::SetConnectionLimit { .. } => "set_connection_limit",
         }
     }
 }

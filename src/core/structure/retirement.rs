@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Cluster, Member};
+use quorate_model::server::ServerId;
 
 /// The reason why an unreachable replica left the record of ackers. It is retired until it responds again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,5 +25,10 @@ impl Cluster {
         silent
             .filter_map(|(server, _)| self.members.get(server))
             .filter(|member| member.source.is_some() && member.source == self.primary)
+    }
+
+    /// Returns the silent replicas that were retired and then forgotten, while the primary may still count them.
+    pub(crate) fn forgotten_retired(&self) -> impl Iterator<Item = &ServerId> {
+        self.retired.keys().filter(|server| !self.members.contains_key(*server))
     }
 }

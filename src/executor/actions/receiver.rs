@@ -185,7 +185,6 @@ pub(super) async fn restart(
     name: &str,
     is_idle: fn(&Channel) -> bool,
 ) -> Result<StepEnd, StepEnd> {
-    let syntax = run.syntax()?;
     let facts = run.facts().await?;
     let Some(channel) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
@@ -202,7 +201,28 @@ pub(super) async fn restart(
     if run.flavor() == Flavor::MariaDb && !is_applied(&facts, channel) {
         return Err(run.refuse("it has unapplied relay log"));
     }
-    let mut statements = silent_source::stop_statements(run, &facts, name)?;
-    statements.push(syntax.control("START", "IO_THREAD", name));
+    stop_and_start(run, &facts, name).await
+}
+
+/// Restarts a receiver that is waiting for its next attempt to connect. The running applier keeps the relay log.
+pub(super) async fn retry_now(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let facts = run.facts().await?;
+    if !channel(&facts, name).is_some_and(|it| it.receiver == Receiver::Connecting && it.applier_running) {
+        run.note("the IO thread is no longer waiting");
+        return Ok(done(facts));
+    }
+    stop_and_start(run, &facts, name).await
+}
+
+async fn stop_and_start(run: &mut StepRun<'_>, facts: &ServerFacts, name: &str) -> Result<StepEnd, StepEnd> {
+    let mut statements = silent_source::stop_statements(run, facts, name)?;
+    statements.push(run.syntax()?.control("START", "IO_THREAD", name));
     Ok(done(silent_source::start(run, statements).await?))
+}
+
+/// Starts both threads, under the conditions for starting the receiver.
+pub(super) async fn start_both(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    prepare_start(run, name).await?;
+    let statement = run.syntax()?.control("START", "", name);
+    Ok(done(silent_source::start(run, vec![statement]).await?))
 }

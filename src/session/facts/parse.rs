@@ -46,6 +46,12 @@ impl<'a> PartResults<'a> {
     }
 }
 
+/// Returns the number of sessions and their limit.
+pub(super) fn connections(results: &PartResults<'_>) -> Option<(u32, u32)> {
+    let limit = results.get(Part::Variables)?.first()?.number("max_connections");
+    Status(results.get(Part::Status)).number("threads_connected").zip(limit)
+}
+
 /// Parses the results of the statements in `parts`.
 pub(super) fn facts(
     profile: &Profile,
@@ -73,7 +79,6 @@ pub(super) fn facts(
         Flavor::MySql => (gtids("gtid_executed")?, Some(gtids("gtid_purged")?)),
         Flavor::MariaDb => (gtids("gtid_binlog_state")?, before_the_oldest_binlog(&results)),
     };
-    let connections = status.number("threads_connected").zip(variables.number("max_connections"));
     let (started_at_s, uptime_s) = status.start_and_uptime(variables.number("now_s"));
     let mut facts = ServerFacts {
         identity: identity(profile.flavor, &variables)?,
@@ -92,7 +97,7 @@ pub(super) fn facts(
         binlog_format: Some(variables.sanitized("binlog_format", NAME_MAX))
             .filter(|format| !format.is_empty()),
         semi_sync: semi_sync(profile.flavor, &variables, &status),
-        connections,
+        connections: connections(&results),
         channels: channels::read(&results)?,
         replicas: results.get(Part::Replicas).map(|set| set.rows().filter_map(|row| replica(&row)).collect()),
         dump_clients: results

@@ -120,13 +120,12 @@ impl PromotionMachine {
         cluster.is_some_and(|cluster| !opening::may_unfence(context.state, cluster))
     }
 
-    /// Returns whether only its replicas can show that the old primary has lost nothing. One in `offline_mode` has been
-    /// writable since its restart, and would not let them connect.
-    fn needs_positions(&self, end: &StepEnd, context: &Context<'_>) -> bool {
-        let StepEnd::Done(report) = end else { return false };
-        let facts = report.facts.as_deref().filter(|facts| facts.offline_mode != Some(true));
+    /// Returns whether the old primary has restarted read-only, so that the reconciler decides about it. One in
+    /// `offline_mode` has been writable since its restart, and would not let its replicas connect.
+    fn has_returned(&self, end: &StepEnd, context: &Context<'_>) -> bool {
+        let facts = end.facts().filter(|facts| facts.offline_mode != Some(true));
         let cluster = context.state.clusters.get(&self.recovery.cluster);
-        cluster.zip(facts).is_some_and(|(cluster, facts)| opening::needs_positions(cluster, facts))
+        cluster.zip(facts).is_some_and(|(cluster, facts)| opening::has_returned(cluster, facts))
     }
 
     /// Returns whether the old primary is read-only, and still lacks transactions whose loss is on record.
@@ -188,11 +187,11 @@ impl PromotionMachine {
                 return self.maybe_finish_undo(context);
             }
             if self.fences.restarted_since_unfence(&end)
-                || self.needs_positions(&end, context)
+                || self.has_returned(&end, context)
                 || self.lacks_recorded_loss(&end, context)
             {
-                // It may have lost writes that this node knows nothing about. It is now treated like any other
-                // restarted primary.
+                // It may have lost writes that this node knows nothing about, and it has no ackers yet. It is now
+                // treated like any other restarted primary.
                 self.undo.is_old_primary_in_doubt = true;
                 self.fences.on_unfence_ended(&end, context.now_ms);
                 return self.maybe_finish_undo(context);

@@ -1,4 +1,4 @@
-//! Restarts a receiver whose connection is dead. If the session is lost between the stop and the start, the start is
+//! Restarts a receiver that is not getting through to its source. If the session is lost between the stop and the start, the start is
 //! repeated, because the replica would otherwise stay stopped.
 
 use super::{ActionFailure, ActionResult, NextAction, Sequence, SequenceContext, canary::RESTART_TIMEOUT_MS};
@@ -15,12 +15,15 @@ const RETRY_DELAY_MS: u64 = 1_000;
 
 /// Returns the sequence that carries out `step`, if that restarts a receiver.
 pub fn of(state: &State, cluster: &ClusterId, step: &Step) -> Option<impl Sequence + use<>> {
-    let Some(AddedAction::Reconnect { channel, only_start: false }) = step.action.added() else {
+    let restart = step.action.added()?;
+    let (AddedAction::Reconnect { channel, only_start: false } | AddedAction::RetryNow { channel }) =
+        restart.clone()
+    else {
         return None;
     };
     let (cluster, target) = (cluster.clone(), step.target.clone());
     let earlier = last_change(state, &cluster, &target);
-    Some(Reconnection { cluster, target, channel, earlier, starts: 0, phase: Phase::Due })
+    Some(Reconnection { cluster, target, restart, channel, earlier, starts: 0, phase: Phase::Due })
 }
 
 /// Returns the newest recovery or operation that may have stopped the replica on purpose.
@@ -33,6 +36,7 @@ fn last_change(state: &State, cluster: &ClusterId, replica: &Target) -> Option<u
 struct Reconnection {
     cluster: ClusterId,
     target: Target,
+    restart: AddedAction,
     channel: String,
     earlier: Option<u64>,
     /// How often the start has been repeated.
@@ -80,7 +84,10 @@ impl Sequence for Reconnection {
             }
             (Phase::Due, _) => {
                 self.phase = Phase::Sent;
-                let action = AddedAction::Reconnect { channel: self.channel.clone(), only_start };
+                let action = match only_start {
+                    true => AddedAction::Reconnect { channel: self.channel.clone(), only_start },
+                    false => self.restart.clone(),
+                };
                 NextAction::run(&self.target, action.into(), RESTART_TIMEOUT_MS)
             }
             (Phase::Sent, Ok(_)) => NextAction::Done(String::new()),

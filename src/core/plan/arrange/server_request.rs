@@ -7,7 +7,7 @@ use super::{
 use crate::{
     plan::{
         applied::{is_applied, is_closed},
-        opening::{self, Obstacle},
+        opening::{self, Obstacle, returned::Returned},
         placement,
         watermarks::Watermarks,
     },
@@ -230,7 +230,8 @@ fn check_may_be_writable(
 ) -> Result<(), Refusal> {
     let is_primary = topology.cluster.primary.as_ref() == Some(&entry.member.server);
     if is_primary && !on {
-        return check_has_candidates_writes(state, topology, entry);
+        check_has_candidates_writes(state, topology, entry)?;
+        return check_may_reopen(state, topology, entry);
     }
     match on || state.policy_of(&topology.cluster.id).on_writable_replica == OnWritableReplica::Tell {
         true => Ok(()),
@@ -240,6 +241,30 @@ fn check_may_be_writable(
             entry.member.address
         ))),
     }
+}
+
+/// Refuses to reopen a primary that would reuse GTIDs, or whose commits would hang or go unprotected.
+fn check_may_reopen(
+    state: &State,
+    topology: &ClusterTopology<'_>,
+    entry: &TopologyEntry<'_>,
+) -> Result<(), Refusal> {
+    let Some(facts) = entry.facts.filter(|facts| !facts.writable()) else { return Ok(()) };
+    let cluster = topology.cluster;
+    let read =
+        cluster.members.keys().filter_map(|server| Some((server, topology.entry(server).ok()?.facts?)));
+    let returned = Returned {
+        state,
+        cluster,
+        primary: (entry.member, facts),
+        facts: read.collect(),
+        watermarks: &Watermarks::new(),
+        seen: None,
+        down_earlier: &Default::default(),
+    };
+    returned
+        .check_request()
+        .map_err(|obstacle| Refusal::Invalid(format!("{} stays read-only: {obstacle}", entry.member.address)))
 }
 
 /// Refuses to reopen a primary that lacks the writes of a failed recovery's candidate.

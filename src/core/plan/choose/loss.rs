@@ -55,6 +55,11 @@ pub(super) fn check_semi_sync(
     if recovery.kind == RecoveryKind::Switchover || recovery.waived.contains(&Waiver::Loss) {
         return Ok(margin);
     }
+    // A primary that is back has shown all that it confirmed, so nothing depends on what an acker has kept.
+    let confirmed = state.confirmed_within(cluster).filter(|_| recovery.kind == RecoveryKind::Forced);
+    if confirmed.is_some_and(|confirmed| held.contains(&confirmed.position())) && !is_by_position {
+        return Ok(margin);
+    }
     let possible_loss = |server: &ServerId, facts: &ServerFacts| {
         let implied = implied_by_position(state, recovery, facts, inputs);
         watermarks::possible_loss(inputs.marks.get(server), facts, &implied)

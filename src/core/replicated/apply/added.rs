@@ -68,6 +68,13 @@ impl State {
                 }
                 Ok(Applied::default())
             }
+            AddedChange::RecordReplicas { cluster, replicas } => self.record_replicas(cluster, replicas),
+            AddedChange::RecordRaisedLimit { cluster, server, raised } => {
+                self.record_raised_limit(context, cluster, server, *raised)
+            }
+            AddedChange::RecordReturnedPrimary { cluster, returned } => {
+                self.record_returned_primary(cluster, returned)
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Adds, changes and removes clusters and members.
 
 use super::{Applied, Context};
+use crate::replicated::state::RETURN_LEVEL;
 use crate::{
     refusal::{EPOCH, GENERATION, Refusal},
     replicated::{
@@ -254,6 +255,9 @@ impl State {
             ));
         }
         self.forget_reseeded(id, Some(server))?;
+        // The primary counts the dead connection of a silent acker for many minutes.
+        let may_be_counted = self.feature_level >= RETURN_LEVEL
+            && self.cluster_mut(id)?.silent_retired().any(|member| member.server == *server);
         let cluster = self.cluster_mut(id)?;
         let Some(member) = cluster.members.remove(server) else {
             return Err(unknown("server", &server.0));
@@ -261,7 +265,7 @@ impl State {
         cluster.generation += 1;
         cluster.desired.forget(server);
         cluster.starts.servers.remove(server);
-        cluster.retired.remove(server);
+        cluster.retired.retain(|retired, _| retired != server || may_be_counted);
         cluster.duplicates.remove(server);
         cluster.forget_rewinds_of(server);
         if cluster.witness.as_ref().is_some_and(|check| check.target.server == *server) {
@@ -300,6 +304,7 @@ impl State {
         self.drills.forget(id);
         self.indexes.extension_mut().problems.open.remove(id);
         self.indexes.extension_mut().outside.remove(id);
+        self.indexes.extension_mut().returned.remove(id);
         for server in servers {
             self.downtimes.remove(&server);
             self.rules.remove(&server);

@@ -15,7 +15,10 @@ impl State {
                     AddedChange::DeclarePrimary { cluster, .. }
                     | AddedChange::RecordChannels { cluster, .. }
                     | AddedChange::RecordGap { cluster, .. }
-                    | AddedChange::RecordOutside { cluster, .. },
+                    | AddedChange::RecordOutside { cluster, .. }
+                    | AddedChange::RecordReplicas { cluster, .. }
+                    | AddedChange::RecordRaisedLimit { cluster, .. }
+                    | AddedChange::RecordReturnedPrimary { cluster, .. },
                 ) => Some(cluster),
                 Some(AddedChange::SetPolicy { .. }) => {
                     self.indexes.touch_all();

@@ -30,6 +30,7 @@ impl State {
         let reopened = &mut self.indexes.extension_mut().reopened;
         reopened.retain(|id| self.recoveries.contains_key(id));
         reopened.extend(failed);
+        self.indexes.extension_mut().returned.remove(id);
     }
 
     /// Notes that a failed recovery has pointed all of its ackers back, which it does only if they have acknowledged

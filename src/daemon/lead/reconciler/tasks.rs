@@ -195,7 +195,7 @@ impl Worker {
     ) -> Outcome {
         let driver = Driver::new(&self.context, self.term, authorization);
         if let Some(mut sequence) = self.context.read(|state| reconnect::of(state, cluster?, &step)) {
-            tracing::info!(server = %step.target.address, "reconnecting a replica whose connection is half-open");
+            tracing::info!(server = %step.target.address, "reconnecting a replica to its source");
             let result = driver.run(&mut sequence).await;
             self.refresh(cluster, vec![step.target.server]).await;
             return result.map_or_else(Outcome::from, |_| Outcome::Done);

@@ -6,9 +6,9 @@
 //! `core::plan::watermarks`).
 //!
 //! A run of the server is identified by its start time, but two starts within a few seconds can have the same
-//! one. Until the server has been up for [`RESTART_DETECTABLE_UPTIME_S`], only an unbroken probe connection
-//! proves that it has not restarted. Evidence from that period is kept while the connection lasts, and counts
-//! once the start time is unambiguous, even if the primary has died by then.
+//! one. Until the server has been up for [`RESTART_DETECTABLE_UPTIME_S`], only an unbroken probe connection,
+//! or an uptime that covers the gap, proves that it has not restarted. Evidence from that period is kept while that
+//! holds, and counts once the start time is unambiguous, even if the primary has died by then.
 
 #[cfg(test)]
 mod tests;
@@ -92,6 +92,13 @@ impl ServerRun {
         if !self.is_start_unambiguous {
             (self.known_since_ms, self.goal, self.has_passed_goal) = (None, None, false);
         }
+    }
+
+    /// Returns whether an uptime that was reported at `at_ms` shows that the server has run since this node knows it.
+    /// One second is for the rounding of the uptime, and one for the probe's round trip.
+    pub(super) fn has_lasted(&self, uptime_s: u64, at_ms: u64) -> bool {
+        self.known_since_ms
+            .is_some_and(|since_ms| uptime_s.saturating_mul(1_000) >= at_ms.saturating_sub(since_ms) + 2_000)
     }
 
     /// Sets the goal from the primary's executed set, read at `began_ms`. An existing goal is kept unless the

@@ -310,9 +310,12 @@ impl ClusterWatch {
         }
     }
 
-    /// Notes that a server's probe failed or used a new connection.
-    pub fn interrupt_catch_up(&mut self, server: &ServerId) {
-        if let Some(run) = self.servers.get_mut(server).and_then(|watched| watched.watch.life.as_mut()) {
+    /// Notes that a server's probe failed or used a new connection. `uptime` is what the server reported, in seconds,
+    /// with the time of that response.
+    pub fn interrupt_catch_up(&mut self, server: &ServerId, uptime: Option<(u64, u64)>) {
+        if let Some(run) = self.servers.get_mut(server).and_then(|watched| watched.watch.life.as_mut())
+            && !uptime.is_some_and(|(uptime_s, at_ms)| run.has_lasted(uptime_s, at_ms))
+        {
             run.interrupt();
         }
     }
@@ -404,8 +407,11 @@ impl ClusterWatch {
 
     /// Returns a snapshot of all observations at `now_ms`.
     pub fn snapshot(&self, now_ms: u64) -> ProbeSnapshot {
-        let watermarks =
-            self.servers.iter().filter_map(|(server, w)| Some((server.clone(), w.watch.watermark()?)));
+        let watermarks = self.servers.iter().filter_map(|(server, watched)| {
+            let mut watermark = watched.watch.watermark()?;
+            watermark.caught_up.extend(self.record.caught_up.get(server));
+            Some((server.clone(), watermark))
+        });
         let primary_facts = self.primary_observation().and_then(|observation| observation.facts.as_ref());
         let unlogged = self.observations.iter().filter_map(|(server, observation)| {
             let inventory = observation.facts.as_ref()?.routine.as_ref()?;

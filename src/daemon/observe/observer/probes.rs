@@ -101,14 +101,16 @@ impl Observer {
             }
         };
         // A response over a new connection does not prove that the server has kept running, so continuity is
-        // broken before and after it.
+        // broken before and after it. A timeout leaves the connection open, and the next response tells.
         let is_broken = event.fresh || facts.is_none();
-        if is_broken {
-            watch.interrupt_catch_up(server);
+        let may_have_restarted = is_broken && !matches!(result, ProbeResult::Silent { .. });
+        let uptime = facts.as_ref().and_then(|facts| Some((facts.uptime_s?, at_ms)));
+        if may_have_restarted {
+            watch.interrupt_catch_up(server, uptime);
         }
         self.record_probe(watch, server, Attempt { began_ms, at_ms, result, facts, commits });
-        if is_broken {
-            watch.interrupt_catch_up(server);
+        if may_have_restarted {
+            watch.interrupt_catch_up(server, uptime);
         }
         if is_broken || watch.is_alert {
             watch.update_priorities();
@@ -323,7 +325,7 @@ impl ClusterWatch {
     /// Handles a probe that this node could not send for lack of files or ports. An earlier timeout or closed
     /// connection must not grow into a long silence while the server is not being asked.
     fn forget_silence(&mut self, server: &ServerId) {
-        self.interrupt_catch_up(server);
+        self.interrupt_catch_up(server, None);
         if let Some(observation) = self.observations.get_mut(server) {
             observation.last_attempt.take_if(|(_, result)| {
                 matches!(

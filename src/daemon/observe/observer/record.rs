@@ -38,6 +38,8 @@ pub(super) struct ClusterRecord {
     /// The cluster's rejoin tasks.
     pub orders: BTreeMap<u64, RejoinTask>,
     pub outside: Option<Box<OutsideChannel>>,
+    /// The start time of the run in which each member is on record as caught up.
+    pub caught_up: BTreeMap<ServerId, u64>,
     /// Whether the leader may have to act on this node's healthy verdict, which is therefore repeated and not
     /// only renewed: a recovery runs, or the log has a verdict that the healthy one replaces or contradicts.
     pub is_contested: bool,
@@ -69,6 +71,9 @@ impl ClusterRecord {
             downtimes: downtimes.map(|(server, downtime)| (server.clone(), downtime.clone())).collect(),
             orders: state.rejoin_tasks_of(&cluster.id).map(|task| (task.id, task.clone())).collect(),
             outside: state.outside_record(&cluster.id).cloned().map(Box::new),
+            caught_up: (cluster.members.keys())
+                .filter_map(|server| Some((server.clone(), state.replica_record(server).caught_up_in?)))
+                .collect(),
             is_contested: cluster.slot.is_some()
                 || cluster.witness.as_ref().is_some_and(|canary_check| !canary_check.answered)
                 || logged.any(contests),

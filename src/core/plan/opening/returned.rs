@@ -1,0 +1,211 @@
+//! The one decision about a primary that is back and read-only, after a restart, a rollback or a failed recovery.
+//!
+//! A failover must assume the worst about a dead primary. One that is back and syncs every commit is instead the best
+//! witness of what was confirmed, so neither the failover's rules about ackers nor its cooldown apply. The decision
+//! finds the server that holds everything that may have been confirmed, and makes sure that no other takes writes and
+//! that the first commit will be acknowledged.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Obstacle, wrote_unsynced};
+use crate::{
+    analysis::observation::Observation,
+    plan::{
+        arrange::acks::enough::is_in_effect,
+        durability,
+        guard::{self, Chosen, Use},
+        rejoin::could_be_trimmed,
+        watermarks::Watermarks,
+    },
+    replicated::{Decision, State},
+    structure::{Cluster, Durability, Member},
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    server::{Flavor, ServerId},
+};
+
+/// The way in which writes resume.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Opening {
+    /// The primary becomes writable.
+    Reopen,
+    /// A replica that has all of the primary's transactions takes over, because the primary would reuse GTIDs.
+    Replace {
+        /// Whether the primary still has everything that it confirmed, so that the failover needs no acker's word.
+        is_witness: bool,
+    },
+}
+
+/// A read-only primary, with the evidence about it.
+pub(crate) struct Returned<'a> {
+    pub state: &'a State,
+    pub cluster: &'a Cluster,
+    pub primary: (&'a Member, &'a ServerFacts),
+    /// The fresh facts of the members that respond.
+    pub facts: BTreeMap<&'a ServerId, &'a ServerFacts>,
+    pub watermarks: &'a Watermarks,
+    /// What this node has seen of the primary. Without it, the decision needs more from the replicas.
+    pub seen: Option<&'a Observation>,
+    /// The members that this node saw down while the primary was still writable.
+    pub down_earlier: &'a BTreeSet<ServerId>,
+}
+
+impl Returned<'_> {
+    pub fn decide(&self) -> Result<Opening, Obstacle> {
+        match self.check_history().and_then(|()| self.check_unread()) {
+            Ok(()) => check_ackers(self.cluster, self.primary, self.read()).map(|()| Opening::Reopen),
+            Err(Obstacle::Rewind) if self.has_only_lost_its_tail() => self.replace(),
+            // The unread replica may have trimmed transactions. A new primary writes other GTIDs, which shows that.
+            Err(Obstacle::UnreadReplica(_)) if self.may_be_replaced() && self.is_witness() => self.replace(),
+            Err(obstacle) => Err(obstacle),
+        }
+    }
+
+    /// Returns the obstacle that stops an operator too. The operator may know more than the evidence that is missing,
+    /// so that does not count.
+    pub fn check_request(&self) -> Result<(), Obstacle> {
+        let (state, cluster) = (self.state, self.cluster);
+        if cluster.rewinds.get(&self.primary.0.server).is_some_and(|rewind| !rewind.is_accepted) {
+            return Err(Obstacle::Rewind);
+        }
+        match super::check(state, cluster, self.primary, self.read(), self.watermarks) {
+            Err(lost @ Obstacle::LostOwnWrites(_)) => Err(lost),
+            _ => check_ackers(cluster, self.primary, self.read()),
+        }
+    }
+
+    fn read<'s>(&'s self) -> impl Fn(&ServerId) -> Option<&'s ServerFacts> {
+        |server| self.facts.get(server).copied()
+    }
+
+    fn check_history(&self) -> Result<(), Obstacle> {
+        super::check(self.state, self.cluster, self.primary, self.read(), self.watermarks)
+    }
+
+    /// Checks that no unreachable replica can hold a transaction that the primary has lost.
+    fn check_unread(&self) -> Result<(), Obstacle> {
+        if self.was_just_promoted() || self.syncs() && !self.trims() && self.is_not_restored() {
+            return Ok(());
+        }
+        let cluster = self.cluster;
+        let in_service = cluster.members.values().filter(|member| guard::in_service(member).is_ok());
+        let mut replicas = in_service.map(|member| &member.server).chain(cluster.durability.ackers());
+        let unread =
+            replicas.find(|server| !self.facts.contains_key(server) && !self.down_earlier.contains(*server));
+        unread.map_or(Ok(()), |server| {
+            let name =
+                cluster.members.get(server).map_or_else(|| server.to_string(), |it| it.address.to_string());
+            Err(Obstacle::UnreadReplica(name))
+        })
+    }
+
+    /// Returns whether a recovery has just compared the primary with the others, and published it read-only.
+    fn was_just_promoted(&self) -> bool {
+        let last = self.state.recoveries_of(&self.cluster.id).next_back();
+        let decision =
+            last.filter(|last| last.epoch + 1 == self.cluster.epoch).and_then(|it| it.decision.as_ref());
+        self.seen.is_some_and(|seen| seen.discontinuity.is_none())
+            && decision.is_some_and(Decision::lacks_ackers)
+    }
+
+    fn syncs(&self) -> bool {
+        self.primary.1.syncs_every_commit() && !wrote_unsynced(self.cluster)
+    }
+
+    /// Returns whether a crash may have trimmed the primary's binlog. That is assumed of a MariaDB server until its
+    /// settings are read.
+    fn trims(&self) -> bool {
+        self.seen
+            .and_then(|seen| seen.access.as_ref())
+            .map_or(self.cluster.flavor == Flavor::MariaDb, |access| access.trims_binlog())
+    }
+
+    /// Returns whether a restore from a backup would have shown, against which durable settings do not help. That takes
+    /// a reading from before the restart, or of a replica that had kept up.
+    fn is_not_restored(&self) -> bool {
+        let is_witness = |member: &Member| {
+            self.state.replica_record(&member.server).keeps_up
+                && guard::in_service(member).is_ok()
+                && self.facts.contains_key(&member.server)
+        };
+        let restart = self.seen.and_then(|seen| seen.discontinuity.as_ref());
+        restart.is_some_and(|restart| restart.was_read_before)
+            || self.cluster.replicas_of(&self.primary.0.server).any(is_witness)
+    }
+
+    /// Returns whether the primary trims only commits that it has not confirmed, and has lost nothing else.
+    fn is_witness(&self) -> bool {
+        let (member, facts) = self.primary;
+        let access = self.seen.and_then(|seen| seen.access.as_ref());
+        let syncs_after_commit = access.is_some_and(|it| it.trims_binlog() && it.syncs_after_commit());
+        let lost = self.cluster.rewinds.get(&member.server).map(|rewind| &rewind.lost);
+        self.syncs()
+            && syncs_after_commit
+            && self.is_not_restored()
+            && lost.is_none_or(|lost| could_be_trimmed(facts, lost))
+    }
+
+    /// Returns whether the primary has ackers, and has taken no write since its start.
+    fn may_be_replaced(&self) -> bool {
+        !self.cluster.durability.ackers().is_empty()
+            && self.seen.and_then(|seen| seen.boot).is_some_and(|boot| boot.read_only)
+            && self.facts.values().all(|facts| !facts.writable())
+    }
+
+    /// Returns whether a crash explains the primary's rewind, and the primary has reused no GTID.
+    fn has_only_lost_its_tail(&self) -> bool {
+        let (member, facts) = self.primary;
+        let trims = self.seen.and_then(|seen| seen.access.as_ref()).is_some_and(|it| it.trims_binlog());
+        (trims || wrote_unsynced(self.cluster))
+            && self.may_be_replaced()
+            && self.cluster.rewinds.get(&member.server).is_some_and(|it| it.kept.contains(&facts.executed))
+    }
+
+    fn replace(&self) -> Result<Opening, Obstacle> {
+        let (primary, own) = self.primary;
+        let confirmed = own.executed.position();
+        let has_everything = |member: &Member| {
+            self.facts.get(&member.server).is_some_and(|facts| {
+                let donor = guard::may(
+                    self.state,
+                    self.cluster,
+                    (member, Some(facts)),
+                    Use::Donate,
+                    Chosen::Automatically,
+                );
+                donor.is_ok() && facts.executed_or_received().contains(&confirmed)
+            })
+        };
+        match self.cluster.replicas_of(&primary.server).any(has_everything) {
+            true => Ok(Opening::Replace { is_witness: self.is_witness() }),
+            false => Err(Obstacle::NoSuccessor),
+        }
+    }
+}
+
+/// Checks that the first commit of a protected primary would wait for an acknowledgement, and get one. Otherwise the
+/// commits of an application that times out and reconnects use up its connections.
+pub(crate) fn check_ackers<'a>(
+    cluster: &Cluster,
+    (primary, facts): (&Member, &ServerFacts),
+    read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
+) -> Result<(), Obstacle> {
+    let Durability::SemiSync { acks, ackers } = &cluster.durability else { return Ok(()) };
+    if durability::weakness(&facts.semi_sync).is_some() {
+        return Err(Obstacle::SemiSyncOff);
+    }
+    // Ackers and applications are then let in by the same statement.
+    if facts.offline_mode == Some(true) {
+        return Ok(());
+    }
+    let is_connected = |acker: &&ServerFacts| {
+        let channel = acker.channel_from(&primary.identity, &primary.address, "");
+        is_in_effect(&acker.semi_sync) && channel.is_some_and(|channel| channel.receiver == Receiver::Running)
+    };
+    // Either side can still show a connection that a power cut has ended.
+    let counted = facts.semi_sync.source_clients.unwrap_or(0) as usize;
+    let connected = ackers.iter().filter_map(read).filter(is_connected).count().min(counted);
+    let acks = facts.semi_sync.source_wait_for.unwrap_or(*acks) as usize;
+    if connected < acks { Err(Obstacle::TooFewAckers { acks, connected }) } else { Ok(()) }
+}

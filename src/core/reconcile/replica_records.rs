@@ -1,0 +1,99 @@
+//! Keeps the log's record of each replica (`replicated::returns`), so that a restart of all nodes erases no evidence.
+
+use std::collections::BTreeMap;
+
+use super::{context::Context, intent::Task, rules::Finding};
+use crate::{
+    plan::watermarks,
+    replicated::{extension::AddedChange, returns::ReplicaRecord, state::RETURN_LEVEL},
+    structure::Member,
+};
+use quorate_model::{
+    facts::{Channel, ServerFacts, is_same_start},
+    gtid::GtidSet,
+    server::ServerId,
+};
+
+/// The lag up to which a replica keeps up. A backup is older than this by the time that it has been restored.
+const KEEPS_UP_WITHIN_S: u64 = 60;
+
+fn propose(cx: &Context<'_>, replicas: BTreeMap<ServerId, ReplicaRecord>) -> Finding {
+    let version = replicas.clone();
+    let change = AddedChange::RecordReplicas { cluster: cx.cluster.id.clone(), replicas };
+    Finding::new(Task::Propose(change.into())).version(version)
+}
+
+fn is_started(channel: &Channel) -> bool {
+    channel.applier_running || channel.applier_error.is_some()
+}
+
+/// Returns whether a replica's applier ran before its restart, and has not been started since, as with
+/// `skip_replica_start`.
+pub(super) fn is_stopped_by_restart(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> bool {
+    let runs = cx.state.replica_record(&member.server).applied_in.zip(facts.started_at_s);
+    runs.is_some_and(|(earlier, current)| !is_same_start(earlier, current))
+        && matches!(&facts.channels[..], [only] if !is_started(only))
+}
+
+/// Returns whether a replica receives and applies all of the primary's transactions, without much delay.
+fn keeps_up(cx: &Context<'_>, server: &ServerId) -> bool {
+    let channel = cx.cluster.primary_member().zip(cx.fresh.get(server)).and_then(|(primary, facts)| {
+        facts.channel_from(&primary.identity, &primary.address, "").filter(|_| facts.gtid_on)
+    });
+    channel.is_some_and(|channel| {
+        channel.replicates()
+            && channel.delay_s == 0
+            && channel.lag_s.is_some_and(|lag| lag <= KEEPS_UP_WITHIN_S)
+    })
+}
+
+/// Returns a replica's record, updated from its fresh facts.
+fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<ReplicaRecord> {
+    let (before, started_at_s) = (cx.state.replica_record(&member.server), facts.started_at_s?);
+    // A start time jitters, which is no reason for a log entry.
+    let this_run =
+        |recorded: Option<u64>| recorded.filter(|it| is_same_start(*it, started_at_s)).or(Some(started_at_s));
+    let applied_in = match facts.channels.iter().any(is_started) {
+        true => this_run(before.applied_in),
+        false => before.applied_in.filter(|_| is_stopped_by_restart(cx, member, facts)),
+    };
+    // Without GTIDs, only a node's memory shows that a relay log was discarded.
+    let watermark = cx.view.watermarks.get(&member.server);
+    let has_caught_up = facts.gtid_on
+        && facts.channels.iter().all(|channel| channel.by_gtid)
+        && watermarks::possible_loss(watermark, facts, &GtidSet::empty(cx.cluster.flavor)).is_none();
+    Some(ReplicaRecord {
+        applied_in,
+        caught_up_in: this_run(before.caught_up_in).filter(|_| has_caught_up),
+        keeps_up: !cx.is_primary(&member.server) && before.keeps_up
+            || has_caught_up && keeps_up(cx, &member.server),
+    })
+}
+
+/// Finds members whose record is outdated.
+pub(super) fn changed(cx: &Context<'_>) -> Vec<Finding> {
+    if cx.state.feature_level < RETURN_LEVEL {
+        return Vec::new();
+    }
+    let changed = |(member, facts): (&Member, &ServerFacts)| {
+        let record =
+            observed(cx, member, facts).filter(|it| *it != cx.state.replica_record(&member.server))?;
+        Some((member.server.clone(), record))
+    };
+    let replicas: BTreeMap<_, _> = cx.members().filter_map(changed).collect();
+    if replicas.is_empty() { Vec::new() } else { vec![propose(cx, replicas)] }
+}
+
+/// Finds replicas that no longer keep up with a primary that takes writes.
+pub(super) fn fallen_behind(cx: &Context<'_>) -> Vec<Finding> {
+    if cx.primary().is_none_or(|(_, facts)| !facts.writable()) {
+        return Vec::new();
+    }
+    let finding = |server: &ServerId| {
+        let record =
+            Some(cx.state.replica_record(server)).filter(|it| it.keeps_up && !keeps_up(cx, server))?;
+        let replicas = [(server.clone(), ReplicaRecord { keeps_up: false, ..record })].into();
+        Some(propose(cx, replicas).about(server).version(()))
+    };
+    cx.cluster.members.keys().filter_map(finding).collect()
+}
