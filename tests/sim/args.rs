@@ -7,8 +7,8 @@ use super::{
     scenario::{BY_POSITION, HELD, Kind, ScenarioOptions},
 };
 
-pub const USAGE: &str = "usage: sim [--tier a|b] [--kind storm|observers|flap|fleet|second-fault|held|by-position] --seeds A..B [--jobs N] | --seed S [--verbose]\n\
-or: sim --hunt [--tier a|b] [--kind storm|observers|flap|fleet|second-fault|held|by-position] --seeds A..B [--all] [--jobs N] | --mistakes\n\
+pub const USAGE: &str = "usage: sim [--tier a|b] [--kind storm|observers|flap|fleet|second-fault|reboots|held|by-position] --seeds A..B [--jobs N] | --seed S [--verbose]\n\
+or: sim --hunt [--tier a|b] [--kind storm|observers|flap|fleet|second-fault|reboots|held|by-position] --seeds A..B [--all] [--jobs N] | --mistakes\n\
 without arguments: a batch of each tier, about 40 s in total";
 /// The batches that `cargo test` runs: tier (A uses a model of Raft, B the real one), first seed and time
 /// limit. Tier B starts with a seed that is run twice to check determinism.

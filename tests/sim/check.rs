@@ -32,6 +32,7 @@ mod p18_fleet;
 mod p19_automatic_reseed;
 mod p1_permitted;
 mod p20_exact;
+mod p21_returns;
 mod p2_majority;
 mod p3_one_slot;
 mod p4_begins_fresh;
@@ -119,6 +120,9 @@ pub fn all(kind: Kind) -> Vec<Box<dyn Check>> {
     match kind {
         Kind::Fleet => checks.push(Box::<p18_fleet::Limits>::default()),
         _ => checks.extend(of_one_cluster),
+    }
+    if kind == Kind::Reboots {
+        checks.push(Box::<p21_returns::Returns>::default());
     }
     checks
 }

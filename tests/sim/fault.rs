@@ -40,6 +40,8 @@ pub enum NodeSelector {
     Leader,
     /// The n-th of the other voters, wrapping around.
     Other(usize),
+    /// The node with this id.
+    Node(u64),
 }
 
 /// A fault. Checkers match the `Debug` names of some variants.
@@ -270,6 +272,7 @@ impl World {
         let leader = self.leader();
         match selector {
             NodeSelector::Leader => leader,
+            NodeSelector::Node(id) => Some(id),
             NodeSelector::Other(at) => {
                 let members = self.group.state.voters.keys().filter(|id| Some(**id) != leader);
                 let others: Vec<u64> = members.copied().collect();

@@ -17,6 +17,7 @@ use super::{
     procedures,
     raft::Timing,
     real::{Tier, fault::RaftFault},
+    reboots,
     rng::Rng,
     scenario::{Kind, NodePlan, Scenario, ScenarioOptions, ServerPlan},
     second_faults, topology_changes,
@@ -32,6 +33,14 @@ const HEALED_MS: u64 = 45_000;
 /// Returns the scenario of a seed. Tier B uses the same base scenario, with added Raft faults and more
 /// frequent snapshots.
 pub fn scenario(options: ScenarioOptions, seed: u64) -> Scenario {
+    let is_plain = !options.holds_upgrade && !options.by_position && options.tier == Tier::A;
+    let is_drawn = is_plain && seed % 16 == 12 && !regressions::needs_current_level(seed);
+    if options.kind.map_or(is_drawn, |kind| kind == Kind::Reboots) {
+        return reboots::scenario(
+            seed,
+            Scenario { tier: options.tier, ..base_scenario(seed, Some(Kind::Storm)) },
+        );
+    }
     let mut scenario = at_current_level(options, seed);
     held_upgrade::vary(options, seed, &mut scenario);
     by_position::vary(options, seed, &mut scenario);
@@ -186,6 +195,9 @@ fn base_scenario(seed: u64, kind: Option<Kind>) -> Scenario {
         across_datacenters: false,
         large_transaction_ms: 0,
         persists: false,
+        max_connections: 100,
+        connect_retry_s: 1,
+        skips_replica_start: false,
         rewords: false,
         holds_upgrade: false,
         by_position: None,
@@ -272,7 +284,7 @@ fn faults(kind: Kind, semi_sync: bool, servers: usize, datacenters: u8, rng: &mu
             let count = rng.range(3, 7);
             (0..count).map(|_| observer_fault(rng)).collect()
         }
-        Kind::Flap | Kind::Fleet | Kind::SecondFault => {
+        Kind::Flap | Kind::Fleet | Kind::SecondFault | Kind::Reboots => {
             let period = *rng.pick(&[300, 1_000, 3_000]);
             let flap = Fault::FlapServer(ServerSelector::Server(0), period);
             let whole = PlannedFault { when: When::At(WARM_UP_MS), for_ms: FAULTY_MS, fault: flap };

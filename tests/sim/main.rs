@@ -35,6 +35,7 @@ mod procedures;
 mod quiescence;
 mod raft;
 mod real;
+mod reboots;
 mod regressions;
 mod repairs;
 mod rng;

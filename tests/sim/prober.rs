@@ -381,7 +381,13 @@ impl World {
                 self.on_closed(line, move |world, why| world.line_closed(id, line, why));
                 return self.query(line, vec![Statement::ReadFacts(false)], move |world, answer| {
                     let outcome = read(answer, None);
-                    let usable = !matches!(outcome, Outcome::Closed(_));
+                    let usable = match &outcome {
+                        // Like the real prober, it leaves the reserved connection of a full server.
+                        Outcome::Answered { facts, .. } => {
+                            facts.connections.is_none_or(|(used, limit)| used <= limit)
+                        }
+                        other => !matches!(other, Outcome::Closed(_)),
+                    };
                     world.on_fresh_ended(id, seq, outcome, usable);
                 });
             }

@@ -130,7 +130,7 @@ async fn simulate(sim: &Sim, scenario: &Scenario) -> bool {
 fn build(world: &mut World, scenario: &Scenario) {
     (world.net.near_ms, world.net.far_ms, world.net.jitter_ms) = scenario.latencies_ms;
     world.group.timing = scenario.timing;
-    (world.kind, world.inspects) = (scenario.kind, scenario.persists);
+    (world.kind, world.inspects) = (scenario.kind, scenario.persists || scenario.kind == Kind::Reboots);
     (world.rewords, world.checks) = (scenario.rewords, check::all(scenario.kind));
     (world.semi_sync_acks, world.holds_upgrade) = (scenario.semi_sync, scenario.holds_upgrade);
     build_servers(world, scenario);
@@ -178,6 +178,7 @@ fn build_servers(world: &mut World, scenario: &Scenario) {
         let mut config = Config {
             read_only: plan.read_only,
             super_read_only: plan.read_only && scenario.flavor == Flavor::MySql,
+            skip_replica_start: scenario.skips_replica_start,
             ..ordinary.config.clone()
         };
         // The settings with which the run begins; the file is replaced below.
@@ -193,6 +194,7 @@ fn build_servers(world: &mut World, scenario: &Scenario) {
             by_position: scenario.by_position,
             apply_ms: plan.apply_ms,
             sync_binlog: plan.sync_binlog,
+            max_connections: scenario.max_connections,
             ..ordinary
         }
     };
@@ -208,7 +210,12 @@ fn build_servers(world: &mut World, scenario: &Scenario) {
                 .edit_config_file(ServerNo(at), |file| plan.semi_sync_lines.configure(file, acks, at == 0));
         }
         if let Some(source) = plan.source {
-            world.fleet.follow(ServerNo(at), ServerNo(source), scenario.policy.heartbeat_ms, 1);
+            world.fleet.follow(
+                ServerNo(at),
+                ServerNo(source),
+                scenario.policy.heartbeat_ms,
+                scenario.connect_retry_s,
+            );
             if scenario.servers[source].source.is_some() {
                 world.chained.insert(ServerNo(at));
             }

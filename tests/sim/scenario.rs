@@ -23,12 +23,14 @@ pub enum Kind {
     Fleet,
     /// The primary is changed, and the candidate or an acker fails during that recovery.
     SecondFault,
+    /// Hosts of the recommended setup reboot or lose power, and no operator helps.
+    Reboots,
 }
 
 impl Kind {
     /// Parses a name from the command line.
     pub fn named(name: &str) -> Option<Self> {
-        [Self::Storm, Self::Observers, Self::Flap, Self::Fleet, Self::SecondFault]
+        [Self::Storm, Self::Observers, Self::Flap, Self::Fleet, Self::SecondFault, Self::Reboots]
             .into_iter()
             .find(|kind| kind.name() == name)
     }
@@ -41,6 +43,7 @@ impl Kind {
             Self::Flap => "flap",
             Self::Fleet => "fleet",
             Self::SecondFault => "second-fault",
+            Self::Reboots => "reboots",
         }
     }
 }
@@ -119,6 +122,11 @@ pub struct Scenario {
     pub large_transaction_ms: u64,
     /// Whether Quorate may persist settings (MySQL).
     pub persists: bool,
+    /// The servers' `max_connections`.
+    pub max_connections: u32,
+    /// The retry interval of the channels with which the run begins.
+    pub connect_retry_s: u64,
+    pub skips_replica_start: bool,
     pub policy: Policy,
     /// Timings of the group.
     pub timing: Timing,

@@ -7,7 +7,7 @@
 
 pub(crate) mod returned;
 
-use super::{guard, watermarks::Watermarks};
+use super::{guard, rejoin::could_be_trimmed, watermarks::Watermarks};
 use crate::{
     replicated::{Decision, Recovery, State, state::RESUME_LEVEL},
     step::{
@@ -20,7 +20,7 @@ use quorate_model::{
     address::Address,
     facts::{Receiver, ServerFacts, is_same_start},
     gtid::GtidSet,
-    server::ServerId,
+    server::{Flavor, ServerId},
     text::count,
 };
 
@@ -184,8 +184,11 @@ pub(crate) fn check<'a>(
     // An operator has accepted the loss of what the holders of a rewind have.
     let counts = |server: &ServerId| guard::shares_history(cluster, (server, None), &primary.server).is_ok();
     let mut written = GtidSet::empty(cluster.flavor);
-    for (_, watermark) in watermarks.iter().filter(|(server, _)| counts(server)) {
-        written.merge(&watermark.held.written_by(&primary.identity));
+    for (server, watermark) in watermarks.iter().filter(|(server, _)| counts(server)) {
+        let own = watermark.held.written_by(&primary.identity);
+        if *server != primary.server || !may_be_uncommitted(cluster, facts, &own) {
+            written.merge(&own);
+        }
     }
     for (_, other) in others.iter().filter(|(member, _)| counts(&member.server)) {
         written.merge(&other.executed_or_received().written_by(&primary.identity));
@@ -194,6 +197,15 @@ pub(crate) fn check<'a>(
         return Err(Obstacle::LostOwnWrites(written.subtract(&facts.executed)));
     }
     check_candidates_writes(state, cluster, (primary, facts), read, watermarks)
+}
+
+/// Returns whether what the primary lacks of the transactions that it has `shown` may never have been committed. MariaDB
+/// shows a GTID before its binlog is synced. Such a transaction matters only if a replica has it.
+fn may_be_uncommitted(cluster: &Cluster, facts: &ServerFacts, shown: &GtidSet) -> bool {
+    cluster.flavor == Flavor::MariaDb
+        && facts.syncs_every_commit()
+        && !wrote_unsynced(cluster)
+        && could_be_trimmed(facts, shown)
 }
 
 /// Checks that the server which is about to become writable has all that the candidates of failed recoveries wrote.

@@ -24,6 +24,7 @@ pub use self::{
 };
 use super::{
     choose::{DecisionInputs, Setbacks},
+    opening::returned::Returned,
     preview::{self, PreviewRequest},
 };
 use crate::{
@@ -38,7 +39,7 @@ use crate::{
     },
     refusal::Refusal,
     replicated::{Decision, RecoveryKind, State, command::StartRecovery},
-    structure::{Cluster, Member, MemberState},
+    structure::{Cluster, Member, MemberState, starts::WriteMode},
 };
 use quorate_model::{
     access::Access,
@@ -215,9 +216,28 @@ fn answer(
     }
     causes.extend(of_start.map(|refusal| survivors.explain(cluster, refusal)));
     causes.extend(survivors.without_electable());
+    causes.extend(stays_read_only(state, cluster, primary, probes));
     causes.sort_by_key(Cause::nature);
     let obstacle = |cause| Obstacle::new(cause, state, cluster, probes, datacenter);
     Answer { obstacles: causes.into_iter().map(obstacle).collect(), unmatchable }
+}
+
+/// Returns the obstacle if the primary is back and read-only, and can be neither made writable nor replaced.
+fn stays_read_only(state: &State, cluster: &Cluster, primary: &Member, probes: &Probes) -> Option<Cause> {
+    cluster.primary_run().filter(|run| run.mode == WriteMode::RestartedReadOnly && cluster.slot.is_none())?;
+    let present = aftermath::Present { cluster, policy: state.policy_of(&cluster.id), probes };
+    let facts = cluster.members.values().filter_map(|member| Some((&member.server, present.facts(member)?)));
+    let returned = Returned {
+        state,
+        cluster,
+        primary: (primary, present.facts(primary).filter(|facts| !facts.writable())?),
+        facts: facts.collect(),
+        watermarks: &probes.known.marks,
+        seen: probes.observations.get(&primary.server),
+        down_earlier: &BTreeSet::new(),
+    };
+    let why = returned.decide().err()?.to_string();
+    Some(Cause::StaysReadOnly { primary: primary.address.clone(), why })
 }
 
 /// Returns the replicas that may not be matched. Any replica may be behind when the primary dies, and any other may

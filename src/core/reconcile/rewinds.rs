@@ -6,6 +6,8 @@
 //!   clients have reused the GTIDs.
 //! - A replica has transactions that the primary wrote and lacks.
 
+use std::sync::Arc;
+
 use super::{
     context::Context,
     intent::{Response, Task},
@@ -64,7 +66,7 @@ fn record(cx: &Context<'_>, primary: &Member, mut lost: GtidSet, kept: &GtidSet)
     propose(cx, primary, rewind)
 }
 
-fn may_hold(facts: Option<&std::sync::Arc<ServerFacts>>, rewind: &Rewind) -> bool {
+fn may_hold(facts: Option<&Arc<ServerFacts>>, rewind: &Rewind) -> bool {
     facts.is_none_or(|facts| !rewind.disputed_on(facts).is_empty())
 }
 
@@ -76,9 +78,21 @@ fn record_if_lost(cx: &Context<'_>, seen: &Discontinuity, before: &GtidSet, kept
     let may_be_uncommitted = cx.cluster.flavor == Flavor::MariaDb && seen.has_restarted && seen.was_durable;
     let is_on_replica = || {
         let of_replicas = cx.view.watermarks.iter().filter(|(server, _)| **server != primary.server);
-        of_replicas.into_iter().any(|(_, mark)| !mark.held.subtract(kept).intersection(&lost).is_empty())
+        !has_been_reopened(cx, primary, seen)
+            && of_replicas
+                .into_iter()
+                .any(|(_, mark)| !mark.held.subtract(kept).intersection(&lost).is_empty())
     };
     (!lost.is_empty() && (!may_be_uncommitted || is_on_replica())).then(|| record(cx, primary, lost, kept))
+}
+
+/// Returns whether a primary that restarted read-only may have taken writes since. It was compared with its replicas
+/// before that, and what they have now may be its new transactions.
+fn has_been_reopened(cx: &Context<'_>, primary: &Member, seen: &Discontinuity) -> bool {
+    let server = &primary.server;
+    let has_written = |facts: &Arc<ServerFacts>| facts.writable() || facts.executed != seen.after;
+    cx.observation(server).and_then(|observation| observation.boot).is_some_and(|boot| boot.read_only)
+        && (cx.view.moving.contains(server) || cx.fresh.get(server).is_some_and(has_written))
 }
 
 /// Finds a primary whose GTID set has shrunk.

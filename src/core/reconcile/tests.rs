@@ -8,6 +8,7 @@ mod pacing;
 mod records;
 mod repairs;
 mod retirement;
+mod returns;
 mod semi_sync;
 mod world;
 
@@ -31,6 +32,7 @@ fn tables() -> impl Iterator<Item = &'static Table> {
         records::TABLES,
         aliases::TABLES,
         history::TABLES,
+        returns::TABLES,
     ]
     .into_iter()
     .flatten()

@@ -43,7 +43,13 @@ impl State {
         self.indexes.extension().replicas.get(server).copied().unwrap_or_default()
     }
 
-    pub(crate) fn raised_limit(&self, server: &ServerId) -> Option<RaisedLimit> {
+    #[cfg(test)]
+    pub(crate) fn replica_record_mut(&mut self, server: &ServerId) -> &mut ReplicaRecord {
+        self.indexes.extension_mut().replicas.entry(server.clone()).or_default()
+    }
+
+    #[doc(hidden)]
+    pub fn raised_limit(&self, server: &ServerId) -> Option<RaisedLimit> {
         self.indexes.extension().raised_limits.get(server).copied()
     }
 

@@ -20,8 +20,8 @@ pub struct AddedPolicy {
     /// A regular expression whose first group captures the region of a datacenter in the host names of its servers.
     /// `regions` and `datacenter_query` take precedence. Default null.
     pub region_pattern: Option<Filter>,
-    /// How long the primary of a cluster that semi-sync does not protect must be unresponsive before it is replaced, so
-    /// that [a short pause](../deploy/getting-started.md#how-long-to-wait) costs no data. A primary that refuses connections is
+    /// How long the primary must be unresponsive before it is replaced if the cluster has no semi-sync, or would have
+    /// none after the failover. [A short pause](../deploy/getting-started.md#how-long-to-wait) then costs nothing. A primary that refuses connections is
     /// replaced at once; 0: no longer than a protected one. An upgraded group starts with 0. Default 5000.
     pub unprotected_silence_ms: u64,
     /// [End the applications' sessions](../deploy/applications.md#connection-pools) on a former primary this long after

@@ -107,6 +107,8 @@ fn is_desired(world: &World, server: ServerNo, action: &str, statement: &Stateme
                 .is_none_or(|canary| canary.settled || canary.target.server != member.server)
                 && member.source.is_some()
         }
+        _ if action == "start_replication" => state.replica_record(&member.server).applied_in.is_some(),
+        Statement::MaxConnections(_) => state.raised_limit(&member.server).is_some(),
         Statement::KillConnection(_) => action == "kill_predecessors",
         Statement::WriteProbe(_) => has_been_primary && state.policy.write_probe_interval_ms > 0,
         Statement::WriteMarker(_) => has_been_primary && state.policy.binlog_marks_ms > 0,

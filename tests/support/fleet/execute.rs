@@ -239,6 +239,10 @@ impl SimServer {
                 ok()
             }
             Statement::SetUnmodelled(_) => ok(),
+            Statement::MaxConnections(limit) => {
+                (self.changed_max_connections, self.facts_stale) = (Some(*limit), true);
+                ok()
+            }
             Statement::WriteProbe(until_ms)
                 if wait.is_none() && (self.switches.read_only || now_ms >= *until_ms) =>
             {

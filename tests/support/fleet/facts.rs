@@ -82,7 +82,7 @@ impl SimServer {
             log_replica_updates: self.spec.log_replica_updates,
             binlog_format: Some(if mysql { "ROW" } else { "MIXED" }.to_owned()),
             semi_sync: self.semi_sync_facts(),
-            connections: Some((self.connected(), self.spec.max_connections)),
+            connections: Some((self.connected(), self.max_connections())),
             channels: self.channels.iter().map(|channel| channel_facts(&self.spec, channel)).collect(),
             replicas: None,
             dump_clients: None,

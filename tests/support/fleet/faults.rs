@@ -148,7 +148,7 @@ impl Fleet {
     pub fn saturate(&mut self, no: ServerNo, now_ms: u64) {
         self.alter(no, now_ms, |server| {
             let own = server.connected() - server.external_connections;
-            server.external_connections = (server.spec.max_connections + 1).saturating_sub(own);
+            server.external_connections = (server.max_connections() + 1).saturating_sub(own);
         });
     }
 

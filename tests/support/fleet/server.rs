@@ -104,6 +104,8 @@ pub struct SimServer {
     /// The number in the name of the current binlog. Each start begins a new one.
     pub binlog_number: u32,
     pub switches: Switches,
+    /// `max_connections`, if it has been set since the start.
+    pub changed_max_connections: Option<u32>,
     pub semi: SemiSync,
     /// The server's data.
     pub log: Log,
@@ -162,6 +164,7 @@ impl SimServer {
             persisted: BTreeMap::new(),
             clone: None,
             has_short_stop_timeout: false,
+            changed_max_connections: None,
             power_failed: false,
             power_failed_ms: None,
             binlog_number: 1,
@@ -193,7 +196,7 @@ impl SimServer {
             offline: false,
         };
         self.semi = SemiSync { source: self.boot_source_settings(), ..SemiSync::configured(config) };
-        self.has_short_stop_timeout = false;
+        (self.has_short_stop_timeout, self.changed_max_connections) = (false, None);
     }
 
     /// Returns whether the server has a transaction, in its data or in a relay log.
@@ -211,6 +214,10 @@ impl SimServer {
     pub(super) fn id(&mut self) -> u64 {
         self.next_id += 1;
         self.next_id
+    }
+
+    pub fn max_connections(&self) -> u32 {
+        self.changed_max_connections.unwrap_or(self.spec.max_connections)
     }
 
     /// Returns the number of connections that count against `max_connections`.
@@ -241,7 +248,7 @@ impl SimServer {
         if self.login_hangs() {
             return Some(ConnectResult::Silent);
         }
-        let room = self.spec.max_connections + u32::from(account.is_privileged());
+        let room = self.max_connections() + u32::from(account.is_privileged());
         if self.connected() >= room {
             return Some(ConnectResult::TooManyConnections);
         }

@@ -170,6 +170,8 @@ pub enum Statement {
     ShortStopTimeout(bool),
     /// `SET GLOBAL` of a variable that has no effect in the model.
     SetUnmodelled(String),
+    /// `SET GLOBAL max_connections`.
+    MaxConnections(u32),
     /// `SET GLOBAL read_only`.
     ReadOnly(bool),
     /// `SET GLOBAL super_read_only` (MySQL).

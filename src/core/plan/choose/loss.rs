@@ -372,6 +372,38 @@ mod tests {
     }
 
     #[test]
+    fn a_returned_primary_vouches_for_ackers_that_have_restarted_or_are_down() {
+        use crate::{
+            replicated::{Command, extension::AddedChange, returns::ReturnedPrimary},
+            structure::starts::{PrimaryRun, WriteMode},
+        };
+        let written = |last: u32| samples::set(&format!("{}:1-{last}", samples::id(1)));
+        for (kind, mode, held, is_safe) in [
+            (RecoveryKind::Forced, WriteMode::RestartedReadOnly, 10, true),
+            (RecoveryKind::Forced, WriteMode::RestartedReadOnly, 9, false),
+            (RecoveryKind::Forced, WriteMode::Writable, 10, false),
+            (RecoveryKind::Failover, WriteMode::RestartedReadOnly, 10, false),
+        ] {
+            let mut cluster = samples::cluster(Flavor::MySql, 3);
+            cluster.starts.primary = Some(PrimaryRun { epoch: 1, started_at_s: 9, mode });
+            let mut state =
+                State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..samples::state() };
+            let returned = ReturnedPrimary { epoch: 1, started_at_s: 9, executed: written(10) };
+            let change = AddedChange::RecordReturnedPrimary { cluster: cluster.id.clone(), returned }.into();
+            state.apply(
+                1,
+                &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },
+            );
+            let semi_sync = Some((1, [2, 3].map(samples::id).into()));
+            let recovery = Recovery { kind, semi_sync, ..samples::recovery(Flavor::MySql) };
+            let (inputs, complete) = (DecisionInputs::default(), BTreeSet::new());
+            let result =
+                check_semi_sync(&state, &cluster, &recovery, &inputs, &written(held), &complete, false);
+            assert_eq!(result.is_ok(), is_safe, "{kind:?} {mode:?} {held}");
+        }
+    }
+
+    #[test]
     fn a_lag_beyond_policy_is_refused_until_loss_is_waived() {
         let cluster = samples::cluster(Flavor::MySql, 2);
         let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() };

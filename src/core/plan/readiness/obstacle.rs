@@ -47,6 +47,8 @@ pub enum Cause {
     NoElectableNode { nodes: Vec<u64> },
     #[error("the failover would wait for {candidate}, which has a backlog and applies nothing")]
     AppliersBlocked { candidate: Address },
+    #[error("{primary} is back but stays read-only: {why}")]
+    StaysReadOnly { primary: Address, why: String },
 }
 
 fn node_list(nodes: &[u64]) -> String {
@@ -77,6 +79,7 @@ impl Cause {
             Self::NotProbed | Self::VotersNotAsked => "NOT_PROBED",
             Self::NoElectableNode { .. } => "NO_ELECTABLE_NODE",
             Self::AppliersBlocked { .. } => "APPLIERS_BLOCKED",
+            Self::StaysReadOnly { .. } => "STAYS_READ_ONLY",
             Self::NoReplica => "NO_REPLICA",
             Self::NoReachableReplica => "NO_REACHABLE_REPLICA",
             Self::FailureNotProven => "FAILURE_NOT_PROVEN",
@@ -96,6 +99,7 @@ impl Cause {
             | Self::NoQuorum { .. }
             | Self::VotersNotAsked
             | Self::AppliersBlocked { .. }
+            | Self::StaysReadOnly { .. }
             | Self::NotProbed => Nature::Temporary,
             _ => Nature::Fault,
         }
@@ -196,7 +200,7 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
                 .into();
         }
         Cause::NoElectableNode { .. } => return "Free space in their `data_dir`, or repair the disks".into(),
-        Cause::MissingGrant { .. } => return String::new(),
+        Cause::MissingGrant { .. } | Cause::StaysReadOnly { .. } => return String::new(),
     };
     match refusal {
         Refusal::PossibleDataLoss { .. } => loss_fix(present),

@@ -10,7 +10,11 @@ use crate::{
     samples::{self, id},
     structure::{Durability, desired::StoppedThreads, rewinds::Rewind, starts::WriteMode},
 };
-use quorate_model::facts::Receiver;
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
+};
 
 /// Restarts the primary, which has its first `last` transactions at the next probe.
 fn restarted_with(w: &mut World, last: u32) {
@@ -18,6 +22,31 @@ fn restarted_with(w: &mut World, last: u32) {
     w.restart(1);
     w.facts(1).executed = primary_gtids(last);
     w.observation(1).note_discontinuity(&before, (1, None));
+}
+
+fn on_mariadb(last: u32) -> GtidSet {
+    GtidSet::parse(Flavor::MariaDb, &format!("0-1-{last}")).unwrap()
+}
+
+/// Restarts a MariaDB primary that had shown transaction 11 before it was durable. No replica has received it.
+fn rolled_back_in_crash(w: &mut World) {
+    w.cluster().flavor = Flavor::MariaDb;
+    for n in 1..=3 {
+        *w.member(n) = samples::member(Flavor::MariaDb, n);
+        *w.facts(n) = samples::facts(Flavor::MariaDb, n);
+        w.facts(n).executed = on_mariadb(10);
+        w.watermarks.get_mut(&id(n)).unwrap().held = on_mariadb(if n == 1 { 11 } else { 10 });
+    }
+    restarted_read_only(w);
+    w.facts(1).connections = Some((5, 151));
+    let before = ServerFacts { executed: on_mariadb(11), ..w.facts(1).clone() };
+    w.restart(1);
+    w.observation(1).note_discontinuity(&before, (1, None));
+}
+
+fn replica_has_it(w: &mut World) {
+    rolled_back_in_crash(w);
+    w.watermarks.get_mut(&id(2)).unwrap().held = on_mariadb(11);
 }
 
 fn replica_ahead(w: &mut World) {
@@ -42,6 +71,12 @@ fn trimmed(w: &mut World) {
     w.inspect(1, "USAGE", &[("rpl_status", "IDLE_SLAVE")]);
 }
 
+/// Makes a primary that trims its binlog sync each commit before it confirms it.
+fn as_witness(w: &mut World) {
+    w.inspect(1, "USAGE", &[("rpl_status", "IDLE_SLAVE"), ("innodb_flush_log_at_trx_commit", "3")]);
+    (w.facts(1).durability, w.facts(1).connections) = (Some((1, 1)), Some((5, 151)));
+}
+
 fn restarted_read_only(w: &mut World) {
     w.set_read_only(1, true);
     w.facts(1).durability = Some((1, 1));
@@ -64,7 +99,7 @@ fn restarted_unsynced(w: &mut World, file: &str) {
 fn stopped_at(w: &mut World, file: &str, offset: u64) {
     restarted_unsynced(w, file);
     let channel = &mut w.facts(3).channels[0];
-    (channel.receiver, channel.read_position.1) = (quorate_model::facts::Receiver::Stopped, offset);
+    (channel.receiver, channel.read_position.1) = (Receiver::Stopped, offset);
 }
 
 fn promoted_by_hand(w: &mut World) {
@@ -87,7 +122,7 @@ fn split_off(w: &mut World) {
 
 /// Lets server 2, the primary of the previous epoch, return with a binlog that lacks a transaction of its own.
 fn replaced_and_restarted(w: &mut World, ago_ms: u64) {
-    let own = quorate_model::gtid::GtidSet::parse(w.cluster().flavor, &format!("{}:1", id(2))).unwrap();
+    let own = GtidSet::parse(w.cluster().flavor, &format!("{}:1", id(2))).unwrap();
     (1..=3).for_each(|n| w.facts(n).executed.merge(&own));
     let (mut before, epoch) = (w.facts(2).clone(), w.cluster().epoch - 1);
     (before.uptime_s, w.facts(2).uptime_s) = (Some(900), Some(1));
@@ -104,8 +139,13 @@ fn stop_applier(w: &mut World) {
 
 #[rustfmt::skip]
 pub(super) const TABLES: &[Table] = &[
-    ("replace a primary that has trimmed its binlog", &[
-        ("the replicas have what it lacks", trimmed, "Forced"),
+    ("replace a primary that has lost transactions", &[
+        ("the replicas have what it lacks", trimmed, "waived: [Block, Verdict]"),
+        ("it did not sync its commits", |w| { trimmed(w); w.inspect(1, "USAGE", &[]); w.start(1).wrote_unsynced = true }, "Forced"),
+        ("no replica has caught up with it", |w| { trimmed(w); (2..=3).for_each(|n| w.facts(n).executed = primary_gtids(9)) }, NOTHING),
+        ("it has kept all that it confirmed", |w| { trimmed(w); as_witness(w) }, "record_returned_primary"),
+        ("it lacks more than a crash trims", |w| { trimmed(w); as_witness(w); w.facts(1).connections = Some((0, 0)) }, "Forced"),
+        ("an unreachable replica may have what it trimmed", |w| { trimmed(w); as_witness(w); w.cluster().rewinds.clear(); w.kill(3) }, "record_returned_primary"),
         ("it lost them in another way", |w| { trimmed(w); w.inspect(1, "USAGE", &[]); }, NOTHING),
         ("it has written since", |w| { trimmed(w); w.facts(1).executed = primary_gtids(11); }, NOTHING),
         ("it started writable", |w| { trimmed(w); w.observation(1).boot.as_mut().unwrap().read_only = false; }, NOTHING),
@@ -116,6 +156,9 @@ pub(super) const TABLES: &[Table] = &[
         ("the numbers have caught up since", |w| { restarted_with(w, 7); w.facts(1).executed = primary_gtids(20) }, "RecordRewind"),
         ("it sent more after its last probe", |w| { w.observation(1).sent_before_outage = Some(Box::new(primary_gtids(12))); restarted_with(w, 10) }, "RecordRewind"),
         ("it has lost nothing", |w| restarted_with(w, 10), NOTHING),
+        ("MariaDB has rolled back what it had only shown", rolled_back_in_crash, NOTHING),
+        ("a replica has that", replica_has_it, "RecordRewind"),
+        ("the replica has it from after the reopening", |w| { replica_has_it(w); w.set_read_only(1, false) }, NOTHING),
         ("an operator has confirmed it since", |w| { restarted_with(w, 7); w.state.confirmed.insert(id(1), 9); }, NOTHING),
     ]),
     ("check the binlog of a restarted primary", &[
@@ -135,7 +178,10 @@ pub(super) const TABLES: &[Table] = &[
     ]),
     ("make the primary writable", &[
         ("it syncs every commit", |w| { restarted_with(w, 10); restarted_read_only(w); w.kill(3) }, "StartOperation"),
-        ("it may have been restored unseen", |w| { restarted_read_only(w); w.kill(3) }, "may have lost data"),
+        ("MariaDB has rolled back what it had only shown", rolled_back_in_crash, "StartOperation"),
+        ("a replica has had that", replica_has_it, "lost transactions"),
+        ("the nodes have restarted too, and a replica had kept up", |w| { restarted_read_only(w); w.kill(3) }, "StartOperation"),
+        ("it may have been restored unseen", |w| { restarted_read_only(w); w.replica_record(2).keeps_up = false; w.kill(3) }, "may have lost data"),
         ("it did not before the restart", |w| { restarted_with(w, 10); restarted_read_only(w); w.kill(3); w.start(1).wrote_unsynced = true }, "may have lost data"),
         ("it has lost transactions", |w| { restarted_read_only(w); rewound(w) }, NOTHING),
         ("without GTIDs, its replicas have reconnected", |w| restarted_unsynced(w, "binlog.2"), "StartOperation"),
@@ -158,6 +204,7 @@ pub(super) const TABLES: &[Table] = &[
     ("record the replication that operators have stopped", &[
         ("an applier is stopped in downtime", |w| { w.downtime(3); stop_applier(w) }, "applier: true"),
         ("it runs until a position", |w| { w.downtime(3); w.facts(3).channels[0].has_until_condition = true }, "applier: true"),
+        ("a restart in downtime has left it stopped", |w| { w.downtime(3); stop_applier(w); w.restart(3) }, NOTHING),
         ("it is stopped outside downtime", stop_applier, NOTHING),
         ("the downtime has ended", |w| { stop_applier(w); w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: false, applier: true }); }, NOTHING),
         ("it had failed before", |w| { stop_applier(w); w.facts(3).channels[0].applier_error = Some((1062, String::new())); w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: false, applier: true }); }, NOTHING),

@@ -92,7 +92,7 @@ pub const TABLES: &[Table] = &[
     ]),
     ("raise the feature level", &[
         ("one voter supports a lower level", |w| { w.state.feature_level = samples::older_level(1); w.levels.insert(2, 7); }, "level: 7"),
-        ("every voter offers the new level", |w| w.state.feature_level = samples::older_level(7), "RequireLevel { level: 12 }"),
+        ("every voter offers the new level", |w| w.state.feature_level = samples::older_level(7), "RequireLevel { level: 13 }"),
         ("a follower holds the upgrade", |w| { w.state.feature_level = samples::older_level(7); w.levels.insert(2, 7); }, "Fail"),
         ("the leader holds the upgrade", |w| { w.state.feature_level = samples::older_level(7); w.levels.insert(1, 7); }, "Fail"),
         ("one voter is unreachable", |w| { w.state.feature_level = samples::older_level(1); w.levels.remove(&2); }, "Fail"),

@@ -33,6 +33,15 @@ fn retired(w: &mut World, cause: RetirementCause) {
     w.cluster().retired.insert(id(3), cause);
 }
 
+/// Retires the frozen replica 3, and then forgets it.
+fn forgotten(w: &mut World) {
+    frozen(w);
+    retired(w, RetirementCause::Silent);
+    let change = crate::replicated::Change::ForgetServer { cluster: w.cluster().id.clone(), server: id(3) };
+    w.apply(change);
+    w.observations.remove(&id(3));
+}
+
 #[rustfmt::skip]
 pub const TABLES: &[Table] = &[
     ("retire a semi-sync replica that has stopped", &[
@@ -74,9 +83,13 @@ pub const TABLES: &[Table] = &[
     ("end the retirement of a replica", &[
         ("it responds", |w| retired(w, RetirementCause::Silent), "EndRetirement"),
         ("it is still frozen", |w| { frozen(w); retired(w, RetirementCause::Silent); }, NOTHING),
+        ("it was forgotten, and the primary still counts it", forgotten, NOTHING),
+        ("the primary has dropped its connection", |w| { forgotten(w); w.semi_sync_of(1).source_clients = Some(1) }, "EndRetirement"),
     ]),
     ("record the semi-sync replicas", &[
         ("a retired replica's host has gone off", |w| { stopped(w); frozen(w); retired(w, RetirementCause::Stopped); }, NOTHING),
+        ("the primary still counts a forgotten one", forgotten, NOTHING),
+        ("it counts another one too", |w| { forgotten(w); w.semi_sync_of(1).source_clients = Some(3) }, "unknown semi-sync replica 1"),
         ("the primary still counts a frozen one", |w| { frozen(w); retired(w, RetirementCause::Silent); }, NOTHING),
         ("the primary counts a stopped one again", |w| { frozen(w); retired(w, RetirementCause::Stopped); }, "unknown semi-sync replica 1"),
         ("a retired replica is back and acknowledges", |w| retired(w, RetirementCause::Silent), "000000000003"),

@@ -277,6 +277,8 @@ pub const TABLES: &[Table] = &[
         ("it restarted read-only", crashed, "ReadOnly { on: false }"),
         ("a replica is down", |w| { crashed(w); w.kill(3); }, "ReadOnly { on: false }"),
         ("only the leader sees it", |w| { crashed(w); w.peer_problems.clear(); }, NOTHING),
+        ("no acker is connected", |w| { crashed(w); (2..=3).for_each(|n| w.disable_acks(n)); }, NOTHING),
+        ("the primary counts ackers that are not connected", |w| { crashed(w); (2..=3).for_each(|n| w.kill(n)); }, NOTHING),
         ("semi-sync is not back yet", |w| { crashed(w); w.set_semi_sync_source(1, false); }, NOTHING),
         ("it is in downtime", |w| { crashed(w); w.downtime(1); }, NOTHING),
         ("policy forbids it", |w| { crashed(w); w.state.policy.reopen_restarted_primary = false; }, NOTHING),

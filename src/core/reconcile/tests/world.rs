@@ -18,7 +18,10 @@ use crate::{
         memory::History,
         rules::{CLUSTER_RULES, GROUP_RULES},
     },
-    replicated::{Decision, Ending, Phase, Recovery, State, state::FEATURE_LEVEL},
+    replicated::{
+        Change, Command, Decision, Ending, Outcome, Phase, Recovery, State, returns::ReplicaRecord,
+        state::FEATURE_LEVEL,
+    },
     samples::{self, id},
     structure::{
         Cluster, Durability, Member, Suspension,
@@ -119,6 +122,8 @@ impl World {
         };
         self.observations.insert(id(n), observation);
         self.watermarks.extend(samples::caught_up([n]));
+        *self.replica_record(n) =
+            ReplicaRecord { applied_in: (n != 1).then_some(1), caught_up_in: Some(1), keeps_up: n != 1 };
         self.cluster().members.insert(id(n), samples::member(Flavor::MySql, n));
         self.cluster().starts.servers.insert(
             id(n),
@@ -136,6 +141,16 @@ impl World {
 
     pub fn start(&mut self, n: u32) -> &mut ServerStart {
         self.cluster().starts.servers.get_mut(&id(n)).unwrap()
+    }
+
+    pub fn replica_record(&mut self, n: u32) -> &mut ReplicaRecord {
+        self.state.replica_record_mut(&id(n))
+    }
+
+    pub fn apply(&mut self, change: Change) {
+        let command =
+            Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
+        assert!(matches!(self.state.apply(1, &command), Outcome::Done { .. }));
     }
 
     pub fn observation(&mut self, n: u32) -> &mut Observation {

@@ -284,3 +284,37 @@ async fn the_urgent_probe_of_a_silent_primary_overlaps_the_silence() {
     let (_, code, evidence) = verdict.failure().unwrap();
     assert_eq!((code, evidence.urgent_round_done), (Code::DeadPrimary, true));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_freezes_soon_after_its_start_stays_caught_up_unless_it_may_have_restarted() {
+    let reading = |uptime_s| ServerFacts {
+        started_at_s: Some(500),
+        uptime_s: Some(uptime_s),
+        ..samples::facts(Flavor::MySql, 2)
+    };
+    // The uptime before the freeze, and whether the next response comes over a new connection.
+    for (uptime_s, is_fresh, is_caught_up) in [(1, false, true), (3, true, true), (1, true, false)] {
+        let mut fixture = Fixture::healthy().await;
+        for server in [2, 1, 2] {
+            sleep(10 * MS).await;
+            let facts = if server == 2 { reading(uptime_s) } else { samples::facts(Flavor::MySql, 1) };
+            fixture.result(server, answered(facts)).await;
+        }
+        for _ in 0..40 {
+            sleep(250 * MS).await;
+            fixture.result(1, answered(samples::facts(Flavor::MySql, 1))).await;
+            fixture.labels().await;
+        }
+        fixture.result(2, silent()).await;
+        fixture.labels().await;
+        let resumed = ProbeEvent { fresh: is_fresh, ..event(2, answered(reading(uptime_s + 10))) };
+        fixture.fakes.requests().results.as_ref().unwrap().try_send(resumed).unwrap();
+        settle().await;
+        let snapshot = fixture.observer.latest(&fixture.cluster).unwrap();
+        assert_eq!(
+            snapshot.sets.marks[&id(2)].caught_up.contains(&500),
+            is_caught_up,
+            "{uptime_s} {is_fresh}"
+        );
+    }
+}

@@ -147,6 +147,7 @@ fn set(sql: &str) -> Option<Statement> {
         // The model has no privileged clients, so it does not tell MariaDB 12's read-only values apart.
         "read_only" => Statement::ReadOnly(!["OFF", "0"].contains(&value)),
         "super_read_only" => Statement::SuperReadOnly(on),
+        "max_connections" => Statement::MaxConnections(value.parse().ok()?),
         "offline_mode" => Statement::OfflineMode(on),
         "rpl_semi_sync_source_enabled" => Statement::SemiSyncSource(on),
         "rpl_semi_sync_source_timeout" => Statement::SemiSyncTimeout(value.parse().ok()?),
@@ -217,6 +218,7 @@ fn query(sql: &str) -> Parsed {
         _ if has("LEFT JOIN information_schema.EVENTS") => {
             (Statement::Ping, Shape::Constant(&[("now_s", "0"), ("read_only", "0"), ("scheduler", "OFF")]))
         }
+        _ if has("@@open_files_limit") => (Statement::Ping, Shape::Constant(&[("files", "5000")])),
         _ if has("AS read_only_level") => (Statement::Ping, Shape::Constant(&[("read_only_level", "ON")])),
         _ if has("AS runs_events") => (Statement::Ping, Shape::Constant(&[("scheduler", "0")])),
         _ if has("persisted_variables") => {

@@ -63,6 +63,22 @@ fn old_primary_that_lost_transactions_stays_read_only_until_an_operator_acts() {
     assert_eq!(world.machine.stage(), Stage::Over, "{:?}", world.trace);
 }
 
+/// MariaDB can show a GTID that a crash then rolls back. An unfence would be refused for good.
+#[test]
+fn a_rollback_leaves_a_restarted_primary_to_the_reconciler() {
+    use crate::structure::starts::{PrimaryRun, WriteMode};
+    let mut world = rollback_with_frozen_primary();
+    let run = PrimaryRun { epoch: 1, started_at_s: 1, mode: WriteMode::Writable };
+    world.state.clusters.values_mut().for_each(|cluster| cluster.starts.primary = Some(run));
+    let mut restarted = facts(1, &format!("{OLD}:1-9"), "");
+    (restarted.started_at_s, restarted.read_only) = (Some(500), true);
+    let report = StepReport { facts: Some(Box::new(restarted)), ..StepReport::default() };
+    world.ends.insert(("kill_predecessors", id(1)), StepEnd::Done(report));
+    world.wait(20_000);
+    assert_eq!(world.machine.stage(), Stage::Over, "{:?}", world.trace);
+    assert!(!world.trace.contains(&"unfence db1".to_owned()));
+}
+
 /// Transactions that are known only from a voter's GTID watermark count too.
 #[test]
 fn old_primary_must_reach_its_watermark_to_be_unfenced() {

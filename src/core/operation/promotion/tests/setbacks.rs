@@ -27,7 +27,7 @@ fn too_few_ackers_applies_when_the_only_acker_cannot_be_connected() {
     for (policy, level, is_promoted) in [
         (TooFewAckers::PromoteUnprotected, FEATURE_LEVEL, true),
         (TooFewAckers::Refuse, FEATURE_LEVEL, false),
-        (TooFewAckers::PromoteUnprotected, FEATURE_LEVEL - 1, false),
+        (TooFewAckers::PromoteUnprotected, crate::replicated::state::RESUME_LEVEL - 1, false),
     ] {
         let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
         (world.state.policy.on_too_few_ackers, world.state.feature_level) = (policy, level);

@@ -1,0 +1,117 @@
+//! The tables of the rules that bring a cluster back after reboots.
+
+use super::{
+    NOTHING, Table,
+    world::{NOW_MS, World, primary_gtids},
+};
+use crate::{
+    replicated::{extension::AddedChange, returns::RaisedLimit},
+    samples::id,
+    structure::{MemberState, starts::WriteMode},
+};
+use quorate_model::{facts::Receiver, server::Flavor};
+
+/// Makes replica 3 wait for its next attempt after this error.
+fn sleeping(w: &mut World, error: u32) {
+    let channel = &mut w.facts(3).channels[0];
+    (channel.receiver, channel.receiver_error) = (Receiver::Connecting, Some((error, String::new())));
+}
+
+fn half_a_transaction_on_mariadb(w: &mut World) {
+    sleeping(w, 2003);
+    w.cluster().flavor = Flavor::MariaDb;
+    w.facts(3).channels[0].read_position.1 += 100;
+}
+
+fn commits_wait(w: &mut World) {
+    (w.semi_sync_of(1).source_clients, w.semi_sync_of(1).source_waiting) = (Some(0), Some(1));
+    w.observation(1).ack_wait_since_ms = Some(NOW_MS - 5_000);
+}
+
+/// Fills the primary with waiting commits. Replica 2 is down, and 3 is turned away.
+fn full(w: &mut World, limit: u32) {
+    commits_wait(w);
+    w.kill(2);
+    sleeping(w, 1040);
+    w.facts(1).connections = Some((limit, limit));
+}
+
+fn raised(w: &mut World, used: u32, limit: u32) {
+    let (cluster, raised) = (w.cluster().id.clone(), Some(RaisedLimit { started_at_s: 1, original: 151 }));
+    w.apply(AddedChange::RecordRaisedLimit { cluster, server: id(1), raised }.into());
+    w.facts(1).connections = Some((used, limit));
+}
+
+fn stopped(w: &mut World) {
+    let channel = &mut w.facts(3).channels[0];
+    (channel.receiver, channel.applier_running) = (Receiver::Stopped, false);
+}
+
+fn restarted_stopped(w: &mut World) {
+    stopped(w);
+    w.restart(3);
+}
+
+fn without_ackers(w: &mut World) {
+    w.set_read_only(1, true);
+    w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::RestartedReadOnly;
+    (2..=3).for_each(|n| w.disable_acks(n));
+}
+
+#[rustfmt::skip]
+pub(super) const TABLES: &[Table] = &[
+    ("wake a receiver that waits to retry", &[
+        ("its source is back", |w| sleeping(w, 2003), "RetryNow"),
+        ("it was turned away", |w| sleeping(w, 1040), "RetryNow"),
+        ("its source is down", |w| { sleeping(w, 2003); w.kill(1) }, NOTHING),
+        ("its login was rejected", |w| sleeping(w, 1045), NOTHING),
+        ("it is quarantined", |w| { sleeping(w, 2003); w.member(3).state = MemberState::Quarantined { errant: String::new(), why: String::new() } }, NOTHING),
+        ("it is in downtime", |w| { sleeping(w, 2003); w.downtime(3) }, NOTHING),
+        ("commits need it nevertheless", |w| { sleeping(w, 2003); w.downtime(3); commits_wait(w) }, "RetryNow"),
+        ("MariaDB would fetch part of a transaction again", half_a_transaction_on_mariadb, NOTHING),
+    ]),
+    ("start replication after a restart", &[
+        ("it has skip_replica_start", restarted_stopped, "StartReplication"),
+        ("recoveries are disabled", |w| { restarted_stopped(w); w.cluster().recoveries.enabled = false }, "StartReplication"),
+        ("it has applied a commit that still waits", |w| { restarted_stopped(w); commits_wait(w); w.facts(3).executed = primary_gtids(11) }, "StartReplication"),
+        ("it has what the primary has lost", |w| { restarted_stopped(w); w.facts(3).executed = primary_gtids(11) }, NOTHING),
+        ("it was stopped without a restart", stopped, NOTHING),
+        ("it had been stopped by hand before", |w| { restarted_stopped(w); w.replica_record(3).applied_in = None }, NOTHING),
+        ("it had been stopped by a command", |w| { restarted_stopped(w); w.cluster().desired.stopped.entry(id(3)).or_default().applier = true }, NOTHING),
+        ("it is in downtime", |w| { restarted_stopped(w); w.downtime(3) }, NOTHING),
+    ]),
+    ("make room for a semi-sync replica", &[
+        ("the limit is recorded first", |w| full(w, 151), "record_raised_limit"),
+        ("then it is raised", |w| { full(w, 151); raised(w, 151, 151) }, "215"),
+        ("the application has taken that room", |w| { full(w, 215); raised(w, 215, 215) }, "279"),
+        ("there is room already", |w| { full(w, 215); raised(w, 170, 215) }, NOTHING),
+        ("it has taken all the room", |w| { full(w, 663); raised(w, 663, 663) }, "still full"),
+        ("an operator has set another limit", |w| { full(w, 200); raised(w, 200, 200) }, "record_raised_limit"),
+        ("no replica reaches the primary", |w| { full(w, 151); sleeping(w, 2003) }, NOTHING),
+        ("a connected replica may have to reconnect", |w| { commits_wait(w); raised(w, 140, 151) }, "215"),
+        ("that has not helped", |w| { commits_wait(w); raised(w, 279, 279) }, NOTHING),
+        ("commits complete", |w| { sleeping(w, 1040); w.facts(1).connections = Some((151, 151)) }, NOTHING),
+    ]),
+    ("restore max_connections", &[
+        ("the commits have ended", |w| raised(w, 40, 215), "SetConnectionLimit"),
+        ("the sessions would not fit", |w| raised(w, 160, 215), NOTHING),
+        ("it is restored", |w| raised(w, 40, 151), "record_raised_limit"),
+        ("an operator has set another limit", |w| raised(w, 40, 200), "record_raised_limit"),
+        ("a restart has set the same limit", |w| { raised(w, 40, 215); w.restart(1) }, "record_raised_limit"),
+    ]),
+    ("give the primary its replicas back", &[
+        ("it has no acker", without_ackers, "its commits would hang"),
+    ]),
+    ("record the state of the replicas", &[
+        ("one has restarted", |w| w.restart(3), r#"applied_in\":500,\"caught_up_in\":null"#),
+        ("it has restarted stopped", restarted_stopped, r#"applied_in\":1,\"caught_up_in\":null"#),
+        ("it was stopped by hand", stopped, r#"applied_in\":null"#),
+        ("it has lost its relay log", |w| w.watermarks.get_mut(&id(3)).unwrap().held = primary_gtids(11), r#"caught_up_in\":null"#),
+        ("its start time jitters", |w| w.facts(3).started_at_s = Some(2), NOTHING),
+    ]),
+    ("record a replica that has fallen behind", &[
+        ("it is down", |w| w.kill(3), r#"keeps_up\":false"#),
+        ("it lags", |w| w.facts(3).channels[0].lag_s = Some(61), r#"keeps_up\":false"#),
+        ("the primary takes no writes", |w| { w.kill(3); w.set_read_only(1, true) }, NOTHING),
+    ]),
+];
