@@ -200,7 +200,7 @@ pub struct Listen {
     pub node: Address,
     /// HOST:PORT for gRPC clients and the command line.
     pub client: Address,
-    /// Address to which other nodes connect; a host name is resolved on every connection attempt. Required
+    /// Address to which other nodes connect; a host name is looked up again for new connections. Required
     /// when `node` is 0.0.0.0 or [::], unless this node has an entry in `peers`. Default `node`.
     #[serde(default)]
     pub advertise_node: Option<Address>,

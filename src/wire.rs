@@ -1,6 +1,6 @@
-//! Network utilities shared by Quorate's listeners and clients: connecting with timeouts, TLS with
-//! certificates that are reloaded when their files change, outgoing HTTP requests, and the encoding of
-//! metrics.
+//! Network utilities shared by Quorate's listeners and clients: resolving names, connecting with timeouts,
+//! TLS with certificates that are reloaded when their files change, outgoing HTTP requests, and the encoding
+//! of metrics.
 
 pub mod accept;
 pub mod certificates;
@@ -10,6 +10,7 @@ pub mod http;
 pub mod metrics;
 pub mod pem;
 pub(crate) mod private_file;
+pub(crate) mod resolver;
 pub(crate) mod server_certificates;
 
 pub use self::{

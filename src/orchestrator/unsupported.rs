@@ -10,8 +10,8 @@ use crate::model::suggest::similar_names;
 
 /// Endpoints that succeed without doing anything, each with the reason why it is unnecessary.
 const NO_OPS: &[(&str, &str)] = &[
-    ("hostname-resolve-cache", "host names are resolved on every connection, so there is no cache"),
-    ("reset-hostname-resolve-cache", "host names are resolved on every connection, so there is no cache"),
+    ("hostname-resolve-cache", "each node looks host names up again for new connections"),
+    ("reset-hostname-resolve-cache", "each node looks host names up again for new connections"),
     ("reload-cluster-alias", "aliases take effect immediately"),
 ];
 

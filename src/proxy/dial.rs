@@ -1,55 +1,18 @@
 //! Connections to servers. In the MySQL protocol the server sends the first packet, so a client can still be
 //! routed to another server until that greeting arrives.
 
-use std::{
-    collections::HashMap,
-    io,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use tokio::{io::AsyncWriteExt as _, net::TcpStream, task::JoinHandle, time::timeout};
+
+use super::{
+    facts::ClusterSnapshot, files::FilePermit, handshake, keepalive, listener::SharedResources, packet,
 };
+use crate::{model::address::Address, wire::resolver::Resolver};
 
-use tokio::{
-    io::AsyncWriteExt as _,
-    net::{TcpStream, lookup_host},
-    task::JoinHandle,
-    time::timeout,
-};
-
-use super::{files::FilePermit, handshake, keepalive, listener::SharedResources, packet};
-use crate::model::address::Address;
-
-/// How long a DNS result is cached.
-const DNS_TTL: Duration = Duration::from_secs(5);
 /// The timeout of one connection attempt. A new attempt is faster than the kernel's exponential SYN
 /// retransmission.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// A DNS cache. If a lookup fails, the expired entry is used.
-#[derive(Debug, Default)]
-pub struct DnsCache(Mutex<HashMap<Address, (Instant, Vec<SocketAddr>)>>);
-
-impl DnsCache {
-    async fn resolve(&self, server: &Address) -> io::Result<Vec<SocketAddr>> {
-        if let Ok(ip) = server.host.parse() {
-            return Ok(vec![SocketAddr::new(ip, server.port)]);
-        }
-        let cached = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(server).cloned();
-        if let Some((_, addresses)) = cached.as_ref().filter(|(since, _)| since.elapsed() < DNS_TTL) {
-            return Ok(addresses.clone());
-        }
-        match (lookup_host((server.host.as_str(), server.port)).await, cached) {
-            (Ok(found), _) => {
-                let found: Vec<SocketAddr> = found.collect();
-                let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-                names.insert(server.clone(), (Instant::now(), found.clone()));
-                Ok(found)
-            }
-            (Err(_), Some((_, addresses))) => Ok(addresses),
-            (Err(error), None) => Err(error),
-        }
-    }
-}
 
 /// A connection on which the server has sent its first packet, which is still unread.
 pub struct ServerConnection {
@@ -74,9 +37,8 @@ impl Dial {
         proxy_header: &str,
         permit: &Arc<FilePermit>,
     ) -> Self {
-        let (task_shared, server, proxy_header) =
-            (resources.clone(), server.clone(), proxy_header.to_owned());
-        let task = tokio::spawn(async move { connect(&task_shared.dns_cache, &server, &proxy_header).await });
+        let (server, proxy_header) = (server.clone(), proxy_header.to_owned());
+        let task = tokio::spawn(async move { connect(Resolver::system(), &server, &proxy_header).await });
         Self { task: Some(task), shared: resources.clone(), permit: permit.clone() }
     }
 
@@ -105,14 +67,27 @@ impl Drop for Dial {
     }
 }
 
+/// Looks up the names of all members, so that a new primary can be reached while the name servers are down.
+pub fn prefetch_members(resolver: &Resolver, cluster: &ClusterSnapshot) {
+    let replicas = cluster.replicas.iter().map(|replica| &replica.address);
+    cluster.primary.iter().chain(replicas).for_each(|member| resolver.prefetch(&member.host));
+}
+
 /// Connects, sends `proxy_header` unless it is empty, and waits for the server's first packet.
 pub async fn connect(
-    dns_cache: &DnsCache,
+    resolver: &Resolver,
     server: &Address,
     proxy_header: &str,
 ) -> io::Result<ServerConnection> {
+    let found = resolver.resolve(&server.host, server.port).await;
+    let found = found.map_err(|error| io::Error::new(error.kind(), error))?;
+    let attempt = |addresses| connect_to_any(addresses, proxy_header);
+    found.connect(None, attempt).await.map_err(|failure| failure.error)
+}
+
+async fn connect_to_any(addresses: Vec<SocketAddr>, proxy_header: &str) -> io::Result<ServerConnection> {
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
-    for address in dns_cache.resolve(server).await? {
+    for address in addresses {
         match connect_to(address, proxy_header).await {
             Ok(greeted) => return Ok(greeted),
             Err(error) => last_error = error,
@@ -135,5 +110,33 @@ async fn connect_to(address: SocketAddr, proxy_header: &str) -> io::Result<Serve
             "the server closed the connection without a greeting",
         )),
         length => Ok(ServerConnection { stream, refusal: packet::refusal(&start[..length]) }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::{
+        proxy::{
+            facts::Replica,
+            fixtures::{replica, snapshot},
+        },
+        wire::resolver::testing::{NameServer, Reply},
+    };
+
+    #[tokio::test]
+    async fn a_replica_that_was_never_used_is_reached_while_the_name_server_is_silent() {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = Address::new("db2.test", server.local_addr().unwrap().port());
+        let replicas = vec![Replica { address: address.clone(), ..replica(2, "", 0) }];
+        let dns = NameServer::new(Reply::Loopback(1));
+        prefetch_members(&dns.resolver, &ClusterSnapshot { replicas, ..snapshot(10, 1, 1) });
+        dns.age().await;
+        dns.set(Reply::Silence);
+        let greet = async { server.accept().await?.0.write_all(&[1, 0, 0, 0, 10]).await };
+        let both = async { tokio::try_join!(connect(&dns.resolver, &address, ""), greet) };
+        timeout(Duration::from_secs(10), both).await.expect("the proxy waits for the name server").unwrap();
     }
 }

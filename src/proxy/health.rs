@@ -22,7 +22,7 @@ use super::{
     listener::SharedResources,
     state::ProxyState,
 };
-use crate::model::address::Address;
+use crate::{model::address::Address, wire::resolver::Resolver};
 
 /// How often probes are started and stopped.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
@@ -77,7 +77,7 @@ pub async fn supervise(state: Arc<ProxyState>, shared: Arc<SharedResources>) {
 
 async fn probe(server: Address, state: Arc<ProxyState>, shared: Arc<SharedResources>) {
     loop {
-        let mut attempt = pin!(dial::connect(&shared.dns_cache, &server, ""));
+        let mut attempt = pin!(dial::connect(Resolver::system(), &server, ""));
         let result = match timeout(UNREACHABLE_AFTER, &mut attempt).await {
             Ok(result) => result,
             Err(_) => {

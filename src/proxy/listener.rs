@@ -13,7 +13,6 @@ use tokio::sync::watch;
 
 use super::{
     connection_table::{ConnectionTable, Traffic},
-    dial::DnsCache,
     files::FileBudget,
     health::FailingReplicas,
     route::Route,
@@ -22,15 +21,13 @@ use super::{
 };
 use crate::model::address::Address;
 
-/// The limits and caches that all listeners share.
+/// The limits and state that all listeners share.
 #[derive(Debug)]
 pub struct SharedResources {
     /// How long a client waits for a server to become available.
     pub hold: Duration,
     held_max: usize,
     held: AtomicUsize,
-    /// The DNS cache for server host names.
-    pub dns_cache: DnsCache,
     /// The permits for open files.
     pub files: FileBudget,
     /// The replicas that are tried last.
@@ -39,8 +36,7 @@ pub struct SharedResources {
 
 impl SharedResources {
     pub fn new(hold: Duration, held_max: usize, files: FileBudget) -> Self {
-        let (names, failing) = Default::default();
-        Self { hold, held_max, held: AtomicUsize::new(0), dns_cache: names, files, failing }
+        Self { hold, held_max, held: AtomicUsize::new(0), files, failing: FailingReplicas::default() }
     }
 }
 

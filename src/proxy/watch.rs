@@ -11,14 +11,14 @@ use tokio::{
 use tonic::{Code, Status, Streaming};
 
 use super::{
-    Nodes,
+    Nodes, dial,
     facts::{ClusterSnapshot, PrimaryEvent},
     hold,
     node::Node,
     snapshot,
     state::{NodeHealth, ProxyState},
 };
-use crate::proto::v1 as pb;
+use crate::{proto::v1 as pb, wire::resolver::Resolver};
 
 /// The delay before reconnecting to a node.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
@@ -171,6 +171,7 @@ impl Watcher {
     /// as a linearizable read.
     async fn poll_cluster(&self, name: &str) -> Result<NodeHealth, Status> {
         let Some(mut snapshot) = self.fetch(name, true).await? else { return Ok(NodeHealth::Healthy) };
+        dial::prefetch_members(Resolver::system(), &snapshot);
         let health = match snapshot.replicas.iter().all(|replica| replica.is_reachable || !replica.in_service)
         {
             _ if !snapshot.reaches_primary => NodeHealth::Degraded,

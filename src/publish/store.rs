@@ -15,18 +15,21 @@ use std::{
 
 use futures::future::BoxFuture;
 use reqwest::{Method, StatusCode, Url};
-use tokio::{net::lookup_host, sync::Mutex, time::timeout};
+use tokio::{sync::Mutex, time::timeout};
 
 use crate::{
     model::sinks::Primary,
-    wire::http::{ClientCertificate, HttpClient, HttpRequest, HttpResponse, RESPONSE_BYTES_MAX, Secrets},
+    wire::{
+        http::{ClientCertificate, HttpClient, HttpRequest, HttpResponse, RESPONSE_BYTES_MAX, Secrets},
+        resolver::Resolver,
+    },
 };
 
 /// The default time that one endpoint gets for a request before the next one is tried.
 pub const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many times a write is tried when it conflicts with a concurrent one.
 const TRIES: usize = 3;
-/// The timeout for resolving the primary's host name. If it expires, `ipv4` and `ipv6` are written empty.
+/// The timeout for the first lookup of the primary's name. If it expires, `ipv4` and `ipv6` are written empty.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The type of key-value store.
@@ -271,8 +274,9 @@ impl Store {
 
     async fn desired_keys(&self, primary: &Primary) -> Pairs {
         let host = &primary.address.host;
-        let found = timeout(RESOLVE_TIMEOUT, lookup_host((host.as_str(), 0))).await;
-        let found: Vec<_> = found.ok().and_then(Result::ok).into_iter().flatten().map(|at| at.ip()).collect();
+        let found = timeout(RESOLVE_TIMEOUT, Resolver::system().resolve(host, 0)).await;
+        let found = found.ok().and_then(Result::ok).map(|found| found.addresses()).unwrap_or_default();
+        let found: Vec<_> = found.iter().map(|at| at.ip()).collect();
         let first = |four: bool| found.iter().find(|ip| ip.is_ipv4() == four).map(ToString::to_string);
         let root = self.root(primary);
         let below = [

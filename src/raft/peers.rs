@@ -1,8 +1,7 @@
 //! Persistent connections to the other nodes. Each is opened on first use and reopened by the next call after it
 //! breaks.
 //!
-//! Each kind of traffic has its own connection, so that a snapshot cannot delay heartbeats, for example. Host
-//! names are resolved on every connection attempt.
+//! Each kind of traffic has its own connection, so that a snapshot cannot delay heartbeats, for example.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};

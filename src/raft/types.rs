@@ -43,7 +43,7 @@ pub const COMMAND_BYTES_MAX: usize = 1024 * 1024;
 /// A node's entry in the membership. It is stored in the log, so changing it is a membership change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// The `HOST:PORT` or `[IPV6]:PORT` to which other nodes connect. The host is resolved on every attempt.
+    /// The `HOST:PORT` or `[IPV6]:PORT` to which other nodes connect.
     pub node_addr: String,
     /// The `HOST:PORT` to which clients connect.
     pub client_addr: String,

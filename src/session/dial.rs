@@ -3,7 +3,7 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     pin::pin,
     time::Duration,
 };
@@ -11,7 +11,7 @@ use std::{
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::{
     io::AsyncReadExt as _,
-    net::{TcpStream, lookup_host},
+    net::TcpStream,
     sync::{Semaphore, SemaphorePermit},
     time::Instant,
 };
@@ -22,7 +22,10 @@ use super::{
     resources::CountedFiles,
     socket::Socket,
 };
-use crate::model::address::Address;
+use crate::{
+    model::address::Address,
+    wire::resolver::{ConnectFailure, Destination, Resolver},
+};
 
 /// The default interval between parallel connection attempts.
 pub const REDIAL_INTERVAL: Duration = Duration::from_millis(250);
@@ -49,8 +52,7 @@ pub(super) struct Greeted {
     pub(super) packet: Vec<u8>,
 }
 
-/// Connects and reads the greeting. The host name is resolved on every call, and its addresses share the time
-/// until `deadline`.
+/// Connects and reads the greeting. The host's addresses share the time until `deadline`.
 pub(super) async fn dial(
     address: &Address,
     deadline: &mut Deadline,
@@ -72,7 +74,7 @@ async fn connect_until_greeted(
     redial_interval: Duration,
 ) -> Result<Greeted, SessionError> {
     let after = deadline.at().saturating_duration_since(Instant::now());
-    let tcp = connect(address, deadline, redial_interval).await?;
+    let tcp = connect(Resolver::system(), address, deadline, redial_interval).await?;
     tcp.set_nodelay(true).map_err(|error| SessionError::from_io(&error))?;
     let socket = Socket::new(tcp);
     let handle = socket.handle();
@@ -102,12 +104,42 @@ async fn connect_to(target: SocketAddr, redial_interval: Duration) -> io::Result
 }
 
 async fn connect(
+    resolver: &Resolver,
     address: &Address,
     deadline: &mut Deadline,
     redial_interval: Duration,
 ) -> Result<TcpStream, SessionError> {
     let began = Instant::now();
-    let found = resolve(address, deadline).await?;
+    let destination = resolve(resolver, address, deadline).await?;
+    let initial = *deadline;
+    let attempt = |found: Vec<SocketAddr>| async move {
+        let mut deadline = initial;
+        let stream = connect_to_any(address, &found, began, &mut deadline, redial_interval).await?;
+        Ok((stream, deadline))
+    };
+    match destination.connect(Some(initial.at()), attempt).await {
+        Ok((stream, extended)) => {
+            *deadline = extended;
+            Ok(stream)
+        }
+        // A refusal counts as proof that the server's process has ended, but this server may have moved.
+        Err(ConnectFailure { error: SessionError::Refused, is_confirmed: false }) => {
+            Err(SessionError::Unreachable(format!(
+                "cannot resolve host name {}, and its last known address refuses connections",
+                address.host
+            )))
+        }
+        Err(failure) => Err(failure.error),
+    }
+}
+
+async fn connect_to_any(
+    address: &Address,
+    found: &[SocketAddr],
+    began: Instant,
+    deadline: &mut Deadline,
+    redial_interval: Duration,
+) -> Result<TcpStream, SessionError> {
     let mut last = SessionError::Unreachable(format!("host name {} has no address", address.host));
     for (tried, target) in found.iter().enumerate() {
         let (now, untried) = (Instant::now(), u32::try_from(found.len() - tried).unwrap_or(u32::MAX));
@@ -138,13 +170,14 @@ fn lacks_source_address(target: SocketAddr, error: &io::Error) -> bool {
     target.is_ipv6() && is_unavailable(error) && select_source().is_err_and(|error| is_unavailable(&error))
 }
 
-async fn resolve(address: &Address, deadline: &mut Deadline) -> Result<Vec<SocketAddr>, SessionError> {
+async fn resolve<'a>(
+    resolver: &'a Resolver,
+    address: &'a Address,
+    deadline: &mut Deadline,
+) -> Result<Destination<'a>, SessionError> {
     let host = address.host.as_str();
-    if let Ok(ip) = host.parse::<IpAddr>() {
-        return Ok(vec![SocketAddr::new(ip, address.port)]);
-    }
-    match deadline.limit(None, lookup_host((host, address.port))).await {
-        Some(Ok(found)) => Ok(found.collect()),
+    match deadline.limit(None, resolver.resolve(host, address.port)).await {
+        Some(Ok(destination)) => Ok(destination),
         Some(Err(error)) => {
             // A resolver that cannot open its files or sockets may report that the name does not exist.
             let lacking = Resource::lacking_in(&error)
@@ -176,5 +209,47 @@ async fn read_greeting(mut socket: Socket) -> Result<Greeted, SessionError> {
             }
             None => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+    use crate::wire::resolver::testing::{NameServer, Reply};
+
+    const HOST: &str = "db1.test";
+
+    async fn connect_by_name(dns: &NameServer, port: u16) -> Result<SocketAddr, SessionError> {
+        let mut deadline = Deadline::new(Instant::now() + Duration::from_secs(10));
+        let stream =
+            connect(&dns.resolver, &Address::new(HOST, port), &mut deadline, REDIAL_INTERVAL).await?;
+        Ok(stream.peer_addr().unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_server_is_reached_while_the_name_server_is_silent() {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = server.local_addr().unwrap();
+        let dns = NameServer::knowing(HOST).await;
+        dns.age().await;
+        dns.set(Reply::Silence);
+        assert_eq!(connect_by_name(&dns, at.port()).await, Ok(at));
+    }
+
+    #[tokio::test]
+    async fn a_refusal_counts_only_at_the_current_address() {
+        // A socket that is bound but does not listen refuses connections, and keeps its port from other tests.
+        let old = TcpSocket::new_v4().unwrap();
+        old.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let port = old.local_addr().unwrap().port();
+        let new = TcpListener::bind(("127.0.0.2", port)).await.unwrap();
+        let dns = NameServer::knowing(HOST).await;
+        assert_eq!(connect_by_name(&dns, port).await, Err(SessionError::Refused));
+        dns.set(Reply::Error);
+        assert!(matches!(connect_by_name(&dns, port).await, Err(SessionError::Unreachable(_))));
+        dns.set(Reply::Loopback(2));
+        assert_eq!(connect_by_name(&dns, port).await, Ok(new.local_addr().unwrap()));
     }
 }

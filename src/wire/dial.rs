@@ -4,20 +4,20 @@
 
 use std::{
     io,
+    net::SocketAddr,
     task::{Context, Poll},
     time::Duration,
 };
 
 use futures::future::{BoxFuture, FutureExt as _};
 use hyper_util::rt::TokioIo;
-use tokio::{
-    net::{TcpStream, lookup_host},
-    time::timeout,
-};
+use tokio::{net::TcpStream, time::timeout};
 use tonic::{
     codegen::{Service, http::Uri},
     transport::{Channel, Endpoint},
 };
+
+use super::resolver::Resolver;
 
 /// Default ports, for a URL without one.
 const HTTPS: u16 = 443;
@@ -28,7 +28,7 @@ const ADDRESSES_MAX: u32 = 4;
 /// Timeouts of the phases of connecting.
 #[derive(Debug, Clone, Copy)]
 pub struct ConnectTimeouts {
-    /// The DNS lookup. A resolver whose first name server is down needs five seconds.
+    /// The first DNS lookup of a name. A resolver whose first name server is down needs five seconds.
     pub name: Duration,
     /// The TCP connection to one address.
     pub connection: Duration,
@@ -72,16 +72,28 @@ impl Service<Uri> for Connector {
 
 /// Connects to the host and port of a URL.
 pub async fn connect(to: &Uri, timeouts: ConnectTimeouts) -> io::Result<TcpStream> {
+    connect_with(Resolver::system(), to, timeouts).await
+}
+
+async fn connect_with(resolver: &Resolver, to: &Uri, timeouts: ConnectTimeouts) -> io::Result<TcpStream> {
     let host = to.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = to.port_u16().unwrap_or(if to.scheme_str() == Some("https") { HTTPS } else { HTTP });
-    let timed_out = |what: String| io::Error::new(io::ErrorKind::TimedOut, what);
-    let found = timeout(timeouts.name, lookup_host((host, port))).await;
+    let found = timeout(timeouts.name, resolver.resolve(host, port)).await;
     let found = found.map_err(|_| timed_out(format!("the DNS lookup of {host} timed out")))?;
     let found =
         found.map_err(|error| io::Error::new(error.kind(), format!("cannot resolve {host}: {error}")))?;
+    let attempt = |addresses| connect_to_any(host, addresses, timeouts.connection);
+    found.connect(None, attempt).await.map_err(|failure| failure.error)
+}
+
+fn timed_out(what: String) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, what)
+}
+
+async fn connect_to_any(host: &str, addresses: Vec<SocketAddr>, limit: Duration) -> io::Result<TcpStream> {
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, format!("{host} resolves to no address"));
-    for address in found.take(ADDRESSES_MAX as usize) {
-        match timeout(timeouts.connection, TcpStream::connect(address)).await {
+    for address in addresses.into_iter().take(ADDRESSES_MAX as usize) {
+        match timeout(limit, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => {
                 stream.set_nodelay(true)?;
                 return Ok(stream);
@@ -97,3 +109,21 @@ pub async fn connect(to: &Uri, timeouts: ConnectTimeouts) -> io::Result<TcpStrea
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use self::{ConnectTimeouts as Bounds, lazy_channel as lazily};
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::wire::resolver::testing::{NameServer, Reply};
+
+    #[tokio::test]
+    async fn a_node_is_reached_while_the_name_server_is_silent() {
+        let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let uri = format!("http://node1.test:{}", node.local_addr().unwrap().port()).parse().unwrap();
+        let dns = NameServer::knowing("node1.test").await;
+        dns.age().await;
+        dns.set(Reply::Silence);
+        connect_with(&dns.resolver, &uri, ConnectTimeouts::each(Duration::from_secs(10))).await.unwrap();
+    }
+}

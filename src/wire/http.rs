@@ -24,6 +24,7 @@ pub use self::secrets::{Secrets, hide_urls};
 use super::{
     certificates::{chain, ordered},
     pem,
+    resolver::Resolver,
 };
 
 /// Default limit of a response body, in bytes.
@@ -213,6 +214,7 @@ fn build_client(material: &TlsMaterial, is_external: bool) -> Result<Client, Str
     let builder = Client::builder()
         .tls_backend_preconfigured(material.config()?)
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
+        .dns_resolver(Resolver::system().clone())
         .connect_timeout(CONNECT_TIMEOUT)
         // `Referer` would pass the first URL, with its token, to the target of a redirect.
         .referer(false);

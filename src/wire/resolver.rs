@@ -1,0 +1,255 @@
+//! Resolves the host names of outgoing connections, and remembers each name's last addresses.
+//!
+//! A lookup takes 5 s if the first name server is silent, which is longer than a probe or a step may wait. So
+//! lookups run in the background, one per name at a time, and a connection goes on with the last known
+//! addresses. A failed lookup never erases them: the system's resolver reports a deleted name and a dead name
+//! server with the same kind of error.
+
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::HashMap,
+    future::pending,
+    io,
+    net::{SocketAddr, ToSocketAddrs as _},
+    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    thread,
+    time::Duration,
+};
+
+use futures::future::{BoxFuture, FutureExt as _, Shared};
+use tokio::{
+    sync::{Semaphore, oneshot},
+    time::{Instant, timeout_at},
+};
+
+/// How long a lookup's result is used without another lookup, as long as connections succeed.
+const FRESH_FOR: Duration = Duration::from_secs(1);
+/// How long after a lookup's start the last known addresses are used. A healthy name server responds sooner,
+/// so no connection goes to an address that has meanwhile been given to another host.
+const HEAD_START: Duration = Duration::from_millis(50);
+/// How long after a lookup's start a failed connection still waits to learn whether the name has moved.
+const CONFIRM_WITHIN: Duration = Duration::from_millis(500);
+/// The age at which [`Resolver::prefetch`] renews a result.
+const PREFETCH_AFTER: Duration = Duration::from_secs(30);
+
+/// Limits the threads that wait for the system's resolver.
+static LOOKUP_THREADS: Semaphore = Semaphore::const_new(256);
+
+/// The addresses of a name, with port 0, or the error that all waiting callers share.
+type LookupResult = Result<Vec<SocketAddr>, Arc<io::Error>>;
+type LookupFn = dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + Send + Sync;
+
+/// A cache of host names. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Resolver {
+    look_up: Arc<LookupFn>,
+    names: Arc<Mutex<HashMap<String, Entry>>>,
+}
+
+#[derive(Default)]
+struct Entry {
+    /// The time and the result of the last successful lookup.
+    known: Option<(Instant, Vec<SocketAddr>)>,
+    running: Option<Lookup>,
+}
+
+#[derive(Clone)]
+struct Lookup {
+    began: Instant,
+    result: Shared<BoxFuture<'static, LookupResult>>,
+}
+
+impl Lookup {
+    /// Returns the addresses, unless the lookup fails or is still running at `deadline`.
+    async fn found_by(&self, deadline: Instant) -> Option<Vec<SocketAddr>> {
+        timeout_at(deadline, self.result.clone()).await.ok()?.ok()
+    }
+}
+
+impl Resolver {
+    fn new(look_up: Arc<LookupFn>) -> Self {
+        Self { look_up, names: Arc::default() }
+    }
+
+    /// Returns the resolver that the whole process shares.
+    pub(crate) fn system() -> &'static Self {
+        static SYSTEM: LazyLock<Resolver> =
+            LazyLock::new(|| Resolver::new(Arc::new(|host| query_system(host).boxed())));
+        &SYSTEM
+    }
+
+    /// Returns the addresses to try. Only a name that has never been resolved waits for its lookup, or fails.
+    pub(crate) async fn resolve<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> Result<Destination<'a>, Arc<io::Error>> {
+        let destination = |addresses, origin| Destination { resolver: self, host, port, addresses, origin };
+        if let Ok(ip) = host.parse() {
+            return Ok(destination(vec![SocketAddr::new(ip, 0)], Origin::Literal));
+        }
+        let known = match self.known(host) {
+            Some((at, addresses)) if at.elapsed() < FRESH_FOR => {
+                return Ok(destination(addresses, Origin::Cache));
+            }
+            known => known,
+        };
+        let lookup = self.start_lookup(host);
+        let addresses = match known {
+            Some((_, last)) => lookup.found_by(lookup.began + HEAD_START).await.unwrap_or(last),
+            None => lookup.result.clone().await?,
+        };
+        Ok(destination(addresses, Origin::Lookup(lookup)))
+    }
+
+    /// Looks a name up in the background, so that its addresses are known before the first connection.
+    pub(crate) fn prefetch(&self, host: &str) {
+        let is_name = host.parse::<std::net::IpAddr>().is_err();
+        if is_name && self.known(host).is_none_or(|(at, _)| at.elapsed() >= PREFETCH_AFTER) {
+            self.start_lookup(host);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, Entry>> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn known(&self, host: &str) -> Option<(Instant, Vec<SocketAddr>)> {
+        self.lock().get(host)?.known.clone()
+    }
+
+    /// Starts a lookup, or returns the one that is running. It continues after its callers have given up.
+    fn start_lookup(&self, host: &str) -> Lookup {
+        let mut names = self.lock();
+        let entry = names.entry(host.to_owned()).or_default();
+        if let Some(running) = &entry.running {
+            return running.clone();
+        }
+        let result = self.clone().run_lookup(host.to_owned()).boxed().shared();
+        let lookup = entry.running.insert(Lookup { began: Instant::now(), result }).clone();
+        drop(names);
+        tokio::spawn(lookup.result.clone());
+        lookup
+    }
+
+    async fn run_lookup(self, host: String) -> LookupResult {
+        let result = (self.look_up)(host.clone()).await;
+        let mut names = self.lock();
+        let last = names.remove(&host).and_then(|entry| entry.known);
+        if let Some(known) = result.as_ref().ok().map(|found| (Instant::now(), found.clone())).or(last) {
+            names.insert(host, Entry { known: Some(known), running: None });
+        }
+        result.map_err(Arc::new)
+    }
+}
+
+/// Asks the system's resolver on a thread of its own. In tokio's blocking pool, slow lookups would delay disk
+/// I/O and the exit of the process.
+async fn query_system(host: String) -> io::Result<Vec<SocketAddr>> {
+    let permit = LOOKUP_THREADS.acquire().await.expect("the semaphore is never closed");
+    let (sender, result) = oneshot::channel();
+    thread::Builder::new().name("lookup".to_owned()).spawn(move || {
+        let _permit = permit;
+        drop(sender.send((host.as_str(), 0).to_socket_addrs().map(Iterator::collect)));
+    })?;
+    result.await.map_err(io::Error::other)?
+}
+
+/// The addresses to which one connection may go.
+pub(crate) struct Destination<'a> {
+    resolver: &'a Resolver,
+    host: &'a str,
+    port: u16,
+    addresses: Vec<SocketAddr>,
+    origin: Origin,
+}
+
+enum Origin {
+    /// The host is an IP address.
+    Literal,
+    /// A recent lookup for another connection.
+    Cache,
+    /// This lookup, or an earlier one if this one is slow or has failed.
+    Lookup(Lookup),
+}
+
+/// A failed connection attempt.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ConnectFailure<E> {
+    pub(crate) error: E,
+    /// Whether the name is known to have the addresses that were tried. Otherwise the host may be running
+    /// elsewhere.
+    pub(crate) is_confirmed: bool,
+}
+
+impl Destination<'_> {
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
+        self.with_port(self.addresses.clone())
+    }
+
+    /// Runs `attempt` on the addresses. If the name turns out to have moved, while the attempt runs or after it
+    /// has failed, runs it on the new addresses instead. No lookup is awaited beyond `deadline`.
+    pub(crate) async fn connect<T, E, F: Future<Output = Result<T, E>>>(
+        self,
+        deadline: Option<Instant>,
+        attempt: impl Fn(Vec<SocketAddr>) -> F,
+    ) -> Result<T, ConnectFailure<E>> {
+        let moved_to = tokio::select! {
+            biased;
+            found = self.wait_until_moved() => found,
+            result = attempt(self.addresses()) => match result {
+                Ok(connection) => return Ok(connection),
+                Err(error) => match self.current_addresses(deadline).await {
+                    Some(found) if self.has_moved_to(&found) => found,
+                    found => return Err(ConnectFailure { error, is_confirmed: found.is_some() }),
+                },
+            },
+        };
+        attempt(self.with_port(moved_to)).await.map_err(|error| ConnectFailure { error, is_confirmed: true })
+    }
+
+    fn with_port(&self, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+        addresses.iter_mut().for_each(|address| address.set_port(self.port));
+        addresses
+    }
+
+    /// Ignores the order, which name servers rotate.
+    fn has_moved_to(&self, found: &[SocketAddr]) -> bool {
+        found.iter().any(|address| !self.addresses.contains(address))
+    }
+
+    async fn wait_until_moved(&self) -> Vec<SocketAddr> {
+        if let Origin::Lookup(lookup) = &self.origin
+            && let Ok(found) = lookup.result.clone().await
+            && self.has_moved_to(&found)
+        {
+            return found;
+        }
+        pending().await
+    }
+
+    /// Returns the result of a lookup that has ended since this connection began, if there is one in time.
+    async fn current_addresses(&self, deadline: Option<Instant>) -> Option<Vec<SocketAddr>> {
+        let lookup = match &self.origin {
+            Origin::Literal => return Some(self.addresses.clone()),
+            Origin::Cache => self.resolver.start_lookup(self.host),
+            Origin::Lookup(lookup) => lookup.clone(),
+        };
+        let latest = lookup.began + CONFIRM_WITHIN;
+        lookup.found_by(deadline.map_or(latest, |deadline| deadline.min(latest))).await
+    }
+}
+
+impl reqwest::dns::Resolve for Resolver {
+    fn resolve(&self, name: reqwest::dns::Name) -> reqwest::dns::Resolving {
+        let resolver = self.clone();
+        Box::pin(async move {
+            let addresses = resolver.resolve(name.as_str(), 0).await?.addresses();
+            Ok(Box::new(addresses.into_iter()) as reqwest::dns::Addrs)
+        })
+    }
+}
