@@ -20,10 +20,6 @@ const FRAGMENTS: [(&str, &str); 3] = [
     (
         "my-mariadb.cnf",
         "gtid_strict_mode = ON\nlog_slave_updates = ON\n\
-         # For semi-sync: a crashed primary drops its unconfirmed transactions, and rejoins without a rebuild.\n\
-         init_rpl_role = SLAVE\n\
-         # That is safe only with 3, which costs one more sync. With 1, it could drop confirmed ones.\n\
-         innodb_flush_log_at_trx_commit = 3\n\
          # If the server already writes binlogs, keep their name.\nlog_bin = binlog\n\
          # For scheduled events. Omit it if the primary has events that must not run.\nevent_scheduler = ON\n\
          # Needed on MariaDB 11. Set MASTER_HEARTBEAT_PERIOD=0.5 first.\n#slave_net_timeout = 3\n",
@@ -64,12 +60,13 @@ mod tests {
     }
 
     #[test]
-    fn a_mariadb_server_trims_its_binlog_only_with_the_settings_that_make_that_safe() {
+    fn a_crashed_mariadb_server_starts_read_only_with_its_whole_binlog() {
         let [.., (_, mariadb)] = fragments();
-        for line in ["init_rpl_role = SLAVE", "read_only = ON", "sync_binlog = 1", "gtid_strict_mode = ON"] {
+        for line in ["read_only = ON", "sync_binlog = 1", "gtid_strict_mode = ON"] {
             assert!(mariadb.lines().any(|found| found == line), "{line}");
         }
+        assert!(!mariadb.contains("init_rpl_role"));
         let last = mariadb.lines().rfind(|line| line.starts_with("innodb_flush_log_at_trx_commit"));
-        assert_eq!(last, Some("innodb_flush_log_at_trx_commit = 3"));
+        assert_eq!(last, Some("innodb_flush_log_at_trx_commit = 1"));
     }
 }

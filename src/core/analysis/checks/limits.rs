@@ -179,10 +179,11 @@ mod tests {
     }
 
     #[test]
-    fn init_rpl_role_is_recommended_only_where_it_works_and_is_safe() {
-        let (recommended, unseen) =
-            ("after a crash as the primary", "it has not been seen to start read-only");
-        let (unsafe_role, role) = ("it has init_rpl_role=SLAVE", [("rpl_status", "IDLE_SLAVE")]);
+    fn init_rpl_role_is_never_recommended_and_its_hazards_are_named() {
+        let may_not_start = "it has init_rpl_role=SLAVE, so it may not start";
+        let loses_commits = "it has init_rpl_role=SLAVE, so a crash can remove commits";
+        let starts_writable = "it has init_rpl_role=SLAVE, but is not known to start read-only";
+        let (unseen, role) = ("it has not been seen to start read-only", [("rpl_status", "IDLE_SLAVE")]);
         let warns = |version: &str, settings: &[(&str, &str)], change: fn(&mut Case), expected: &[&str]| {
             let prepare = |case: &mut Case| {
                 case.protect();
@@ -192,25 +193,19 @@ mod tests {
             assert_warns(Flavor::MariaDb, prepare, expected);
         };
         for version in ["10.6.19", "10.11.9", "11.4.3", "11.8.6", "12.3.2"] {
-            warns(version, &[], |_| {}, &[recommended]);
-            warns(version, &role, |_| {}, &[]);
+            warns(version, &[], |_| {}, &[]);
+            warns(version, &role, |_| {}, &[may_not_start]);
         }
         let flushing = |value| [role[0], ("innodb_flush_log_at_trx_commit", value)];
-        warns("11.8.6", &flushing("1"), |_| {}, &[unsafe_role]);
-        warns("11.8.6", &flushing("3"), |_| {}, &[]);
+        warns("11.8.6", &flushing("1"), |_| {}, &[may_not_start, loses_commits]);
+        warns("11.8.6", &flushing("3"), |_| {}, &[may_not_start]);
         for version in ["10.5.29", "10.6.18", "10.11.8", "11.4.2"] {
-            warns(version, &[], |_| {}, &[]);
+            warns(version, &role, |_| {}, &[]);
         }
-        warns("11.8.6", &[], |case| case.cluster.desired.semi_sync = SemiSyncGoal::Off, &[]);
-        let unsynced = |case: &mut Case| {
-            let facts = case.observations.get_mut(&id(1)).unwrap().facts.as_mut().unwrap();
-            Arc::make_mut(facts).durability = Some((0, 1));
-        };
-        warns("11.8.6", &[], unsynced, &[]);
         let never_started =
             |case: &mut Case| case.cluster.starts.servers.retain(|server, _| *server != id(1));
         warns("11.8.6", &[], never_started, &[unseen]);
-        warns("11.8.6", &role, never_started, &[unseen, unsafe_role]);
+        warns("11.8.6", &role, never_started, &[unseen, may_not_start, starts_writable]);
     }
 
     #[test]

@@ -1,12 +1,12 @@
-//! Checks how a server of a semi-sync cluster would start: read-only, without acknowledging, and without the commits
-//! that a crash left unconfirmed.
+//! Checks how a server of a semi-sync cluster would start: read-only, without acknowledging, and with its whole
+//! binlog.
 
 use super::{advice::Advice, innodb_binlog};
 use crate::{
     analysis::{checks::Issues, members::server::ServerView},
     structure::{boot_settings::TIMEOUT_MAX_MS, desired::SemiSyncGoal},
 };
-use quorate_model::{access::Access, facts::ServerFacts, server::Flavor};
+use quorate_model::{access::Access, server::Flavor};
 
 /// Finds a server that has started writable. As a former primary it could acknowledge writes that are then lost.
 pub(super) fn starts_writable(server: &ServerView<'_>) -> Issues {
@@ -100,31 +100,31 @@ pub(super) fn starts_acknowledging(server: &ServerView<'_>) -> Issues {
     )]
 }
 
-/// Recommends `init_rpl_role=SLAVE` where that is safe, and finds a server on which it is not. With that option, MariaDB
-/// removes the commits that were still waiting for an acknowledgement when it starts after a crash.
+/// Names the hazards of `init_rpl_role=SLAVE`. With that option, MariaDB removes the commits that were still waiting for
+/// an acknowledgement when it starts after a crash, and aborts if it cannot roll back a later write.
 pub(super) fn binlog_trimming(server: &ServerView<'_>) -> Issues {
-    let Some(access) = server.access.filter(|access| can_trim_binlog(access)) else { return Vec::new() };
-    let cluster = server.cluster;
-    let starts_read_only = cluster.may_start_writable().all(|member| member.server != server.member.server);
-    let is_protected = matches!(cluster.desired.semi_sync, SemiSyncGoal::On { .. });
-    let (what, fix) = match (access.trims_binlog(), starts_read_only) {
-        (true, false) => (
+    let Some(access) = server.access.filter(|access| can_trim_binlog(access) && access.trims_binlog()) else {
+        return Vec::new();
+    };
+    let mut found = vec![(
+        "it has init_rpl_role=SLAVE, so it may not start after a crash as the primary. MariaDB aborts with \"Cannot truncate\" \
+         if DDL, such as TRUNCATE, or a MyISAM write followed a commit that was still waiting",
+        "remove init_rpl_role from my.cnf, which also lets such a server start. A replaced primary may then need `quorate reseed`",
+    )];
+    if server.cluster.may_start_writable().any(|member| member.server == server.member.server) {
+        found.push((
             "it has init_rpl_role=SLAVE, but is not known to start read-only. After a crash as the primary, it could restart \
              writable without its last commits",
-            "in my.cnf: read_only=ON; or remove init_rpl_role",
-        ),
-        (true, true) if access.setting("innodb_flush_log_at_trx_commit") == Some("1") => (
+            "remove init_rpl_role from my.cnf; or add read_only=ON",
+        ));
+    } else if access.setting("innodb_flush_log_at_trx_commit") == Some("1") {
+        found.push((
             "it has init_rpl_role=SLAVE, so a crash can remove commits that clients have seen. They are lost if the semi-sync \
              replicas crash before they have applied them",
-            "in my.cnf: innodb_flush_log_at_trx_commit=3; or remove init_rpl_role",
-        ),
-        (false, true) if is_protected && server.facts.is_some_and(ServerFacts::syncs_every_commit) => (
-            "after a crash as the primary, it keeps the commits that no replica received, and must be rebuilt before it rejoins",
-            "in my.cnf: init_rpl_role=SLAVE gtid_strict_mode=ON innodb_flush_log_at_trx_commit=3",
-        ),
-        _ => return Vec::new(),
-    };
-    vec![(what.to_owned(), fix.to_owned())]
+            "remove init_rpl_role from my.cnf; or set innodb_flush_log_at_trx_commit=3",
+        ));
+    }
+    found.into_iter().map(|(what, fix)| (what.to_owned(), fix.to_owned())).collect()
 }
 
 /// Returns whether `init_rpl_role` decides whether the server trims its binlog.
