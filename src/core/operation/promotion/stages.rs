@@ -23,8 +23,9 @@ use quorate_model::{gtid::GtidSet, server::ServerId};
 pub(super) const SHORT_TIMEOUT_MS: u64 = 3_000;
 /// Extra time beyond `revoke_deadline_ms` for stopping a receiver, used if no replica can be promoted without
 /// it. MySQL needs 2.0 to 2.3 s to stop a receiver that is connecting to an unresponsive host (measured on
-/// 9.7).
-const SLOW_STOP_MS: u64 = 2_500;
+/// 9.7). No server can stop a receiver during the lookup of its source's name, which takes 5 s if a name server
+/// is silent.
+const SLOW_STOP_MS: u64 = 4_000;
 /// How long to wait for the other slow stops after the first one has ended. They started together and take
 /// about as long, and those replicas may have more transactions.
 const SLOW_STOP_GRACE_MS: u64 = 500;

@@ -379,7 +379,7 @@ fn slow_stops_are_awaited_only_if_there_is_no_other_candidate() {
                 |effect| if let Effect::Run { deadline_ms, .. } = effect { Some(*deadline_ms) } else { None },
             )
             .collect();
-        assert!(ends.drain(..).all(|deadline_ms| deadline_ms > 2_300));
+        assert!(ends.drain(..).all(|deadline_ms| deadline_ms > 5_000), "a slow name lookup fits too");
         world.settle(rest);
         world.wait(1_450);
         assert!(
