@@ -33,8 +33,12 @@ const FRESH_FOR: Duration = Duration::from_secs(1);
 const HEAD_START: Duration = Duration::from_millis(50);
 /// How long after a lookup's start a failed connection still waits to learn whether the name has moved.
 const CONFIRM_WITHIN: Duration = Duration::from_millis(500);
-/// The age at which [`Resolver::prefetch`] renews a result.
-const PREFETCH_AFTER: Duration = Duration::from_secs(30);
+/// The age at which a result is renewed although no connection needs it.
+const RENEW_AFTER: Duration = Duration::from_secs(5);
+/// With many names, that age is this much for each, which limits the load on the name servers.
+const RENEW_AFTER_PER_NAME: Duration = Duration::from_millis(20);
+/// A lookup that takes longer has met more than two silent name servers or attempts, and counts as failed.
+const OVERDUE_AFTER: Duration = Duration::from_secs(12);
 
 /// Limits the threads that wait for the system's resolver.
 static LOOKUP_THREADS: Semaphore = Semaphore::const_new(256);
@@ -55,6 +59,8 @@ struct Entry {
     /// The time and the result of the last successful lookup.
     known: Option<(Instant, Vec<SocketAddr>)>,
     running: Option<Lookup>,
+    /// Whether the last lookup failed.
+    has_failed: bool,
 }
 
 #[derive(Clone)]
@@ -109,9 +115,23 @@ impl Resolver {
     /// Looks a name up in the background, so that its addresses are known before the first connection.
     pub(crate) fn prefetch(&self, host: &str) {
         let is_name = host.parse::<std::net::IpAddr>().is_err();
-        if is_name && self.known(host).is_none_or(|(at, _)| at.elapsed() >= PREFETCH_AFTER) {
+        let names = u32::try_from(self.lock().len()).unwrap_or(u32::MAX);
+        let age_max = RENEW_AFTER.max(RENEW_AFTER_PER_NAME * names);
+        if is_name && self.known(host).is_none_or(|(at, _)| at.elapsed() >= age_max) {
             self.start_lookup(host);
         }
+    }
+
+    /// Returns whether a name that was resolved earlier no longer is. Regular calls keep that answer current.
+    pub(crate) fn has_stopped_resolving(&self, host: &str) -> bool {
+        if self.known(host).is_none() {
+            return false;
+        }
+        self.prefetch(host);
+        let is_overdue = |lookup: &Lookup| lookup.began.elapsed() >= OVERDUE_AFTER;
+        self.lock()
+            .get(host)
+            .is_some_and(|entry| entry.has_failed || entry.running.as_ref().is_some_and(is_overdue))
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Entry>> {
@@ -141,7 +161,7 @@ impl Resolver {
         let mut names = self.lock();
         let last = names.remove(&host).and_then(|entry| entry.known);
         if let Some(known) = result.as_ref().ok().map(|found| (Instant::now(), found.clone())).or(last) {
-            names.insert(host, Entry { known: Some(known), running: None });
+            names.insert(host, Entry { known: Some(known), running: None, has_failed: result.is_err() });
         }
         result.map_err(Arc::new)
     }

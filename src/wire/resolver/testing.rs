@@ -12,7 +12,7 @@ use std::{
 use futures::FutureExt as _;
 use tokio::sync::watch;
 
-use super::{PREFETCH_AFTER, Resolver};
+use super::{RENEW_AFTER, Resolver};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reply {
@@ -71,7 +71,7 @@ impl NameServer {
             drop(lookup.result.await);
         }
         for (at, _) in self.resolver.lock().values_mut().filter_map(|entry| entry.known.as_mut()) {
-            *at -= PREFETCH_AFTER;
+            *at -= RENEW_AFTER;
         }
     }
 }

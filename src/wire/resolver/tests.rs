@@ -105,10 +105,30 @@ async fn only_a_lookup_confirms_a_failure() {
 #[tokio::test(start_paused = true)]
 async fn prefetching_renews_only_old_names() {
     let dns = NameServer::new(Reply::Loopback(1));
-    for (lookups, then) in [(1, FRESH_FOR), (1, PREFETCH_AFTER), (2, FRESH_FOR)] {
+    for (lookups, then) in [(1, FRESH_FOR), (1, RENEW_AFTER), (2, FRESH_FOR)] {
         dns.resolver.prefetch(HOST);
         dns.resolver.prefetch("::1");
         sleep(then).await;
         assert_eq!(dns.lookups(), lookups);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_stops_resolving_when_its_lookup_fails_or_is_overdue() {
+    let dns = NameServer::knowing(HOST).await;
+    assert!(!dns.resolver.has_stopped_resolving("unknown.test"));
+    assert_eq!(dns.lookups(), 1);
+    for (reply, after, has_stopped) in [
+        (Reply::Silence, SLOW_LOOKUP, false),
+        (Reply::Silence, OVERDUE_AFTER, true),
+        (Reply::Error, HEAD_START, true),
+    ] {
+        sleep(RENEW_AFTER).await;
+        dns.set(reply);
+        assert!(!dns.resolver.has_stopped_resolving(HOST));
+        sleep(after).await;
+        assert_eq!(dns.resolver.has_stopped_resolving(HOST), has_stopped, "{reply:?} {after:?}");
+        dns.set(Reply::Loopback(1));
+        sleep(HEAD_START).await;
     }
 }
