@@ -37,7 +37,7 @@ use crate::{
         },
         observation::Observation,
     },
-    refusal::Refusal,
+    refusal::{Considered, Refusal},
     replicated::{Decision, RecoveryKind, State, command::StartRecovery},
     structure::{Cluster, Member, MemberState, starts::WriteMode},
 };
@@ -114,6 +114,19 @@ impl Readiness {
             answer.obstacles.push(Obstacle::no_leader());
         }
     }
+
+    /// Records the obstacle of [`unresolved_refusal`], if there is one.
+    #[doc(hidden)]
+    pub fn note_unresolved(&mut self, cluster: &Cluster, is_unresolved: impl Fn(&Address) -> bool) {
+        let Some(refusal) = unresolved_refusal(cluster, is_unresolved) else { return };
+        let fix = "Repair the name servers, which the replicas need to change their source".into();
+        let obstacle = Obstacle { cause: Cause::Refused(refusal), fix };
+        let of_datacenter = self.datacenter_loss.iter_mut().map(|(_, answer)| answer);
+        for answer in of_datacenter.chain([&mut self.primary_loss]) {
+            answer.obstacles.push(obstacle.clone());
+            answer.obstacles.sort_by_key(|obstacle| obstacle.cause.nature());
+        }
+    }
 }
 
 /// Returns the readiness of a cluster.
@@ -141,6 +154,25 @@ pub fn evaluate(state: &State, cluster: &Cluster, probes: &Probes) -> Readiness 
 #[doc(hidden)]
 pub fn promotion_refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
     predicted_decision(state, cluster, probes)?.err()
+}
+
+/// Returns a refusal if no replica's host name resolves any more. The nodes remember the addresses, but the servers do
+/// not, so no replica could connect to a new primary.
+#[doc(hidden)]
+pub fn unresolved_refusal(cluster: &Cluster, is_unresolved: impl Fn(&Address) -> bool) -> Option<Refusal> {
+    let replicas = cluster.members.values().filter(|member| {
+        member.state == MemberState::Normal && cluster.primary.as_ref() != Some(&member.server)
+    });
+    let rule_out = |member: &Member| Considered {
+        server: member.server.clone(),
+        address: member.address.to_string(),
+        chosen: false,
+        why: "its host name no longer resolves".into(),
+    };
+    let considered: Vec<_> =
+        replicas.clone().filter(|member| is_unresolved(&member.address)).map(rule_out).collect();
+    (!considered.is_empty() && considered.len() == replicas.count())
+        .then_some(Refusal::NoSafeCandidate { considered })
 }
 
 /// Returns whether a failover would stop a receiver that cannot be started again without deleting its relay log. Even

@@ -375,6 +375,11 @@ pub trait Servers: Send + Sync + 'static {
     fn only_observed(&self) -> bool {
         false
     }
+    /// Returns whether this node could resolve the server's host name earlier, and no longer can.
+    #[doc(hidden)]
+    fn has_stopped_resolving(&self, _address: &Address) -> bool {
+        false
+    }
     /// Runs one step within `deadline`, over a session that `permit` covers.
     fn run(&self, permit: Permit, step: Step, deadline: Duration) -> BoxFuture<'static, StepEnd>;
     /// Lists the sessions of applications on a former primary, and ends the selected ones. `spared` are patterns of

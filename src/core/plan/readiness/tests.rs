@@ -217,6 +217,17 @@ fn a_replica_that_cannot_be_promoted_does_not_make_up_for_a_blocked_candidate() 
 }
 
 #[test]
+fn a_cluster_is_not_ready_while_no_replicas_name_resolves() {
+    let fixture = Fixture::semi_sync(3);
+    for (servers, expected) in [(&[1, 2][..], &[][..]), (&[2, 3], &["NO_SAFE_CANDIDATE"])] {
+        let (cluster, mut readiness) = (fixture.cluster(), fixture.readiness());
+        readiness
+            .note_unresolved(cluster, |at| servers.iter().any(|n| cluster.members[&id(*n)].address == *at));
+        assert_eq!(reasons(&readiness.primary_loss), expected);
+    }
+}
+
+#[test]
 fn a_cluster_is_not_ready_while_no_replica_applies_anything() {
     let mut fixture = Fixture::new(Flavor::MariaDb, 3);
     for (n, expected) in [(2, &[][..]), (3, &["APPLIERS_BLOCKED"])] {

@@ -46,6 +46,7 @@ use crate::{
     },
     probe::{self, Priority, ProbeEvent, ProbeHandle, ProbeHealth, ProbeLoad, ProbeSettings, ProbeTarget},
     session::{Account, FileUsage, Purpose, ReadError, Session, SessionOptions, keyring::Keyring},
+    wire::resolver::Resolver,
 };
 
 /// Timeout for reading one server.
@@ -313,6 +314,10 @@ impl Servers for SqlServers {
 
     fn only_observed(&self) -> bool {
         self.only_observed
+    }
+
+    fn has_stopped_resolving(&self, address: &Address) -> bool {
+        Resolver::system().has_stopped_resolving(&address.host)
     }
 
     fn run(&self, permit: Permit, step: Step, deadline: Duration) -> BoxFuture<'static, StepEnd> {

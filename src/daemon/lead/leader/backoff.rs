@@ -112,8 +112,12 @@ impl Leader {
         let Some(mut probes) = self.observer.latest(id).map(probes) else { return };
         watermarks.into_iter().for_each(|watermarks| probes.known.merge_watermarks(watermarks));
         let is_refused = self.context.read(|state| {
-            let cluster = state.clusters.get(id);
-            cluster.is_some_and(|cluster| readiness::promotion_refusal(state, cluster, &probes).is_some())
+            let servers = &self.context.ports.servers;
+            state.clusters.get(id).is_some_and(|cluster| {
+                readiness::promotion_refusal(state, cluster, &probes).is_some()
+                    || readiness::unresolved_refusal(cluster, |at| servers.has_stopped_resolving(at))
+                        .is_some()
+            })
         });
         failover.next_check_ms = now_ms + CHECK_INTERVAL_MS;
         failover.was_refused |= is_refused;

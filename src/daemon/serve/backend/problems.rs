@@ -16,7 +16,7 @@ use crate::{
         },
         plan::{
             arrange::rules,
-            readiness::{self, Answer, Cause},
+            readiness::{Answer, Cause},
         },
         reconcile::problem_history,
         refusal::Refusal,
@@ -53,7 +53,7 @@ impl NodeBackend {
         self.raft.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
             let (policy, snapshot) = (state.policy_of(id), &published.seen);
-            let readiness = readiness::evaluate(state, cluster, &probes);
+            let readiness = self.evaluate_readiness(state, cluster, &probes);
             let is_settled = snapshot.now_ms.saturating_sub(snapshot.shape_since_ms) >= SETTLED_MS;
             let answer = Some(&readiness.primary_loss).filter(|_| is_settled);
             let mut of_members = member_problems(me, state, cluster, snapshot, answer);

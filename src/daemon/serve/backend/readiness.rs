@@ -6,6 +6,7 @@ use crate::{
     core::{
         analysis::{Class, Code, Severity},
         plan::readiness::{self, Answer, Nature, Probes, Readiness},
+        replicated::State,
         structure::Cluster,
     },
     daemon::observe::observer::{ProbeSnapshot, readiness::probes_from},
@@ -22,12 +23,19 @@ impl NodeBackend {
             self.raft.read(|state| is_large_fleet(state).then(|| self.current_cache(state))?.readiness(id));
         let mut readiness = cached.or_else(|| {
             let probes = self.local_probes(id);
-            self.raft.read(|state| Some(readiness::evaluate(state, state.clusters.get(id)?, &probes)))
+            self.raft.read(|state| Some(self.evaluate_readiness(state, state.clusters.get(id)?, &probes)))
         })?;
         if self.leads.borrow().is_none() {
             readiness.note_no_leader();
         }
         Some(readiness)
+    }
+
+    /// Returns a cluster's readiness, including what this node's lookups of host names show.
+    pub(super) fn evaluate_readiness(&self, state: &State, cluster: &Cluster, probes: &Probes) -> Readiness {
+        let mut readiness = readiness::evaluate(state, cluster, probes);
+        readiness.note_unresolved(cluster, |address| self.tools.ports.servers.has_stopped_resolving(address));
+        readiness
     }
 
     pub(super) fn local_probes(&self, id: &ClusterId) -> Probes {
