@@ -12,6 +12,7 @@ use crate::{
     client::{Ack, mixed},
     group::Group,
     server::Server,
+    sql::Db,
     test_env::TestEnv,
     topology::Topology,
     wait, wall,
@@ -144,7 +145,12 @@ async fn revive(server: &Server, env: &TestEnv<'_>) -> Result<()> {
 
 /// Returns the ids of the clients' rows on a server.
 pub async fn ids(server: &Server) -> Result<BTreeSet<i64>> {
-    let column = server.root(QUERY_TIMEOUT).column("SELECT id FROM app.writes").await?;
+    ids_through(&mut server.root(QUERY_TIMEOUT)).await
+}
+
+/// Returns the ids of the clients' rows, using an existing session.
+pub async fn ids_through(db: &mut Db) -> Result<BTreeSet<i64>> {
+    let column = db.column("SELECT id FROM app.writes").await?;
     Ok(column.iter().filter_map(|id| id.parse().ok()).collect())
 }
 
@@ -161,8 +167,13 @@ pub async fn row_counts(server: &Server) -> Result<BTreeMap<i64, usize>> {
 
 /// Returns the ids of the clients' DDL statements that a server has executed.
 pub async fn ddl_ids(server: &Server) -> Result<BTreeSet<i64>> {
+    ddl_ids_through(&mut server.root(QUERY_TIMEOUT)).await
+}
+
+/// Returns the ids of the clients' DDL statements, using an existing session.
+pub async fn ddl_ids_through(db: &mut Db) -> Result<BTreeSet<i64>> {
     let query = "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA='app'";
-    let columns = server.root(QUERY_TIMEOUT).column(query).await?;
+    let columns = db.column(query).await?;
     Ok(columns.iter().filter_map(|name| name.strip_prefix(mixed::DDL_COLUMN_PREFIX)?.parse().ok()).collect())
 }
 

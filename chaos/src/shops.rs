@@ -189,7 +189,8 @@ fn vocabulary() -> String {
         }
     }
     text + "\nA step is `ACTION; ACTION; at MOMENT: FAULT`. An action is\n\
-            `FAULT TARGET+TARGET`, `quorate ARGUMENTS`, `revive` (start what is down) or\n\
+            `FAULT TARGET+TARGET`, `power-cut TARGET+TARGET` (they lose power together, and\n\
+            start in that order), `quorate ARGUMENTS`, `revive` (start what is down) or\n\
             `release` (end downtimes and other holds). The cluster's name is `shop`.\n"
         + &words::<Fault>("Faults")
         + &words::<Target>("Targets")

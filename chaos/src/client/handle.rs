@@ -1,6 +1,9 @@
 //! Lets other sessions follow the main client, and add their writes to its record.
 
-use super::{Ack, Shared, insert_write, mixed::Transaction};
+use super::{
+    Ack, Shared, insert_write,
+    mixed::{RETRY_INTERVAL, Transaction},
+};
 use crate::sql::Db;
 use std::sync::{Arc, atomic::Ordering};
 use std::time::Instant;
@@ -12,6 +15,17 @@ impl ClientHandle {
     /// Waits until the main client writes to a server, and returns its number.
     pub async fn current_server(&self) -> usize {
         self.0.current_server().await
+    }
+
+    /// Returns the server that the main client uses, or `last` while it searches. Waits only while writing is suspended.
+    pub async fn current_server_or(&self, last: usize) -> usize {
+        while self.0.is_suspended() {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        match self.0.current.load(Ordering::Relaxed) {
+            0 => last,
+            number => number,
+        }
     }
 
     /// Holds the writers back until `work` has ended, as a shop's throttler does while a replica lags.

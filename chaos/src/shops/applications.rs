@@ -1,10 +1,13 @@
 //! The applications of a shop. They run beside the harness's clients, and write where the main client does.
 
+use super::snapshot::Protection;
 use crate::{
     client::handle::ClientHandle,
     server::Server,
     sql::{Db, SqlError},
+    wall,
 };
+use futures::future::join_all;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::{task::JoinSet, time::sleep};
@@ -42,7 +45,13 @@ pub const REPORT: &[&str] = &["BEGIN", "SELECT COUNT(*) FROM app.orders"];
 pub const BACKUP: &[&str] = &["FLUSH TABLES WITH READ LOCK"];
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3);
+const PROTECTION_INTERVAL: Duration = Duration::from_millis(50);
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// With these, the abandoned commits of the impatient pool fill the default `max_connections` in about 4 s.
+const POOL_CONNECTIONS: u32 = 20;
+const SOCKET_TIMEOUT: Duration = Duration::from_millis(500);
+/// The time between two successful writes of one connection of that pool.
+const POOL_IDLE: Duration = Duration::from_secs(1);
 const LARGE_STATEMENT_BYTES: usize = 200_000;
 
 pub fn migration(n: u64) -> String {
@@ -60,6 +69,7 @@ pub enum Application {
     BatchDomain,
     Migrations,
     Pool,
+    ImpatientPool,
     QueryTimeouts,
     /// Runs on the server with this number.
     Reports(usize),
@@ -72,6 +82,7 @@ pub enum Application {
 /// The running applications. Dropping this stops them.
 pub struct Applications {
     pool_write: Arc<Mutex<Option<Instant>>>,
+    protection: Arc<Mutex<Vec<Protection>>>,
     _tasks: JoinSet<()>,
 }
 
@@ -81,16 +92,22 @@ impl Applications {
         servers: &[Arc<Server>],
         client: &ClientHandle,
     ) -> Applications {
-        let (pool_write, mut tasks) = (Arc::default(), JoinSet::new());
+        let (pool_write, protection, mut tasks) = (Arc::default(), Arc::default(), JoinSet::new());
+        let context = || Context {
+            servers: servers.to_vec(),
+            client: client.clone(),
+            pool_write: Arc::clone(&pool_write),
+        };
         for application in applications {
-            let context = Context {
-                servers: servers.to_vec(),
-                client: client.clone(),
-                pool_write: Arc::clone(&pool_write),
-            };
-            tasks.spawn(context.run(*application));
+            tasks.spawn(context().run(*application));
         }
-        Applications { pool_write, _tasks: tasks }
+        tasks.spawn(context().watch_protection(Arc::clone(&protection)));
+        Applications { pool_write, protection, _tasks: tasks }
+    }
+
+    /// Returns each change of the server that takes the writes, or of its semi-sync.
+    pub fn protection(&self) -> Vec<Protection> {
+        self.protection.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Returns when the pool last wrote successfully; `None` if there is no pool.
@@ -159,6 +176,9 @@ impl Context {
             }
             Application::Migrations => self.repeat(every(3_000), |n| vec![migration(n)]).await,
             Application::Pool => self.pool().await,
+            Application::ImpatientPool => {
+                join_all((0..POOL_CONNECTIONS).map(|number| self.impatient_connection(number))).await;
+            }
             Application::QueryTimeouts => self.query_timeouts().await,
             Application::Reports(server) => self.hold_locks(server, REPORT, every(2_000), every(1_000)).await,
             Application::Backups(server) => self.hold_locks(server, BACKUP, every(1_500), every(4_000)).await,
@@ -228,6 +248,44 @@ impl Context {
                 Err(_) => (db, has_written) = (self.connect().await.1, false),
             }
             sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Writes like a pooled connection with a socket timeout, which reconnects at once. A commit that waits for an
+    /// acknowledgement keeps its connection on the server. The address changes only when another server takes writes.
+    async fn impatient_connection(&self, number: u32) {
+        sleep(POOL_IDLE * number / POOL_CONNECTIONS).await;
+        let (mut server, mut db) = (1, self.servers[0].app(SOCKET_TIMEOUT));
+        loop {
+            let current = self.client.current_server_or(server).await;
+            if current != server {
+                (server, db) = (current, self.servers[current - 1].app(SOCKET_TIMEOUT));
+            }
+            let began = Instant::now();
+            let interval = if self.client.write(server, &mut db).await { POOL_IDLE } else { SOCKET_TIMEOUT };
+            sleep(interval.saturating_sub(began.elapsed())).await;
+        }
+    }
+
+    /// Records whether the server that takes the writes has semi-sync on.
+    async fn watch_protection(self, changes: Arc<Mutex<Vec<Protection>>>) {
+        let query = self.servers[0].flavor().protection_query();
+        loop {
+            let (server, mut db) = self.connect().await;
+            while let Ok(Some(value)) = db.value(&query).await {
+                let new = Protection { server, from_ms: wall::now(), is_on: value != "0" };
+                {
+                    let mut changes = changes.lock().unwrap_or_else(PoisonError::into_inner);
+                    if changes.last().is_none_or(|old| (old.server, old.is_on) != (server, new.is_on)) {
+                        changes.push(new);
+                    }
+                }
+                sleep(PROTECTION_INTERVAL).await;
+                if self.client.current_server().await != server {
+                    break;
+                }
+            }
+            sleep(PROTECTION_INTERVAL).await;
         }
     }
 

@@ -38,6 +38,8 @@ pub struct ServerPlan {
     pub has_second_source: bool,
     /// Whether an administrator has written to it before the story.
     pub has_local_write: bool,
+    /// Whether it starts to replicate only after the cluster has been adopted and semi-sync is on.
+    pub joins_late: bool,
 }
 
 /// The set-up of a shop.
@@ -59,7 +61,9 @@ pub struct Blueprint {
     pub logged_statements: Vec<&'static str>,
     /// `KEY=VALUE` for `quorate policy set`.
     pub policy: Vec<&'static str>,
-    /// `quorate` commands that follow the discovery, as actions of a story.
+    /// The `quorate` command that turns semi-sync on after the discovery.
+    pub semi_sync: Option<&'static str>,
+    /// Further `quorate` commands, which run once every replica has joined.
     pub commands: Vec<String>,
     pub applications: Vec<Application>,
 }
@@ -109,6 +113,7 @@ impl Blueprint {
             can_be_source: true,
             has_second_source: false,
             has_local_write: false,
+            joins_late: false,
         };
         Blueprint {
             flavor,
@@ -122,6 +127,7 @@ impl Blueprint {
             local_statements: Vec::new(),
             logged_statements: Vec::new(),
             policy: Vec::new(),
+            semi_sync: None,
             commands: Vec::new(),
             applications: vec![Application::Bookkeeping],
         }

@@ -5,6 +5,8 @@
 
 pub mod claims;
 pub mod data;
+pub mod durability;
+pub mod hosts_back;
 pub mod liveness;
 pub mod predictions;
 pub mod problems;
@@ -42,8 +44,11 @@ pub type Check = fn(&Snapshot, &Ledger) -> Vec<Violation>;
 /// The checks that apply after every step.
 pub const AFTER_EACH_STEP: &[Check] = &[
     liveness::writes_resume,
+    hosts_back::writes_are_back,
     liveness::pools_follow,
     liveness::replicas_follow,
+    durability::nothing_confirmed_is_lost,
+    durability::stays_protected,
     predictions::readiness,
     claims::nothing_lost,
     claims::replicates,

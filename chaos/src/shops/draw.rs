@@ -8,7 +8,11 @@ use super::{
 };
 use crate::flavor::Flavor;
 use clap::ValueEnum;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{
+    Rng, SeedableRng,
+    rngs::StdRng,
+    seq::{IndexedRandom, SliceRandom},
+};
 
 /// Actions with their weights. `REPLICA` stands for any one replica.
 type Table = &'static [(u32, &'static str)];
@@ -29,6 +33,7 @@ const CIRCUMSTANCES: Table = &[
     (1, "blind followers"),
     (1, "kill followers"),
     (1, "kill follower"),
+    (2, "restart nodes"),
 ];
 
 const FAULTS: Table = &[
@@ -54,7 +59,23 @@ const FAULTS: Table = &[
     (1, "write REPLICA"),
     (1, "restart leader"),
     (1, "isolate leader"),
-    (1, "restart leader+followers"),
+    (1, "discard REPLICA"),
+];
+
+/// Whole steps, in which hosts go down and return without an operator. The order of a power cut's targets is drawn.
+const OUTAGES: Table = &[
+    (3, "reboot primary"),
+    (3, "reboot replicas"),
+    (1, "reboot REPLICA"),
+    (1, "reboot primary+REPLICA"),
+    (2, "restart nodes"),
+    (2, "power-cut primary"),
+    (1, "power-cut replicas"),
+    (1, "power-cut primary+nodes"),
+    (2, "power-cut primary+replicas"),
+    (3, "power-cut primary+replicas+nodes"),
+    (2, "power-cut primary+REPLICA+replicas+nodes"),
+    (2, "kill nodes+REPLICA; power-cut primary+REPLICA+nodes"),
 ];
 
 const SECOND_FAULTS: Table = &[
@@ -144,10 +165,13 @@ fn story(rng: &mut StdRng, servers: usize) -> Vec<Step> {
             story.push(Step::of(Action::Revive));
             continue;
         }
-        let table = weighted(rng, &[(10, FAULTS), (5, PLANNED_CHANGES), (3, HOLDS), (3, OTHER_COMMANDS)]);
-        let main = action(rng, table, servers);
-        let may_recover = table == PLANNED_CHANGES || table == FAULTS && main.to_string().contains("primary");
-        let mut step = Step::of(main);
+        let tables = [(10, FAULTS), (4, OUTAGES), (5, PLANNED_CHANGES), (3, HOLDS), (3, OTHER_COMMANDS)];
+        let table = weighted(rng, &tables);
+        let mut step = Step::try_from(entry(rng, table, servers)).expect("the tables hold valid steps");
+        if let Some(Action::PowerCut(targets)) = step.actions.last_mut() {
+            targets.shuffle(rng);
+        }
+        let may_recover = table == PLANNED_CHANGES || table == FAULTS && step.to_string().contains("primary");
         if may_recover && rng.random_bool(0.5) {
             step.actions.insert(0, action(rng, CIRCUMSTANCES, servers));
             // A reconnection matters most while a backlog builds up.
@@ -166,13 +190,18 @@ fn story(rng: &mut StdRng, servers: usize) -> Vec<Step> {
 }
 
 fn action(rng: &mut StdRng, table: Table, servers: usize) -> Action {
+    Action::parse(&entry(rng, table, servers)).expect("the tables hold valid actions")
+}
+
+/// Draws an entry of a table, and the replicas that it names.
+fn entry(rng: &mut StdRng, table: Table, servers: usize) -> String {
     let mut text = weighted(rng, table).to_owned();
     let replicas = (servers - 1).min(3);
     let first = rng.random_range(0..replicas);
     for replica in [first, first + 1] {
         text = text.replacen("REPLICA", &format!("replica-{}", replica % replicas + 1), 1);
     }
-    Action::parse(&text).expect("the tables hold valid actions")
+    text
 }
 
 fn weighted<T: Copy>(rng: &mut StdRng, table: &[(u32, T)]) -> T {
@@ -192,6 +221,13 @@ mod tests {
         assert_eq!(drawn, rows::all().map(|row| row.name).collect());
         assert!((3..=6).contains(&(settings().count() / shops.len())));
         assert!(shops.iter().all(|shop| (3..=8).contains(&shop.story.len())));
+    }
+
+    #[test]
+    fn a_site_returns_from_a_power_cut_in_every_order() {
+        let steps = (0..1_000).flat_map(|seed| shop(seed, None).story).map(|step| step.to_string());
+        let is_of_site = |step: &String| step.starts_with("power-cut") && step.matches('+').count() == 2;
+        assert_eq!(steps.filter(is_of_site).collect::<BTreeSet<_>>().len(), 6);
     }
 
     #[test]

@@ -98,18 +98,18 @@ const REPLICATION: &[Row] = &[
     .with_servers(4)
     .without(&["positions", "position"]),
     row(Cluster, "semi-sync", "each commit waits for one replica", |shop, _| {
-        shop.commands.push("semi-sync on shop".into());
+        shop.semi_sync = Some("semi-sync on shop");
     })
     .in_percent(42),
     row(Cluster, "remote-semi-sync", "semi-sync across datacenters", |shop, _| {
         shop.datacenters = THREE_DATACENTERS;
-        shop.commands.push("semi-sync on shop --across-datacenters".into());
+        shop.semi_sync = Some("semi-sync on shop --across-datacenters");
     })
     .in_percent(18)
     .with_servers(4)
     .without(&["semi-sync"]),
     row(Cluster, "two-acks", "each commit waits for two replicas", |shop, _| {
-        shop.commands.push("semi-sync on shop --acks 2".into());
+        shop.semi_sync = Some("semi-sync on shop --acks 2");
     })
     .only_on(Mysql)
     .with_servers(4)
@@ -117,6 +117,8 @@ const REPLICATION: &[Row] = &[
     row(Cluster, "no-known-loss", "the policy forbids a known loss", |shop, _| {
         shop.policy.push("allow_known_loss=false");
     }),
+    row(Cluster, "unattended", "nobody acknowledges a recovery, so the cooldown applies", |_, _| ())
+        .in_percent(25),
     row(AnyServers, "stock-heartbeats", "a heartbeat every 30 s", |shop, servers| {
         shop.add_channel_option(
             servers,
@@ -142,6 +144,10 @@ const TOPOLOGY: &[Row] = &[
         shop.servers[0].source = replica.named();
     })
     .without(&["chain", "long-chain"]),
+    row(Replica, "late-replica", "is added after the discovery and `semi-sync on`", |shop, replica| {
+        shop.each(replica).for_each(|server| (server.joins_late, server.can_be_source) = (true, false));
+    })
+    .with_servers(3),
     row(Cluster, "datacenters", "the servers are in three datacenters", |shop, _| {
         shop.datacenters = THREE_DATACENTERS
     }),
@@ -236,6 +242,21 @@ const SETTINGS: &[Row] = &[
     })
     .only_on(Mariadb)
     .in_percent(20),
+    row(
+        Cluster,
+        "durable-init-rpl-role",
+        "init_rpl_role=SLAVE with innodb_flush_log_at_trx_commit=3",
+        |shop, all| {
+            shop.add_option(all, "--init-rpl-role=SLAVE");
+            shop.add_option(all, "--innodb-flush-log-at-trx-commit=3");
+        },
+    )
+    .only_on(Mariadb)
+    .in_percent(20)
+    .without(&["init-rpl-role"]),
+    row(AnyServers, "skip-replica-start", "replication does not start with the server", |shop, servers| {
+        shop.add_option(servers, shop.pick("--skip-replica-start", "--skip-slave-start"));
+    }),
     row(AnyServers, "relay-log-recovery", "relay_log_recovery=ON", |shop, servers| {
         shop.add_option(servers, "--relay-log-recovery=ON");
     }),
@@ -271,6 +292,16 @@ const CHANNELS: &[Row] = &[
     })
     .without(&["retries"])
     .in_percent(6),
+    row(
+        AnyServers,
+        "stock-retries",
+        "an IO thread waits 60 s between attempts to connect",
+        |shop, servers| {
+            shop.add_channel_option(servers, shop.pick("SOURCE_CONNECT_RETRY=60", "MASTER_CONNECT_RETRY=60"));
+        },
+    )
+    .without(&["retries", "few-retries"])
+    .in_percent(15),
     row(AnyServers, "channel-tls", "replication is encrypted", |shop, servers| {
         shop.offers_tls = true;
         shop.add_channel_option(servers, shop.pick("SOURCE_SSL=1", "MASTER_SSL=1"));
@@ -315,6 +346,16 @@ const APPLICATIONS: &[Row] = &[
     row(Cluster, "pool", "a pool that keeps its connections until they break", |shop, _| {
         shop.applications.push(Application::Pool);
     }),
+    row(
+        Cluster,
+        "impatient-pool",
+        "a pool that times out and reconnects; max_connections=151",
+        |shop, all| {
+            shop.add_option(all, "--max-connections=151");
+            shop.applications.push(Application::ImpatientPool);
+        },
+    )
+    .in_percent(20),
     row(Cluster, "query-timeouts", "a driver that sends KILL QUERY after 0.5 s", |shop, _| {
         shop.applications.push(Application::QueryTimeouts);
     })

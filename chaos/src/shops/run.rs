@@ -4,19 +4,21 @@ mod commands;
 mod evidence;
 mod faults;
 mod observe;
+mod outages;
 mod setup;
 
 use super::{
     applications::{Applications, DRIFT_TABLE},
     blueprint::Blueprint,
-    check::{AFTER_EACH_STEP, AT_REST, Check, Violation},
+    check::{AFTER_EACH_STEP, AT_REST, Check, Violation, hosts_back::NO_WRITES},
     result::{Finding, ShopResult},
     shop::Shop,
     snapshot::{Ledger, Prediction, ServerState, Snapshot},
     story::{Action, CLUSTER, Fault, Moment, Step, Target},
 };
 use crate::{
-    install, net::Net, product::Product, run_dir::RunDir, server::Server, sql::Db, test_env::TestEnv, wall,
+    flavor::Flavor, install, net::Net, product::Product, run_dir::RunDir, server::Server, sql::Db,
+    test_env::TestEnv, wall,
 };
 use anyhow::Result;
 use faults::Injected;
@@ -128,7 +130,13 @@ impl<'a> Run<'a> {
         self.ledger.has_slow_heartbeats = has("stock-heartbeats");
         self.ledger.forbids_known_loss = has("no-known-loss");
         self.ledger.has_forgotten_position = has("forgotten-position");
-        self.ledger.trims_binlogs = has("init-rpl-role");
+        self.ledger.trims_confirmed_writes = has("init-rpl-role");
+        self.ledger.trims_binlogs = has("init-rpl-role") || has("durable-init-rpl-role");
+        self.ledger.is_recommended =
+            !has("init-rpl-role") && blueprint.servers.iter().all(|server| !server.by_position);
+        self.ledger.cancels_commits = has("query-timeouts") && shop.flavor == Flavor::Mariadb;
+        self.ledger.is_unattended = has("unattended");
+        self.ledger.datacenters = blueprint.datacenters;
         self.ledger.has_temporary_tables = has("temporary-tables");
         self.ledger.has_passing_locks = has("reports") || has("backups");
         if !self.adopt(blueprint).await? {
@@ -136,6 +144,11 @@ impl<'a> Run<'a> {
             return Ok(());
         }
         self.settle(AFTER_EACH_STEP, Depth::UnderLoad).await;
+        if self.latest.writes_flow && self.ledger.protection.is_empty() {
+            self.result
+                .unchecked
+                .push("durability: the primary's semi-sync setting could not be read".into());
+        }
         for step in &shop.story {
             if self.is_stuck() || self.has_found_enough() {
                 break;
@@ -165,6 +178,9 @@ impl<'a> Run<'a> {
     async fn take(&mut self, step: &Step) -> Result<()> {
         self.note(format!("STEP {step}"));
         (self.ledger.step_began_ms, self.ledger.before_step) = (wall::now(), self.latest.clone());
+        self.ledger.disturbed_in_step.clear();
+        self.ledger.is_promoted_by_hand =
+            step.all_actions().any(|it| matches!(it, Action::Fault(Fault::Promote, _)));
         let ackers = self.latest.servers.iter().filter(|server| {
             server.facts.as_ref().is_some_and(|facts| facts.acknowledges && facts.channels.len() > 1)
         });
@@ -233,6 +249,7 @@ impl<'a> Run<'a> {
             match action {
                 Action::Command(words) => return this.command(words, second_fault.is_some()).await.map(Some),
                 Action::Fault(fault, targets) => this.inject(*fault, this.victims(targets).await).await?,
+                Action::PowerCut(targets) => this.cut_power(targets).await?,
                 Action::Revive => drop(this.revive().await?),
                 Action::Release => {}
             }
@@ -309,6 +326,8 @@ impl<'a> Run<'a> {
             let injected = self.injected.borrow();
             (ledger.outages, ledger.lagging) = (injected.outages.clone(), injected.lagging.clone());
             ledger.locked.clone_from(&injected.locked);
+            ledger.disturbed_in_step.extend(&injected.lagging | &injected.locked);
+            ledger.forgotten.clone_from(&injected.forgotten);
             for (_, given) in
                 ledger.given.iter_mut().filter(|(number, _)| injected.logging.contains_key(number))
             {
@@ -317,6 +336,11 @@ impl<'a> Run<'a> {
             }
             ledger.changed_locally = &injected.written | &injected.drifted;
             ledger.drifted_tables = injected.drifted.iter().map(|_| DRIFT_TABLE.to_owned()).collect();
+        }
+        ledger.has_holds =
+            !self.releases.is_empty() || !ledger.stopped.is_empty() || ledger.read_only_since_ms.is_some();
+        if let Some(applications) = &self.applications {
+            ledger.protection = applications.protection();
         }
         self.count_losses().await;
         if let Some(violation) = self.unprompted_exit().filter(|it| !self.result.has(it)) {
@@ -378,10 +402,10 @@ impl<'a> Run<'a> {
                 Depth::UnderLoad if is_busy => WATCH_OUTAGE,
                 Depth::UnderLoad => WATCH_AT_LEAST,
             };
-            let is_in_cooldown =
-                status.is_some_and(|it| it.paused.iter().any(|it| it.reason == "CLUSTER_BLOCKED"));
+            let is_acknowledging = !self.ledger.is_unattended
+                && status.is_some_and(|it| it.paused.iter().any(|it| it.reason == "CLUSTER_BLOCKED"));
             let elapsed = self.last_action.elapsed();
-            if is_in_cooldown && now.has_quorum && elapsed < SETTLE_WITHIN {
+            if is_acknowledging && now.has_quorum && elapsed < SETTLE_WITHIN {
                 let _ = self.quorate(&["ack", "--cluster", CLUSTER, "--comment", "seen"]).await;
             } else if elapsed >= watch_for {
                 self.result.unchecked.extend(unread.map(|what| format!("step {}: {what}", self.step)));
@@ -390,14 +414,16 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Waits until a node has probed every server, so that the first commands are not refused for that.
-    async fn wait_until_probed(&mut self) {
+    /// Waits until a node has probed these servers, so that the first commands are not refused for that.
+    async fn wait_until_probed(&mut self, servers: &[usize]) {
         let began = Instant::now();
         while began.elapsed() < WATCH_OUTAGE {
             sleep(POLL_INTERVAL).await;
             self.observe(Depth::UnderLoad).await;
             let now = &self.latest;
-            if now.servers.iter().all(|server| now.member(server).is_some_and(|member| member.live.is_some()))
+            if servers
+                .iter()
+                .all(|it| now.member(now.server(*it)).is_some_and(|member| member.live.is_some()))
             {
                 return;
             }
@@ -420,7 +446,7 @@ impl<'a> Run<'a> {
     }
 
     fn is_anything_down(&self) -> bool {
-        let (servers, nodes) = (&self.env.topology.servers, &self.env.group.nodes);
+        let (servers, nodes) = (self.remaining_servers(), &self.env.group.nodes);
         servers.iter().any(|server| !server.is_running()) || nodes.iter().any(|node| !node.is_running())
     }
 
@@ -429,8 +455,11 @@ impl<'a> Run<'a> {
         !self.latest.writes_flow && self.releases.is_empty()
     }
 
+    /// Returns whether the run has found what it was to look for, or the writes have stayed off with every host back.
+    /// Such a cluster has chosen no history yet, and its primary may accept no connection, so it cannot be compared.
     fn has_found_enough(&self) -> bool {
-        self.result.findings.iter().any(|finding| Some(&finding.violation.kind) == self.until.as_ref())
+        let has_found = |kind: &str| self.result.first(kind).is_some();
+        self.until.as_deref().is_some_and(has_found) || has_found(NO_WRITES) && !self.latest.has_recent_write
     }
 
     fn report(&mut self, violation: Violation) {

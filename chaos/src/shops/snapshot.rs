@@ -22,6 +22,10 @@ pub struct Snapshot {
     pub has_quorum: bool,
     /// Whether the primary that Quorate names has just acknowledged a client's write.
     pub writes_flow: bool,
+    /// Whether any server has just acknowledged a client's write.
+    pub has_recent_write: bool,
+    /// Whether every server and node runs, and no packet filter or lock of the story is left.
+    pub is_everything_back: bool,
     /// Whether a connection pool has just written; `None` if there is none.
     pub pool_writes: Option<bool>,
     /// When the newest acknowledged write was sent.
@@ -160,6 +164,21 @@ pub struct Outage {
     pub is_pause: bool,
 }
 
+/// A time in which one server took the writes, with or without semi-sync. It lasts until the next one begins.
+#[derive(Clone, Copy, Debug)]
+pub struct Protection {
+    pub server: usize,
+    pub from_ms: f64,
+    pub is_on: bool,
+}
+
+/// The options of the operator's `semi-sync on`.
+#[derive(Clone, Copy, Debug)]
+pub struct SemiSync {
+    pub acks: usize,
+    pub across_datacenters: bool,
+}
+
 /// What Quorate said just before its primary failed.
 #[derive(Clone, Debug)]
 pub struct Prediction {
@@ -187,6 +206,29 @@ pub struct Ledger {
     pub forbids_known_loss: bool,
     /// Whether the servers have `init_rpl_role=SLAVE`.
     pub trims_binlogs: bool,
+    /// Whether they have it without `innodb_flush_log_at_trx_commit=3`, so that a crash can trim a confirmed write.
+    pub trims_confirmed_writes: bool,
+    /// Whether every replica uses GTIDs and every server keeps its commits through a crash. All start read-only.
+    pub is_recommended: bool,
+    /// Whether an application sends `KILL QUERY` to MariaDB, which confirms a waiting commit.
+    pub cancels_commits: bool,
+    /// Whether nobody acknowledges recoveries.
+    pub is_unattended: bool,
+    /// The datacenter of server 1, 2 and so on; empty if the shop has none.
+    pub datacenters: &'static [&'static str],
+    /// `None` unless the operator has turned semi-sync on.
+    pub semi_sync: Option<SemiSync>,
+    pub protection: Vec<Protection>,
+    /// The number of lost writes that were confirmed under semi-sync.
+    pub protected_losses: usize,
+    /// Whether a downtime, a stopped replica or another hold of the operator is in force.
+    pub has_holds: bool,
+    /// Servers whose host is lost for good, and which the operator has removed.
+    pub forgotten: BTreeSet<usize>,
+    /// Replicas that were cut off from their source or locked at some time in the current step.
+    pub disturbed_in_step: BTreeSet<usize>,
+    /// Whether an administrator promotes a replica in the current step.
+    pub is_promoted_by_hand: bool,
     /// Whether a replica uses positions although `failover_by_position` is off.
     pub has_forgotten_position: bool,
     /// Whether an application uses temporary tables.
@@ -243,6 +285,23 @@ impl Ledger {
     /// Returns whether a server has its own transactions, which MariaDB cannot leave out when it passes on the others.
     pub fn would_send_own_writes(&self, server: usize) -> bool {
         self.is_mariadb && (self.heartbeat_writer == Some(server) || self.changed_locally.contains(&server))
+    }
+
+    /// Returns the servers that the operator has not removed.
+    pub fn remaining<'a>(&'a self, now: &'a Snapshot) -> impl Iterator<Item = &'a ServerState> {
+        now.servers.iter().filter(|server| !self.forgotten.contains(&server.number))
+    }
+
+    /// Returns whether the operator's `semi-sync on` lets a server acknowledge the commits of another.
+    pub fn may_acknowledge_for(&self, replica: usize, primary: usize) -> bool {
+        let is_remote = self.datacenters.get(replica - 1) != self.datacenters.get(primary - 1);
+        replica != primary && self.semi_sync.is_some_and(|it| is_remote || !it.across_datacenters)
+    }
+
+    /// Returns whether a server had semi-sync on when a write was sent to it.
+    pub fn was_protected(&self, server: usize, sent_ms: f64) -> bool {
+        let current = self.protection.iter().rfind(|it| it.from_ms <= sent_ms);
+        current.is_some_and(|it| it.server == server && it.is_on)
     }
 }
 
@@ -332,14 +391,18 @@ impl Snapshot {
         std::iter::successors(Some(server), source).take(self.servers.len()).any(|it| self.is_primary(it))
     }
 
-    /// Returns whether an operator's choice or a cooldown forbids automatic recoveries.
+    /// Returns whether an operator's choice forbids automatic recoveries.
     pub fn is_suspended(&self) -> bool {
-        const SUSPENSIONS: [&str; 5] =
-            ["RECOVERIES_DISABLED", "MAINTENANCE", "DOWNTIME", "CLUSTER_BLOCKED", "FLEET_BREAKER"];
-        self.status
-            .iter()
-            .flat_map(|status| &status.paused)
-            .any(|it| SUSPENSIONS.contains(&it.reason.as_str()))
+        self.is_paused_for(&["RECOVERIES_DISABLED", "MAINTENANCE", "DOWNTIME"])
+    }
+
+    /// Returns whether earlier recoveries forbid the automatic replacement of another server.
+    pub fn is_in_cooldown(&self) -> bool {
+        self.is_paused_for(&["CLUSTER_BLOCKED", "FLEET_BREAKER"])
+    }
+
+    fn is_paused_for(&self, reasons: &[&str]) -> bool {
+        self.status.iter().flat_map(|status| &status.paused).any(|it| reasons.contains(&it.reason.as_str()))
     }
 
     /// Returns whether the manual's conditions let a replica be promoted ("Who is promoted").

@@ -7,6 +7,7 @@ use std::fmt;
 
 /// The alias of a shop's cluster.
 pub const CLUSTER: &str = "shop";
+const POWER_CUT: &str = "power-cut";
 
 /// Actions that follow each other closely. The checks run after each step.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,6 +22,8 @@ pub struct Step {
 pub enum Action {
     /// A fault of one or several targets at once.
     Fault(Fault, Vec<Target>),
+    /// The targets lose power together, and start again in this order.
+    PowerCut(Vec<Target>),
     /// The arguments of a `quorate` command. A word that names a [`Target`] stands for its address.
     Command(Vec<String>),
     /// Starts or resumes every server and node that is down.
@@ -38,6 +41,10 @@ pub enum Fault {
     Shutdown,
     /// SIGKILL, and a start at once
     Restart,
+    /// A clean shutdown, and a start after 8 s
+    Reboot,
+    /// A replica's host is lost for good, and `forget` removes the replica
+    Discard,
     /// SIGSTOP, until `revive`
     Freeze,
     /// SIGSTOP for 3 s
@@ -97,6 +104,8 @@ pub enum Target {
     Follower,
     /// All nodes but the leader
     Followers,
+    /// All nodes
+    Nodes,
 }
 
 /// The event of a recovery that triggers a second fault.
@@ -121,7 +130,7 @@ impl Target {
     }
 
     pub fn is_node(self) -> bool {
-        matches!(self, Target::Leader | Target::Follower | Target::Followers)
+        matches!(self, Target::Leader | Target::Follower | Target::Followers | Target::Nodes)
     }
 }
 
@@ -153,15 +162,21 @@ impl Action {
             [verb, ..] => (verb, words[1..].concat()),
         };
         let fault = Fault::from_str(verb, false).ok();
-        let fault =
-            fault.with_context(|| format!("unknown action `{verb}`; see `cargo chaos shops --list`"))?;
+        ensure!(
+            fault.is_some() || verb == POWER_CUT,
+            "unknown action `{verb}`; see `cargo chaos shops --list`"
+        );
         ensure!(!targets.is_empty(), "`{verb}` needs a target, as in `kill primary`");
         let target = |word: &str| {
             let target = Target::parse(word).with_context(|| format!("unknown target `{word}`"))?;
-            ensure!(fault.applies_to(target), "`{verb}` does not apply to `{word}`");
+            ensure!(fault.is_none_or(|it| it.applies_to(target)), "`{verb}` does not apply to `{word}`");
             Ok(target)
         };
-        Ok(Action::Fault(fault, targets.split('+').map(target).collect::<Result<_>>()?))
+        let targets = targets.split('+').map(target).collect::<Result<_>>()?;
+        Ok(match fault {
+            Some(fault) => Action::Fault(fault, targets),
+            None => Action::PowerCut(targets),
+        })
     }
 
     /// Returns whether two actions differ at most in which replica they name.
@@ -174,6 +189,7 @@ impl Action {
     pub fn kind(&self) -> String {
         match self {
             Action::Fault(fault, _) => name(fault),
+            Action::PowerCut(_) => POWER_CUT.into(),
             Action::Command(words) => format!("quorate {}", words[0]),
             Action::Revive | Action::Release => self.to_string(),
         }
@@ -183,8 +199,8 @@ impl Action {
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Action::Fault(fault, targets) => {
-                write!(f, "{} {}", name(fault), targets.iter().map(name).collect::<Vec<_>>().join("+"))
+            Action::Fault(_, targets) | Action::PowerCut(targets) => {
+                write!(f, "{} {}", self.kind(), targets.iter().map(name).collect::<Vec<_>>().join("+"))
             }
             Action::Command(words) => write!(f, "quorate {}", words.join(" ")),
             Action::Revive => f.write_str("revive"),

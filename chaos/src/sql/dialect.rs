@@ -135,6 +135,12 @@ impl Flavor {
         }
     }
 
+    /// Queries whether the source side of semi-sync is on. The result is NULL unless ordinary accounts can write.
+    pub fn protection_query(self) -> String {
+        let side = if self == Flavor::Mysql { "source" } else { "master" };
+        format!("SELECT IF(({}), NULL, @@rpl_semi_sync_{side}_enabled)", self.read_only_query())
+    }
+
     /// Deletes all binary logs and GTIDs.
     pub fn reset_binary_logs(self) -> &'static str {
         match self {

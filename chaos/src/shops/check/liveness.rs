@@ -14,7 +14,7 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         return Vec::new();
     }
     let Some(primary) = now.primary() else {
-        let is_whole = now.status.is_some() && now.servers.iter().all(|server| server.facts.is_some());
+        let is_whole = now.status.is_some() && ledger.remaining(now).all(|server| server.facts.is_some());
         let text = "every server responds, but Quorate names no primary";
         return is_whole.then(|| Violation::new("liveness/no-primary", text)).into_iter().collect();
     };
@@ -30,6 +30,7 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         Some(_) => {
             Some(Violation::of(primary, "liveness/stays-read-only", "has every write, but stays read-only"))
         }
+        None if primary.is_down && now.is_in_cooldown() => None,
         None if has_unread_ackers(now, ledger, primary) || waits_for_locked_replica(now, ledger) => None,
         None if has_no_donor(now, ledger, primary) || has_lost_its_ackers(now) => None,
         None => complete_candidate(now, ledger).map(|replica| {
@@ -58,10 +59,10 @@ fn has_no_donor(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool 
     })
 }
 
-/// Returns whether the primary has lost the end of its binlog in a restart, as the shop has configured it to.
+/// Returns whether the primary may have lost confirmed writes in a restart, as the shop has configured it to.
 fn has_trimmed(now: &Snapshot, ledger: &Ledger) -> bool {
     let mut problems = now.status.iter().flat_map(|status| &status.problems);
-    ledger.trims_binlogs && problems.any(|it| it.code == "HistoryRewritten")
+    ledger.trims_confirmed_writes && problems.any(|it| it.code == "HistoryRewritten")
 }
 
 /// Returns whether a locked replica has received more of a failed primary than every candidate that is free and
@@ -122,12 +123,18 @@ fn lacks_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool 
             && !now.is_in_downtime(replica)
             && !ledger.stopped.contains(&replica.number)
             && !ledger.lagging.contains(&replica.number)
-            && replica.facts.as_ref().is_none_or(|it| it.acknowledges || it.channels.len() <= 1)
-            && !replica.channel().is_some_and(|it| it.applier_failed && it.options.contains_key("Using_Gtid"))
+            && !cannot_acknowledge(replica)
             && (!status.durability.across_datacenters || datacenter(replica) != datacenter(primary))
     };
     let needed = primary.facts.as_ref().map_or(0, |facts| facts.acks_needed).max(status.durability.acks);
     now.replicas().filter(may_acknowledge).count() < needed
+}
+
+/// Returns whether enabling semi-sync would harm a replica: it has several sources, or MariaDB would delete the relay log
+/// of its failed applier.
+pub(super) fn cannot_acknowledge(replica: &ServerState) -> bool {
+    replica.facts.as_ref().is_some_and(|it| !it.acknowledges && it.channels.len() > 1)
+        || replica.channel().is_some_and(|it| it.applier_failed && it.options.contains_key("Using_Gtid"))
 }
 
 /// Returns whether so many ackers failed before a failover could read them that they alone may have acknowledged a
@@ -163,7 +170,7 @@ fn has_unread_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> 
         0 => before.primary().and_then(|it| it.facts.as_ref()).map_or(0, |facts| facts.acks_needed),
         recorded => recorded,
     };
-    acks > 0 && now.servers.iter().filter(is_acker).filter(is_unread).count() >= acks
+    acks > 0 && ledger.remaining(now).filter(is_acker).filter(is_unread).count() >= acks
 }
 
 /// Requires that an application's pool writes again when other clients do.
@@ -188,7 +195,7 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let source = replica.source().map(|source| now.server(source));
         let waits_for_source = source.is_some_and(|source| {
             let is_broken = source.facts.is_some() && !now.follows_primary(source);
-            is_broken || now.is_in_downtime(source)
+            is_broken || now.is_in_downtime(source) || source.is_down && now.is_in_cooldown()
         });
         let is_excused = may_be_ahead
             || (!facts.logs_updates && facts.has_received_more)

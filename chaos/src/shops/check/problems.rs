@@ -7,7 +7,7 @@ use crate::shops::snapshot::{Ledger, ServerState, Snapshot};
 const SHORT_PAUSE_MS: f64 = 3_500.0;
 
 /// Requires a problem that names each server which is down, out of service or stale.
-pub fn nothing_unnoticed(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
+pub fn nothing_unnoticed(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let Some(status) = now.status.as_ref().filter(|_| now.has_quorum) else { return Vec::new() };
     let is_primary_up = now.primary().is_some_and(|primary| primary.facts.is_some());
     let unnoticed = |server: &ServerState| {
@@ -26,7 +26,7 @@ pub fn nothing_unnoticed(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
         (!is_named && !now.is_in_downtime(server))
             .then(|| Violation::of(server, format!("unnoticed/{state}"), text))
     };
-    now.servers.iter().filter_map(unnoticed).collect()
+    ledger.remaining(now).filter_map(unnoticed).collect()
 }
 
 /// Forbids a critical problem while every server is up and replicates, and writes flow.
@@ -35,7 +35,10 @@ pub fn nothing_invented(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let is_errant = server.facts.as_ref().is_none_or(|facts| facts.has_errant_gtids == Some(true));
         !is_errant && now.follows_primary(server)
     };
-    if !(now.writes_flow && now.has_quorum && ledger.lagging.is_empty() && now.servers.iter().all(is_healthy))
+    if !(now.writes_flow
+        && now.has_quorum
+        && ledger.lagging.is_empty()
+        && ledger.remaining(now).all(is_healthy))
     {
         return Vec::new();
     }
@@ -69,12 +72,16 @@ pub fn no_errant_heartbeats(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     now.replicas().filter_map(reported).collect()
 }
 
-/// Forbids that a short pause of the primary costs acknowledged writes, or the server itself, in a cluster that
-/// semi-sync does not protect.
+/// Forbids that a short pause of the primary costs acknowledged writes, or the server itself, unless semi-sync
+/// protects the cluster and a second replica can keep it so.
 pub fn no_needless_failover(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let before = &ledger.before_step;
     let needless = |old: &ServerState| {
-        before.status.as_ref().filter(|status| status.durability.mode != "semi_sync")?;
+        let has_spare_replica = before.replicas().filter(|replica| !replica.is_down).count() > 1;
+        before
+            .status
+            .as_ref()
+            .filter(|status| status.durability.mode != "semi_sync" || !has_spare_replica)?;
         let pause = ledger
             .last_outage(old.number)
             .filter(|it| it.is_pause && it.to_ms - it.from_ms <= SHORT_PAUSE_MS)?;

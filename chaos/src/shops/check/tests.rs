@@ -58,6 +58,8 @@ fn healthy() -> (Snapshot, Ledger) {
         status: Some(status),
         has_quorum: true,
         writes_flow: true,
+        has_recent_write: true,
+        is_everything_back: true,
         ..Snapshot::default()
     };
     (now.clone(), Ledger { before_step: now, primaries: vec![1], given, ..Ledger::default() })
@@ -94,6 +96,7 @@ fn event(now: &mut Snapshot, time_ms: f64, kind: &str, server: usize, text: &str
 fn kill(now: &mut Snapshot, ledger: &mut Ledger, number: usize, at_ms: f64) {
     (now.servers[number - 1].is_down, now.servers[number - 1].facts) = (true, None);
     now.writes_flow &= number != 1;
+    (now.has_recent_write, now.is_everything_back) = (now.writes_flow, false);
     ledger.outages.push(Outage { server: number, from_ms: at_ms, to_ms: f64::INFINITY, is_pause: false });
     problem(now, "Dead", "critical", number);
 }
@@ -112,6 +115,21 @@ fn semi_sync(now: &mut Snapshot) {
         ackers: vec![address(2), address(3)],
         ..Durability::default()
     };
+}
+
+/// Gives the shop the recommended setup, with semi-sync on since before the step.
+fn recommended(ledger: &mut Ledger) {
+    ledger.is_recommended = true;
+    ledger.semi_sync = Some(SemiSync { acks: 1, across_datacenters: false });
+    ledger.protection = vec![Protection { server: 1, from_ms: -1.0, is_on: true }];
+}
+
+fn stop_writes(now: &mut Snapshot) {
+    (now.writes_flow, now.has_recent_write, facts(now, 1).is_writable) = (false, false, false);
+}
+
+fn cooldown(now: &mut Snapshot) {
+    status(now).paused.push(Obstacle { reason: "CLUSTER_BLOCKED".into(), severity: None });
 }
 
 #[track_caller]
@@ -158,6 +176,128 @@ fn writes_must_resume_where_a_safe_primary_exists() {
         (now.writes_flow, facts(now, 1).is_writable) = (false, false)
     });
     finds(&["liveness/pool-stuck"], |now, _| now.pool_writes = Some(false));
+}
+
+#[test]
+fn a_cooldown_excuses_the_outage_only_while_the_primary_is_down() {
+    finds(&[], |now, ledger| {
+        recommended(ledger);
+        cooldown(now);
+        kill(now, ledger, 1, 0.0);
+    });
+    finds(&["liveness/stays-read-only"], |now, ledger| {
+        cooldown(now);
+        kill(now, ledger, 3, 0.0);
+        stop_writes(now);
+    });
+    finds(&["liveness/replica-left-behind"], |now, _| {
+        cooldown(now);
+        stop(now, 2);
+    });
+}
+
+#[test]
+fn writes_must_be_back_with_the_hosts_whatever_quorate_says() {
+    let silent = |now: &mut Snapshot, ledger: &mut Ledger| {
+        recommended(ledger);
+        stop_writes(now);
+        now.status = None;
+    };
+    finds(&[hosts_back::NO_WRITES], silent);
+    finds(&[hosts_back::NO_WRITES], |now, ledger| {
+        silent(now, ledger);
+        now.servers[0].facts = None;
+    });
+    finds(&[], |now, ledger| {
+        silent(now, ledger);
+        now.is_everything_back = false;
+    });
+    finds(&[], |now, ledger| {
+        silent(now, ledger);
+        ledger.has_holds = true;
+    });
+    let with_broken = |replicas: &'static [usize]| {
+        move |now: &mut Snapshot, ledger: &mut Ledger| {
+            silent(now, ledger);
+            for number in replicas {
+                let channel = &mut facts(now, *number).channels[0];
+                (channel.applier_runs, channel.applier_failed) = (false, true);
+                channel.options.insert("Using_Gtid".into(), "Slave_Pos".into());
+            }
+        }
+    };
+    finds(&[hosts_back::NO_WRITES], with_broken(&[2]));
+    finds(&[], with_broken(&[2, 3]));
+}
+
+#[test]
+fn a_trimmed_binlog_excuses_the_outage_only_if_confirmed_writes_can_be_trimmed() {
+    let trimmed = |trims_confirmed_writes: bool| {
+        move |now: &mut Snapshot, ledger: &mut Ledger| {
+            (ledger.trims_binlogs, ledger.trims_confirmed_writes) = (true, trims_confirmed_writes);
+            stop_writes(now);
+            problem(now, "HistoryRewritten", "critical", 1);
+            ledger.stopped.extend([2, 3]);
+        }
+    };
+    finds(&[], trimmed(true));
+    finds(&["liveness/stays-read-only"], trimmed(false));
+}
+
+#[test]
+fn a_write_that_was_confirmed_under_semi_sync_must_not_be_lost() {
+    finds(&["durability/lost"], |_, ledger| {
+        recommended(ledger);
+        ledger.protected_losses = 1;
+    });
+    let periods = [(1, 10.0, true), (2, 20.0, false), (2, 30.0, true)];
+    let protection = periods.map(|(server, from_ms, is_on)| Protection { server, from_ms, is_on }).into();
+    let ledger = Ledger { protection, ..Ledger::default() };
+    let writes = [(1, 5.0), (1, 15.0), (2, 15.0), (2, 25.0), (2, 35.0)];
+    let protected = writes.map(|(server, sent_ms)| ledger.was_protected(server, sent_ms));
+    assert_eq!(protected, [false, true, false, false, true]);
+}
+
+#[test]
+fn semi_sync_must_stay_on_beside_a_healthy_replica() {
+    let lapse = |ledger: &mut Ledger| {
+        recommended(ledger);
+        ledger.protection.push(Protection { server: 1, from_ms: 10.0, is_on: false });
+        ledger.protection.push(Protection { server: 1, from_ms: 20.0, is_on: true });
+    };
+    finds(&["durability/unprotected"], |_, ledger| lapse(ledger));
+    finds(&[], |now, ledger| {
+        lapse(ledger);
+        kill(now, ledger, 2, 0.0);
+        ledger.disturbed_in_step.insert(3);
+    });
+}
+
+#[test]
+fn a_forgotten_acker_excuses_nothing() {
+    finds(&["liveness/not-promoted"], |now, ledger| {
+        semi_sync(now);
+        kill(now, ledger, 3, 0.0);
+        status(now).problems.clear();
+        ledger.forgotten.insert(3);
+        kill(now, ledger, 1, 100.0);
+    });
+}
+
+#[test]
+fn under_semi_sync_a_pause_may_cost_the_primary_only_if_two_replicas_remain() {
+    let replaced = |now: &mut Snapshot, ledger: &mut Ledger| {
+        semi_sync(&mut ledger.before_step);
+        ledger.outages.push(Outage { server: 1, from_ms: 0.0, to_ms: 3_000.0, is_pause: true });
+        event(now, 1_500.0, "recovery_started", 1, "");
+        status(now).tree[0].state = "quarantined".into();
+        problem(now, "Quarantined", "warning", 1);
+    };
+    finds(&[], replaced);
+    finds(&["invented/failover"], |now, ledger| {
+        replaced(now, ledger);
+        ledger.before_step.servers.pop();
+    });
 }
 
 #[test]

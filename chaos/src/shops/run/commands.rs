@@ -8,6 +8,7 @@ use crate::{
             Violation,
             predictions::{self, Answer},
         },
+        snapshot::SemiSync,
         story::{CLUSTER, Target},
     },
     wait, wall,
@@ -46,6 +47,9 @@ const PROBLEMS_PASS_WITHIN: Duration = Duration::from_secs(12);
 impl Run<'_> {
     /// Runs `quorate --json` against the nodes that can be reached, and returns its exit code and both outputs.
     pub(super) async fn run_quorate(&self, args: &[&str]) -> Result<(i32, String, String)> {
+        if self.env.group.endpoints().is_empty() {
+            return Ok((-1, String::new(), "no node can be reached".into()));
+        }
         let (program, flags) = self.env.group.client();
         let mut command = std::process::Command::new("timeout");
         command.args(["-k", "1", COMMAND_TIMEOUT]).arg(program).args(flags).arg("--json").args(args);
@@ -191,6 +195,14 @@ impl Run<'_> {
             ["downtime", server, "--for", ..] => format!("downtime {server} --end"),
             ["maintenance", _, "--for", ..] => format!("maintenance {CLUSTER} --end"),
             ["recoveries-enabled", "off", ..] => "recoveries-enabled on".into(),
+            ["semi-sync", "on", ..] => {
+                let acks =
+                    args.iter().skip_while(|it| **it != "--acks").nth(1).and_then(|it| it.parse().ok());
+                let across_datacenters = args.contains(&"--across-datacenters");
+                return self.ledger.semi_sync =
+                    Some(SemiSync { acks: acks.unwrap_or(1), across_datacenters });
+            }
+            ["semi-sync", "off", ..] => return self.ledger.semi_sync = None,
             ["pair", _] => return self.ledger.is_paired = true,
             ["delay", server, _] => {
                 let given =

@@ -6,6 +6,7 @@ use crate::{
     client::Ack,
     gather,
     shops::{check::Violation, snapshot::ServerState},
+    wall,
 };
 use anyhow::Result;
 
@@ -26,12 +27,14 @@ impl Run<'_> {
         if !now.writes_flow || newest.is_none() || self.counted == Some((primary.number, newest)) {
             return;
         }
-        let Ok(held) = held_writes(&primary).await else { return };
+        let Ok(held) = held_writes(&mut self.sessions[primary.number - 1]).await else { return };
         self.counted = Some((primary.number, newest));
         let is_published =
             |id: &u64| now.events.iter().any(|it| it.kind == "published" && it.recovery == Some(*id));
         for ack in acks.iter().filter(|ack| !held.contains(&ack.id)) {
             self.lost.insert(ack.id);
+            self.ledger.protected_losses +=
+                usize::from(self.ledger.was_protected(ack.server, wall::unix_ms(ack.sent)));
             let starts = now.events_about(now.server(ack.server), "recovery_started");
             if let Some(recovery) = starts.filter_map(|event| event.recovery).filter(is_published).last() {
                 *self.ledger.losses.entry(recovery).or_default() += 1;

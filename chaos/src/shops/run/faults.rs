@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_secs(3);
+const REBOOT: Duration = Duration::from_secs(8);
 pub const CLOCK_STEP_S: i64 = 3;
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a second fault waits for its moment, which never comes if the recovery is refused.
@@ -36,6 +37,14 @@ const MOMENT_WITHIN: Duration = Duration::from_secs(8);
 pub struct Victims {
     pub servers: Vec<Arc<Server>>,
     pub nodes: Vec<Arc<Node>>,
+}
+
+impl std::fmt::Display for Victims {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let servers = self.servers.iter().map(|server| format!("server {}", server.number));
+        let nodes = self.nodes.iter().map(|node| format!("node {}", node.id));
+        f.write_str(&servers.chain(nodes).collect::<Vec<_>>().join(", "))
+    }
 }
 
 /// A process that follows the events, for a second fault.
@@ -64,7 +73,7 @@ impl Run<'_> {
     /// Returns the servers that a target stands for, and at least one.
     pub(super) async fn servers(&self, target: Target) -> Vec<Arc<Server>> {
         let (topology, primary) = (&self.env.topology, self.env.primary);
-        let others = topology.others(primary);
+        let others = self.remaining_replicas();
         let number = match target {
             Target::Primary => Some(primary),
             Target::Replicas => return others,
@@ -80,9 +89,20 @@ impl Run<'_> {
                     serde_json::from_str(&plan.unwrap_or_default()).unwrap_or_default();
                 plan["new_primary"].as_str().and_then(|address| Some(self.latest.at(address)?.number))
             }
-            Target::Replica1 | Target::Leader | Target::Follower | Target::Followers => None,
+            Target::Replica1 | Target::Leader | Target::Follower | Target::Followers | Target::Nodes => None,
         };
+        let number = number.filter(|number| !self.injected.borrow().forgotten.contains(number));
         vec![topology.server(number.unwrap_or(others[0].number))]
+    }
+
+    /// Returns the servers that the operator has not removed.
+    pub(super) fn remaining_servers(&self) -> Vec<Arc<Server>> {
+        let forgotten = &self.injected.borrow().forgotten;
+        self.env.topology.servers.iter().filter(|it| !forgotten.contains(&it.number)).cloned().collect()
+    }
+
+    pub(super) fn remaining_replicas(&self) -> Vec<Arc<Server>> {
+        self.remaining_servers().into_iter().filter(|server| server.number != self.env.primary).collect()
     }
 
     pub(super) async fn victims(&self, targets: &[Target]) -> Victims {
@@ -90,6 +110,10 @@ impl Run<'_> {
         for target in targets {
             if !target.is_node() {
                 victims.servers.extend(self.servers(*target).await);
+                continue;
+            }
+            if *target == Target::Nodes {
+                victims.nodes.extend(self.env.group.nodes.iter().cloned());
                 continue;
             }
             let status = self.run_quorate(&["--stale", "nodes", "status"]).await.map(|(_, stdout, _)| stdout);
@@ -104,6 +128,8 @@ impl Run<'_> {
         }
         victims.servers.sort_by_key(|server| server.number);
         victims.servers.dedup_by_key(|server| server.number);
+        victims.nodes.sort_by_key(|node| node.id);
+        victims.nodes.dedup_by_key(|node| node.id);
         victims
     }
 
@@ -121,10 +147,11 @@ impl Run<'_> {
     pub(super) async fn inject(&self, fault: Fault, mut victims: Victims) -> Result<()> {
         victims.servers.retain(|server| !self.is_down(server));
         victims.nodes.retain(|node| node.is_member());
-        let servers = victims.servers.iter().map(|server| format!("server {}", server.number));
-        let names: Vec<String> =
-            servers.chain(victims.nodes.iter().map(|it| format!("node {}", it.id))).collect();
-        self.note(format!("{}: {}", name(&fault), names.join(", ")));
+        if fault == Fault::Discard {
+            // One replica must remain for the targets of later steps.
+            victims.servers.truncate(self.remaining_replicas().len() - 1);
+        }
+        self.note(format!("{}: {victims}", name(&fault)));
         let on_servers = try_join_all(victims.servers.iter().map(|server| self.hurt_server(fault, server)));
         let on_nodes = try_join_all(victims.nodes.iter().map(|node| self.hurt_node(fault, node)));
         tokio::try_join!(on_servers, on_nodes).map(drop)
@@ -154,16 +181,13 @@ impl Run<'_> {
 
     async fn hurt_server(&self, fault: Fault, server: &Arc<Server>) -> Result<()> {
         let (number, is_primary) = (server.number, server.number == self.env.primary);
-        let begin_outage = |is_pause| {
-            let outage = Outage { server: number, from_ms: wall::now(), to_ms: f64::INFINITY, is_pause };
-            self.injected.borrow_mut().outages.push(outage);
-        };
+        let begin_outage = |is_pause| self.injected.borrow_mut().begin_outage(number, is_pause);
         match fault {
             Fault::Kill | Fault::Restart => {
                 begin_outage(false);
                 server.kill().await?;
             }
-            Fault::Shutdown => {
+            Fault::Shutdown | Fault::Reboot => {
                 begin_outage(false);
                 server.shut_down().await?;
             }
@@ -199,6 +223,7 @@ impl Run<'_> {
                 server.clock_controls()?.set_wall(-CLOCK_STEP_S * steps as i64)?;
             }
             _ if is_primary => {}
+            Fault::Discard => self.discard(server).await?,
             Fault::HalfOpen => self.drop_connection(server).await?,
             Fault::Reconnect => restart_receivers(server).await?,
             Fault::Write => self.write_locally(number, false).await?,
@@ -232,8 +257,8 @@ impl Run<'_> {
         }
         match fault {
             Fault::Restart => self.revive_server(server).await,
-            Fault::Pause => {
-                tokio::time::sleep(PAUSE).await;
+            Fault::Pause | Fault::Reboot => {
+                tokio::time::sleep(if fault == Fault::Pause { PAUSE } else { REBOOT }).await;
                 self.revive_server(server).await
             }
             _ => Ok(()),
@@ -370,7 +395,7 @@ impl Run<'_> {
         waited.await.is_some()
     }
 
-    async fn revive_server(&self, server: &Server) -> Result<()> {
+    pub(super) async fn revive_server(&self, server: &Server) -> Result<()> {
         let has_ended = server.process().is_none_or(|process| process.ended());
         if has_ended {
             server.boot(self.env.run_dir).await?
@@ -383,11 +408,10 @@ impl Run<'_> {
 
     /// Starts or resumes every server and node that is down. Returns whether there was any.
     pub(super) async fn revive(&self) -> Result<bool> {
-        let nodes: Vec<_> = self.env.group.nodes.iter().filter(|node| !node.is_running()).collect();
-        nodes.iter().try_for_each(|node| node.launch(self.env.run_dir))?;
-        self.injected.borrow_mut().killed_nodes.clear();
+        let nodes: Vec<_> = self.env.group.nodes.iter().filter(|node| !node.is_running()).cloned().collect();
+        self.launch_nodes(&nodes)?;
         let servers: Vec<_> =
-            self.env.topology.servers.iter().filter(|server| !server.is_running()).collect();
+            self.remaining_servers().into_iter().filter(|server| !server.is_running()).collect();
         try_join_all(servers.iter().map(|server| self.revive_server(server))).await?;
         let has_revived = !nodes.is_empty() || !servers.is_empty();
         if has_revived {
@@ -399,7 +423,7 @@ impl Run<'_> {
     /// Ends the faults that last for one step. Returns whether there was any.
     pub(super) fn lift(&self) -> Result<bool> {
         let mut injected = self.injected.borrow_mut();
-        if injected.cuts.is_empty() && injected.locks.is_empty() {
+        if !injected.has_step_faults() {
             return Ok(false);
         }
         firewall::heal(std::mem::take(&mut injected.cuts))?;
@@ -439,7 +463,9 @@ pub struct Injected {
     locks: Vec<Db>,
     cut_off: BTreeSet<usize>,
     blind_nodes: BTreeSet<u64>,
-    killed_nodes: BTreeSet<u64>,
+    pub killed_nodes: BTreeSet<u64>,
+    /// Servers whose host is lost for good, and which the operator has removed.
+    pub forgotten: BTreeSet<usize>,
     pub lagging: BTreeSet<usize>,
     pub locked: BTreeSet<usize>,
     pub outages: Vec<Outage>,
@@ -455,6 +481,15 @@ pub struct Injected {
 }
 
 impl Injected {
+    /// Returns whether a packet filter or a lock is in force, which lasts for one step.
+    pub fn has_step_faults(&self) -> bool {
+        !self.cuts.is_empty() || !self.locks.is_empty()
+    }
+
+    pub fn begin_outage(&mut self, server: usize, is_pause: bool) {
+        self.outages.push(Outage { server, from_ms: wall::now(), to_ms: f64::INFINITY, is_pause });
+    }
+
     fn end_outage(&mut self, server: usize) {
         let open = self.outages.iter_mut().filter(|it| it.server == server && it.to_ms.is_infinite());
         open.for_each(|outage| outage.to_ms = wall::now());

@@ -14,7 +14,7 @@ use crate::{
     sql::{Db, NamedRow, dialect::ReplicaStatus},
     wall,
 };
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -102,6 +102,8 @@ impl Run<'_> {
             events,
             has_quorum: self.has_quorum(),
             writes_flow,
+            has_recent_write: acks.iter().any(|ack| ack.sent >= since),
+            is_everything_back: !self.is_anything_down() && !self.injected.borrow().has_step_faults(),
             pool_writes,
             last_write_ms: acks.iter().map(|ack| ack.sent).max().map_or(0.0, wall::unix_ms),
         }
@@ -127,8 +129,18 @@ impl Run<'_> {
 }
 
 /// Returns the ids of the clients' rows and DDL statements on a server.
-pub async fn held_writes(server: &Server) -> Result<BTreeSet<i64>> {
-    Ok(&gather::ids(server).await? | &gather::ddl_ids(server).await?)
+///
+/// A full server has one connection left for administrators, which Quorate may need. So this uses an existing session,
+/// and gives up on a locked table before that session would time out.
+pub async fn held_writes(db: &mut Db) -> Result<BTreeSet<i64>> {
+    const LOCK_WAIT_TIMEOUT: &str = "1205";
+    let rows = gather::ids_through(db).await?;
+    db.exec("SET SESSION lock_wait_timeout=2").await?;
+    let (statements, warnings) = (gather::ddl_ids_through(db).await, db.named_rows("SHOW WARNINGS").await?);
+    db.exec("SET SESSION lock_wait_timeout=DEFAULT").await?;
+    // `information_schema` leaves out a table that stays locked, and only warns.
+    ensure!(warnings.iter().all(|it| cell(it, "Code") != LOCK_WAIT_TIMEOUT), "a table is locked");
+    Ok(&rows | &statements?)
 }
 
 struct Reader<'a> {
@@ -174,7 +186,7 @@ impl Reader<'_> {
             running_events: if is_on("event_scheduler") { events.len() } else { 0 },
             local_writes_of: origins.iter().filter_map(|number| number.parse().ok()).collect(),
             has_every_write: match self.required {
-                Some(required) => match held_writes(server).await {
+                Some(required) => match held_writes(db).await {
                     Ok(held) => required.is_subset(&held),
                     // A DDL statement that waits for an acknowledgement locks the table.
                     Err(_) if self.last_writer == Some(server.number) => true,

@@ -144,12 +144,17 @@ async fn replicate(topology: &Topology, blueprint: &Blueprint, heartbeat: Durati
             server.admin(&[&flavor.change_channel(channel, &option)]).await?;
         }
         server.admin(&plan.channel_statements).await?;
-        server.admin(&[&flavor.start_replica(channel)]).await?;
-        topology.wait_follows(&server, &source, REPLICATE_WITHIN).await
+        if plan.joins_late { Ok(()) } else { start_replica(topology, blueprint, plan).await }
     };
     try_join_all(blueprint.servers.iter().map(connect)).await?;
     topology.configure_first_primary().await?;
     topology.server(1).admin(&blueprint.logged_statements).await
+}
+
+async fn start_replica(topology: &Topology, blueprint: &Blueprint, plan: &ServerPlan) -> Result<()> {
+    let (server, source) = (topology.server(plan.number), plan.source.context("a replica has no source")?);
+    server.admin(&[&blueprint.flavor.start_replica(blueprint.channel_name)]).await?;
+    topology.wait_follows(&server, &topology.server(source), REPLICATE_WITHIN).await
 }
 
 impl Run<'_> {
@@ -206,16 +211,18 @@ impl Run<'_> {
         });
         self.applications =
             Some(Applications::start(&blueprint.applications, &servers, &self.env.client().handle()));
-        self.wait_until_probed().await;
+        let (late, first): (Vec<_>, Vec<_>) = blueprint.servers.iter().partition(|plan| plan.joins_late);
+        self.wait_until_probed(&first.iter().map(|plan| plan.number).collect::<Vec<_>>()).await;
+        if let Some(command) = blueprint.semi_sync {
+            self.set_up_with(command).await?;
+        }
+        for plan in late {
+            start_replica(&self.env.topology, blueprint, plan).await?;
+            self.set_up_with(&format!("discover server-{}", plan.number)).await?;
+            self.wait_until_probed(&[plan.number]).await;
+        }
         for command in &blueprint.commands {
-            let resolve =
-                |word: &str| match word.strip_prefix("server-").and_then(|n| n.parse::<usize>().ok()) {
-                    Some(number) => servers[number - 1].address(),
-                    None => word.to_owned(),
-                };
-            let words: Vec<String> = command.split(' ').map(resolve).collect();
-            let answer = self.quorate(&words.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-            self.result.is_setup_refused |= answer.refusal.is_some();
+            self.set_up_with(command).await?;
         }
         for plan in &blueprint.servers {
             if plan.has_second_source {
@@ -227,6 +234,20 @@ impl Run<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Runs a `quorate` command of the set-up, in which `server-N` stands for an address.
+    async fn set_up_with(&mut self, command: &str) -> Result<()> {
+        let resolve = |word: &str| match word.strip_prefix("server-").and_then(|n| n.parse().ok()) {
+            Some(number) => self.env.topology.server(number).address(),
+            None => word.to_owned(),
+        };
+        let words: Vec<String> = command.split(' ').map(resolve).collect();
+        match self.quorate(&words.iter().map(String::as_str).collect::<Vec<_>>()).await?.refusal {
+            Some(_) => self.result.is_setup_refused = true,
+            None => self.record_command(&words),
+        }
+        Ok(())
     }
 
     async fn add_second_source(&mut self, replica: &Server, channel: &str, has_gtids: bool) -> Result<()> {
