@@ -18,6 +18,7 @@ pub mod choose;
 mod compatibility;
 #[doc(hidden)]
 pub mod declared_primary;
+mod detection_policy;
 #[doc(hidden)]
 pub mod drain;
 pub mod drill;

@@ -38,7 +38,7 @@ pub fn scenario(seed: u64, base: Scenario) -> Scenario {
         max_connections: 30,
         connect_retry_s: *rng.pick(&[1, 60]),
         skips_replica_start: rng.chance(25),
-        policy: Policy::default(),
+        policy: Policy { heartbeat_ms: *rng.pick(&[500, 30_000]), ..Policy::default() },
         faults,
         operations: Vec::new(),
         clients: vec![600; 8],

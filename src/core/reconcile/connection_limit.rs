@@ -28,10 +28,14 @@ const STEPS: [u32; 5] = [64, 128, 256, 384, 512];
 const STEPS_IN_ADVANCE: usize = 2;
 /// A server with fewer free connections counts as full.
 const MARGIN: u32 = 16;
+/// Under ordinary load, some commit is waiting at almost any moment. One that waits this long is stuck.
+const STUCK_AFTER_MS: u64 = 1_000;
 
-/// Returns whether a server's commits wait for an acknowledgement, or would.
-pub(super) fn needs_acker(facts: &ServerFacts) -> bool {
-    facts.semi_sync.source_waiting > Some(0) || waits_without_ackers(&facts.semi_sync)
+/// Returns whether a server's commits are stuck without an acknowledgement, or would be.
+pub(super) fn needs_acker(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts)) -> bool {
+    let wait = cx.observation(&member.server).and_then(|seen| seen.ack_wait_since_ms.zip(seen.answered_ms));
+    waits_without_ackers(&facts.semi_sync)
+        || wait.is_some_and(|(since_ms, at_ms)| at_ms >= since_ms + STUCK_AFTER_MS)
 }
 
 pub(super) fn was_turned_away(channel: &Channel) -> bool {
@@ -62,15 +66,10 @@ pub(super) fn raise(cx: &Context<'_>) -> Vec<Finding> {
             || cx.members().filter_map(|(_, it)| it.channel_from(&primary.identity, &primary.address, ""));
         let raised = cx.state.raised_limit(&primary.server);
         let made = raised.and_then(|raised| steps_made(raised, facts));
-        // Under ordinary load, some commit is waiting at almost any moment.
-        let is_stuck = waits_without_ackers(&facts.semi_sync)
-            || cx.observation(&primary.server).is_some_and(|seen| {
-                seen.ack_wait_since_ms.is_some_and(|since_ms| Some(since_ms) < seen.answered_ms)
-            });
         let is_needed = used >= limit && channels().any(was_turned_away)
             || made < Some(STEPS_IN_ADVANCE)
                 && channels().any(|channel| channel.receiver == Receiver::Running);
-        if !is_stuck || !is_needed {
+        if !is_needed || !needs_acker(cx, (primary, facts)) {
             return None;
         }
         let task = match raised.zip(made) {
@@ -94,7 +93,7 @@ pub(super) fn raise(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn restore(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts): (&Member, &ServerFacts)| {
         let (raised, (used, limit)) = cx.state.raised_limit(&member.server).zip(facts.connections)?;
-        let is_over = used < raised.original && !waits_without_ackers(&facts.semi_sync);
+        let is_over = used < raised.original && !needs_acker(cx, (member, facts));
         let task = match steps_made(raised, facts) {
             None => record(cx, member, None),
             Some(_) if !is_over => return None,

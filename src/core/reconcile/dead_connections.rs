@@ -14,7 +14,7 @@ use super::{
     stopped::ended_while_reconnecting,
 };
 use crate::{
-    analysis::{receiver, replica_evidence::is_source_unavailable},
+    analysis::{observation::Observation, receiver, replica_evidence::is_source_unavailable},
     operation::{authorization::Authorization, sequence::canary::RESTART_TIMEOUT_MS},
     plan::{
         applied::has_nothing_to_lose,
@@ -24,7 +24,7 @@ use crate::{
         succession::commits_hang,
     },
     step::{Step, added::AddedAction, position::order},
-    structure::Member,
+    structure::{Member, desired::waits_without_ackers},
 };
 use quorate_model::{
     channel_setup::CONNECT_RETRY,
@@ -74,8 +74,10 @@ fn restart(cx: &Context<'_>, member: &Member, action: AddedAction) -> Task {
 fn silent_replicas<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Silent<'a>> {
     cx.members().filter_map(move |(member, facts)| {
         let [channel] = &facts.channels[..] else { return None };
-        let seen = cx.observation(&member.server).filter(|seen| receiver::is_stalled(seen, channel))?;
-        let source = cx.cluster.source_of(channel)?;
+        let (seen, source) = cx.observation(&member.server).zip(cx.cluster.source_of(channel))?;
+        if !receiver::is_stalled(seen, channel) && !is_idle_while_awaited(cx, seen, source) {
+            return None;
+        }
         let has_missed_restart = receiver::has_missed_restart(seen, cx.observation(&source.server)?);
         // Waiting commits hold the binlog's lock, so the reading that lists the replicas would hang.
         let is_missing_acker = has_replica_side(facts)
@@ -89,6 +91,16 @@ fn silent_replicas<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Silent<'a>> 
             is_known_dead: has_missed_restart || is_missing_acker,
         })
     })
+}
+
+/// Returns whether a replica receives nothing from a read-only primary that is waiting for ackers. No transaction is then
+/// missing, and a heartbeat may not be due for a minute.
+fn is_idle_while_awaited(cx: &Context<'_>, replica: &Observation, source: &Member) -> bool {
+    let is_idle = replica.receiver_idle.is_some_and(|idle| Some(idle.since_ms) < replica.answered_ms);
+    is_idle
+        && cx.primary().is_some_and(|(primary, facts)| {
+            primary.server == source.server && !facts.writable() && waits_without_ackers(&facts.semi_sync)
+        })
 }
 
 /// Finds the sources of silent replicas, whose lists of replicas are then probed.
@@ -132,7 +144,7 @@ pub(super) fn sleeping(cx: &Context<'_>) -> Vec<Finding> {
             channel.receiver_error.as_ref().filter(|_| channel.receiver == Receiver::Connecting)?;
         let source = cx.cluster.source_of(channel).filter(|_| is_source_unavailable(*error))?;
         let of_source = cx.fresh.get(&source.server)?;
-        let is_needed = cx.is_primary(&source.server) && needs_acker(of_source);
+        let is_needed = cx.is_primary(&source.server) && needs_acker(cx, (source, of_source));
         let retry_s =
             cx.state.channel_setup(&member.server).and_then(|it| it.option(CONNECT_RETRY)?.parse().ok());
         let is_quick =

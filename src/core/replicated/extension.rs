@@ -3,10 +3,7 @@
 //! An added command travels inside a released one that is otherwise invalid, so the log, the ports and the messages
 //! between nodes need no second path. The added state is stored in the one opaque field of `State`.
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,15 +15,10 @@ use super::{
     returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary},
     state::{RESUME_LEVEL, RETURN_LEVEL},
 };
-use crate::{
-    mutant::AddedMutant,
-    plan::guard::{self, Chosen, Use},
-    structure::{Cluster, Durability, Member},
-};
 use quorate_model::{
     channel_setup::ChannelSetup,
     gtid::GtidSet,
-    policy::{AddedPolicy, Policy, WholePolicy},
+    policy::{AddedPolicy, WholePolicy},
     server::{ClusterId, ServerId},
 };
 
@@ -212,37 +204,6 @@ impl State {
         own.and_then(|own| group.with_overrides(&own.overrides).ok()).unwrap_or(group)
     }
 
-    /// Returns the policy by which a cluster's failures are detected. The primary's silence must last longer if a
-    /// wrong guess is expensive: without semi-sync it can lose confirmed writes, and with too few replicas it leaves a
-    /// new primary without semi-sync until the old one is rebuilt.
-    #[doc(hidden)]
-    pub fn detection_policy_of(&self, cluster: &Cluster) -> Cow<'_, Policy> {
-        let mut policy = Cow::Borrowed(self.policy_of(&cluster.id));
-        // A failover by position cannot prove that it loses nothing, so such a cluster is shown as unprotected.
-        let is_protected = self.stays_protected_in_failover(cluster) && !policy.failover_by_position;
-        if !is_protected && !AddedMutant::PauseTakenForDeath.is_injected() {
-            let more_ms =
-                self.added_policy_of(&cluster.id).unprotected_silence_ms.saturating_sub(policy.silence_ms);
-            if more_ms > policy.soft_confirm_for_ms {
-                policy.to_mut().soft_confirm_for_ms = more_ms;
-            }
-        }
-        policy
-    }
-
-    /// Returns whether a cluster has semi-sync, and enough replicas for a new primary and its ackers.
-    fn stays_protected_in_failover(&self, cluster: &Cluster) -> bool {
-        let (Durability::SemiSync { acks, .. }, Some(primary)) = (&cluster.durability, &cluster.primary)
-        else {
-            return false;
-        };
-        let is_available = |member: &&Member| {
-            guard::may(self, cluster, (member, None), Use::Acknowledge, Chosen::Automatically).is_ok()
-                && !cluster.retired.contains_key(&member.server)
-        };
-        cluster.replicas_of(primary).filter(is_available).count() > *acks as usize
-    }
-
     /// Returns the former primaries whose sessions are still to be ended, each with the log time of its demotion.
     #[doc(hidden)]
     pub fn demoted(&self) -> &BTreeMap<ServerId, u64> {
@@ -256,6 +217,7 @@ mod tests {
     use crate::{
         replicated::{Command, Outcome, state::READINESS_LEVEL},
         samples,
+        structure::{Cluster, Durability},
     };
     use quorate_model::server::Flavor;
 

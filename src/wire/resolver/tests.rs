@@ -1,3 +1,5 @@
+//! Tests of the resolver against a name server on loopback.
+
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 

@@ -106,6 +106,7 @@ fn a_cluster_is_reconciled_often_only_while_a_rule_can_need_it() {
             "a replica is down",
             |w| {
                 w.kill(3);
+                w.replica_record(3).keeps_up = false;
                 w.semi_sync_of(1).source_clients = Some(1);
             },
             1_000,

@@ -5,6 +5,7 @@ use super::{
     world::{NOW_MS, World, primary_gtids},
 };
 use crate::{
+    analysis::receiver::ReceiverIdle,
     replicated::{extension::AddedChange, returns::RaisedLimit},
     samples::id,
     structure::{MemberState, starts::WriteMode},
@@ -58,6 +59,14 @@ fn without_ackers(w: &mut World) {
     (2..=3).for_each(|n| w.disable_acks(n));
 }
 
+/// Restarts the primary unnoticed by replica 3, whose next heartbeat is not due yet.
+fn half_open(w: &mut World) {
+    w.facts(1).uptime_s = Some(1);
+    w.observation(3).source_heard_ms = Some(NOW_MS - 3_000);
+    w.observation(3).receiver_idle = Some(ReceiverIdle { since_ms: NOW_MS - 3_000, missing_since_ms: None });
+    w.facts(3).channels[0].heartbeat_period_ms = Some(30_000);
+}
+
 #[rustfmt::skip]
 pub(super) const TABLES: &[Table] = &[
     ("wake a receiver that waits to retry", &[
@@ -69,6 +78,10 @@ pub(super) const TABLES: &[Table] = &[
         ("it is in downtime", |w| { sleeping(w, 2003); w.downtime(3) }, NOTHING),
         ("commits need it nevertheless", |w| { sleeping(w, 2003); w.downtime(3); commits_wait(w) }, "RetryNow"),
         ("MariaDB would fetch part of a transaction again", half_a_transaction_on_mariadb, NOTHING),
+    ]),
+    ("reconnect a replica", &[
+        ("the primary has lost power, and waits for it", |w| { without_ackers(w); half_open(w) }, "Reconnect"),
+        ("it has only been idle for a moment", half_open, NOTHING),
     ]),
     ("start replication after a restart", &[
         ("it has skip_replica_start", restarted_stopped, "StartReplication"),
@@ -95,6 +108,7 @@ pub(super) const TABLES: &[Table] = &[
     ("restore max_connections", &[
         ("the commits have ended", |w| raised(w, 40, 215), "SetConnectionLimit"),
         ("the sessions would not fit", |w| raised(w, 160, 215), NOTHING),
+        ("commits still wait", |w| { raised(w, 140, 215); commits_wait(w); w.semi_sync_of(1).source_clients = Some(1) }, NOTHING),
         ("it is restored", |w| raised(w, 40, 151), "record_raised_limit"),
         ("an operator has set another limit", |w| raised(w, 40, 200), "record_raised_limit"),
         ("a restart has set the same limit", |w| { raised(w, 40, 215); w.restart(1) }, "record_raised_limit"),

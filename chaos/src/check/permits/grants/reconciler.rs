@@ -43,10 +43,28 @@ pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
     }
     grants.extend(reconnections(evidence));
     grants.extend(receiver_starts(evidence, events, &primaries));
+    grants.extend(raised_limits(evidence, events));
     grants
 }
 
-/// Returns a grant for each start of a replica's IO thread while no recovery runs, whose stops it could undo.
+/// Returns a grant for each time during which the log says that a server's `max_connections` is raised.
+fn raised_limits(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
+    let raises = events.iter().filter(|event| event.text.contains("its max_connections is raised"));
+    let grants = raises.filter_map(|raise| {
+        let is_end = |event: &&Event| {
+            event.time_ms > raise.time_ms
+                && event.server == raise.server
+                && event.text.ends_with("is no longer raised")
+        };
+        let to_ms = events.iter().find(is_end).map_or(f64::INFINITY, |end| end.time_ms);
+        let grant = Grant::any("a raised connection limit".into(), raise.time_ms, to_ms);
+        let server = evidence.number(raise.server.as_deref()?)?;
+        Some(Grant { server: Some(server), only: Some(is_setting_connection_limit), ..grant })
+    });
+    grants.collect()
+}
+
+/// Returns a grant for each start of a replica's threads while no recovery runs, whose stops it could undo.
 fn receiver_starts(evidence: &Evidence, events: &[Event], primaries: &[(f64, Option<usize>)]) -> Vec<Grant> {
     let all = evidence.statements.as_deref().unwrap_or_default();
     let starts = all.iter().filter(|it| is_starting_receiver(&it.sql)).filter_map(|start| {
@@ -130,8 +148,16 @@ fn is_reconnecting(sql: &str) -> bool {
     })
 }
 
+/// Returns whether `sql` only starts the IO thread, or both threads as after a restart.
 fn is_starting_receiver(sql: &str) -> bool {
-    is_reconnecting(sql) && sql.contains("START ") && !sql.contains("STOP ")
+    let starts_both = |part: &str| part.starts_with("START ") && !part.contains(" SQL_THREAD");
+    sql.contains("START ")
+        && !sql.contains("STOP ")
+        && all_changes(sql, |part| starts_both(part) || is_reconnecting(part))
+}
+
+fn is_setting_connection_limit(sql: &str) -> bool {
+    all_changes(sql, |part| part.starts_with("SET GLOBAL MAX_CONNECTIONS="))
 }
 
 fn is_starting_scheduler(sql: &str) -> bool {
