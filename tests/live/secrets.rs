@@ -210,7 +210,8 @@ async fn passwords_in_statements(env: &TestEnv, flavor: Flavor) {
     };
     let mut client = primary.app().await;
     let slow = tokio::spawn(async move {
-        let _killed = client.query_drop(format!("SELECT SLEEP(600) AS password, '{OTHER_PASSWORD}'")).await;
+        let write = format!("INSERT INTO app.t (v, id) SELECT SLEEP(600) AS password, '{OTHER_PASSWORD}'");
+        let _killed = client.query_drop(write).await;
     });
     shows(&["switchover", ALIAS, "--dry-run"], "SLEEP(600)");
     primary.kill_sessions_of("app").await;

@@ -1,6 +1,8 @@
 //! Lists the sessions on a server, finds those that block a switchover, kills sessions and confirms that they
 //! are gone.
 
+mod readers;
+
 use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
@@ -56,6 +58,7 @@ pub(super) struct Client {
     in_state: Age,
     /// The id and age of its open transaction, if any.
     transaction: Option<(String, Age)>,
+    usage: readers::Usage,
 }
 
 /// Bounds on an age in milliseconds. Servers report some ages only in whole seconds.
@@ -117,7 +120,8 @@ pub(super) async fn clients(run: &mut StepRun<'_>) -> Result<Vec<Client>, StepEn
     let sql = format!(
         "SELECT p.ID AS id, p.USER AS user, p.HOST AS host, p.COMMAND AS command, {in_state} AS in_state_ms, \
          LEFT(p.INFO,{STATEMENT_MAX}) AS statement, t.trx_id AS transaction_id, TIMESTAMPDIFF(MICROSECOND, \
-         t.trx_started, CONVERT_TZ(UTC_TIMESTAMP(6),'+00:00','SYSTEM')) DIV 1000 AS in_transaction_ms \
+         t.trx_started, CONVERT_TZ(UTC_TIMESTAMP(6),'+00:00','SYSTEM')) DIV 1000 AS in_transaction_ms, \
+         t.trx_rows_modified+t.trx_lock_structs AS changes_and_locks, t.trx_autocommit_non_locking AS non_locking \
          FROM information_schema.PROCESSLIST p \
          LEFT JOIN information_schema.INNODB_TRX t ON t.trx_mysql_thread_id=p.ID \
          WHERE p.ID<>CONNECTION_ID() AND p.USER NOT IN ('system user','event_scheduler','unauthenticated user',{own}) \
@@ -151,6 +155,7 @@ fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
         statement: row.redacted("statement", STATEMENT_MAX),
         in_state,
         transaction: row.get("transaction_id").map(str::to_owned).zip(in_transaction),
+        usage: readers::Usage::from_row(row),
     })
 }
 
@@ -320,20 +325,22 @@ impl Client {
 }
 
 /// Lists client sessions whose statement or transaction is older than `older_than_ms`, and explicit table
-/// locks.
+/// locks. Sessions that only read are left out.
 ///
 /// Reported ages can be wrong by a second. A session that may be old enough is therefore watched for
 /// `older_than_ms`, and counts if it is still doing the same work.
 pub(super) async fn list_blockers(run: &mut StepRun<'_>, older_than_ms: u64) -> Result<StepEnd, StepEnd> {
     let mut blockers = Vec::new();
     let mut uncertain = Vec::new();
-    for client in clients(run).await? {
+    let mut old = clients(run).await?;
+    old.retain(|client| client.current_work().is_some_and(|(_, age)| age.at_most >= older_than_ms));
+    readers::remove(run, &mut old).await;
+    for client in old {
         match client.current_work() {
             Some((kind, age)) if age.at_least >= older_than_ms => {
                 blockers.push(client.blocker(kind, age.at_least))
             }
-            Some((_, age)) if age.at_most >= older_than_ms => uncertain.push(client),
-            _ => {}
+            _ => uncertain.push(client),
         }
     }
     let (began, watch_for) = (Instant::now(), Duration::from_millis(older_than_ms).min(run.time_left()));

@@ -14,6 +14,7 @@ on_both! {
     a_stale_session_of_this_node_is_killed_first,
     a_permit_does_not_cover_a_session_that_took_its_lock_later,
     blockers_are_listed_and_writers_killed,
+    sessions_that_only_read_are_not_blockers,
     a_running_scheduled_event_is_listed_as_a_blocker,
     prepared_xa_transactions_are_named,
     a_monitor_does_not_hide_a_prepared_transaction,
@@ -225,7 +226,7 @@ async fn blockers_are_listed_and_writers_killed(install: Install) {
     let opts = server.app_opts();
     let busy = tokio::spawn(async move {
         let mut conn = mysql_async::Conn::new(opts).await?;
-        conn.query_drop("SELECT SLEEP(300), 'a secret of the application'").await
+        conn.query_drop("INSERT INTO app.t (v) SELECT SLEEP(300) AS 'a secret of the application'").await
     });
     let mut locker = server.app().await;
     locker.query_drop("LOCK TABLES app.other READ").await.expect("lock");
@@ -258,6 +259,61 @@ async fn blockers_are_listed_and_writers_killed(install: Install) {
     assert_eq!(report.killed, 0);
     let held = locker.query_drop("SELECT 1 FROM app.other").await;
     assert_eq!(held.is_err(), install.flavor == Flavor::MySql, "MariaDB does not show who holds tables");
+}
+
+async fn sessions_that_only_read_are_not_blockers(install: Install) {
+    const READERS: [&str; 6] = [
+        "SELECT SLEEP(300) FROM app.t WHERE id=1",
+        "SELECT SLEEP(300) FROM app.plain",
+        "/* report */ -- daily\n (select SLEEP(300))",
+        "BEGIN; SELECT COUNT(*) FROM app.t",
+        "BEGIN; SELECT SLEEP(300) FROM app.t WHERE id=1",
+        "START TRANSACTION WITH CONSISTENT SNAPSHOT",
+    ];
+    const BLOCKERS: [&str; 6] = [
+        "SELECT SLEEP(300) FROM app.t WHERE id=2 FOR UPDATE",
+        "BEGIN; SELECT v FROM app.t WHERE id=3 LOCK IN SHARE MODE",
+        "BEGIN; UPDATE app.t SET v=2 WHERE id=4; SELECT SLEEP(300)",
+        "UPDATE app.t SET v=SLEEP(300) WHERE id=5",
+        "/* SELECT */ INSERT INTO app.t (v) VALUES (SLEEP(300))",
+        "/*!40000 INSERT INTO app.copy */ SELECT SLEEP(300)",
+    ];
+    let server = Server::start(&install, 1, &[]).await;
+    let (executor, target) = (executor(1), server.target().await);
+    server.sql("INSERT INTO app.t (id, v) VALUES (1,1),(2,1),(3,1),(4,1),(5,1)").await;
+    for table in ["plain", "copy"] {
+        server.sql(&format!("CREATE TABLE app.{table} (v INT) ENGINE=MyISAM")).await;
+    }
+    server.sql("INSERT INTO app.plain VALUES (1)").await;
+    let mut idle = Vec::new();
+    let mut start = async |statements: [&'static str; 6]| {
+        let mut ids = Vec::new();
+        for sql in statements {
+            let mut client = server.app().await;
+            ids.push(u64::from(client.id()));
+            if sql.contains("SLEEP") {
+                let state =
+                    format!("SELECT STATE FROM information_schema.PROCESSLIST WHERE ID={}", client.id());
+                tokio::spawn(async move { client.query_drop(sql).await });
+                server.until(sql, &state, |state| state == Some("User sleep")).await;
+            } else {
+                client.query_drop(sql).await.expect(sql);
+                idle.push(client);
+            }
+        }
+        ids
+    };
+    start(READERS).await;
+    done(run(&executor, &target, Action::MakeReadOnly { lock_wait_s: 1 }).await);
+    done(run(&executor, &target, make_writable(install.flavor)).await);
+    let expected = start(BLOCKERS).await;
+    let list = Action::ListBlockers { older_than_ms: 0 };
+    // InnoDB's list is up to date once it has the last transaction.
+    wait_for_blocker(&executor, &target, &list, |it| it.id == expected[3] && it.kind == "transaction").await;
+    let report = done(run(&executor, &target, list).await);
+    let mut listed: Vec<u64> = report.blockers.iter().map(|blocker| blocker.id).collect();
+    listed.sort_unstable();
+    assert_eq!(listed, expected, "{report:?}");
 }
 
 /// An event's worker thread has no client connection, but it writes like a client.
