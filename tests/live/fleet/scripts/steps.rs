@@ -317,7 +317,7 @@ pub fn scripts() -> Vec<Script> {
                     Line::Login("busy", 1, Account::App),
                     Line::Sends("open", vec![Statement::Begin, Statement::Insert(1)]),
                     Line::Response("open"),
-                    Line::Sends("busy", vec![Statement::Sleep(20_000)]),
+                    Line::Sends("busy", vec![Statement::LongUpdate(20_000)]),
                     Line::Until(1, Condition::Busy(1)),
                     // Statement ages are reported in whole seconds, and InnoDB caches its transaction list
                     // for 100 ms.

@@ -204,6 +204,8 @@ fn query(sql: &str) -> Parsed {
         _ if has("WAIT_FOR_EXECUTED_GTID_SET(") => wait(Flavor::MySql)?,
         _ if has("MASTER_GTID_WAIT(") => wait(Flavor::MariaDb)?,
         _ if has("AS in_state_ms") => (Statement::ListClients, Shape::Clients),
+        // The model's clients run no long reads, so each one that is busy counts as writing.
+        _ if has("'INTENTION_EXCLUSIVE'") => (Statement::ListClients, Shape::Clients),
         _ if has("performance_schema.metadata_locks") => (Statement::ListTableLocks, Shape::Clients),
         _ if has("SELECT QUERY_ID AS id") => (Statement::ListAckWaiters, Shape::Ids),
         _ if has("WHERE USER='system user'") => (Statement::ListAppliers, Shape::Ids),
