@@ -58,7 +58,7 @@ async fn writing_sessions(run: &mut StepRun<'_>) -> Option<BTreeSet<u64>> {
     (!ids.is_empty()).then_some(ids)
 }
 
-/// Returns whether the first keyword after any comments and parentheses is a query's.
+/// Returns whether the first keyword after any comments and parentheses is a query's, and there is no `FOR UPDATE`.
 fn is_query(mut statement: &str) -> bool {
     loop {
         statement = statement.trim_start_matches(|c: char| c.is_whitespace() || c == '(');
@@ -73,5 +73,8 @@ fn is_query(mut statement: &str) -> bool {
         statement = statement.split_once(comment_end).map_or("", |(_, rest)| rest);
     }
     let keyword = statement.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
-    QUERY_KEYWORDS.iter().any(|it| keyword.eq_ignore_ascii_case(it))
+    // InnoDB releases the lock on a row that was found by its key, but the statement still delays `read_only`.
+    let words: Vec<String> = statement.split_whitespace().map(str::to_ascii_uppercase).collect();
+    let is_for_update = words.windows(2).any(|pair| pair == ["FOR", "UPDATE"]);
+    QUERY_KEYWORDS.iter().any(|it| keyword.eq_ignore_ascii_case(it)) && !is_for_update
 }
