@@ -32,6 +32,7 @@ mod semi_sync;
 mod stand_ins;
 mod starts;
 mod stopped;
+mod stopping_primary;
 mod stuck_appliers;
 #[cfg(test)]
 mod tests;

@@ -38,6 +38,7 @@ mod shutdown;
 mod silent_source;
 mod skip;
 mod source;
+mod stopping;
 mod trimmed;
 mod verify;
 mod write_barrier;
@@ -72,6 +73,7 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
             return Ok(done(facts));
         }
         Some(AddedAction::StartOutside) => return outside::start(run).await,
+        Some(AddedAction::FenceStopping { held }) => return stopping::fence(run, &held).await,
         Some(AddedAction::FindShutdown { from }) => return shutdown::find(run, from.as_deref()).await,
         Some(AddedAction::Reconnect { channel, only_start: true }) => {
             return receiver::resume(run, &channel).await;

@@ -6,7 +6,7 @@ use super::{
     dead_connections, duplicates, group, housekeeping,
     intent::{Response, Task},
     members, primary, repairs, replica_records, retirement, returned_primary, rewinds, semi_sync, starts,
-    stopped,
+    stopped, stopping_primary,
 };
 
 /// One place where a rule applies.
@@ -313,6 +313,15 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::repairs(Pacing::repair("restore the co-primary pair"), repairs::pair),
     Rule::repairs(Pacing::repair("persist the settings for the next start"), starts::persist),
     // Other repairs.
+    Rule::repairs(
+        // InnoDB refreshes its list of transactions only after it has not been read for 100 ms.
+        Pacing {
+            recheck_ms: 110,
+            ..Pacing::record("fence a primary that is shutting down").backoff(2_000, 8_000)
+        },
+        stopping_primary::find,
+    )
+    .then_with_all(stopping_primary::fence),
     Rule::repairs(
         Pacing::record("list the replicas of a silent replica's source").backoff(5_000, 15_000),
         dead_connections::suspect,

@@ -10,6 +10,7 @@ mod repairs;
 mod retirement;
 mod returns;
 mod semi_sync;
+mod stopping_primary;
 mod world;
 
 use self::world::World;
@@ -33,6 +34,7 @@ fn tables() -> impl Iterator<Item = &'static Table> {
         aliases::TABLES,
         history::TABLES,
         returns::TABLES,
+        stopping_primary::TABLES,
     ]
     .into_iter()
     .flatten()

@@ -6,12 +6,19 @@ use serde::{Deserialize, Serialize};
 use super::{Action, SourceOptions};
 use quorate_model::gtid::GtidSet;
 
+/// The query for MySQL's transactions without a session: prepared XA transactions, and briefly InnoDB's own.
+pub const SESSIONLESS_TRANSACTIONS: &str =
+    "SELECT trx_id AS id FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id=0";
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum AddedAction {
     /// Fetch the transactions that a crashed MariaDB primary has trimmed from its binlog. The report is `unmatched` if the
     /// server may have lost them in another way.
     RefetchTrimmed { channel: String, options: SourceOptions, trimmed: String },
+    /// Fence a MySQL server that is shutting down, and disconnect its replicas. Refused if the server is not shutting
+    /// down, a commit is under way, or it has committed more than the GTID set `held`.
+    FenceStopping { held: String },
     /// Stop and remove the outside channel.
     RemoveOutside,
     /// Create the outside channel if it is missing, and start it unless an operator had stopped it.
@@ -37,6 +44,7 @@ impl AddedAction {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::RefetchTrimmed { .. } => "refetch_trimmed",
+            Self::FenceStopping { .. } => "fence_stopping",
             Self::RemoveOutside => "remove_outside",
             Self::StartOutside => "start_outside",
             Self::FindShutdown { .. } => "find_shutdown",

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{events, semi_sync::WAITS_FOR_ACK, write_barrier};
 use crate::{
-    core::step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS},
+    core::step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS, added::SESSIONLESS_TRANSACTIONS},
     executor::{
         batch::{BatchError, StepRun},
         start_lock,
@@ -163,7 +163,7 @@ fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
 /// query lists all transactions that have no session, which includes InnoDB's own.
 pub(super) fn xa_query(flavor: Flavor) -> &'static str {
     match flavor {
-        Flavor::MySql => "SELECT trx_id AS id FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id=0",
+        Flavor::MySql => SESSIONLESS_TRANSACTIONS,
         Flavor::MariaDb => XA_RECOVER,
     }
 }

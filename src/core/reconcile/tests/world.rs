@@ -56,6 +56,7 @@ pub struct World {
     pub moving: BTreeSet<ServerId>,
     /// The transactions before the primary's current binlog.
     pub binlog_start: GtidSet,
+    pub has_prepared_xa: bool,
 }
 
 /// Returns the primary's transactions 1 to `last`.
@@ -99,6 +100,7 @@ impl World {
             levels: [(2, FEATURE_LEVEL), (3, FEATURE_LEVEL)].into(),
             moving: BTreeSet::new(),
             binlog_start: primary_gtids(10),
+            has_prepared_xa: false,
         };
         (1..=3).for_each(|n| world.add(n));
         world
@@ -308,6 +310,9 @@ impl World {
                             false => vec!["binlog.2", "900", "", "", ""],
                         };
                         return Ok(columns.into_iter().map(|column| Some(column.to_owned())).collect());
+                    }
+                    if sql == crate::step::added::SESSIONLESS_TRANSACTIONS && !self.has_prepared_xa {
+                        return Ok(Vec::new());
                     }
                     sql.strip_prefix("SELECT ")
                         .map(|value| vec![Some(value.to_owned())])

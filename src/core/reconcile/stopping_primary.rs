@@ -1,0 +1,100 @@
+//! Disconnects the replicas of a MySQL primary that is shutting down, so that the usual failover can begin.
+//!
+//! Such a server accepts no login and ends each session after its next statement, but serves its replicas for another
+//! 8 s. Stopping their receivers would be unsafe: a shutdown confirms the commits that wait for an acknowledgement as
+//! soon as the ackers are gone. So the primary itself disconnects them, after a fence in the same statement.
+//!
+//! The executor's open session allows one attempt, and this rule picks the moment. Safety does not depend on the rule, or
+//! on other nodes: the statement has no effect unless the server is shutting down and the replicas have all its commits.
+
+use super::{
+    context::Context,
+    intent::{AfterStep, Response, Task},
+    rules::Finding,
+};
+use crate::{
+    plan::applied::is_applied,
+    step::added::{AddedAction, SESSIONLESS_TRANSACTIONS},
+    structure::Member,
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
+};
+
+/// How long a stopping MySQL server keeps its replicas.
+const REPLICAS_KEPT_MS: u64 = 8_000;
+
+/// Returns the primary and its last facts, if it has just ended this node's probe session and has not responded since.
+fn stopping<'a>(cx: &Context<'a>) -> Option<(&'a Member, &'a ServerFacts)> {
+    let primary = cx.cluster.primary_member().filter(|it| cx.history.hung_up.contains(&it.server))?;
+    let seen = cx.observation(&primary.server)?;
+    let (facts, flavor) = (seen.facts.as_deref()?, primary.identity.flavor);
+    // MySQL 5.7 would disconnect the replicas even if the fence had failed.
+    let is_supported = flavor == Flavor::MySql && !flavor.is_before_mysql_8(&facts.version) && facts.gtid_on;
+    (is_supported && cx.view.now_ms < seen.answered_ms? + REPLICAS_KEPT_MS).then_some((primary, facts))
+}
+
+fn is_connected(replica: &ServerFacts, primary: &Member) -> bool {
+    let channel = replica.channel_from(&primary.identity, &primary.address, "");
+    channel.is_some_and(|channel| channel.receiver == Receiver::Running)
+}
+
+fn connected_replicas<'a>(cx: &Context<'a>, primary: &Member) -> Vec<&'a Member> {
+    cx.members().filter(|(_, facts)| is_connected(facts, primary)).map(|(member, _)| member).collect()
+}
+
+fn read(replicas: &[&Member]) -> Task {
+    Task::Read(vec![replicas.iter().map(|replica| replica.address.clone()).collect()])
+}
+
+/// Finds a primary that may be shutting down, and reads the replicas that are still connected.
+pub(super) fn find(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((primary, facts)) = stopping(cx) else { return Vec::new() };
+    let replicas = connected_replicas(cx, primary);
+    let finding = Finding::new(read(&replicas)).about(&primary.server).version(facts.started_at_s);
+    if replicas.is_empty() { Vec::new() } else { vec![finding] }
+}
+
+/// Asks a replica for prepared XA transactions, whose commit no fence would stop, and reads the replicas again. Fences the
+/// primary if there is no such transaction, and the replicas have received nothing more.
+pub(super) fn fence(cx: &Context<'_>, _: &str, responses: &[Response]) -> Option<Task> {
+    let (primary, last_facts) = stopping(cx)?;
+    let replicas = connected_replicas(cx, primary);
+    let (held, applied_on) = held_by_all(responses.first()?, primary, &replicas)?;
+    match responses {
+        [_] => held.contains(&last_facts.executed).then(|| Task::Query {
+            addresses: vec![applied_on.address.clone()],
+            sql: SESSIONLESS_TRANSACTIONS.to_owned(),
+        }),
+        [_, Response::Rows(rows)] => {
+            rows.get(&applied_on.address)?.as_ref().ok()?.is_empty().then(|| read(&replicas))
+        }
+        [_, _, again] => (held_by_all(again, primary, &replicas)?.0 == held).then(|| {
+            let action = AddedAction::FenceStopping { held: held.to_string() };
+            cx.run(primary, action.into(), AfterStep::Nothing)
+        }),
+        _ => None,
+    }
+}
+
+/// Returns the transactions that every replica in a reading has, and a replica that has applied them. Returns `None` if
+/// a replica could not be read, or is behind another.
+fn held_by_all<'a>(
+    reading: &Response,
+    primary: &Member,
+    replicas: &[&'a Member],
+) -> Option<(GtidSet, &'a Member)> {
+    let facts_of = |replica: &'a Member| {
+        let facts = reading.facts_at(&replica.address)?.as_ref().ok()?;
+        (replica.identity.matches(&facts.identity) && is_connected(facts, primary))
+            .then_some((replica, facts))
+    };
+    let read: Vec<_> = replicas.iter().copied().map(facts_of).collect::<Option<_>>()?;
+    let sets = || read.iter().map(|(_, facts)| facts.executed_or_received());
+    let held = sets().reduce(|all, set| all.intersection(&set))?;
+    let (applied_on, _) =
+        read.iter().find(|(_, facts)| facts.channels.iter().all(|channel| is_applied(facts, channel)))?;
+    sets().all(|set| held.contains(&set.written_by(&primary.identity))).then_some((held, applied_on))
+}
