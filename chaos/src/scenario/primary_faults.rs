@@ -6,6 +6,7 @@ use crate::{
     record::Outcome,
     test_env::TestEnv,
     topology::TopologySpec,
+    wait,
 };
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -127,6 +128,20 @@ async fn pause(env: &mut TestEnv<'_>) -> Result<()> {
 pub async fn shutdown(env: &mut TestEnv<'_>) -> Result<()> {
     let primary = env.primary();
     let mut admin = primary.root(Duration::from_secs(5));
+    let release = primary.install().release;
+    let is_fenced_at_once = !release.is_mariadb && !release.is_mysql_5_7();
+    if is_fenced_at_once {
+        // A ping during the shutdown would use up the leader's session. A new session is not pinged for 10 s.
+        let holder = format!("SELECT IS_USED_LOCK('quorate/exec/chaos/{}')", env.group.leader().await?);
+        let old = admin.value(&holder).await?.context("the leader has no session on the primary")?;
+        admin.exec(&format!("KILL {old}")).await?;
+        let is_idle =
+            holder.replace("SELECT", "SELECT ID FROM information_schema.PROCESSLIST WHERE TIME>1 AND ID=");
+        wait::until("a new, idle session of the leader", Duration::from_secs(8), async || {
+            admin.value(&is_idle).await.ok()?.filter(|id| *id != old)
+        })
+        .await?;
+    }
     admin.exec("SELECT 1").await?;
     let since = env.mark_fault();
     // The server may close the connection before it answers.
@@ -135,7 +150,9 @@ pub async fn shutdown(env: &mut TestEnv<'_>) -> Result<()> {
     env.await_recovery(&[1], since).await?;
     primary.process().context("no process")?.wait_end(Duration::from_secs(30)).await?;
     env.confirm_fault();
-    Ok(())
+    // Left alone, MySQL keeps its replicas for 8 s.
+    let is_late = is_fenced_at_once && env.record.first_write_ms.is_some_and(|ms| ms > 6_000.0);
+    wait::ensure_in_time(!is_late, "the failover waited until the shutdown disconnected the replicas")
 }
 
 /// Drops all packets of the primary, and heals the partition after the failover.

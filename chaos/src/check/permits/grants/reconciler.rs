@@ -32,7 +32,10 @@ pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
         for server in 1..=evidence.servers.len() {
             let (role, only): (&str, fn(&str) -> bool) = match Some(server) == *primary {
                 true => ("primary", |sql| {
-                    is_probe_write(sql) || is_releasing_commits(sql) || is_starting_scheduler(sql)
+                    is_probe_write(sql)
+                        || is_releasing_commits(sql)
+                        || is_starting_scheduler(sql)
+                        || is_fence_in_shutdown(sql)
                 }),
                 false => ("replica", is_disabling_source_side),
             };
@@ -158,6 +161,14 @@ fn is_starting_receiver(sql: &str) -> bool {
 
 fn is_setting_connection_limit(sql: &str) -> bool {
     all_changes(sql, |part| part.starts_with("SET GLOBAL MAX_CONNECTIONS="))
+}
+
+/// Returns whether `sql` is the fence that has an effect only in a session that a shutdown has killed.
+fn is_fence_in_shutdown(sql: &str) -> bool {
+    all_changes(sql, |part| {
+        part.starts_with("SET GLOBAL SUPER_READ_ONLY=(~0 + IF(SLEEP(0.001)=1 AND ")
+            && part.ends_with(",0,1) > 0), GLOBAL OFFLINE_MODE=ON")
+    })
 }
 
 fn is_starting_scheduler(sql: &str) -> bool {
