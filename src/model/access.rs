@@ -25,6 +25,9 @@ pub const OWN_WRITES_BESIDE_HEARTBEATS: &str = "own_writes_beside_heartbeats";
 /// The name in [`Access::settings`] of the JSON behind [`Access::channel_setups`].
 #[doc(hidden)]
 pub const CHANNEL_SETUPS: &str = "channel_setups";
+/// The name in [`Access::settings`] that is present if a channel has received nothing since its relay log was discarded.
+#[doc(hidden)]
+pub const UNUSED_RELAY_LOG: &str = "unused_relay_log";
 
 /// MySQL's error number for a replication password that a channel cannot store.
 #[doc(hidden)]

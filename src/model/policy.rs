@@ -185,8 +185,8 @@ pub struct Policy {
     /// Maximum write pause in a switchover; if it is exceeded, the switchover is rolled back. A stall of the
     /// leader does not count. Default 2000.
     pub switchover_pause_ms: u64,
-    /// A switchover is refused while a statement on the primary has been running for longer than this.
-    /// Default 500.
+    /// A switchover is refused while a write, or a transaction that has changed or locked rows, has been running on the
+    /// primary for longer than this. Default 500.
     pub switchover_long_statement_ms: u64,
     /// Failure detection ignores a server that has been unreachable for this long; 0: the server counts until
     /// `quorate forget`. Default 0.

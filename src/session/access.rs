@@ -18,7 +18,7 @@ use super::{
 use crate::model::{
     access::{
         Access, CHANNEL_SETUPS, CONFIGURED_READ_ONLY, ChannelConnection, ExternalFailover, Login,
-        OLD_SEMI_SYNC_NAMES, PASSWORD_TOO_LONG, PERSISTED,
+        OLD_SEMI_SYNC_NAMES, PASSWORD_TOO_LONG, PERSISTED, UNUSED_RELAY_LOG,
     },
     address::Address,
     channel_setup::ChannelSetup,
@@ -81,7 +81,9 @@ async fn read_access(
         settings.push((OLD_SEMI_SYNC_NAMES.to_owned(), "ON".to_owned()));
     }
     settings.extend(boot_settings(&mut session, remaining()).await?);
-    let setups = channel_setups::read(&mut session, remaining()).await?;
+    let channel_setups::Channels { setups, has_unused_relay_log } =
+        channel_setups::read(&mut session, remaining()).await?;
+    settings.extend(has_unused_relay_log.then(|| (UNUSED_RELAY_LOG.to_owned(), "ON".to_owned())));
     let json = serde_json::to_string(&setups).ok().filter(|_| !setups.is_empty());
     settings.extend(json.map(|json| (CHANNEL_SETUPS.to_owned(), json)));
     let too_long = replication.and_then(|replication| refuse_long_password(replication, session.flavor()));
@@ -138,7 +140,7 @@ async fn check_binlog_server(
         grants: None,
         offers_tls: session.offers_tls(),
         demands_tls: false,
-        channels: connections(&channel_setups::read(&mut session, timeout).await?),
+        channels: connections(&channel_setups::read(&mut session, timeout).await?.setups),
         has_events: false,
         movers: Vec::new(),
         clock_off_ms: None,

@@ -47,11 +47,14 @@ const MORE_OPTIONS: &str = "SELECT * FROM performance_schema.replication_connect
 /// The privileges on the schema `quorate` that Quorate's own writes need on an applier.
 const APPLIER_PRIVILEGES: [&str; 4] = ["CREATE", "DROP", "INSERT", "UPDATE"];
 
+pub(super) struct Channels {
+    pub setups: Vec<ChannelSetup>,
+    /// Whether a channel has received nothing since its relay log was last discarded.
+    pub has_unused_relay_log: bool,
+}
+
 /// Returns the configuration of every channel.
-pub(super) async fn read(
-    session: &mut Session,
-    timeout: Duration,
-) -> Result<Vec<ChannelSetup>, SessionError> {
+pub(super) async fn read(session: &mut Session, timeout: Duration) -> Result<Channels, SessionError> {
     let sql = match session.flavor() {
         Flavor::MySql if session.version().at_least((8, 0, 22)) => "SHOW REPLICA STATUS",
         Flavor::MySql => "SHOW SLAVE STATUS",
@@ -59,8 +62,9 @@ pub(super) async fn read(
     };
     let status = query(session, sql, timeout).await?.unwrap_or_default();
     let mut setups: Vec<ChannelSetup> = status.rows().filter_map(|row| from_status(&row)).collect();
+    let has_unused_relay_log = status.rows().any(|row| is_relay_log_unused(&row));
     if setups.is_empty() || session.flavor() != Flavor::MySql || !session.version().at_least((8, 0, 18)) {
-        return Ok(setups);
+        return Ok(Channels { setups, has_unused_relay_log });
     }
     let more = query(session, MORE_OPTIONS, timeout).await?;
     for setup in &mut setups {
@@ -76,7 +80,16 @@ pub(super) async fn read(
             setup.applier = applier_rights(session, account, timeout).await?;
         }
     }
-    Ok(setups)
+    Ok(Channels { setups, has_unused_relay_log })
+}
+
+/// When the relay log is discarded, MySQL empties its set of received GTIDs. MariaDB starts again at the first file, and
+/// leaves that one as soon as it connects.
+fn is_relay_log_unused(row: &Row<'_>) -> bool {
+    match row.get("retrieved_gtid_set") {
+        Some(received) => received.is_empty(),
+        None => row.get("relay_log_file").is_some_and(|file| file.ends_with(".000001")),
+    }
 }
 
 /// Returns the result of one query, or the server's error. The outer error is that of a broken session.

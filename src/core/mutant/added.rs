@@ -35,7 +35,7 @@ table! {
         "a candidate is chosen although the other replicas cannot replicate from it";
     ReadOnlyRequestIgnored "read-only-request-ignored" "P17" ["core/operation/promotion.rs"]
         "the successor of a primary that an operator has made read-only becomes writable";
-    PauseTakenForDeath "pause-taken-for-death" "P12" ["core/replicated/extension.rs"]
+    PauseTakenForDeath "pause-taken-for-death" "P12" ["core/plan/detection_policy.rs"]
         "a primary without semi-sync is replaced after as short a silence as a protected one";
     BinlogsOfTwoServersCompared "binlogs-of-two-servers-compared" "P6" ["core/plan/choose/by_position.rs"]
         "a position in an intermediate source's binlogs is compared with one in the primary's";

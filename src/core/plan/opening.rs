@@ -70,8 +70,8 @@ pub(crate) enum Obstacle {
     #[error("semi-sync is not in effect on it, so its commits would not be protected")]
     SemiSyncOff,
     #[error(
-        "its commits would hang, because they wait for {} and {connected} can acknowledge. Start a replica, or run \
-         `quorate semi-sync off CLUSTER`",
+        "its commits would hang, because they wait for {} and {connected} can acknowledge. Start a replica and its \
+         replication, or run `quorate semi-sync off CLUSTER`",
         count(*acks, "semi-sync replica")
     )]
     TooFewAckers { acks: usize, connected: usize },
@@ -176,11 +176,21 @@ pub(crate) fn check<'a>(
             && read(&candidate.server).is_some()
             || is_overtaken(state, cluster, candidate, &read)
     })?;
-    let others = cluster.members.values().filter(|member| member.server != primary.server);
-    let others: Vec<_> = others.filter_map(|member| Some((member, read(&member.server)?))).collect();
-    if let Some((writer, _)) = others.iter().find(|(_, other)| other.writable()) {
+    let mut others = cluster.members.values().filter(|member| member.server != primary.server);
+    if let Some(writer) = others.find(|member| read(&member.server).is_some_and(ServerFacts::writable)) {
         return Err(Obstacle::OtherWriter(writer.address.clone()));
     }
+    check_own_writes(cluster, (primary, facts), &read, watermarks)?;
+    check_candidates_writes(state, cluster, (primary, facts), read, watermarks)
+}
+
+/// Checks that the primary has every transaction of its own that any server has had.
+fn check_own_writes<'a>(
+    cluster: &Cluster,
+    (primary, facts): (&Member, &ServerFacts),
+    read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
+    watermarks: &Watermarks,
+) -> Result<(), Obstacle> {
     // An operator has accepted the loss of what the holders of a rewind have.
     let counts = |server: &ServerId| guard::shares_history(cluster, (server, None), &primary.server).is_ok();
     let mut written = GtidSet::empty(cluster.flavor);
@@ -190,13 +200,14 @@ pub(crate) fn check<'a>(
             written.merge(&own);
         }
     }
-    for (_, other) in others.iter().filter(|(member, _)| counts(&member.server)) {
+    let others = cluster.members.keys().filter(|server| **server != primary.server && counts(server));
+    for other in others.filter_map(read) {
         written.merge(&other.executed_or_received().written_by(&primary.identity));
     }
     if !facts.executed.contains(&written) {
         return Err(Obstacle::LostOwnWrites(written.subtract(&facts.executed)));
     }
-    check_candidates_writes(state, cluster, (primary, facts), read, watermarks)
+    Ok(())
 }
 
 /// Returns whether what the primary lacks of the transactions that it has `shown` may never have been committed. MariaDB

@@ -4,7 +4,7 @@
 //! therefore fills the primary, which then turns away the very replica that would end the wait. Killing those sessions
 //! is no remedy, because it frees nothing on MySQL and confirms their commits on MariaDB.
 //!
-//! Raising `max_connections` assumes that the server can afford a few hundred more waiting threads. The steps are
+//! Raising `max_connections` assumes that the server can afford that many more waiting threads. The steps are
 //! bounded, and the executor checks the limit of open files. The application takes whatever room there is, so a step
 //! is made only for a replica that is known to reach the primary.
 
@@ -21,8 +21,6 @@ use crate::{
 };
 use quorate_model::facts::{Channel, Receiver, ServerFacts, is_same_start};
 
-/// The connections that each step adds to the original limit.
-const STEPS: [u32; 5] = [64, 128, 256, 384, 512];
 /// How many steps may be made for a replica that is connected. It may need a new connection to start acknowledging, but
 /// may also be cut off. The other steps are kept for a replica that has been turned away.
 const STEPS_IN_ADVANCE: usize = 2;
@@ -30,6 +28,12 @@ const STEPS_IN_ADVANCE: usize = 2;
 const MARGIN: u32 = 16;
 /// Under ordinary load, some commit is waiting at almost any moment. One that waits this long is stuck.
 const STUCK_AFTER_MS: u64 = 1_000;
+
+/// Returns the connections that each step adds to the original limit. A larger server has larger pools, and a replica
+/// wins the race for a connection only once their workers are all waiting.
+fn steps(original: u32) -> [u32; 5] {
+    [1, 2, 4, 6, 8].map(|quarters| quarters * (original / 4).clamp(64, 25_000))
+}
 
 /// Returns whether a server's commits are stuck without an acknowledgement, or would be.
 pub(super) fn needs_acker(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts)) -> bool {
@@ -46,7 +50,7 @@ pub(super) fn was_turned_away(channel: &Channel) -> bool {
 fn steps_made(raised: RaisedLimit, facts: &ServerFacts) -> Option<usize> {
     let added = facts.connections?.1.checked_sub(raised.original)?;
     let is_same_run = facts.started_at_s.is_some_and(|start| is_same_start(start, raised.started_at_s));
-    [0].iter().chain(&STEPS).position(|step| *step == added).filter(|_| is_same_run)
+    [0].into_iter().chain(steps(raised.original)).position(|step| step == added).filter(|_| is_same_run)
 }
 
 fn record(cx: &Context<'_>, member: &Member, raised: Option<RaisedLimit>) -> Task {
@@ -76,8 +80,8 @@ pub(super) fn raise(cx: &Context<'_>) -> Vec<Finding> {
             None => {
                 record(cx, primary, Some(RaisedLimit { started_at_s: facts.started_at_s?, original: limit }))
             }
-            Some((raised, made)) => match STEPS.get(made) {
-                Some(step) => set(cx, primary, limit, raised.original + step),
+            Some((raised, made)) => match steps(raised.original).get(made) {
+                Some(step) => set(cx, primary, limit, raised.original.saturating_add(*step)),
                 None => Task::Fail(format!(
                     "{} is still full with max_connections={limit}. Stop the application, and raise the limit further",
                     primary.address

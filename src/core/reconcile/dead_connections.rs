@@ -8,7 +8,6 @@ use super::{
     context::Context,
     intent::{AfterStep, Response, Task},
     repairs::stays_primary,
-    replica_records::is_stopped_by_restart,
     returned_primary::restarted_read_only,
     rules::Finding,
     stopped::ended_while_reconnecting,
@@ -83,7 +82,9 @@ fn silent_replicas<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Silent<'a>> 
         let is_missing_acker = has_replica_side(facts)
             && cx.is_primary(&source.server)
             && commits_hang(cx.cluster, cx.fresh.get(&source.server)?);
-        let is_safe = has_nothing_to_lose(channel) && may_attach(cx, (member, facts), source);
+        let is_safe = has_nothing_to_lose(channel)
+            && may_attach(cx, (member, facts), source)
+            && !is_canary_test_due(cx);
         is_safe.then_some(Silent {
             member,
             channel,
@@ -91,6 +92,17 @@ fn silent_replicas<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Silent<'a>> 
             is_known_dead: has_missed_restart || is_missing_acker,
         })
     })
+}
+
+/// Returns whether the leader may be about to choose a canary among the connected replicas, whose IO thread nothing else
+/// may then restart.
+fn is_canary_test_due(cx: &Context<'_>) -> bool {
+    let verdicts = cx.state.verdicts.get(&cx.cluster.id).into_iter().flat_map(|it| it.values());
+    let requests = verdicts.filter(|verdict| {
+        verdict.epoch == cx.cluster.epoch && verdict.failure().is_some_and(|(_, _, it)| it.needs_witness)
+    });
+    requests.count() > cx.state.voters.len() / 2
+        && cx.state.canary_refusal(cx.cluster, cx.state.log_time_ms).is_none()
 }
 
 /// Returns whether a replica receives nothing from a read-only primary that is waiting for ackers. No transaction is then
@@ -177,7 +189,10 @@ pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds replicas whose replication has not started with the server. A restart is not an operator's wish to stop it.
 pub(super) fn stopped_by_restart(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts): (&Member, &ServerFacts)| {
-        let channel = facts.channels.first().filter(|_| is_stopped_by_restart(cx, member, facts))?;
+        let channel =
+            facts.channels.first().filter(|_| cx.state.starts_after_restart(&member.server, facts))?;
+        // An operator who has suspended repairs may be at work on this server.
+        (cx.may_repair() || needs_acker(cx, cx.primary()?)).then_some(())?;
         start(cx, (member, facts), AddedAction::StartReplication { channel: channel.name.clone() })
     };
     cx.members().filter_map(finding).collect()

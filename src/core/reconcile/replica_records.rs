@@ -5,34 +5,28 @@ use std::collections::BTreeMap;
 use super::{context::Context, intent::Task, rules::Finding};
 use crate::{
     plan::watermarks,
-    replicated::{extension::AddedChange, returns::ReplicaRecord, state::RETURN_LEVEL},
+    replicated::{
+        extension::AddedChange,
+        returns::{Checkpoint, ReplicaRecord, is_started},
+        state::RETURN_LEVEL,
+    },
     structure::Member,
 };
 use quorate_model::{
-    facts::{Channel, ServerFacts, is_same_start},
+    facts::{ServerFacts, is_same_start},
     gtid::GtidSet,
     server::ServerId,
 };
 
 /// The lag up to which a replica keeps up. A backup is older than this by the time that it has been restored.
 const KEEPS_UP_WITHIN_S: u64 = 60;
+/// The time between two checkpoints of a primary that writes. A backup that is older shows when it is restored.
+const CHECKPOINT_INTERVAL_S: u64 = 300;
 
 fn propose(cx: &Context<'_>, replicas: BTreeMap<ServerId, ReplicaRecord>) -> Finding {
     let version = replicas.clone();
     let change = AddedChange::RecordReplicas { cluster: cx.cluster.id.clone(), replicas };
     Finding::new(Task::Propose(change.into())).version(version)
-}
-
-fn is_started(channel: &Channel) -> bool {
-    channel.applier_running || channel.applier_error.is_some()
-}
-
-/// Returns whether a replica's applier ran before its restart, and has not been started since, as with
-/// `skip_replica_start`.
-pub(super) fn is_stopped_by_restart(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> bool {
-    let runs = cx.state.replica_record(&member.server).applied_in.zip(facts.started_at_s);
-    runs.is_some_and(|(earlier, current)| !is_same_start(earlier, current))
-        && matches!(&facts.channels[..], [only] if !is_started(only))
 }
 
 /// Returns whether a replica receives and applies all of the primary's transactions, without much delay.
@@ -55,16 +49,32 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Re
         |recorded: Option<u64>| recorded.filter(|it| is_same_start(*it, started_at_s)).or(Some(started_at_s));
     let applied_in = match facts.channels.iter().any(is_started) {
         true => this_run(before.applied_in),
-        false => before.applied_in.filter(|_| is_stopped_by_restart(cx, member, facts)),
+        false => before.applied_in.filter(|_| cx.state.is_stopped_by_restart(&member.server, facts)),
     };
     // Without GTIDs, only a node's memory shows that a relay log was discarded.
-    let watermark = cx.view.watermarks.get(&member.server);
+    let (watermark, none) = (cx.view.watermarks.get(&member.server), GtidSet::empty(cx.cluster.flavor));
     let has_caught_up = facts.gtid_on
         && facts.channels.iter().all(|channel| channel.by_gtid)
-        && watermarks::possible_loss(watermark, facts, &GtidSet::empty(cx.cluster.flavor)).is_none();
+        && watermarks::possible_loss(watermark, facts, &none).is_none();
+    let access = cx.observation(&member.server).and_then(|seen| seen.access.as_ref());
+    // A node that has just started trusts the record only after its access check.
+    let is_undecided = access.is_none()
+        && before.caught_up_in.is_some_and(|run| is_same_start(run, started_at_s))
+        && watermarks::lost_transactions(watermark, facts, &none).is_none();
+    let is_due = |now: &Checkpoint| {
+        before.checkpoint.is_none_or(|last| {
+            last.written != now.written && last.at_s.abs_diff(now.at_s) >= CHECKPOINT_INTERVAL_S
+        })
+    };
+    let checkpoint =
+        Checkpoint::of(facts).filter(|now| cx.is_primary(&member.server) && facts.writable() && is_due(now));
     Some(ReplicaRecord {
         applied_in,
-        caught_up_in: this_run(before.caught_up_in).filter(|_| has_caught_up),
+        checkpoint: checkpoint.or(before.checkpoint),
+        synced_after_commit: access
+            .filter(|_| facts.writable())
+            .map_or(before.synced_after_commit, |access| access.syncs_after_commit()),
+        caught_up_in: this_run(before.caught_up_in).filter(|_| has_caught_up || is_undecided),
         keeps_up: !cx.is_primary(&member.server) && before.keeps_up
             || has_caught_up && keeps_up(cx, &member.server),
     })

@@ -115,6 +115,9 @@ pub(super) fn reopen(cx: &Context<'_>, _subject: &str, responses: &[Response]) -
             let access = cx.observation(&primary.server).and_then(|seen| seen.access.as_ref());
             let finding = match access.is_some_and(|it| it.trims_binlog() && !it.syncs_after_commit()) {
                 true => "has all that the replicas have, but its start may have trimmed confirmed commits",
+                false if cx.members().count() < cx.cluster.members.len() => {
+                    "has all that the reachable replicas have"
+                }
                 false => "has lost nothing",
             };
             let description = format!("{} {cause} and {finding}: make it writable again", primary.address);

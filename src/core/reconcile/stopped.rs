@@ -1,7 +1,7 @@
 //! Records which replication threads operators have stopped by hand, so that they stay stopped after the downtime
 //! has ended, and notices when they run again (`core::plan::manual`).
 
-use super::{context::Context, intent::Task, replica_records::is_stopped_by_restart, rules::Finding};
+use super::{context::Context, intent::Task, rules::Finding};
 use crate::{
     analysis::replica_evidence::is_source_unavailable,
     replicated::{Change, state::READINESS_LEVEL},
@@ -50,7 +50,7 @@ fn on_purpose(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Stopped
     let recorded = recorded.copied().unwrap_or_default();
     let is_by_hand = cx.state.downtimes.contains_key(server)
         && cx.state.rejoin_task_of(server).is_none()
-        && !is_stopped_by_restart(cx, member, facts);
+        && !cx.state.is_stopped_by_restart(&member.server, facts);
     let is_canary = cx.cluster.witness.as_ref().is_some_and(|c| !c.settled && c.target.server == *server);
     let may_be_ours = || {
         is_canary

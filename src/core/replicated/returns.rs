@@ -5,9 +5,13 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 use crate::structure::{Cluster, starts::WriteMode};
-use quorate_model::{facts::is_same_start, gtid::GtidSet, server::ServerId};
+use quorate_model::{
+    facts::{Channel, ServerFacts, is_same_start},
+    gtid::GtidSet,
+    server::ServerId,
+};
 
-/// What the leader has seen of a replica.
+/// What the leader has seen of a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReplicaRecord {
@@ -17,6 +21,28 @@ pub struct ReplicaRecord {
     pub caught_up_in: Option<u64>,
     /// Whether it kept up with the primary for as long as that took writes.
     pub keeps_up: bool,
+    /// Whether it ran with `innodb_flush_log_at_trx_commit=3` when it last took writes.
+    pub synced_after_commit: bool,
+    /// How much it had written at a recent moment as the primary.
+    pub checkpoint: Option<Checkpoint>,
+}
+
+/// A count of a server's own transactions. A server that later has fewer has been restored from a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// The time of the count, in Unix seconds by the server's clock.
+    pub at_s: u64,
+    pub written: u64,
+}
+
+impl Checkpoint {
+    pub(crate) fn of(facts: &ServerFacts) -> Option<Self> {
+        let own = facts.executed.written_by(&facts.identity);
+        Some(Self {
+            at_s: facts.started_at_s?.saturating_add(facts.uptime_s?),
+            written: GtidSet::empty(facts.identity.flavor).count_missing(&own),
+        })
+    }
 }
 
 /// A server whose `max_connections` Quorate may have raised.
@@ -37,10 +63,29 @@ pub struct ReturnedPrimary {
     pub executed: GtidSet,
 }
 
+pub(crate) fn is_started(channel: &Channel) -> bool {
+    channel.applier_running || channel.applier_error.is_some()
+}
+
 impl State {
     #[doc(hidden)]
     pub fn replica_record(&self, server: &ServerId) -> ReplicaRecord {
         self.indexes.extension().replicas.get(server).copied().unwrap_or_default()
+    }
+
+    /// Returns whether a replica's applier ran before its restart, and has not been started since, as with
+    /// `skip_replica_start`.
+    pub(crate) fn is_stopped_by_restart(&self, server: &ServerId, facts: &ServerFacts) -> bool {
+        let runs = self.replica_record(server).applied_in.zip(facts.started_at_s);
+        runs.is_some_and(|(earlier, current)| !is_same_start(earlier, current))
+            && matches!(&facts.channels[..], [only] if !is_started(only))
+    }
+
+    /// Returns whether Quorate starts the replication that a restart has left stopped. After a crash, only GTIDs keep a
+    /// replica from applying a transaction twice. A delayed replica may be the last copy of something that was deleted.
+    pub(crate) fn starts_after_restart(&self, server: &ServerId, facts: &ServerFacts) -> bool {
+        self.is_stopped_by_restart(server, facts)
+            && facts.channels.iter().all(|channel| channel.by_gtid && channel.delay_s == 0)
     }
 
     #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Tests of the resolver against a name server on loopback.
+//! Tests of the resolver against a scripted name server, in virtual time.
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};

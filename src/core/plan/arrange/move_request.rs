@@ -162,7 +162,12 @@ pub fn edges(
         MoveRequest::Return { servers } => {
             let mut edges = Edges::new();
             for server in servers {
-                let in_service = rules::check_back_in_service(topology, topology.entry(server)?);
+                let entry = topology.entry(server)?;
+                // The reconciler starts such a replica when its downtime ends.
+                let in_service = match rules::facts_if_in_service(entry) {
+                    Ok(facts) if state.starts_after_restart(server, facts) => Ok(()),
+                    _ => rules::check_back_in_service(topology, entry),
+                };
                 in_service.map_err(|why| Refusal::CannotFollow { each: vec![why] })?;
                 edges.extend(
                     moved_away(state, topology, server).map(|replica| (replica.clone(), server.clone())),

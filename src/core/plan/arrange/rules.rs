@@ -159,7 +159,7 @@ pub(super) fn check_move_in_order<'a>(
     }
 }
 
-fn facts_if_in_service<'a>(entry: &TopologyEntry<'a>) -> Result<&'a ServerFacts, String> {
+pub(super) fn facts_if_in_service<'a>(entry: &TopologyEntry<'a>) -> Result<&'a ServerFacts, String> {
     let address = &entry.member.address;
     guard::in_service(entry.member).map_err(|hold| match hold {
         Hold::IdentityChanged(what) => {

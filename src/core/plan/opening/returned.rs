@@ -17,7 +17,7 @@ use crate::{
         rejoin::could_be_trimmed,
         watermarks::Watermarks,
     },
-    replicated::{Decision, State},
+    replicated::{Decision, State, returns::Checkpoint},
     structure::{Cluster, Durability, Member},
 };
 use quorate_model::{
@@ -65,14 +65,12 @@ impl Returned<'_> {
     /// Returns the obstacle that stops an operator too. The operator may know more than the evidence that is missing,
     /// so that does not count.
     pub fn check_request(&self) -> Result<(), Obstacle> {
-        let (state, cluster) = (self.state, self.cluster);
+        let cluster = self.cluster;
         if cluster.rewinds.get(&self.primary.0.server).is_some_and(|rewind| !rewind.is_accepted) {
             return Err(Obstacle::Rewind);
         }
-        match super::check(state, cluster, self.primary, self.read(), self.watermarks) {
-            Err(lost @ Obstacle::LostOwnWrites(_)) => Err(lost),
-            _ => check_ackers(cluster, self.primary, self.read()),
-        }
+        super::check_own_writes(cluster, self.primary, self.read(), self.watermarks)?;
+        check_ackers(cluster, self.primary, self.read())
     }
 
     fn read<'s>(&'s self) -> impl Fn(&ServerId) -> Option<&'s ServerFacts> {
@@ -85,14 +83,16 @@ impl Returned<'_> {
 
     /// Checks that no unreachable replica can hold a transaction that the primary has lost.
     fn check_unread(&self) -> Result<(), Obstacle> {
-        if self.was_just_promoted() || self.syncs() && !self.trims() && self.is_not_restored() {
+        let is_whole = self.has_witness() || self.was_read_before() && self.has_all_that_it_showed();
+        if self.was_just_promoted() || self.syncs() && !self.trims() && is_whole {
             return Ok(());
         }
         let cluster = self.cluster;
         let in_service = cluster.members.values().filter(|member| guard::in_service(member).is_ok());
         let mut replicas = in_service.map(|member| &member.server).chain(cluster.durability.ackers());
-        let unread =
-            replicas.find(|server| !self.facts.contains_key(server) && !self.down_earlier.contains(*server));
+        // A replica that this node could not reach may have gone on receiving.
+        let is_excused = |server| self.down_earlier.contains(server) && !self.looks_restored();
+        let unread = replicas.find(|server| !self.facts.contains_key(server) && !is_excused(*server));
         unread.map_or(Ok(()), |server| {
             let name =
                 cluster.members.get(server).map_or_else(|| server.to_string(), |it| it.address.to_string());
@@ -121,28 +121,57 @@ impl Returned<'_> {
             .map_or(self.cluster.flavor == Flavor::MariaDb, |access| access.trims_binlog())
     }
 
-    /// Returns whether a restore from a backup would have shown, against which durable settings do not help. That takes
-    /// a reading from before the restart, or of a replica that had kept up.
-    fn is_not_restored(&self) -> bool {
-        let is_witness = |member: &Member| {
-            self.state.replica_record(&member.server).keeps_up
-                && guard::in_service(member).is_ok()
-                && self.facts.contains_key(&member.server)
-        };
-        let restart = self.seen.and_then(|seen| seen.discontinuity.as_ref());
-        restart.is_some_and(|restart| restart.was_read_before)
-            || self.cluster.replicas_of(&self.primary.0.server).any(is_witness)
+    /// Returns whether a replica that had kept up has been read. That would show a restore from a backup, against which
+    /// durable settings do not help.
+    fn has_witness(&self) -> bool {
+        !self.is_behind_checkpoint()
+            && self.cluster.replicas_of(&self.primary.0.server).any(|member| {
+                self.state.replica_record(&member.server).keeps_up
+                    && guard::in_service(member).is_ok()
+                    && self.facts.contains_key(&member.server)
+            })
+    }
+
+    /// Returns whether the primary has lost transactions of its own, although its settings do not explain that.
+    fn looks_restored(&self) -> bool {
+        self.syncs()
+            && !self.is_known_to_trim()
+            && (self.is_behind_checkpoint() || !self.has_all_that_it_showed())
+    }
+
+    fn is_known_to_trim(&self) -> bool {
+        self.seen.and_then(|seen| seen.access.as_ref()).is_some_and(|access| access.trims_binlog())
+    }
+
+    fn is_behind_checkpoint(&self) -> bool {
+        let (member, facts) = self.primary;
+        let counts = self.state.replica_record(&member.server).checkpoint.zip(Checkpoint::of(facts));
+        counts.is_some_and(|(recorded, now)| now.written < recorded.written)
+    }
+
+    /// Returns whether this node has a reading from before the restart, which would show a restore too.
+    fn was_read_before(&self) -> bool {
+        self.seen.and_then(|seen| seen.discontinuity.as_ref()).is_some_and(|restart| restart.was_read_before)
+    }
+
+    /// A few transactions that MariaDB has shown and lacks may never have been committed. Only a replica can tell that
+    /// from a restore.
+    fn has_all_that_it_showed(&self) -> bool {
+        let (member, facts) = self.primary;
+        let shown = self.watermarks.get(&member.server).map(|it| it.held.written_by(&member.identity));
+        shown.is_none_or(|shown| facts.executed.contains(&shown))
     }
 
     /// Returns whether the primary trims only commits that it has not confirmed, and has lost nothing else.
     fn is_witness(&self) -> bool {
         let (member, facts) = self.primary;
-        let access = self.seen.and_then(|seen| seen.access.as_ref());
-        let syncs_after_commit = access.is_some_and(|it| it.trims_binlog() && it.syncs_after_commit());
+        // The setting of the run that has crashed counts.
+        let syncs_after_commit =
+            self.is_known_to_trim() && self.state.replica_record(&member.server).synced_after_commit;
         let lost = self.cluster.rewinds.get(&member.server).map(|rewind| &rewind.lost);
         self.syncs()
             && syncs_after_commit
-            && self.is_not_restored()
+            && (self.has_witness() || self.was_read_before())
             && lost.is_none_or(|lost| could_be_trimmed(facts, lost))
     }
 
@@ -156,8 +185,7 @@ impl Returned<'_> {
     /// Returns whether a crash explains the primary's rewind, and the primary has reused no GTID.
     fn has_only_lost_its_tail(&self) -> bool {
         let (member, facts) = self.primary;
-        let trims = self.seen.and_then(|seen| seen.access.as_ref()).is_some_and(|it| it.trims_binlog());
-        (trims || wrote_unsynced(self.cluster))
+        (self.is_known_to_trim() || wrote_unsynced(self.cluster))
             && self.may_be_replaced()
             && self.cluster.rewinds.get(&member.server).is_some_and(|it| it.kept.contains(&facts.executed))
     }

@@ -75,6 +75,7 @@ fn trimmed(w: &mut World) {
 fn as_witness(w: &mut World) {
     w.inspect(1, "USAGE", &[("rpl_status", "IDLE_SLAVE"), ("innodb_flush_log_at_trx_commit", "3")]);
     (w.facts(1).durability, w.facts(1).connections) = (Some((1, 1)), Some((5, 151)));
+    w.replica_record(1).synced_after_commit = true;
 }
 
 fn restarted_read_only(w: &mut World) {
@@ -144,6 +145,7 @@ pub(super) const TABLES: &[Table] = &[
         ("it did not sync its commits", |w| { trimmed(w); w.inspect(1, "USAGE", &[]); w.start(1).wrote_unsynced = true }, "Forced"),
         ("no replica has caught up with it", |w| { trimmed(w); (2..=3).for_each(|n| w.facts(n).executed = primary_gtids(9)) }, NOTHING),
         ("it has kept all that it confirmed", |w| { trimmed(w); as_witness(w) }, "record_returned_primary"),
+        ("it syncs after commits only since its restart", |w| { trimmed(w); as_witness(w); w.replica_record(1).synced_after_commit = false }, "Forced"),
         ("it lacks more than a crash trims", |w| { trimmed(w); as_witness(w); w.facts(1).connections = Some((0, 0)) }, "Forced"),
         ("an unreachable replica may have what it trimmed", |w| { trimmed(w); as_witness(w); w.cluster().rewinds.clear(); w.kill(3) }, "record_returned_primary"),
         ("it lost them in another way", |w| { trimmed(w); w.inspect(1, "USAGE", &[]); }, NOTHING),
@@ -179,6 +181,13 @@ pub(super) const TABLES: &[Table] = &[
     ("make the primary writable", &[
         ("it syncs every commit", |w| { restarted_with(w, 10); restarted_read_only(w); w.kill(3) }, "StartOperation"),
         ("MariaDB has rolled back what it had only shown", rolled_back_in_crash, "StartOperation"),
+        ("no replica can tell that from a restore", |w| { rolled_back_in_crash(w); w.inspect(1, "USAGE", &[]); w.kill(2); w.kill(3) }, "may have lost data"),
+        ("they were unreachable, and may have received it", |w| {
+            rolled_back_in_crash(w); w.kill(2); w.kill(3); w.history.down_before_primary.extend([id(2), id(3)]);
+        }, "may have lost data"),
+        ("it was restored together with a replica", |w| {
+            restarted_read_only(w); w.kill(3); w.replica_record(1).checkpoint.as_mut().unwrap().written = 11;
+        }, "may have lost data"),
         ("a replica has had that", replica_has_it, "lost transactions"),
         ("the nodes have restarted too, and a replica had kept up", |w| { restarted_read_only(w); w.kill(3) }, "StartOperation"),
         ("it may have been restored unseen", |w| { restarted_read_only(w); w.replica_record(2).keeps_up = false; w.kill(3) }, "may have lost data"),

@@ -262,6 +262,9 @@ pub const TABLES: &[Table] = &[
         ("it was, and no acker has its writes", |w| { diverged(w); was_writable(w) }, "kind: Forced"),
         ("it was, and an acker has them", |w| { diverged(w); was_writable(w); w.facts(3).executed = primary_gtids(11) }, "may have confirmed"),
         ("it is writable, and its commits hang", |w| { diverged(w); w.set_read_only(1, false); w.semi_sync_of(1).source_clients = Some(0) }, "kind: Forced"),
+        ("it is writable, and counts ackers that have left it", |w| {
+            diverged(w); w.set_read_only(1, false); w.follow(3, 2); w.facts(2).channels.clear();
+        }, "do not receive from it"),
         ("it is writable, and would stop waiting", |w| {
             diverged(w); w.set_read_only(1, false);
             (w.semi_sync_of(1).source_clients, w.semi_sync_of(1).source_timeout_ms) = (Some(0), Some(10_000));

@@ -37,9 +37,13 @@ fn full(w: &mut World, limit: u32) {
     w.facts(1).connections = Some((limit, limit));
 }
 
-fn raised(w: &mut World, used: u32, limit: u32) {
-    let (cluster, raised) = (w.cluster().id.clone(), Some(RaisedLimit { started_at_s: 1, original: 151 }));
+fn raised_from(w: &mut World, original: u32) {
+    let (cluster, raised) = (w.cluster().id.clone(), Some(RaisedLimit { started_at_s: 1, original }));
     w.apply(AddedChange::RecordRaisedLimit { cluster, server: id(1), raised }.into());
+}
+
+fn raised(w: &mut World, used: u32, limit: u32) {
+    raised_from(w, 151);
     w.facts(1).connections = Some((used, limit));
 }
 
@@ -85,7 +89,10 @@ pub(super) const TABLES: &[Table] = &[
     ]),
     ("start replication after a restart", &[
         ("it has skip_replica_start", restarted_stopped, "StartReplication"),
-        ("recoveries are disabled", |w| { restarted_stopped(w); w.cluster().recoveries.enabled = false }, "StartReplication"),
+        ("recoveries are disabled", |w| { restarted_stopped(w); w.cluster().recoveries.enabled = false }, NOTHING),
+        ("recoveries are disabled, but commits wait", |w| { restarted_stopped(w); commits_wait(w); w.cluster().recoveries.enabled = false }, "StartReplication"),
+        ("it is delayed", |w| { restarted_stopped(w); w.facts(3).channels[0].delay_s = 3_600 }, NOTHING),
+        ("it replicates by position", |w| { restarted_stopped(w); w.facts(3).channels[0].by_gtid = false }, NOTHING),
         ("it has applied a commit that still waits", |w| { restarted_stopped(w); commits_wait(w); w.facts(3).executed = primary_gtids(11) }, "StartReplication"),
         ("it has what the primary has lost", |w| { restarted_stopped(w); w.facts(3).executed = primary_gtids(11) }, NOTHING),
         ("it was stopped without a restart", stopped, NOTHING),
@@ -98,6 +105,7 @@ pub(super) const TABLES: &[Table] = &[
         ("then it is raised", |w| { full(w, 151); raised(w, 151, 151) }, "215"),
         ("the application has taken that room", |w| { full(w, 215); raised(w, 215, 215) }, "279"),
         ("there is room already", |w| { full(w, 215); raised(w, 170, 215) }, NOTHING),
+        ("a larger server gets larger steps", |w| { full(w, 1000); raised_from(w, 1000) }, "1250"),
         ("it has taken all the room", |w| { full(w, 663); raised(w, 663, 663) }, "still full"),
         ("an operator has set another limit", |w| { full(w, 200); raised(w, 200, 200) }, "record_raised_limit"),
         ("no replica reaches the primary", |w| { full(w, 151); sleeping(w, 2003) }, NOTHING),
@@ -121,6 +129,10 @@ pub(super) const TABLES: &[Table] = &[
         ("it has restarted stopped", restarted_stopped, r#"applied_in\":1,\"caught_up_in\":null"#),
         ("it was stopped by hand", stopped, r#"applied_in\":null"#),
         ("it has lost its relay log", |w| w.watermarks.get_mut(&id(3)).unwrap().held = primary_gtids(11), r#"caught_up_in\":null"#),
+        ("a new leader has not checked its relay log yet", |w| w.watermarks.get_mut(&id(3)).unwrap().caught_up.clear(), NOTHING),
+        ("a new leader has found its relay log discarded", |w| { w.watermarks.get_mut(&id(3)).unwrap().caught_up.clear(); w.inspect(3, "USAGE", &[]) }, r#"caught_up_in\":null"#),
+        ("the primary has written for five minutes", |w| { w.facts(1).executed = primary_gtids(12); w.facts(1).uptime_s = Some(86_700) }, r#"written\":12"#),
+        ("it has written for a moment", |w| w.facts(1).executed = primary_gtids(12), NOTHING),
         ("its start time jitters", |w| w.facts(3).started_at_s = Some(2), NOTHING),
     ]),
     ("record a replica that has fallen behind", &[

@@ -113,6 +113,7 @@ impl World {
             executed: primary_gtids(10),
             ..samples::facts(Flavor::MySql, n)
         };
+        let checkpoint = crate::replicated::returns::Checkpoint::of(&facts);
         let observation = Observation {
             watched_since_ms: Some(0),
             answered_ms: Some(NOW_MS),
@@ -124,8 +125,13 @@ impl World {
         };
         self.observations.insert(id(n), observation);
         self.watermarks.extend(samples::caught_up([n]));
-        *self.replica_record(n) =
-            ReplicaRecord { applied_in: (n != 1).then_some(1), caught_up_in: Some(1), keeps_up: n != 1 };
+        *self.replica_record(n) = ReplicaRecord {
+            applied_in: (n != 1).then_some(1),
+            caught_up_in: Some(1),
+            keeps_up: n != 1,
+            checkpoint,
+            ..Default::default()
+        };
         self.cluster().members.insert(id(n), samples::member(Flavor::MySql, n));
         self.cluster().starts.servers.insert(
             id(n),

@@ -28,6 +28,7 @@ use crate::{
     },
     daemon::base::ports::Probe,
     model::{
+        access::UNUSED_RELAY_LOG,
         facts::{Receiver, ServerFacts},
         lag::LagBy,
         server::ServerId,
@@ -409,7 +410,10 @@ impl ClusterWatch {
     pub fn snapshot(&self, now_ms: u64) -> ProbeSnapshot {
         let watermarks = self.servers.iter().filter_map(|(server, watched)| {
             let mut watermark = watched.watch.watermark()?;
-            watermark.caught_up.extend(self.record.caught_up.get(server));
+            // The record may be older than this node's watermark, which then cannot show a discarded relay log.
+            let access = self.observations.get(server).and_then(|seen| seen.access.as_ref());
+            let has_kept_relay_log = access.is_some_and(|access| access.setting(UNUSED_RELAY_LOG).is_none());
+            watermark.caught_up.extend(self.record.caught_up.get(server).filter(|_| has_kept_relay_log));
             Some((server.clone(), watermark))
         });
         let primary_facts = self.primary_observation().and_then(|observation| observation.facts.as_ref());

@@ -16,6 +16,7 @@ use super::{ObserverEvent, ObserverHandle, observe};
 use crate::{
     core::{
         analysis::{Code, Finding},
+        replicated::State,
         samples::{self, id},
     },
     daemon::base::{
@@ -62,9 +63,14 @@ fn silent() -> Outcome {
 impl Fixture {
     /// Starts an observer that has reported the cluster as healthy. Its channel has room for one event.
     async fn healthy() -> Self {
+        Self::healthy_with(|_, _| {}).await
+    }
+
+    async fn healthy_with(prepare: impl FnOnce(&mut State, ClusterId)) -> Self {
         let cluster = samples::cluster(Flavor::MySql, 3);
         let mut state = samples::state();
         state.clusters.insert(cluster.id.clone(), cluster.clone());
+        prepare(&mut state, cluster.id.clone());
         let fakes = Arc::new(Fakes {
             state,
             requests: Arc::default(),
@@ -316,5 +322,43 @@ async fn a_replica_that_freezes_soon_after_its_start_stays_caught_up_unless_it_m
             is_caught_up,
             "{uptime_s} {is_fresh}"
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_trusts_the_record_of_an_acker_unless_its_relay_log_was_discarded() {
+    use crate::{
+        core::replicated::{Command, extension::AddedChange, returns::ReplicaRecord},
+        model::access::{Access, Login, UNUSED_RELAY_LOG},
+    };
+    for (settings, is_trusted) in
+        [(None, false), (Some(vec![]), true), (Some(vec![(UNUSED_RELAY_LOG.into(), "ON".into())]), false)]
+    {
+        let fixture = Fixture::healthy_with(|state, cluster| {
+            let replicas = [(id(2), ReplicaRecord { caught_up_in: Some(77), ..Default::default() })].into();
+            let change = AddedChange::RecordReplicas { cluster, replicas }.into();
+            let by = "t".into();
+            state.apply(1, &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by, request_id: None, change });
+        })
+        .await;
+        if let Some(settings) = settings {
+            let access = Access {
+                flavor: Flavor::MySql,
+                version: samples::facts(Flavor::MySql, 2).version,
+                account: String::new(),
+                grants: None,
+                replication: Login::Unknown { why: String::new() },
+                offers_tls: false,
+                demands_tls: false,
+                channels: Vec::new(),
+                has_events: false,
+                movers: Vec::new(),
+                clock_off_ms: None,
+                settings,
+            };
+            fixture.result(2, Outcome::Inspected(Arc::new(access))).await;
+        }
+        let snapshot = fixture.observer.latest(&fixture.cluster).unwrap();
+        assert_eq!(snapshot.sets.marks[&id(2)].caught_up.contains(&77), is_trusted);
     }
 }

@@ -133,3 +133,16 @@ fn what_fewer_ackers_have_than_a_commit_waits_for_does_not_block_the_failover() 
         assert_eq!(left, is_safe.then(|| vec![id(3)]), "{ahead:?} {unreached:?}");
     }
 }
+
+#[test]
+fn a_failover_enables_a_replica_that_was_added_later_unless_an_operator_has_switched_it_off() {
+    for (wanted, expected) in [(None, vec![3]), (Some(false), vec![])] {
+        let mut case = Case::new();
+        case.state.policy.semi_sync_ackers = Ackers::Exact;
+        case.semi_sync(1, &[2]);
+        case.inputs.facts.remove(&id(4));
+        case.facts(3).semi_sync.replica_enabled = Some(false);
+        cluster_of(&mut case).desired.ackers.extend(wanted.map(|wanted| (id(3), wanted)));
+        assert_eq!(acknowledging_after(&mut case, 2), expected);
+    }
+}
