@@ -88,17 +88,24 @@ impl World {
             client_arrival: 0,
         };
         self.lines.lines.insert(no, line);
-        self.send_to_server(no, move |world| world.on_connect_request(no));
+        self.send_to_server(no, move |world| world.on_connect_request(no, 0));
         no
     }
 
     /// Handles a connection request that has arrived at the server.
-    fn on_connect_request(&mut self, no: LineNo) {
+    fn on_connect_request(&mut self, no: LineNo, retries: u32) {
         let Some(line) = self.lines.lines.get(&no).filter(|line| line.open) else { return };
-        let (server, account, from) = (line.server, line.account, line.from);
+        let (server, account, from, is_node) = (line.server, line.account, line.from, line.owner.is_some());
         match self.connect_server(server, account, from) {
             // The request waits in the listen backlog until the server thaws.
-            ConnectResult::Silent => self.after(GREETING_MS, move |world| world.on_connect_request(no)),
+            ConnectResult::Silent => {
+                self.after(GREETING_MS, move |world| world.on_connect_request(no, retries))
+            }
+            // A node's login takes turns on the reserved connection, as in `Session::open`.
+            ConnectResult::TooManyConnections if is_node && retries < 5 => {
+                let pause_ms = self.rng.range(15, 45);
+                self.after(pause_ms, move |world| world.on_connect_request(no, retries + 1));
+            }
             end => {
                 if let ConnectResult::Greeted(session) = end {
                     self.lines.lines.get_mut(&no).expect("looked at above").session = Some(session);

@@ -177,6 +177,23 @@ pub(super) fn sleeping(cx: &Context<'_>) -> Vec<Finding> {
     cx.members().filter_map(finding).collect()
 }
 
+/// Finds receivers that the primary needs, and whose attempt to connect hangs because it began while the host was down.
+/// Such an attempt reports no error until the network timeout.
+pub(super) fn hanging(cx: &Context<'_>) -> Vec<Finding> {
+    let Some(primary) = cx.primary().filter(|primary| needs_acker(cx, *primary)) else { return Vec::new() };
+    let finding = |(member, facts): (&Member, &ServerFacts)| {
+        let [channel] = &facts.channels[..] else { return None };
+        let is_due = channel.receiver == Receiver::Connecting
+            && channel.receiver_error.is_none()
+            && channel.applier_running
+            && channel.is_from(&primary.0.identity, &primary.0.address)
+            && is_free_to_attach(cx, (member, facts), primary.0);
+        let task = restart(cx, member, AddedAction::RetryNow { channel: channel.name.clone() });
+        is_due.then(|| Finding::new(task).about(&member.address))
+    };
+    cx.members().filter_map(finding).collect()
+}
+
 /// Finds receivers that have stopped trying to reach a source which is back.
 pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts): (&Member, &ServerFacts)| {

@@ -268,6 +268,14 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         },
         dead_connections::sleeping,
     ),
+    // The pauses leave time for an attempt that is only slow, as with a silent name server.
+    Rule::restarts(
+        Pacing {
+            report: Report::Warning,
+            ..Pacing::repair("end an attempt to connect that hangs").after(2_000).backoff(12_000, 60_000)
+        },
+        dead_connections::hanging,
+    ),
     Rule::restarts(
         Pacing::repair("make room for a semi-sync replica").backoff(500, 8_000),
         connection_limit::raise,

@@ -87,6 +87,11 @@ pub(super) const TABLES: &[Table] = &[
         ("the primary has lost power, and waits for it", |w| { without_ackers(w); half_open(w) }, "Reconnect"),
         ("it has only been idle for a moment", half_open, NOTHING),
     ]),
+    ("end an attempt to connect that hangs", &[
+        ("commits need it", |w| { commits_wait(w); w.facts(3).channels[0].receiver = Receiver::Connecting }, "RetryNow"),
+        ("they do not", |w| w.facts(3).channels[0].receiver = Receiver::Connecting, NOTHING),
+        ("its attempt has failed", |w| { commits_wait(w); sleeping(w, 1045) }, NOTHING),
+    ]),
     ("start replication after a restart", &[
         ("it has skip_replica_start", restarted_stopped, "StartReplication"),
         ("recoveries are disabled", |w| { restarted_stopped(w); w.cluster().recoveries.enabled = false }, NOTHING),
