@@ -82,10 +82,9 @@ impl State {
     }
 
     /// Returns whether Quorate starts the replication that a restart has left stopped. After a crash, only GTIDs keep a
-    /// replica from applying a transaction twice. A delayed replica may be the last copy of something that was deleted.
+    /// replica from applying a transaction twice.
     pub(crate) fn starts_after_restart(&self, server: &ServerId, facts: &ServerFacts) -> bool {
-        self.is_stopped_by_restart(server, facts)
-            && facts.channels.iter().all(|channel| channel.by_gtid && channel.delay_s == 0)
+        self.is_stopped_by_restart(server, facts) && facts.channels.iter().all(|channel| channel.by_gtid)
     }
 
     #[cfg(test)]

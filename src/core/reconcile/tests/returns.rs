@@ -96,7 +96,6 @@ pub(super) const TABLES: &[Table] = &[
         ("it has skip_replica_start", restarted_stopped, "StartReplication"),
         ("recoveries are disabled", |w| { restarted_stopped(w); w.cluster().recoveries.enabled = false }, NOTHING),
         ("recoveries are disabled, but commits wait", |w| { restarted_stopped(w); commits_wait(w); w.cluster().recoveries.enabled = false }, "StartReplication"),
-        ("it is delayed", |w| { restarted_stopped(w); w.facts(3).channels[0].delay_s = 3_600 }, NOTHING),
         ("it replicates by position", |w| { restarted_stopped(w); w.facts(3).channels[0].by_gtid = false }, NOTHING),
         ("it has applied a commit that still waits", |w| { restarted_stopped(w); commits_wait(w); w.facts(3).executed = primary_gtids(11) }, "StartReplication"),
         ("it has what the primary has lost", |w| { restarted_stopped(w); w.facts(3).executed = primary_gtids(11) }, NOTHING),
