@@ -314,9 +314,10 @@ mod tests {
         assert_eq!(servers("SET GLOBAL rpl_semi_sync_source_enabled=OFF", 5000.0), [true, false, true]);
         assert_eq!(servers("SET PERSIST_ONLY super_read_only=ON", 5000.0), [true; 3]);
         assert_eq!(servers("SET PERSIST_ONLY rpl_semi_sync_replica_enabled=OFF", 5000.0), [true; 3]);
-        let start = "START REPLICA IO_THREAD FOR CHANNEL ''";
-        assert_eq!(servers(start, 5000.0), [true, false, true]);
-        assert!(!allowed(statement(3, 3, 1100.0, start)), "another node's failover has stopped it");
+        for start in ["START REPLICA IO_THREAD FOR CHANNEL ''", "START REPLICA FOR CHANNEL ''"] {
+            assert_eq!(servers(start, 5000.0), [true, false, true]);
+            assert!(!allowed(statement(3, 3, 1100.0, start)), "another node's failover has stopped it");
+        }
         let with_more = format!("{probe}; SET GLOBAL read_only=OFF");
         for sql in [
             "SET PERSIST_ONLY read_only=OFF",
@@ -324,7 +325,7 @@ mod tests {
             "SET PERSIST_ONLY rpl_semi_sync_replica_enabled=ON",
             "SET GLOBAL read_only=OFF",
             "STOP REPLICA IO_THREAD",
-            "START REPLICA",
+            "START REPLICA SQL_THREAD",
             &with_more,
         ] {
             assert_eq!(servers(sql, 5000.0), [false; 3], "{sql}");
