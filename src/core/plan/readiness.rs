@@ -161,7 +161,7 @@ pub fn promotion_refusal(state: &State, cluster: &Cluster, probes: &Probes) -> O
 #[doc(hidden)]
 pub fn unresolved_refusal(cluster: &Cluster, is_unresolved: impl Fn(&Address) -> bool) -> Option<Refusal> {
     let replicas = cluster.members.values().filter(|member| {
-        member.state == MemberState::Normal && cluster.primary.as_ref() != Some(&member.server)
+        super::guard::in_service(member).is_ok() && cluster.primary.as_ref() != Some(&member.server)
     });
     let rule_out = |member: &Member| Considered {
         server: member.server.clone(),
