@@ -212,7 +212,7 @@ pub struct Ledger {
     pub is_recommended: bool,
     /// Whether an application sends `KILL QUERY` to MariaDB, which confirms a waiting commit.
     pub cancels_commits: bool,
-    /// Whether nobody acknowledges recoveries.
+    /// Whether recoveries stay unacknowledged.
     pub is_unattended: bool,
     /// The datacenter of server 1, 2 and so on; empty if the shop has none.
     pub datacenters: &'static [&'static str],
@@ -223,7 +223,7 @@ pub struct Ledger {
     pub protected_losses: usize,
     /// Whether a downtime, a stopped replica or another hold of the operator is in force.
     pub has_holds: bool,
-    /// Servers whose host is lost for good, and which the operator has removed.
+    /// Servers whose host is permanently lost, and which the operator has removed.
     pub forgotten: BTreeSet<usize>,
     /// Replicas that were cut off from their source or locked at some time in the current step.
     pub disturbed_in_step: BTreeSet<usize>,

@@ -43,7 +43,7 @@ pub enum Fault {
     Restart,
     /// A clean shutdown, and a start after 8 s
     Reboot,
-    /// A replica's host is lost for good, and `forget` removes the replica
+    /// A replica's host is permanently lost, and `forget` removes the replica
     Discard,
     /// SIGSTOP, until `revive`
     Freeze,

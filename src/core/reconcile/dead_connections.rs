@@ -32,7 +32,7 @@ use quorate_model::{
     server::Flavor,
 };
 
-/// A receiver that retries at least this often is as quick by itself.
+/// A receiver that retries at least this often needs no restart.
 const SHORT_RETRY_S: u64 = 2;
 
 /// A replica that receives nothing, and whose IO thread may safely be restarted.
@@ -203,7 +203,7 @@ pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
     cx.members().filter_map(finding).collect()
 }
 
-/// Finds replicas whose replication has not started with the server. A restart is not an operator's wish to stop it.
+/// Finds replicas whose replication has not started with the server. A restart is not a request to stop it.
 pub(super) fn stopped_by_restart(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts): (&Member, &ServerFacts)| {
         let channel =

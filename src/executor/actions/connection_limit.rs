@@ -15,7 +15,9 @@ pub(super) async fn set(run: &mut StepRun<'_>, from: u32, to: u32) -> Result<Ste
         _ => return Err(run.refuse(format!("max_connections is no longer {from}"))),
     };
     if to < from && used >= to {
-        return Err(run.refuse(format!("{used} sessions are open, so a limit of {to} would admit nobody")));
+        return Err(
+            run.refuse(format!("{used} sessions are open, so a limit of {to} would block new logins"))
+        );
     }
     if to > from {
         let sets = run.query("SELECT @@open_files_limit AS files").await?;

@@ -464,7 +464,7 @@ pub struct Injected {
     cut_off: BTreeSet<usize>,
     blind_nodes: BTreeSet<u64>,
     pub killed_nodes: BTreeSet<u64>,
-    /// Servers whose host is lost for good, and which the operator has removed.
+    /// Servers whose host is permanently lost, and which the operator has removed.
     pub forgotten: BTreeSet<usize>,
     pub lagging: BTreeSet<usize>,
     pub locked: BTreeSet<usize>,

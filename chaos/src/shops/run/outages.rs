@@ -1,4 +1,4 @@
-//! Faults that switch whole hosts off: a power cut, and the loss of a host for good.
+//! Faults that switch whole hosts off: a power cut, and the permanent loss of a host.
 
 use super::{READINESS_NOTICES, Run, faults::Victims};
 use crate::{
@@ -58,7 +58,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Loses a replica's host for good, and removes the replica with `forget`. The server is merely dead if Quorate
+    /// Destroys a replica's host, and removes the replica with `forget`. The server is merely dead if Quorate
     /// refuses that.
     pub(super) async fn discard(&self, server: &Server) -> Result<()> {
         let cut = Cut::isolate(&server.host)?;

@@ -63,7 +63,7 @@ fn old_primary_that_lost_transactions_stays_read_only_until_an_operator_acts() {
     assert_eq!(world.machine.stage(), Stage::Over, "{:?}", world.trace);
 }
 
-/// MariaDB can show a GTID that a crash then rolls back. An unfence would be refused for good.
+/// MariaDB can show a GTID that a crash then rolls back. An unfence would always be refused.
 #[test]
 fn a_rollback_leaves_a_restarted_primary_to_the_reconciler() {
     use crate::structure::starts::{PrimaryRun, WriteMode};
