@@ -6,6 +6,8 @@
 /// The machine is overloaded when the one-minute load average reaches this many tasks per core.
 const OVERLOAD_PER_CORE: f64 = 2.0;
 const MISSED_DEADLINE: &str = "DEADLINE MISSED: ";
+/// Marks the result of a shop, which its violations follow.
+const FAILED_SHOP: &str = "): FAILED in ";
 
 pub fn may_retry(output: &str, peak_load: f64, cores: usize) -> bool {
     peak_load >= OVERLOAD_PER_CORE * cores as f64 && has_only_missed_deadlines(output)
@@ -52,7 +54,7 @@ pub fn causes(output: &str) -> String {
     let (mut shown, mut following) = (Vec::new(), 0);
     for line in output.lines() {
         let is_result = line.contains(" nodes=") && line.contains(" run=");
-        if line.contains("panicked at ") {
+        if line.contains("panicked at ") || line.contains(FAILED_SHOP) {
             following = 6;
         } else if is_other_failure(line) || line.starts_with(MISSED_DEADLINE) || is_result {
             following = following.max(2);
@@ -68,6 +70,13 @@ pub fn causes(output: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_causes_of_a_failed_shop_are_its_violations() {
+        let output =
+            "a (mysql): passed in 9 s\nb (mariadb): FAILED in 41 s\n  step 1: liveness/no-primary: why\n";
+        assert_eq!(causes(output), "  b (mariadb): FAILED in 41 s\n    step 1: liveness/no-primary: why");
+    }
 
     fn panic(message: &str) -> String {
         format!("thread 'a' (12) panicked at tests/a.rs:1:1:\n{message}\n")
