@@ -142,6 +142,11 @@ impl Client {
         self.shared.mixed.request_large();
     }
 
+    /// Waits for the mixed workload's DDL statement in flight. No other begins until the guard is dropped.
+    pub async fn hold_ddl(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.shared.mixed.ddl.lock().await
+    }
+
     /// Returns the transactions that the mixed workload has begun so far.
     pub fn transactions(&self) -> Vec<Transaction> {
         self.shared.mixed.transactions()

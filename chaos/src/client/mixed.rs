@@ -46,6 +46,8 @@ pub struct MixedState {
     transactions: Mutex<Vec<Transaction>>,
     /// Held for reading during each commit.
     committing: RwLock<()>,
+    /// Held during each DDL statement.
+    pub(super) ddl: tokio::sync::Mutex<()>,
     large_requested: Notify,
 }
 
@@ -155,8 +157,9 @@ async fn run_large_transactions(mut session: Session, mut delay: Duration) {
 
 /// Creates a table and adds a column to it, in turn.
 async fn run_ddl(mut session: Session) {
-    let mut created = None;
+    let (mut created, shared) = (None, session.shared.clone());
     loop {
+        let running = shared.mixed.ddl.lock().await;
         let id = session.begin(0).await;
         let column = format!("{DDL_COLUMN_PREFIX}{id}");
         match created.take() {
@@ -168,6 +171,7 @@ async fn run_ddl(mut session: Session) {
                 created = session.commit(id, &create).await.map(|()| id);
             }
         }
+        drop(running);
         sleep(DDL_INTERVAL).await;
     }
 }

@@ -256,7 +256,8 @@ const SETTINGS: &[Row] = &[
     .without(&["init-rpl-role"]),
     row(AnyServers, "skip-replica-start", "replication does not start with the server", |shop, servers| {
         shop.add_option(servers, shop.pick("--skip-replica-start", "--skip-slave-start"));
-    }),
+    })
+    .without(&["positions", "position", "forgotten-position"]),
     row(AnyServers, "relay-log-recovery", "relay_log_recovery=ON", |shop, servers| {
         shop.add_option(servers, "--relay-log-recovery=ON");
     }),

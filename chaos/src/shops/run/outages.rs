@@ -32,6 +32,11 @@ impl Run<'_> {
         let all = self.victims(targets).await;
         self.note(format!("power-cut: {all}"));
         let primary = self.env.primary();
+        // MariaDB cannot trim its binlog cleanly beside a DDL statement.
+        let no_ddl = match self.ledger.trims_binlogs {
+            true => Some(self.env.client().hold_ddl().await),
+            false => None,
+        };
         let mut cuts = Vec::new();
         if all.servers.iter().any(|server| server.number == primary.number) {
             let others = self.env.topology.others(primary.number);
@@ -47,6 +52,7 @@ impl Run<'_> {
             try_join_all(all.servers.iter().map(|server| self.switch_off(server))),
             try_join_all(all.nodes.iter().filter(|node| node.is_running()).map(|node| node.kill())),
         )?;
+        drop(no_ddl);
         sleep(POWER_OFF).await;
         firewall::heal(cuts)?;
         for (at, group) in groups.iter().enumerate() {
