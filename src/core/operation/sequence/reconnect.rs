@@ -1,5 +1,5 @@
 //! Restarts a receiver that is not getting through to its source. If the session is lost between the stop and the start, the start is
-//! repeated, because the replica would otherwise stay stopped.
+//! repeated, because the replica would otherwise stay stopped. A start after the server's restart is recorded as an event.
 
 use super::{ActionFailure, ActionResult, NextAction, Sequence, SequenceContext, canary::RESTART_TIMEOUT_MS};
 use crate::{
@@ -13,11 +13,12 @@ use quorate_model::server::ClusterId;
 const MAX_STARTS: u32 = 3;
 const RETRY_DELAY_MS: u64 = 1_000;
 
-/// Returns the sequence that carries out `step`, if that restarts a receiver.
+/// Returns the sequence that carries out `step`, if that restarts a receiver or starts replication.
 pub fn of(state: &State, cluster: &ClusterId, step: &Step) -> Option<impl Sequence + use<>> {
     let restart = step.action.added()?;
-    let (AddedAction::Reconnect { channel, only_start: false } | AddedAction::RetryNow { channel }) =
-        restart.clone()
+    let (AddedAction::Reconnect { channel, only_start: false }
+    | AddedAction::RetryNow { channel }
+    | AddedAction::StartReplication { channel }) = restart.clone()
     else {
         return None;
     };
@@ -47,6 +48,7 @@ struct Reconnection {
 enum Phase {
     Due,
     Sent,
+    Recorded,
     Reported(String),
 }
 
@@ -64,6 +66,14 @@ impl Reconnection {
             && may_attach().is_some()
     }
 
+    fn record_start(&mut self) -> NextAction {
+        let address = &self.target.address;
+        let text = format!("started replication on {address}, which its restart had left stopped");
+        self.phase = Phase::Recorded;
+        let (cluster, server) = (Some(self.cluster.clone()), Some(address.to_string()));
+        NextAction::Commit(Change::Note { kind: EventKind::Maintenance, cluster, server, text })
+    }
+
     fn report(&mut self, why: String) -> NextAction {
         let address = &self.target.address;
         let text = format!(
@@ -78,6 +88,7 @@ impl Reconnection {
 impl Sequence for Reconnection {
     fn next(&mut self, last: ActionResult, now: &SequenceContext<'_>) -> Result<NextAction, String> {
         let only_start = self.starts > 0;
+        let was_stopped = matches!(self.restart, AddedAction::StartReplication { .. });
         Ok(match (&self.phase, last) {
             (Phase::Due, _) if only_start && !self.is_still_wanted(now.state) => {
                 self.report("the cluster has changed since".into())
@@ -90,7 +101,9 @@ impl Sequence for Reconnection {
                 };
                 NextAction::run(&self.target, action.into(), RESTART_TIMEOUT_MS)
             }
-            (Phase::Sent, Ok(_)) => NextAction::Done(String::new()),
+            (Phase::Sent, Ok(_)) if was_stopped => self.record_start(),
+            (Phase::Sent, Err(failure)) if was_stopped => return Err(failure.why),
+            (Phase::Sent, Ok(_)) | (Phase::Recorded, _) => NextAction::Done(String::new()),
             (Phase::Sent, Err(ActionFailure { why, may_land: false })) if !only_start => return Err(why),
             (Phase::Sent, Err(failure)) if self.starts == MAX_STARTS => self.report(failure.why),
             (Phase::Sent, Err(_)) => {
@@ -110,10 +123,13 @@ mod tests {
 
     /// Returns what the sequence does if its first steps fail. Each failure says whether it may have changed the server.
     fn actions(failures: &[bool], fails_over: bool) -> String {
+        actions_of(AddedAction::Reconnect { channel: String::new(), only_start: false }, failures, fails_over)
+    }
+
+    fn actions_of(first: AddedAction, failures: &[bool], fails_over: bool) -> String {
         let (mut state, recovery) = (samples::state(), samples::recovery(Flavor::MySql));
         state.clusters.insert(recovery.cluster.clone(), samples::cluster(Flavor::MySql, 2));
-        let reconnect = AddedAction::Reconnect { channel: String::new(), only_start: false };
-        let step = Step::new(samples::member(Flavor::MySql, 2).target(), reconnect.into());
+        let step = Step::new(samples::member(Flavor::MySql, 2).target(), first.into());
         let mut sequence = of(&state, &recovery.cluster, &step).unwrap();
         if fails_over {
             state.recoveries.insert(recovery.id, recovery);
@@ -126,7 +142,8 @@ mod tests {
                     done.push(if next == step { "restart" } else { "start" });
                     failure = failures.next().map(|&may_land| ActionFailure { why: String::new(), may_land });
                 }
-                Ok(NextAction::Commit(_)) => done.push("alert"),
+                Ok(NextAction::Commit(Change::Note { kind: EventKind::Alert, .. })) => done.push("alert"),
+                Ok(NextAction::Commit(_)) => done.push("event"),
                 Ok(NextAction::Pause(_)) => {}
                 Ok(NextAction::Done(_)) | Err(_) => return done.join(" "),
             }
@@ -139,6 +156,13 @@ mod tests {
         assert_eq!(actions(&[false], false), "restart");
         assert_eq!(actions(&[true], false), "restart start");
         assert_eq!(actions(&[true, false, false, true], false), "restart start start start alert");
+    }
+
+    #[test]
+    fn a_start_after_a_restart_leaves_an_event_only_if_it_has_succeeded() {
+        let start = || AddedAction::StartReplication { channel: String::new() };
+        assert_eq!(actions_of(start(), &[], false), "restart event");
+        assert_eq!(actions_of(start(), &[true], false), "restart");
     }
 
     #[test]
