@@ -24,7 +24,10 @@ pub use self::{
 };
 use super::{
     choose::{DecisionInputs, Setbacks},
-    opening::returned::Returned,
+    opening::{
+        self,
+        returned::{Opening, Returned},
+    },
     preview::{self, PreviewRequest},
 };
 use crate::{
@@ -256,6 +259,28 @@ fn answer(
 
 /// Returns the obstacle if the primary is back and read-only, and can be neither made writable nor replaced.
 fn stays_read_only(state: &State, cluster: &Cluster, primary: &Member, probes: &Probes) -> Option<Cause> {
+    let why = decide_return(state, cluster, primary, probes)?.err()?.to_string();
+    Some(Cause::StaysReadOnly { primary: primary.address.clone(), why })
+}
+
+/// Returns what a plan says about a primary that is back and read-only.
+#[doc(hidden)]
+pub fn describe_return(state: &State, cluster: &Cluster, probes: &Probes) -> Option<String> {
+    let primary = cluster.primary_member()?;
+    let outcome = match decide_return(state, cluster, primary, probes)? {
+        Ok(Opening::Reopen) => "can be made writable without a failover".to_owned(),
+        Ok(Opening::Replace { .. }) => "must be replaced by a replica, or it could reuse GTIDs".to_owned(),
+        Err(obstacle) => format!("stays read-only: {obstacle}"),
+    };
+    Some(format!("{} is back, and {outcome}", primary.address))
+}
+
+fn decide_return(
+    state: &State,
+    cluster: &Cluster,
+    primary: &Member,
+    probes: &Probes,
+) -> Option<Result<Opening, opening::Obstacle>> {
     cluster.primary_run().filter(|run| run.mode == WriteMode::RestartedReadOnly && cluster.slot.is_none())?;
     let present = aftermath::Present { cluster, policy: state.policy_of(&cluster.id), probes };
     let facts = cluster.members.values().filter_map(|member| Some((&member.server, present.facts(member)?)));
@@ -268,8 +293,7 @@ fn stays_read_only(state: &State, cluster: &Cluster, primary: &Member, probes: &
         seen: probes.observations.get(&primary.server),
         down_earlier: &BTreeSet::new(),
     };
-    let why = returned.decide().err()?.to_string();
-    Some(Cause::StaysReadOnly { primary: primary.address.clone(), why })
+    Some(returned.decide())
 }
 
 /// Returns the replicas that may not be matched. Any replica may be behind when the primary dies, and any other may

@@ -247,4 +247,6 @@ fn a_primary_that_is_back_without_ackers_is_not_ready() {
     assert_eq!(reasons(&fixture.readiness().primary_loss), [""; 0]);
     (fixture.facts(1).read_only, fixture.facts(1).semi_sync.source_clients) = (true, Some(0));
     assert_eq!(reasons(&fixture.readiness().primary_loss), ["STAYS_READ_ONLY"]);
+    let said = describe_return(&fixture.state, fixture.cluster(), &fixture.probes).unwrap();
+    assert!(said.contains("is back, and stays read-only"), "{said}");
 }

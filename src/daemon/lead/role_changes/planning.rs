@@ -12,7 +12,7 @@ use crate::{
         analysis::checks,
         plan::{
             channels::Channels, choose::DecisionInputs, live_primary, manual, outside_channel, preview,
-            revoked, switchover,
+            readiness::describe_return, revoked, switchover,
         },
         refusal::Refusal,
         replicated::{Decision, RecoveryKind, State, recovery::Waiver},
@@ -150,6 +150,10 @@ impl RoleChanges {
         }
         if let crate::core::structure::Durability::Unprotected { why } = &cluster.durability {
             warnings.push(format!("unprotected: {why}"));
+        }
+        if !is_primary_writable {
+            let probes = readiness::probes(snapshot.seen.clone());
+            warnings.extend(self.node.read(|state| describe_return(state, &cluster, &probes)));
         }
         warnings.extend(conditional_protection(&cluster));
         warnings.extend(
