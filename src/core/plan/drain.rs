@@ -111,6 +111,9 @@ impl<'a> DrainView<'a> {
                     id: cluster.slot.unwrap_or_default(),
                 }))
             }
+            DrainStage::Waiting if let Some(refusal) = self.holds_back_a_promotion(cluster) => {
+                self.fail(DrainFailure::Refused(refusal))
+            }
             DrainStage::Waiting if drains_primary => DrainAction::CheckAndBegin,
             DrainStage::Waiting => DrainAction::Commit(DrainUpdate::Begin { part: self.index }),
             _ if cluster.slot.is_some() => DrainAction::Wait,
@@ -123,6 +126,20 @@ impl<'a> DrainView<'a> {
             _ if self.awaits_rejoin(cluster, now_ms) => DrainAction::Wait,
             _ => DrainAction::Move { request_id: self.request("move").0 },
         }
+    }
+
+    /// Returns a refusal if a server to drain may hold the newest writes, so that no other can become the primary.
+    fn holds_back_a_promotion(&self, cluster: &Cluster) -> Option<Refusal> {
+        let mut members = self.part.servers.iter().filter_map(|server| cluster.members.get(server));
+        let candidate = members.find(|member| {
+            self.drain.goal != DrainGoal::Return
+                && self.state.unfinished_promotion(cluster, member).is_some()
+                && !self.state.has_reopened_after(cluster, member)
+        })?;
+        Some(Refusal::Invalid(format!(
+            "the promotion of {} has failed and may have to be resumed; drain it once the cluster takes writes",
+            candidate.address
+        )))
     }
 
     /// Returns whether the switchover has just left a replica behind. It cannot be moved while its task lasts, and
@@ -405,6 +422,19 @@ mod tests {
             log.update(id, failure());
             assert_eq!(log.state.downtimes.contains_key(&server), refusal.is_some());
         }
+    }
+
+    #[test]
+    fn a_return_keeps_a_rule_that_an_operator_has_set_since_the_drain() {
+        let mut log = Log::new();
+        let server = log.server(false);
+        let id = log.start(drain(), &server);
+        log.complete(id);
+        let rule = quorate_model::policy::PromotionRule::MustNot;
+        log.commit(Change::SetPromotionRule { server: server.clone(), rule, for_ms: Some(86_400_000) });
+        let id = log.start(DrainGoal::Return, &server);
+        log.complete(id);
+        assert!(log.state.downtimes.is_empty() && log.state.rules.contains_key(&server));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use crate::{
     replicated::{
         EventKind, State,
         drain::{DRAINS_MAX, Drain, DrainFailure, DrainGoal, DrainPart, DrainStage, DrainUpdate, StartDrain},
+        state::RETURN_LEVEL,
     },
     structure::Suspension,
 };
@@ -155,6 +156,12 @@ impl State {
         self.drains.values().flat_map(|drain| &drain.parts).filter(move |part| part.servers.contains(server))
     }
 
+    /// Returns whether a drained server's rule, which expires at `until_ms`, was set by none of its drains.
+    fn is_operators_rule(&self, server: &ServerId, until_ms: u64) -> bool {
+        let by_drains: Vec<u64> = self.drains_of(server).filter_map(|part| part.until_ms).collect();
+        self.feature_level >= RETURN_LEVEL && !by_drains.is_empty() && !by_drains.contains(&until_ms)
+    }
+
     /// A failed switchover or operation rolls itself back, and a switchover that has succeeded is not reversed.
     fn end_part(
         &mut self,
@@ -189,7 +196,9 @@ impl State {
         }
         for server in rules {
             let rule = self.rules.get(server).filter(|set| set.rule == PromotionRule::MustNot);
-            if rule.and_then(|set| set.until_ms).is_some_and(|until_ms| !is_kept(self, server, until_ms)) {
+            let is_over =
+                |until_ms| !is_kept(self, server, until_ms) && !self.is_operators_rule(server, until_ms);
+            if rule.and_then(|set| set.until_ms).is_some_and(is_over) {
                 drop(self.set_promotion_rule(context, server, PromotionRule::Neutral, None));
             }
         }
