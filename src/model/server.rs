@@ -178,6 +178,13 @@ impl Flavor {
     pub fn is_before_mysql_8(self, version: &Version) -> bool {
         self == Self::MySql && !version.at_least((8, 0, 0))
     }
+
+    /// Returns whether a server can be fenced while it shuts down. Before MySQL 8.0.29, `super_read_only` does not stop
+    /// an `XA PREPARE`, which the shutdown would then confirm without a replica.
+    #[doc(hidden)]
+    pub fn can_fence_while_stopping(self, version: &Version) -> bool {
+        self == Self::MySql && version.at_least((8, 0, 29))
+    }
 }
 
 impl Version {

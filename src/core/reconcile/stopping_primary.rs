@@ -20,7 +20,6 @@ use crate::{
 use quorate_model::{
     facts::{Receiver, ServerFacts},
     gtid::GtidSet,
-    server::Flavor,
 };
 
 /// How long a stopping MySQL server keeps its replicas.
@@ -31,8 +30,7 @@ fn stopping<'a>(cx: &Context<'a>) -> Option<(&'a Member, &'a ServerFacts)> {
     let primary = cx.cluster.primary_member().filter(|it| cx.history.hung_up.contains(&it.server))?;
     let seen = cx.observation(&primary.server)?;
     let (facts, flavor) = (seen.facts.as_deref()?, primary.identity.flavor);
-    // MySQL 5.7 would disconnect the replicas even if the fence had failed.
-    let is_supported = flavor == Flavor::MySql && !flavor.is_before_mysql_8(&facts.version) && facts.gtid_on;
+    let is_supported = flavor.can_fence_while_stopping(&facts.version) && facts.gtid_on;
     (is_supported && cx.view.now_ms < seen.answered_ms? + REPLICAS_KEPT_MS).then_some((primary, facts))
 }
 

@@ -14,13 +14,12 @@
 use crate::{
     core::step::{StepEnd, StepReport},
     executor::batch::StepRun,
-    model::server::Flavor,
     session::{identity_condition, literal},
 };
 
 pub(super) async fn fence(run: &mut StepRun<'_>, held: &str) -> Result<StepEnd, StepEnd> {
-    if run.flavor() != Flavor::MySql || run.profile()?.is_before_mysql_8() {
-        return Err(run.refuse("only MySQL 8.0 and later can be fenced during a shutdown"));
+    if !run.flavor().can_fence_while_stopping(&run.profile()?.version) {
+        return Err(run.refuse("only MySQL 8.0.29 and later can be fenced during a shutdown"));
     }
     let sql = format!(
         "SET GLOBAL super_read_only=(~0 + IF(SLEEP(0.001)=1 AND {} AND @@GLOBAL.gtid_owned='' \

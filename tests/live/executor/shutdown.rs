@@ -49,8 +49,8 @@ fn fence_stopping(held: &GtidSet) -> Action {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_stopping_server_whose_commits_are_replicated_is_fenced() {
     scenario(Flavor::MySql, async |install| {
-        if install.is_mysql_5_7() {
-            return eprintln!("skipped: MySQL 5.7 is not fenced during a shutdown");
+        if install.is_before([8, 0, 29]) {
+            return eprintln!("skipped: this version is not fenced during a shutdown");
         }
         let (primary, replica) = pair(&install).await;
         let (target, earlier) = (primary.target().await, primary.facts().await.executed);
@@ -64,6 +64,8 @@ async fn only_a_stopping_server_whose_commits_are_replicated_is_fenced() {
         assert!(primary.facts().await.writable());
         let mut open = primary.app().await;
         open.query_drop("BEGIN; INSERT INTO app.t (v) VALUES (2)").await.expect("a transaction");
+        let mut xa = primary.app().await;
+        xa.query_drop("XA START 'a'; INSERT INTO app.t (v) VALUES (3); XA END 'a'").await.expect("XA");
 
         begin_shutdown(&primary).await;
         let end = run(&first, &target, fence_stopping(&earlier)).await;
@@ -73,6 +75,7 @@ async fn only_a_stopping_server_whose_commits_are_replicated_is_fenced() {
         replica.until("it is disconnected", RECEIVER_STATE, |state| state == Some("CONNECTING")).await;
         let commit = open.query_drop("COMMIT").await;
         assert!(matches!(&commit, Err(mysql_async::Error::Server(it)) if it.code == 1290), "{commit:?}");
+        assert!(xa.query_drop("XA PREPARE 'a'").await.is_err());
     })
     .await;
 }
@@ -81,8 +84,8 @@ async fn only_a_stopping_server_whose_commits_are_replicated_is_fenced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_server_keeps_its_acker_while_a_commit_waits() {
     scenario(Flavor::MySql, async |install| {
-        if install.is_mysql_5_7() {
-            return eprintln!("skipped: MySQL 5.7 is not fenced during a shutdown");
+        if install.is_before([8, 0, 29]) {
+            return eprintln!("skipped: this version is not fenced during a shutdown");
         }
         let (primary, replica) = pair(&install).await;
         let (executor, target) = (executor(1), primary.target().await);

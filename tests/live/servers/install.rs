@@ -82,6 +82,10 @@ impl Install {
         self.release.is_mysql_5_7()
     }
 
+    pub fn is_before(&self, version: [u32; 3]) -> bool {
+        self.release.number < version
+    }
+
     /// Returns whether the server offers only TLS 1.0 and 1.1, as MySQL's builds with yaSSL do.
     pub fn has_old_tls(&self) -> bool {
         self.is_mysql_5_7() && self.release.number < [5, 7, 28]

@@ -34,7 +34,7 @@ pub const TABLES: &[Table] = &[
             stopping(w); (2..=3).for_each(|n| w.facts(n).channels[0].receiver = Receiver::Connecting);
         }, NOTHING),
         ("a shutdown would be over", |w| { stopping(w); w.observation(1).answered_ms = Some(NOW_MS - 8_000); }, NOTHING),
-        ("it runs MySQL 5.7", |w| { stopping(w); w.facts(1).version.number = (5, 7, 44); }, NOTHING),
+        ("it runs MySQL 8.0.28", |w| { stopping(w); w.facts(1).version.number = (8, 0, 28); }, NOTHING),
         ("it has no GTIDs", |w| { stopping(w); w.without_gtids(); }, NOTHING),
         ("recoveries are disabled", |w| { stopping(w); w.cluster().recoveries.enabled = false; }, NOTHING),
     ]),
