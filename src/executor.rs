@@ -189,6 +189,15 @@ impl Executor {
         }
     }
 
+    /// Notes that a server has answered a probe, which is the best moment to ping its session. After a restart of the
+    /// server's host that session is dead, and would leave the next step unanswered.
+    #[doc(hidden)]
+    pub fn note_response(&self, server: &ServerId, has_restarted: bool) {
+        if let Some(cache) = self.sessions.lock().expect(NOT_POISONED).by_server.get(server) {
+            cache.note_response(has_restarted);
+        }
+    }
+
     /// Sets the ids of the nodes whose sessions may have to be found and killed.
     pub fn set_nodes(&self, nodes: Vec<u64>) {
         let mut options = self.options.lock().expect(NOT_POISONED);

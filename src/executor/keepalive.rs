@@ -2,6 +2,7 @@
 //! frees what an idle session does not need.
 
 use std::{
+    mem,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -17,6 +18,9 @@ use crate::session::{END_OF_STREAM, FileUsage, Pacer, next_tick_since};
 
 /// Idle sessions are pinged at this interval, so that a dead one is found before it is needed.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// A ping that is due within this time is sent as soon as the primary answers a probe. A server that is shutting down
+/// runs only one more statement in the session, which `reconcile::stopping_primary` needs.
+const EARLY_PING: Duration = Duration::from_secs(3);
 /// Retry interval while there is no session, or it lacks the session lock. It doubles with each failed login
 /// up to the maximum, because a frozen host still accepts connections and they pile up.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -137,9 +141,16 @@ impl Keepalive {
             // A step has just opened the session.
             (self.due, self.reserved_for, self.failed_logins) = (Instant::now() + PING_INTERVAL, None, 0);
         }
-        if Instant::now() >= self.due || self.reserved_for.is_some_and(|reserved| reserved != demand) {
+        let is_early = mem::take(&mut cache.early_ping.lock().expect(NOT_POISONED).is_requested);
+        if Instant::now() >= self.due
+            || is_early && state.current.is_some()
+            || self.reserved_for.is_some_and(|reserved| reserved != demand)
+        {
             self.ping_or_open(cache, state, demand).await;
         }
+        let is_routine = state.current.as_ref().is_some_and(|opened| opened.holds_lock());
+        cache.early_ping.lock().expect(NOT_POISONED).from =
+            self.due.checked_sub(EARLY_PING).filter(|_| is_routine);
         if driver_kept_until.is_none() {
             if state.leave_reserved_connection().await {
                 self.due = Instant::now() + MAX_RETRY_INTERVAL;

@@ -79,9 +79,18 @@ pub(super) struct SessionCache {
     is_lent: AtomicBool,
     /// When the server closed the idle session in order, unless another has been opened since.
     pub(super) hung_up_at: SyncMutex<Option<Instant>>,
-    /// Wakes the keepalive task when `usage` changes.
+    pub(super) early_ping: SyncMutex<EarlyPing>,
+    /// Wakes the keepalive task when `usage` changes, or an early ping is requested.
     changed: Arc<Notify>,
     keepalive_task: AbortHandle,
+}
+
+/// Lets a probe's response bring the next ping forward.
+#[derive(Default)]
+pub(super) struct EarlyPing {
+    /// The time from which any response does that.
+    pub(super) from: Option<Instant>,
+    pub(super) is_requested: bool,
 }
 
 /// Exclusive use of a server's session by one step.
@@ -132,6 +141,7 @@ impl SessionCache {
             usage: SyncMutex::default(),
             is_lent: AtomicBool::new(false),
             hung_up_at: SyncMutex::default(),
+            early_ping: SyncMutex::default(),
             changed: changed.clone(),
             keepalive_task,
         });
@@ -152,6 +162,15 @@ impl SessionCache {
     /// Returns the demand for the session, and when a step last needed it.
     pub(super) fn usage(&self) -> (Demand, Option<Instant>) {
         *self.usage.lock().expect(NOT_POISONED)
+    }
+
+    /// Pings the session now if the server has restarted, or if a ping is nearly due.
+    pub(super) fn note_response(&self, has_restarted: bool) {
+        let mut early = self.early_ping.lock().expect(NOT_POISONED);
+        if early.from.take_if(|from| *from <= Instant::now()).is_some() || has_restarted {
+            early.is_requested = true;
+            self.changed.notify_one();
+        }
     }
 
     fn note_use(&self) {

@@ -19,7 +19,7 @@ use super::{
     count::{Counts, HELD_PROMOTION, MODEL_STATES, RAFT_STATES, STATES},
     generate,
     real::Tier,
-    regressions::{by_position_seeds, held_seeds, regression_seeds, second_fault_seeds},
+    regressions::{by_position_seeds, held_seeds, reboot_seeds, regression_seeds, second_fault_seeds},
     run::{self, Report},
     scenario::{Kind, Scenario, ScenarioOptions},
     subprocess,
@@ -99,6 +99,8 @@ fn run(batch: Batch) -> bool {
         regressions.extend(held_seeds(options.tier).iter().map(|seed| (held, *seed)));
         let second = ScenarioOptions { kind: Some(Kind::SecondFault), ..options };
         regressions.extend(second_fault_seeds(options.tier).iter().map(|seed| (second, *seed)));
+        let reboots = ScenarioOptions { kind: Some(Kind::Reboots), ..options };
+        regressions.extend(reboot_seeds(options.tier).iter().map(|seed| (reboots, *seed)));
         let current = regression_seeds(options.tier).into_iter().filter(|_| !options.holds_upgrade);
         regressions.extend(current.map(|seed| (options, seed)));
     }

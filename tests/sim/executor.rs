@@ -232,6 +232,10 @@ impl Servers for SimServers {
         self.executor.drop_busy();
     }
 
+    fn note_response(&self, server: &ServerId, has_restarted: bool) {
+        self.executor.note_response(server, has_restarted);
+    }
+
     fn set_nodes(&self, nodes: Vec<u64>) {
         self.executor.set_nodes(nodes);
     }

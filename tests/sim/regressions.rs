@@ -38,6 +38,14 @@ pub fn second_fault_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
     }
 }
 
+/// Returns the seeds that every batch of a tier runs with reboots of the hosts.
+pub fn reboot_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
+    match tier {
+        Tier::A => &[(8702108, "a step waited for a session that the primary's reboot had ended silently")],
+        Tier::B => &[],
+    }
+}
+
 /// Returns the seeds that every batch of a tier runs in a cluster that replicates by position.
 pub fn by_position_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
     match tier {
@@ -121,6 +129,7 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (8704335, "a queued drain does not forbid the promotion of the only server that has every write"),
     (4101379, "the reconciler does not reconnect a canary during its test"),
     (3904765, "a fence that an incomplete transaction blocks is completed when MySQL gives that up"),
     (3705883, "an acker that restarts during the test write acknowledges again"),

@@ -363,6 +363,9 @@ pub trait Servers: Send + Sync + 'static {
     fn drop_all(&self);
     /// Closes the executor sessions that are running a step. Called when this node becomes the leader.
     fn drop_busy(&self);
+    /// Reports that a primary, or a server that has restarted, has answered a probe.
+    #[doc(hidden)]
+    fn note_response(&self, _server: &ServerId, _has_restarted: bool) {}
     /// Sets the nodes that may have sessions on the servers.
     fn set_nodes(&self, nodes: Vec<u64>);
     /// Opens the executor session to a server if needed, and returns when that session was established.

@@ -205,14 +205,15 @@ impl Observer {
         watched.watch.attempt(observation, at_ms, result, facts.clone(), expected, channel);
         // A restart may change the sync settings, which only an inventory reads. The accepted facts are compared, because
         // another server at this address would look restarted at every probe.
-        if last_facts
-            .as_ref()
-            .zip(observation.facts.as_ref())
-            .is_some_and(|(before, now)| is_new_run(before, now))
-        {
+        let readings = last_facts.as_ref().zip(observation.facts.as_ref());
+        let has_restarted = readings.is_some_and(|(before, now)| is_new_run(before, now));
+        if has_restarted {
             watched.probe.inventory_without_inspection();
         }
         let is_primary = watch.primary.as_ref() == Some(server);
+        if has_restarted || is_primary && facts.is_some() {
+            self.context.ports.servers.note_response(server, has_restarted);
+        }
         if is_primary {
             watch.primary_probed_ms = watch.primary_probed_ms.max(began_ms);
         }
