@@ -1,5 +1,7 @@
 //! Starts the failovers and switchovers that an operator requests.
 
+use std::time::Duration;
+
 use super::{RoleChanges, submit_failure};
 use crate::{
     api::backend::{Failure, RoleChange},
@@ -9,7 +11,7 @@ use crate::{
         publish::pre_hooks::selected,
         refusal::{EPOCH, GENERATION, Refusal},
         replicated::{
-            Change, RecoveryKind,
+            Change, RecoveryKind, State,
             command::StartRecovery,
             recovery::Waiver,
             state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
@@ -24,6 +26,8 @@ use crate::{
 
 /// Maximum number of plans made for one request while the cluster's recorded topology keeps changing.
 const PLANS_MAX: u32 = 5;
+/// How long a forced failover waits for an automatic one to choose a candidate or be refused.
+const DECISION_WAIT: Duration = Duration::from_secs(3);
 
 impl RoleChanges {
     /// Plans and starts a role change, and plans again if the recorded topology changed in between. A change
@@ -31,6 +35,39 @@ impl RoleChanges {
     /// the request is refused in any other.
     #[doc(hidden)]
     pub async fn start(
+        &self,
+        request: &RoleChange,
+        epoch: Option<u64>,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<u64, Failure> {
+        let first_epoch = epoch.unwrap_or(self.cluster(&request.cluster)?.epoch);
+        match self.start_now(request, epoch, by, request_id).await {
+            Err(Failure::Refused(Refusal::SlotHeld { id, .. }))
+                if request.kind == RecoveryKind::Forced && self.is_refused_soon(id).await =>
+            {
+                self.start_now(request, Some(first_epoch), by, request_id).await
+            }
+            result => result,
+        }
+    }
+
+    /// Waits for an automatic failover's decision, and returns whether it is being rolled back. Such attempts recur
+    /// while a failover needs a waiver, and must not turn away the operator who brings it.
+    async fn is_refused_soon(&self, recovery: u64) -> bool {
+        let is_deciding = |state: &State| {
+            state.recoveries.get(&recovery).is_some_and(|it| {
+                it.kind == RecoveryKind::Failover
+                    && it.running()
+                    && it.decision.is_none()
+                    && !it.is_rolling_back()
+            })
+        };
+        self.node.within(DECISION_WAIT, self.node.wait_until(|state| !is_deciding(state))).await;
+        self.node.read(|state| state.recoveries.get(&recovery).is_some_and(|it| it.undo.is_some()))
+    }
+
+    async fn start_now(
         &self,
         request: &RoleChange,
         epoch: Option<u64>,
