@@ -159,8 +159,8 @@ async fn run_large_transactions(mut session: Session, mut delay: Duration) {
 async fn run_ddl(mut session: Session) {
     let (mut created, shared) = (None, session.shared.clone());
     loop {
-        let running = shared.mixed.ddl.lock().await;
         let id = session.begin(0).await;
+        let running = shared.mixed.ddl.lock().await;
         let column = format!("{DDL_COLUMN_PREFIX}{id}");
         match created.take() {
             Some(table) => {
