@@ -302,7 +302,7 @@ impl ClusterWatch {
             watched.watch.update_run(facts, role, at_ms);
         }
         if is_primary {
-            for watched in self.servers.values_mut() {
+            for (_, watched) in self.servers.iter_mut().filter(|(other, _)| *other != server) {
                 let run = watched.watch.life.as_mut();
                 if run.is_some_and(|run| run.set_goal(&facts.executed, began_ms)) {
                     watched.probe.reprobe();
