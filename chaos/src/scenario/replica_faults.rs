@@ -227,12 +227,8 @@ pub async fn acker_restarts(env: &mut TestEnv<'_>) -> Result<()> {
             change.server
         ));
     }
-    // Retry, because the command is refused while the previous attempt is rolling back or backing off.
-    let forced_failover = ["failover", address.as_str(), "--waive", "loss"];
-    wait::every(Duration::from_millis(500), "the forced failover", TIMEOUT, async || {
-        (env.group.run_json(&forced_failover).await.ok()?.0 == 0).then_some(())
-    })
-    .await?;
+    // The automatic attempts go on, and must not turn this command away.
+    env.group.json(&["failover", address.as_str(), "--waive", "loss"]).await?;
     env.await_recovery(&[1], since).await
 }
 
