@@ -203,6 +203,8 @@ async fn a_proposal_is_made_only_in_the_term_it_was_prepared_in() {
     let stale = group.raft(leader).propose_as_leader_of(committed.term - 1, command(11)).await;
     assert!(matches!(stale, Err(ProposeError::NotLeader { .. })), "{stale:?}");
     let follower = leader % 3 + 1;
+    // The other follower may have made the majority.
+    group.applied(follower, committed.index).await;
     let refused = group.raft(follower).propose(command(12)).await;
     assert_eq!(refused.expect_err("a follower"), ProposeError::NotLeader { leader: Some(leader) });
     group.stop_all().await;
