@@ -49,6 +49,8 @@ pub async fn evidence(
     let recoveries: Option<Vec<Value>> = recoveries.map(|all| all.into_iter().filter(is_own).collect());
     let has_failed_over =
         recoveries.iter().flatten().any(|r| r["kind"] == "failover" && r["state"] == "succeeded");
+    // A recorded failover excuses a loss only if the clients have seen another primary.
+    let has_other_writer = acks.iter().any(|ack| ack.server != 1);
     let events = events_where(group, is_own).await;
     // Last, because the group may react to a primary that is started again.
     let held = contents_by_server(env).await?;
@@ -57,7 +59,7 @@ pub async fn evidence(
         servers: topology.servers.iter().map(|server| server.address()).collect(),
         primary: env.primary,
         semi_sync: env.semi_sync,
-        lossless: env.guarantees.lossless || env.primary == 1 && !has_failed_over,
+        lossless: env.guarantees.lossless || env.primary == 1 && !(has_other_writer && has_failed_over),
         may_overlap: env.guarantees.may_overlap,
         cut_off: env.cut_off.clone(),
         acks: acks.iter().map(to_write).collect(),
