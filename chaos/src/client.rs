@@ -147,6 +147,11 @@ impl Client {
         self.shared.mixed.ddl.lock().await
     }
 
+    /// Holds back every `COMMIT` and DDL statement until the guard is dropped. Single rows continue.
+    pub async fn hold_commits(&self) -> tokio::sync::RwLockWriteGuard<'_, ()> {
+        self.shared.mixed.committing.write().await
+    }
+
     /// Returns the transactions that the mixed workload has begun so far.
     pub fn transactions(&self) -> Vec<Transaction> {
         self.shared.mixed.transactions()

@@ -9,6 +9,7 @@ mod batch;
 mod blueprint;
 mod check;
 mod draw;
+mod inheritance;
 mod reduce;
 mod result;
 mod rows;

@@ -43,9 +43,25 @@ impl ClientHandle {
     /// Inserts one row, and returns whether it was acknowledged. The write is recorded with those of the mixed
     /// workload, because it may wait as long as they do.
     pub async fn write(&self, server: usize, db: &mut Db) -> bool {
-        let (id, sent) = (self.0.next_id.fetch_add(1, Ordering::Relaxed), Instant::now());
-        let ack =
-            db.exec(&insert_write(id)).await.ok().map(|()| Ack { id, server, sent, at: Instant::now() });
+        let id = self.0.next_id.fetch_add(1, Ordering::Relaxed);
+        self.commit(id, server, db, &insert_write(id)).await
+    }
+
+    /// Inserts one row in an explicit transaction, and returns whether its `COMMIT` was acknowledged. After a failure
+    /// the caller must drop the connection, because the transaction may be open.
+    pub async fn write_in_transaction(&self, server: usize, db: &mut Db) -> bool {
+        let id = self.0.next_id.fetch_add(1, Ordering::Relaxed);
+        if db.exec("BEGIN").await.is_err() || db.exec(&insert_write(id)).await.is_err() {
+            return false;
+        }
+        // The guard is not kept, because a pause of the writers must not wait for a commit that hangs.
+        drop(self.0.mixed.committing.read().await);
+        self.commit(id, server, db, "COMMIT").await
+    }
+
+    async fn commit(&self, id: i64, server: usize, db: &mut Db, sql: &str) -> bool {
+        let sent = Instant::now();
+        let ack = db.exec(sql).await.ok().map(|()| Ack { id, server, sent, at: Instant::now() });
         self.0.mixed.lock().push(Transaction { id, rows: 1, ack });
         ack.is_some()
     }

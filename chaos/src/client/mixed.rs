@@ -45,7 +45,7 @@ pub struct Transaction {
 pub struct MixedState {
     transactions: Mutex<Vec<Transaction>>,
     /// Held for reading during each commit.
-    committing: RwLock<()>,
+    pub(super) committing: RwLock<()>,
     /// Held during each DDL statement.
     pub(super) ddl: tokio::sync::Mutex<()>,
     large_requested: Notify,

@@ -40,6 +40,8 @@ pub const LAG_TABLE: &[&str] = &[
 ];
 /// The table from which the fault `drift` deletes.
 pub const DRIFT_TABLE: &str = "app.accounts";
+/// The table that replication filters ignore.
+pub const FILTERED_TABLE: &str = "app.cache";
 /// Opens a transaction that keeps [`migration`] waiting.
 pub const REPORT: &[&str] = &["BEGIN", "SELECT COUNT(*) FROM app.orders"];
 pub const BACKUP: &[&str] = &["FLUSH TABLES WITH READ LOCK"];
@@ -53,9 +55,32 @@ const SOCKET_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time between two successful writes of one connection of that pool.
 const POOL_IDLE: Duration = Duration::from_secs(1);
 const LARGE_STATEMENT_BYTES: usize = 200_000;
+const PATIENT_CONNECTIONS: u32 = 12;
+/// The socket timeout of a patient writer, which outlasts a partition.
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(60);
+const PATIENT_INTERVAL: Duration = Duration::from_millis(200);
+/// Finds the victim of pt-kill's defaults, with a limit of 3 s.
+const OLDEST_STATEMENT: &str = "SELECT ID FROM information_schema.PROCESSLIST \
+    WHERE USER='app' AND COMMAND='Query' AND TIME>3 ORDER BY TIME DESC LIMIT 1";
 
 pub fn migration(n: u64) -> String {
     format!("ALTER TABLE app.orders MODIFY n INT DEFAULT {n}")
+}
+
+fn marker(n: u64) -> String {
+    let (seconds, random) = (wall::now() as u64 / 1_000, rand::random::<u64>());
+    format!("drop view if exists `_pseudo_gtid_`.`_asc:{seconds:08x}:{n:08x}:{random:016x}`")
+}
+
+/// Ends the session of the applications' oldest long statement once a second, as pt-kill does beside each server.
+async fn kill_long_statements(server: &Server) {
+    let mut db = server.root(STATEMENT_TIMEOUT);
+    loop {
+        if let Ok(Some(id)) = db.value(OLDEST_STATEMENT).await {
+            let _ = db.exec(&format!("KILL CONNECTION {id}")).await;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +96,12 @@ pub enum Application {
     Pool,
     ImpatientPool,
     QueryTimeouts,
+    /// Waits for each commit, with autocommit and with explicit transactions.
+    PatientWriters,
+    QueryKiller,
+    EmptyDeletes,
+    /// Writes Pseudo-GTID markers in orchestrator's form.
+    Markers,
     /// Runs on the server with this number.
     Reports(usize),
     /// Runs on the server with this number.
@@ -128,7 +159,7 @@ impl Context {
         match application {
             Application::Bookkeeping => {
                 self.repeat(every(100), |n| {
-                    let table = if n % 2 == 0 { DRIFT_TABLE } else { "app.cache" };
+                    let table = if n % 2 == 0 { DRIFT_TABLE } else { FILTERED_TABLE };
                     vec![format!("INSERT INTO app.entries VALUES ({n})"), format!("UPDATE {table} SET n=n+1")]
                 })
                 .await
@@ -180,6 +211,16 @@ impl Context {
                 join_all((0..POOL_CONNECTIONS).map(|number| self.impatient_connection(number))).await;
             }
             Application::QueryTimeouts => self.query_timeouts().await,
+            Application::PatientWriters => {
+                join_all((0..PATIENT_CONNECTIONS).map(|number| self.patient_connection(number))).await;
+            }
+            Application::QueryKiller => {
+                join_all(self.servers.iter().map(|server| kill_long_statements(server))).await;
+            }
+            Application::EmptyDeletes => {
+                self.repeat(every(200), |_| vec![format!("DELETE FROM {DRIFT_TABLE} WHERE id=99")]).await
+            }
+            Application::Markers => self.repeat(every(1_000), |n| vec![marker(n)]).await,
             Application::Reports(server) => self.hold_locks(server, REPORT, every(2_000), every(1_000)).await,
             Application::Backups(server) => self.hold_locks(server, BACKUP, every(1_500), every(4_000)).await,
             Application::LagHeartbeats(server) => {
@@ -264,6 +305,24 @@ impl Context {
             let began = Instant::now();
             let interval = if self.client.write(server, &mut db).await { POOL_IDLE } else { SOCKET_TIMEOUT };
             sleep(interval.saturating_sub(began.elapsed())).await;
+        }
+    }
+
+    /// Writes like an application without a timeout, which still hears the answer to a commit that has waited for long.
+    async fn patient_connection(&self, number: u32) {
+        sleep(PATIENT_INTERVAL * number / PATIENT_CONNECTIONS).await;
+        loop {
+            let server = self.client.current_server().await;
+            let mut db = self.servers[server - 1].app(PATIENT_TIMEOUT);
+            let mut is_usable = true;
+            // The main client gives up within one interval, so these writers must not wait for it.
+            while is_usable && self.client.current_server_or(server).await == server {
+                is_usable = match number % 2 {
+                    0 => self.client.write(server, &mut db).await,
+                    _ => self.client.write_in_transaction(server, &mut db).await,
+                };
+                sleep(PATIENT_INTERVAL).await;
+            }
         }
     }
 

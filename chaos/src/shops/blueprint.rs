@@ -153,6 +153,15 @@ impl Blueprint {
         self.servers.iter_mut().filter(move |server| servers.contains(server.number))
     }
 
+    /// Returns the numbers of the servers that have an option.
+    pub fn with_option(&self, option: &str) -> BTreeSet<usize> {
+        self.servers
+            .iter()
+            .filter(|it| it.options.iter().any(|own| own == option))
+            .map(|it| it.number)
+            .collect()
+    }
+
     /// Returns the one of two spellings that fits the flavor.
     pub fn pick<T>(&self, mysql: T, mariadb: T) -> T {
         if self.flavor == Flavor::Mysql { mysql } else { mariadb }

@@ -81,6 +81,10 @@ pub fn named(name: &str) -> Option<&'static Row> {
 /// The datacenter of server 1, 2 and so on.
 const THREE_DATACENTERS: &[&str] = &["dc1", "dc1", "dc2", "dc3", "dc2", "dc3", "dc1", "dc2", "dc3"];
 
+pub const LAZY_REDO: &str = "--innodb-flush-log-at-trx-commit=0";
+pub const RELAY_LOG_RECOVERY: &str = "--relay-log-recovery=ON";
+const OWN_MARKERS: &str = "binlog_marks_ms=1000";
+
 use Scope::{Cluster, Replica, Servers as AnyServers};
 
 const REPLICATION: &[Row] = &[
@@ -185,6 +189,19 @@ const TOPOLOGY: &[Row] = &[
         shop.add_option(replica, "--skip-log-bin");
     })
     .in_percent(5),
+    row(
+        Cluster,
+        "filtering-source",
+        "the last server replicates from one that ignores a table",
+        |shop, _| {
+            let last = shop.servers.len();
+            shop.servers[last - 1].source = Some(last - 1);
+            shop.add_option(Servers::Only(last - 1), "--replicate-ignore-table=app.cache");
+        },
+    )
+    .in_percent(15)
+    .with_servers(4)
+    .without(&["pair", "channel-filter"]),
 ];
 
 const SETTINGS: &[Row] = &[
@@ -259,12 +276,24 @@ const SETTINGS: &[Row] = &[
     })
     .without(&["positions", "position", "forgotten-position"]),
     row(AnyServers, "relay-log-recovery", "relay_log_recovery=ON", |shop, servers| {
-        shop.add_option(servers, "--relay-log-recovery=ON");
+        shop.add_option(servers, RELAY_LOG_RECOVERY);
     }),
     row(Cluster, "binary-collation", "a case-sensitive default collation", |shop, all| {
         shop.add_option(all, "--character-set-server=utf8mb4");
         shop.add_option(all, "--collation-server=utf8mb4_bin");
     }),
+    row(Cluster, "statement-time-limit", "max_statement_time=2, and clients that wait", |shop, all| {
+        shop.add_option(all, "--max-statement-time=2");
+        // An account's own limit replaces the global one.
+        shop.local_statements.push("ALTER USER root@localhost, root@'%' WITH MAX_STATEMENT_TIME 3600");
+        patient_writers(shop);
+    })
+    .only_on(Mariadb)
+    .in_percent(20),
+    row(AnyServers, "lazy-redo", "innodb_flush_log_at_trx_commit=0", |shop, servers| {
+        shop.add_option(servers, LAZY_REDO);
+    })
+    .without(&["durable-init-rpl-role"]),
 ];
 
 const CHANNELS: &[Row] = &[
@@ -396,6 +425,22 @@ const APPLICATIONS: &[Row] = &[
     .in_percent(12),
     row(Replica, "local-heartbeat", "writes its own row to the heartbeat table", local_heartbeat)
         .only_on(Mariadb),
+    row(Cluster, "query-killer", "a job that kills the session of a statement after 3 s", |shop, _| {
+        shop.applications.push(Application::QueryKiller);
+        patient_writers(shop);
+    }),
+    row(Cluster, "empty-deletes", "a DELETE that matches no row", |shop, _| {
+        shop.applications.push(Application::EmptyDeletes);
+    })
+    .in_percent(12),
+    // A marker is a DDL statement outside the schema `app`.
+    row(Cluster, "shop-markers", "the shop writes orchestrator's markers, and Quorate none", |shop, _| {
+        shop.local_statements.push("GRANT DROP ON `_pseudo_gtid_`.* TO app");
+        shop.policy.retain(|key| *key != OWN_MARKERS);
+        shop.applications.push(Application::Markers);
+    })
+    .in_percent(15)
+    .without(&["restricted-applier", "init-rpl-role", "durable-init-rpl-role"]),
 ];
 
 /// Published fleets, which are too large to be drawn. Only a shop's file can name them.
@@ -441,6 +486,12 @@ const FLEETS: &[Row] = &[
     .with_servers(4),
 ];
 
+fn patient_writers(shop: &mut Blueprint) {
+    if !shop.applications.contains(&Application::PatientWriters) {
+        shop.applications.push(Application::PatientWriters);
+    }
+}
+
 fn local_heartbeat(shop: &mut Blueprint, replica: Servers) {
     shop.local_statements.extend(LAG_TABLE);
     shop.policy.push(r#"lag_by={"table": "heartbeat.heartbeat"}"#);
@@ -450,7 +501,10 @@ fn local_heartbeat(shop: &mut Blueprint, replica: Servers) {
 /// Lets these servers replicate by file and position, and prepares Quorate as the manual says.
 fn by_position(shop: &mut Blueprint, servers: Servers) {
     shop.each(servers).for_each(|server| server.by_position = true);
-    shop.policy.extend(["failover_by_position=true", "binlog_marks_ms=1000"]);
+    shop.policy.push("failover_by_position=true");
+    if !shop.applications.contains(&Application::Markers) {
+        shop.policy.push(OWN_MARKERS);
+    }
     if shop.flavor == Mysql {
         shop.local_statements.push("GRANT SYSTEM_USER ON *.* TO quorate");
     }

@@ -132,10 +132,14 @@ impl<'a> Run<'a> {
         self.ledger.has_forgotten_position = has("forgotten-position");
         self.ledger.trims_confirmed_writes = has("init-rpl-role");
         self.ledger.trims_binlogs = has("init-rpl-role") || has("durable-init-rpl-role");
+        self.ledger.uses_positions = blueprint.servers.iter().any(|server| server.by_position);
         self.ledger.is_recommended =
-            !has("init-rpl-role") && blueprint.servers.iter().all(|server| !server.by_position);
-        self.ledger.cancels_commits = has("query-timeouts") && shop.flavor == Flavor::Mariadb;
-        self.ledger.is_unattended = has("unattended");
+            !has("init-rpl-role") && !has("lazy-redo") && !self.ledger.uses_positions;
+        self.ledger.is_rearranging = true;
+        self.ledger.has_restricted_applier = has("restricted-applier");
+        self.ledger.cancels_commits =
+            (has("query-timeouts") || has("query-killer")) && shop.flavor == Flavor::Mariadb;
+        self.ledger.requests.is_unattended = has("unattended");
         self.ledger.datacenters = blueprint.datacenters;
         self.ledger.has_temporary_tables = has("temporary-tables");
         self.ledger.has_passing_locks = has("reports") || has("backups");
@@ -179,6 +183,11 @@ impl<'a> Run<'a> {
         self.note(format!("STEP {step}"));
         (self.ledger.step_began_ms, self.ledger.before_step) = (wall::now(), self.latest.clone());
         self.ledger.disturbed_in_step.clear();
+        // A warning from before the first marker must not excuse a plain replica for the rest of the story.
+        let is_matched = |it: &ServerState| it.is_full_copy() && self.latest.follows_primary(it);
+        self.ledger.unmatchable.retain(|number| !is_matched(self.latest.server(*number)));
+        self.ledger.unmatchable.extend(self.latest.unmatchable());
+        self.ledger.is_rearranging = step.all_actions().any(Action::rearranges);
         self.ledger.is_promoted_by_hand =
             step.all_actions().any(|it| matches!(it, Action::Fault(Fault::Promote, _)));
         let ackers = self.latest.servers.iter().filter(|server| {
@@ -276,6 +285,7 @@ impl<'a> Run<'a> {
     fn record(&mut self, outcome: commands::Outcome) {
         self.result.commands += 1;
         self.ledger.switched_to_gtids.extend(outcome.switched_to_gtids);
+        self.record_attempt(&outcome.args);
         match outcome.is_done {
             true => self.record_command(&outcome.args),
             false => self.result.refused_commands += 1,
@@ -318,13 +328,19 @@ impl<'a> Run<'a> {
                 .edges
                 .extend(now.servers.iter().filter_map(|server| Some((server.number, server.source()?))));
         }
-        let mut problems = now.status.iter().flat_map(|status| &status.problems);
-        ledger.has_lacked_markers |= problems.any(|it| it.code == "OwnWritesSuspended");
-        let unmatchable = now.status.iter().flat_map(|status| &status.readiness.unmatchable);
-        ledger.unmatchable.extend(unmatchable.filter_map(|address| Some(now.at(address)?.number)));
+        ledger.unmatchable.extend(now.unmatchable());
+        ledger.inheritances.observe(now);
+        if ledger.is_rearranging {
+            ledger.inheritances.accept(now, &ledger.primaries);
+        }
         {
-            let injected = self.injected.borrow();
+            let mut injected = self.injected.borrow_mut();
             (ledger.outages, ledger.lagging) = (injected.outages.clone(), injected.lagging.clone());
+            let outage = ledger.last_outage(self.env.primary);
+            if now.writes_flow && outage.is_some_and(|it| it.to_ms < now.last_write_ms) {
+                injected.crashed.remove(&self.env.primary);
+            }
+            ledger.lost_redo = &injected.crashed & &ledger.lazy_redo;
             ledger.locked.clone_from(&injected.locked);
             ledger.disturbed_in_step.extend(&injected.lagging | &injected.locked);
             ledger.forgotten.clone_from(&injected.forgotten);
@@ -402,7 +418,7 @@ impl<'a> Run<'a> {
                 Depth::UnderLoad if is_busy => WATCH_OUTAGE,
                 Depth::UnderLoad => WATCH_AT_LEAST,
             };
-            let is_acknowledging = !self.ledger.is_unattended
+            let is_acknowledging = !self.ledger.requests.is_unattended
                 && status.is_some_and(|it| it.paused.iter().any(|it| it.reason == "CLUSTER_BLOCKED"));
             let elapsed = self.last_action.elapsed();
             if is_acknowledging && now.has_quorum && elapsed < SETTLE_WITHIN {

@@ -2,10 +2,14 @@
 //!
 //! Nothing here says what was drawn. A server's filters and delay, for example, are read from the server.
 
+use super::inheritance::Inheritances;
 use crate::check::evidence::Event;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// How long after its return a replaced primary may still be reached by clients.
+const FENCED_WITHIN_MS: f64 = 2_000.0;
 
 /// The options of a server or a channel, by name.
 pub type Options = BTreeMap<String, String>;
@@ -30,6 +34,22 @@ pub struct Snapshot {
     pub pool_writes: Option<bool>,
     /// When the newest acknowledged write was sent.
     pub last_write_ms: f64,
+    pub requests: Requests,
+}
+
+/// What the story's operator has asked of Quorate. A suspension that `status` shows excuses nothing unless it is here.
+#[derive(Clone, Debug, Default)]
+pub struct Requests {
+    /// Whether recoveries stay unacknowledged.
+    pub is_unattended: bool,
+    pub has_maintenance: bool,
+    pub has_disabled_recoveries: bool,
+    /// Servers that were put in downtime or drained.
+    pub downtimes: BTreeSet<usize>,
+    /// The last promotion rule of each server.
+    pub rules: BTreeMap<usize, String>,
+    /// Servers whose errant transactions were adopted.
+    pub adopted: BTreeSet<usize>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -63,6 +83,8 @@ pub struct Facts {
     pub channels: Vec<Channel>,
     /// The number of scheduled events that are enabled, if the scheduler runs.
     pub running_events: usize,
+    /// Whether an application's change of the table that filters ignore has reached it.
+    pub has_filtered_changes: bool,
     /// The servers whose local writes it holds.
     pub local_writes_of: BTreeSet<usize>,
     /// Whether it has every acknowledged write that no earlier failover has lost. Read only while no writes flow.
@@ -108,7 +130,6 @@ pub struct Durability {
     pub mode: String,
     pub acks: usize,
     pub ackers: Vec<String>,
-    pub across_datacenters: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -116,7 +137,6 @@ pub struct Member {
     pub address: String,
     pub source: Option<String>,
     pub state: String,
-    pub datacenter: Option<String>,
     pub promotion_rule: Option<String>,
     pub downtime: Option<Value>,
     pub live: Option<Live>,
@@ -210,10 +230,22 @@ pub struct Ledger {
     pub trims_confirmed_writes: bool,
     /// Whether every replica uses GTIDs and every server keeps its commits through a crash. All start read-only.
     pub is_recommended: bool,
-    /// Whether an application sends `KILL QUERY` to MariaDB, which confirms a waiting commit.
+    /// Whether any replica uses positions.
+    pub uses_positions: bool,
+    /// Whether an application kills statements or sessions on MariaDB, which confirms a waiting commit.
     pub cancels_commits: bool,
-    /// Whether recoveries stay unacknowledged.
-    pub is_unattended: bool,
+    pub requests: Requests,
+    pub inheritances: Inheritances,
+    /// Whether the operator changes sources or delays by an explicit command in the current step.
+    pub is_rearranging: bool,
+    /// Servers with `innodb_flush_log_at_trx_commit=0`.
+    pub lazy_redo: BTreeSet<usize>,
+    /// Those of them that the harness has killed since they were last rebuilt. Their tables may lack logged commits.
+    pub lost_redo: BTreeSet<usize>,
+    /// Servers that replicate by position with `relay_log_recovery=ON`.
+    pub discard_relay_logs: BTreeSet<usize>,
+    /// Whether the operator has run `quorate failover`.
+    pub has_forced_failover: bool,
     /// The datacenter of server 1, 2 and so on; empty if the shop has none.
     pub datacenters: &'static [&'static str],
     /// `None` unless the operator has turned semi-sync on.
@@ -235,8 +267,8 @@ pub struct Ledger {
     pub has_temporary_tables: bool,
     /// Whether a failed primary was replaced while no candidate with `binlog_format=STATEMENT` was available.
     pub had_to_promote_row_format: bool,
-    /// Whether Quorate has reported that it writes no markers.
-    pub has_lacked_markers: bool,
+    /// Whether an applier's account cannot apply Quorate's markers, so that none are written.
+    pub has_restricted_applier: bool,
     /// Whether an application takes and releases locks on a replica every few seconds.
     pub has_passing_locks: bool,
     /// When the current step began, and the cluster then.
@@ -287,6 +319,11 @@ impl Ledger {
         self.is_mariadb && (self.heartbeat_writer == Some(server) || self.changed_locally.contains(&server))
     }
 
+    /// Returns whether a server is read-only after a crash that may have cost its tables the last commits.
+    pub fn is_held_for_lost_redo(&self, server: &ServerState) -> bool {
+        self.lost_redo.contains(&server.number) && server.facts.as_ref().is_some_and(|it| !it.is_writable)
+    }
+
     /// Returns the servers that the operator has not removed.
     pub fn remaining<'a>(&'a self, now: &'a Snapshot) -> impl Iterator<Item = &'a ServerState> {
         now.servers.iter().filter(|server| !self.forgotten.contains(&server.number))
@@ -294,14 +331,44 @@ impl Ledger {
 
     /// Returns whether the operator's `semi-sync on` lets a server acknowledge the commits of another.
     pub fn may_acknowledge_for(&self, replica: usize, primary: usize) -> bool {
-        let is_remote = self.datacenters.get(replica - 1) != self.datacenters.get(primary - 1);
-        replica != primary && self.semi_sync.is_some_and(|it| is_remote || !it.across_datacenters)
+        replica != primary && self.semi_sync.is_some() && !self.is_too_close(replica, primary)
     }
 
-    /// Returns whether a server had semi-sync on when a write was sent to it.
+    /// Returns whether `--across-datacenters` keeps a replica from acknowledging for a primary.
+    pub fn is_too_close(&self, replica: usize, primary: usize) -> bool {
+        self.semi_sync.is_some_and(|it| it.across_datacenters)
+            && self.datacenters.get(replica - 1) == self.datacenters.get(primary - 1)
+    }
+
+    /// Returns whether the shop meets the conditions under which semi-sync loses no confirmed write.
+    pub fn is_guaranteed(&self) -> bool {
+        self.is_recommended && !self.cancels_commits
+    }
+
+    /// Returns whether a server had semi-sync on when a write was sent to it. A primary that was cut off keeps its
+    /// setting, although the main client has moved on.
     pub fn was_protected(&self, server: usize, sent_ms: f64) -> bool {
-        let current = self.protection.iter().rfind(|it| it.from_ms <= sent_ms);
-        current.is_some_and(|it| it.server == server && it.is_on)
+        let current = |at_ms: f64| self.protection.iter().rfind(|it| it.from_ms <= at_ms);
+        let own = self.protection.iter().rfind(|it| it.server == server && it.from_ms <= sent_ms);
+        let was_writer = |at_ms| current(at_ms).is_some_and(|it| it.server == server);
+        let was_cut_off = |it: &Outage| {
+            it.server == server
+                && it.is_pause
+                && was_writer(it.from_ms)
+                && (it.from_ms..it.to_ms + FENCED_WITHIN_MS).contains(&sent_ms)
+        };
+        own.is_some_and(|it| it.is_on) && (was_writer(sent_ms) || self.outages.iter().any(was_cut_off))
+    }
+
+    /// Returns the last period of each server that lost the writes to another after a fault or a forced failover.
+    pub fn failed_writers(&self, final_primary: usize) -> Vec<Protection> {
+        let successors = self.protection.iter().skip(1).map(|it| (it.server, it.from_ms));
+        let changes = self.protection.iter().zip(successors.chain([(final_primary, f64::INFINITY)]));
+        let failed = changes.filter(|(old, (new, from_ms))| {
+            let has_failed = self.outages.iter().any(|it| it.server == old.server && it.from_ms < *from_ms);
+            old.server != *new && (has_failed || self.has_forced_failover)
+        });
+        failed.map(|(old, _)| *old).collect()
     }
 }
 
@@ -380,7 +447,8 @@ impl Snapshot {
     }
 
     pub fn is_in_downtime(&self, server: &ServerState) -> bool {
-        self.member(server).is_some_and(|member| member.downtime.is_some())
+        self.requests.downtimes.contains(&server.number)
+            && self.member(server).is_some_and(|member| member.downtime.is_some())
     }
 
     /// Returns whether a server is the primary, or replicates from it through running channels. The primary
@@ -393,21 +461,29 @@ impl Snapshot {
 
     /// Returns whether an operator's choice forbids automatic recoveries.
     pub fn is_suspended(&self) -> bool {
-        self.is_paused_for(&["RECOVERIES_DISABLED", "MAINTENANCE", "DOWNTIME"])
+        let requests = &self.requests;
+        requests.has_disabled_recoveries && self.is_paused_for("RECOVERIES_DISABLED")
+            || requests.has_maintenance && self.is_paused_for("MAINTENANCE")
+            || self.primary().is_some_and(|it| self.is_in_downtime(it)) && self.is_paused_for("DOWNTIME")
     }
 
     /// Returns whether earlier recoveries forbid the automatic replacement of another server.
     pub fn is_in_cooldown(&self) -> bool {
-        self.is_paused_for(&["CLUSTER_BLOCKED", "FLEET_BREAKER"])
+        self.requests.is_unattended && self.is_paused_for("CLUSTER_BLOCKED")
+            || self.is_paused_for("FLEET_BREAKER")
     }
 
-    fn is_paused_for(&self, reasons: &[&str]) -> bool {
-        self.status.iter().flat_map(|status| &status.paused).any(|it| reasons.contains(&it.reason.as_str()))
+    fn is_paused_for(&self, reason: &str) -> bool {
+        self.status.iter().flat_map(|status| &status.paused).any(|it| it.reason == reason)
     }
 
     /// Returns whether the manual's conditions let a replica be promoted ("Who is promoted").
     pub fn may_be_promoted(&self, server: &ServerState, ledger: &Ledger) -> bool {
-        let is_allowed = |it: &Member| it.is_in_service() && it.promotion_rule.as_deref() != Some("must_not");
+        let is_barred = self.requests.rules.get(&server.number).is_some_and(|rule| rule == "must-not");
+        // A drain sets that rule together with its downtime.
+        let is_drained =
+            |it: &Member| self.is_in_downtime(server) && it.promotion_rule.as_deref() == Some("must_not");
+        let is_allowed = |it: &Member| it.is_in_service() && !is_barred && !is_drained(it);
         // A recovery that is stuck may have changed the channel.
         let sources = [self, &ledger.before_step].map(|it| it.servers.get(server.number - 1)?.source());
         server.is_full_copy()
@@ -415,6 +491,13 @@ impl Snapshot {
             && server.channel().is_none_or(|channel| !channel.applier_failed)
             && self.member(server).is_some_and(is_allowed)
             && !ledger.stopped.contains(&server.number)
+            && !ledger.lost_redo.contains(&server.number)
+    }
+
+    /// Returns the replicas of which readiness says that a failover may leave them stopped.
+    pub fn unmatchable(&self) -> impl Iterator<Item = usize> {
+        let addresses = self.status.iter().flat_map(|status| &status.readiness.unmatchable);
+        addresses.filter_map(|address| Some(self.at(address)?.number))
     }
 
     /// Returns the events of one kind that are about a server.

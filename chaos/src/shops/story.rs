@@ -55,6 +55,8 @@ pub enum Fault {
     Reject,
     /// Only clients can reach the server during the step
     Partition,
+    /// As `partition`, when the first commits to hang are all autocommit statements
+    LatePartition,
     /// A replica is cut off from its source during the step
     Lag,
     /// A source drops the connection of a replica, which does not notice
@@ -183,6 +185,13 @@ impl Action {
     pub fn resembles(&self, other: &Action) -> bool {
         let outline = |action: &Action| action.to_string().replace(|c: char| c.is_ascii_digit(), "");
         outline(self) == outline(other)
+    }
+
+    /// Returns whether the operator explicitly changes a replica's source, role or delay.
+    pub fn rearranges(&self) -> bool {
+        const VERBS: [&str; 7] = ["move", "swap", "regroup", "pair", "arrange", "reseed", "delay"];
+        let Action::Command(words) = self else { return false };
+        VERBS.contains(&words[0].as_str()) || words.iter().any(|word| word == "--to")
     }
 
     /// Returns the action without its targets and options, such as `kill` or `quorate replica`.

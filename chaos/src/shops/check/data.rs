@@ -2,14 +2,15 @@
 
 use super::{Violation, liveness::running_candidate};
 use crate::shops::{
-    applications::LOCAL_WRITES_TABLE,
+    applications::{FILTERED_TABLE, LOCAL_WRITES_TABLE},
     snapshot::{Ledger, ServerState, Snapshot},
 };
 use std::collections::BTreeSet;
 
 /// Requires equal tables on the primary and on every replica that is in service and replicates.
 pub fn tables(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
-    let Some(primary) = now.primary().and_then(|primary| primary.facts.as_ref()) else { return Vec::new() };
+    let reference = now.primary().filter(|primary| !ledger.is_held_for_lost_redo(primary));
+    let Some(primary) = reference.and_then(|primary| primary.facts.as_ref()) else { return Vec::new() };
     let differences = |replica: &ServerState| {
         let facts =
             replica.facts.as_ref().filter(|_| now.is_in_service(replica) && now.follows_primary(replica))?;
@@ -17,6 +18,7 @@ pub fn tables(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             *table != LOCAL_WRITES_TABLE
                 && (ledger.is_fed || !table.starts_with("west."))
                 && !ledger.drifted_tables.contains(*table)
+                && !ledger.inheritances.explains(replica.number, table)
                 && !facts.channels.iter().any(|channel| channel.ignored_tables.contains(table))
         };
         let all: BTreeSet<&String> = primary.checksums.keys().chain(facts.checksums.keys()).collect();
@@ -43,6 +45,27 @@ pub fn local_writes_stay(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         Violation::of(primary, "data/local-write-spread", text)
     };
     foreign.map(violation).collect()
+}
+
+/// Requires that a replica keeps the filters and the delay of its sources, unless the operator has moved it.
+pub fn inheritances_stay(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+    let inheritances = &ledger.inheritances;
+    let mut violations = Vec::new();
+    for (number, expected) in &inheritances.expected {
+        let (replica, found) = (now.server(*number), inheritances.of(*number));
+        let has_changes = expected.tables.contains(FILTERED_TABLE)
+            && !inheritances.released_tables.contains(FILTERED_TABLE)
+            && replica.facts.as_ref().is_some_and(|facts| facts.has_filtered_changes);
+        if has_changes || !expected.tables.is_subset(&found.tables) {
+            let text = "gets a table that its source withheld, although no operator has moved it";
+            violations.push(Violation::of(replica, "data/filter-bypassed", text));
+        }
+        if expected.is_delayed && !found.is_delayed {
+            let text = "has lost the delay of its source, although no operator has moved it";
+            violations.push(Violation::of(replica, "data/delay-lost", text));
+        }
+    }
+    violations
 }
 
 pub fn one_writable_server(now: &Snapshot, _: &Ledger) -> Vec<Violation> {

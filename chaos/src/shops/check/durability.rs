@@ -6,10 +6,12 @@ use crate::shops::snapshot::{Ledger, ServerState, Snapshot};
 
 /// Forbids the loss of a write that a server confirmed with semi-sync on.
 pub fn nothing_confirmed_is_lost(_: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
-    let is_guaranteed = ledger.is_recommended && !ledger.cancels_commits;
     let lost = ledger.protected_losses;
     let text = format!("the primary lacks {lost} writes that were confirmed under semi-sync");
-    (is_guaranteed && lost > 0).then(|| Violation::new("durability/lost", text)).into_iter().collect()
+    (ledger.is_guaranteed() && lost > 0)
+        .then(|| Violation::new("durability/lost", text))
+        .into_iter()
+        .collect()
 }
 
 /// Forbids that the primary becomes writable without semi-sync beside enough replicas that were healthy all along.

@@ -31,6 +31,7 @@ fn has_too_few_replicas(now: &Snapshot, ledger: &Ledger) -> bool {
     let is_usable = |replica: &&ServerState| {
         ledger.may_acknowledge_for(replica.number, last.server)
             && !is_broken(replica)
+            && !ledger.inheritances.expected.contains_key(&replica.number)
             && !replica.source().is_some_and(|source| is_broken(now.server(source)))
     };
     last.is_on && ledger.remaining(now).filter(is_usable).count() < wanted.acks

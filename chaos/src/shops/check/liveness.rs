@@ -20,17 +20,19 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     };
     let has_no_successor =
         || has_unread_ackers(now, ledger, primary) || complete_candidate(now, ledger).is_none();
-    let violation = match &primary.facts {
+    // A primary that may have lost commits from its tables must be replaced like one that is down.
+    let is_held = ledger.is_held_for_lost_redo(primary);
+    let violation = match primary.facts.as_ref().filter(|_| !is_held) {
         Some(facts) if !facts.has_every_write || lacks_ackers(now, ledger, primary) => None,
         Some(facts) if facts.is_writable => {
             Some(Violation::of(primary, "liveness/commits-hang", "is writable, but acknowledges no write"))
         }
         Some(_) if has_diverged_from_candidate(now, ledger) => None,
-        Some(_) if has_trimmed(now, ledger) && has_no_successor() => None,
+        Some(_) if has_trimmed(now, ledger, primary) && has_no_successor() => None,
         Some(_) => {
             Some(Violation::of(primary, "liveness/stays-read-only", "has every write, but stays read-only"))
         }
-        None if primary.is_down && now.is_in_cooldown() => None,
+        None if (primary.is_down || is_held) && now.is_in_cooldown() => None,
         None if has_unread_ackers(now, ledger, primary) || waits_for_locked_replica(now, ledger) => None,
         None if has_no_donor(now, ledger, primary) || has_lost_its_ackers(now) => None,
         None => complete_candidate(now, ledger).map(|replica| {
@@ -54,15 +56,16 @@ fn has_no_donor(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool 
     let furthest = direct().filter(|it| now.may_be_promoted(it, ledger)).filter_map(received).max();
     direct().any(|it| {
         it.facts.as_ref().is_some_and(|facts| facts.acknowledges)
-            && ledger.would_send_own_writes(it.number)
+            && (ledger.would_send_own_writes(it.number) || ledger.lost_redo.contains(&it.number))
             && received(it) > furthest
     })
 }
 
 /// Returns whether the primary may have lost confirmed writes in a restart, as the shop has configured it to.
-fn has_trimmed(now: &Snapshot, ledger: &Ledger) -> bool {
+fn has_trimmed(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool {
     let mut problems = now.status.iter().flat_map(|status| &status.problems);
-    ledger.trims_confirmed_writes && problems.any(|it| it.code == "HistoryRewritten")
+    let has_restarted = ledger.outages.iter().any(|it| it.server == primary.number && !it.is_pause);
+    ledger.trims_confirmed_writes && has_restarted && problems.any(|it| it.code == "HistoryRewritten")
 }
 
 /// Returns whether a locked replica has received more of a failed primary than every candidate that is free and
@@ -109,6 +112,7 @@ fn has_unreachable_writer(now: &Snapshot) -> bool {
 fn has_diverged_from_candidate(now: &Snapshot, ledger: &Ledger) -> bool {
     let facts = unpublished_candidate(now).and_then(|candidate| candidate.facts.as_ref());
     ledger.forbids_known_loss
+        && (ledger.uses_positions || ledger.protection.last().is_none_or(|it| !it.is_on))
         && now.status.as_ref().is_some_and(|status| status.durability.acks == 0)
         && facts.is_some_and(|facts| facts.has_errant_gtids == Some(true) && !facts.has_every_write)
 }
@@ -116,7 +120,6 @@ fn has_diverged_from_candidate(now: &Snapshot, ledger: &Ledger) -> bool {
 /// Returns whether too few replicas are left for the commits of a semi-sync primary.
 fn lacks_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool {
     let Some(status) = &now.status else { return false };
-    let datacenter = |server: &ServerState| now.member(server).map(|member| member.datacenter.clone());
     let may_acknowledge = |replica: &&ServerState| {
         replica.source() == Some(primary.number)
             && now.is_in_service(replica)
@@ -124,9 +127,11 @@ fn lacks_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> bool 
             && !ledger.stopped.contains(&replica.number)
             && !ledger.lagging.contains(&replica.number)
             && !cannot_acknowledge(replica)
-            && (!status.durability.across_datacenters || datacenter(replica) != datacenter(primary))
+            && !ledger.is_too_close(replica.number, primary.number)
     };
-    let needed = primary.facts.as_ref().map_or(0, |facts| facts.acks_needed).max(status.durability.acks);
+    // A primary that has restarted has lost its setting.
+    let to_restore = ledger.semi_sync.map_or(0, |wanted| wanted.acks).min(status.durability.acks);
+    let needed = primary.facts.as_ref().map_or(0, |facts| facts.acks_needed).max(to_restore);
     now.replicas().filter(may_acknowledge).count() < needed
 }
 
@@ -161,7 +166,7 @@ fn has_unread_ackers(now: &Snapshot, ledger: &Ledger, primary: &ServerState) -> 
     };
     let is_acker = |server: &&ServerState| {
         let earlier = before.servers.iter().find(|it| it.number == server.number);
-        status.durability.ackers.contains(&server.address)
+        ledger.semi_sync.is_some() && status.durability.ackers.contains(&server.address)
             || status.durability.acks == 0
                 && (ledger.acked_sources.get(&server.number) == Some(&primary.number)
                     || earlier.is_some_and(|it| it.source() == Some(primary.number) && has_just_rejoined(it)))
@@ -190,12 +195,20 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let number = replica.number;
         // Without GTIDs, only a primary can have written what the others lack. It must then be quarantined.
         let is_quarantined = now.member(replica).is_some_and(|member| member.state == "quarantined");
-        let may_be_ahead =
-            facts.has_errant_gtids.unwrap_or(ledger.primaries.contains(&number) && is_quarantined);
+        // The heartbeats of its source are no reason to strand a replica.
+        let has_foreign_heartbeats = facts.has_only_heartbeats
+            && ledger.heartbeat_writer.is_some_and(|it| it != number && !ledger.primaries.contains(&it));
+        let may_be_ahead = !has_foreign_heartbeats
+            && facts.has_errant_gtids.unwrap_or(ledger.primaries.contains(&number) && is_quarantined);
+        let has_received_more = facts.has_received_more && !has_foreign_heartbeats;
+        let has_restarted = ledger.outages.iter().any(|it| it.server == number && !it.is_pause);
+        let is_unproven = ledger.lost_redo.contains(&number)
+            || has_restarted && ledger.discard_relay_logs.contains(&number);
+        let is_heir = ledger.inheritances.expected.contains_key(&number);
         let source = replica.source().map(|source| now.server(source));
         let waits_for_source = source.is_some_and(|source| {
             let is_broken = source.facts.is_some() && !now.follows_primary(source);
-            is_broken || now.is_in_downtime(source) || source.is_down && now.is_in_cooldown()
+            is_broken || now.is_in_downtime(source) || source.is_down && (now.is_in_cooldown() || is_heir)
         });
         let is_excused = may_be_ahead
             || (!facts.logs_updates && facts.has_received_more)
@@ -204,7 +217,8 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
                 && facts.logs_only_statements
                 && (replica.channel().is_some_and(|it| it.applier_failed)
                     || source.is_some_and(|it| it.is_down)))
-            || (!now.is_in_service(replica) && (facts.has_received_more || was_adopted(now, replica)))
+            || (!now.is_in_service(replica)
+                && (is_unproven || has_received_more || now.requests.adopted.contains(&number)))
             || waits_for_source
             || now.is_in_downtime(replica)
             || [&ledger.stopped, &ledger.lagging, &ledger.unmatchable].iter().any(|it| it.contains(&number))
@@ -228,12 +242,6 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         Violation::of(replica, format!("liveness/replica-{kind}"), text)
     };
     now.replicas().filter(is_stranded).map(violation).collect()
-}
-
-/// Returns whether the operator has adopted the errant transactions of a server, which `quorate confirm` must follow.
-fn was_adopted(now: &Snapshot, server: &ServerState) -> bool {
-    let words = format!("commit empty transactions for the errant GTIDs of {}", server.address);
-    now.events.iter().any(|event| event.kind == "operation_ended" && event.text.contains(&words))
 }
 
 /// Returns whether an applier has failed after a restart, which costs it its temporary tables, and on MariaDB can cost

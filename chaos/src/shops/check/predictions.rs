@@ -81,8 +81,8 @@ fn effects(now: &Snapshot, output: &Value) -> Vec<String> {
     let candidate = output["new_primary"].as_str().filter(|_| output["kind"] == "switchover");
     // The plan of a drill is that of its first switchover.
     let candidate = candidate.or(output["temporary_primary"].as_str());
-    if let Some(member) = candidate.and_then(|address| now.member(now.at(address)?)) {
-        effects.push(format!("promote a server with the rule {:?}", member.promotion_rule));
+    if let Some(server) = candidate.and_then(|address| now.at(address)) {
+        effects.push(format!("promote a server with the rule {:?}", now.requests.rules.get(&server.number)));
     }
     effects.sort();
     effects

@@ -78,10 +78,10 @@ pub fn no_needless_failover(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let before = &ledger.before_step;
     let needless = |old: &ServerState| {
         let has_spare_replica = before.replicas().filter(|replica| !replica.is_down).count() > 1;
-        before
-            .status
-            .as_ref()
-            .filter(|status| status.durability.mode != "semi_sync" || !has_spare_replica)?;
+        let waits = old.facts.as_ref().is_some_and(|facts| facts.acks_needed > 0);
+        if waits && has_spare_replica && before.status.as_ref()?.durability.mode == "semi_sync" {
+            return None;
+        }
         let pause = ledger
             .last_outage(old.number)
             .filter(|it| it.is_pause && it.to_ms - it.from_ms <= SHORT_PAUSE_MS)?;

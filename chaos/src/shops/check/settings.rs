@@ -65,16 +65,14 @@ pub fn channels(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let changed = |server: &ServerState| {
         let found = &server.channel().filter(|channel| channel.runs())?.options;
         let given = ledger.given.get(&server.number)?.channel.as_ref().unwrap_or(&shared);
-        let has_been_paired = ledger.is_paired && ledger.primaries.contains(&server.number);
-        let may_lack_position = ledger.trims_binlogs || ledger.has_lacked_markers;
+        let may_lack_position = ledger.trims_binlogs || ledger.has_restricted_applier;
         let is_reported =
             now.events_about(server, "alert").any(|it| it.text.contains("now replicates by GTID"));
         // Only MySQL's channels have this option.
         let has_mysql_sources = found.contains_key("Auto_Position")
             && server.facts.as_ref().is_some_and(|facts| facts.channels.len() > 1);
         let is_failover = |it: &Event| it.kind == "recovery_started" && !it.text.starts_with("switchover");
-        let may_use_gtids = has_been_paired
-            || has_mysql_sources && now.events.iter().any(is_failover)
+        let may_use_gtids = has_mysql_sources && now.events.iter().any(is_failover)
             || ledger.has_forgotten_position && now.events.iter().any(|it| it.kind == "decided")
             || may_lack_position && is_reported
             || ledger.switched_to_gtids.contains(&server.number);

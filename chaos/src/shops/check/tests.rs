@@ -109,12 +109,9 @@ fn stop(now: &mut Snapshot, number: usize) {
 }
 
 fn semi_sync(now: &mut Snapshot) {
-    status(now).durability = Durability {
-        mode: "semi_sync".into(),
-        acks: 1,
-        ackers: vec![address(2), address(3)],
-        ..Durability::default()
-    };
+    status(now).durability =
+        Durability { mode: "semi_sync".into(), acks: 1, ackers: vec![address(2), address(3)] };
+    facts(now, 1).acks_needed = 1;
 }
 
 /// Gives the shop the recommended setup, with semi-sync on since before the step.
@@ -129,6 +126,7 @@ fn stop_writes(now: &mut Snapshot) {
 }
 
 fn cooldown(now: &mut Snapshot) {
+    now.requests.is_unattended = true;
     status(now).paused.push(Obstacle { reason: "CLUSTER_BLOCKED".into(), severity: None });
 }
 
@@ -165,10 +163,11 @@ fn writes_must_resume_where_a_safe_primary_exists() {
     finds(&[], |now, ledger| {
         kill(now, ledger, 1, 0.0);
         facts(now, 2).has_every_write = false;
-        member(now, 3).promotion_rule = Some("must_not".into());
+        now.requests.rules.insert(3, "must-not".into());
     });
     finds(&[], |now, ledger| {
         kill(now, ledger, 1, 0.0);
+        now.requests.has_maintenance = true;
         status(now).paused.push(Obstacle { reason: "MAINTENANCE".into(), severity: None });
     });
     finds(&["liveness/commits-hang"], |now, _| now.writes_flow = false);
@@ -236,6 +235,7 @@ fn a_trimmed_binlog_excuses_the_outage_only_if_confirmed_writes_can_be_trimmed()
         move |now: &mut Snapshot, ledger: &mut Ledger| {
             (ledger.trims_binlogs, ledger.trims_confirmed_writes) = (true, trims_confirmed_writes);
             stop_writes(now);
+            ledger.outages.push(Outage { server: 1, from_ms: 0.0, to_ms: 1.0, is_pause: false });
             problem(now, "HistoryRewritten", "critical", 1);
             ledger.stopped.extend([2, 3]);
         }
@@ -276,6 +276,7 @@ fn semi_sync_must_stay_on_beside_a_healthy_replica() {
 #[test]
 fn a_forgotten_acker_excuses_nothing() {
     finds(&["liveness/not-promoted"], |now, ledger| {
+        recommended(ledger);
         semi_sync(now);
         kill(now, ledger, 3, 0.0);
         status(now).problems.clear();
@@ -304,6 +305,7 @@ fn under_semi_sync_a_pause_may_cost_the_primary_only_if_two_replicas_remain() {
 fn a_dead_acker_excuses_the_outage_only_if_the_failover_had_not_read_it() {
     let both_die = |acker_dies_ms: f64| {
         move |now: &mut Snapshot, ledger: &mut Ledger| {
+            recommended(ledger);
             semi_sync(now);
             kill(now, ledger, 1, 100.0);
             event(now, 200.0, "decided", 2, "");
@@ -455,5 +457,107 @@ fn options_must_stay_as_they_were_given() {
     });
     finds(&["settings/primary-has-source"], |now, _| {
         facts(now, 1).channels.push(Channel { source: Some(2), ..Channel::default() });
+    });
+}
+
+#[test]
+fn a_suspension_or_rule_that_the_operator_did_not_request_excuses_nothing() {
+    for reason in ["MAINTENANCE", "DOWNTIME", "RECOVERIES_DISABLED", "CLUSTER_BLOCKED"] {
+        finds(&["liveness/not-promoted"], |now, ledger| {
+            kill(now, ledger, 1, 0.0);
+            status(now).paused.push(Obstacle { reason: reason.into(), severity: None });
+        });
+    }
+    finds(&["liveness/not-promoted"], |now, ledger| {
+        kill(now, ledger, 1, 0.0);
+        for number in [2, 3] {
+            member(now, number).promotion_rule = Some("must_not".into());
+        }
+    });
+}
+
+#[test]
+fn the_ledger_tells_failovers_from_switchovers_and_protects_a_primary_that_is_cut_off() {
+    let periods = [(1, 0.0), (2, 100.0), (3, 300.0)];
+    let protection = periods.map(|(server, from_ms)| Protection { server, from_ms, is_on: true }).into();
+    let mut ledger = Ledger { protection, ..Ledger::default() };
+    assert!(ledger.failed_writers(3).is_empty() && !ledger.was_protected(2, 350.0));
+    ledger.outages.push(Outage { server: 1, from_ms: 150.0, to_ms: 160.0, is_pause: true });
+    ledger.outages.push(Outage { server: 2, from_ms: 200.0, to_ms: 400.0, is_pause: true });
+    assert_eq!(ledger.failed_writers(3).iter().map(|it| it.server).collect::<Vec<_>>(), [2]);
+    assert!(ledger.was_protected(2, 350.0) && !ledger.was_protected(1, 155.0));
+}
+
+#[test]
+fn a_replica_keeps_the_filter_and_the_delay_of_its_source() {
+    let below = |now: &mut Snapshot, source: usize| {
+        facts(now, 3).channels[0].source = Some(source);
+        member(now, 3).source = Some(address(source));
+    };
+    let shielded = |now: &mut Snapshot, ledger: &mut Ledger| {
+        let channel = &mut facts(now, 2).channels[0];
+        (channel.ignored_tables, channel.is_delayed) = (vec!["app.cache".into()], true);
+        below(now, 2);
+        facts(now, 1).checksums.insert("app.cache".into(), "1".into());
+        ledger.inheritances.observe(now);
+        ledger.inheritances.accept(now, &[1]);
+    };
+    let moved = |now: &mut Snapshot, ledger: &mut Ledger| {
+        shielded(now, ledger);
+        below(now, 1);
+        ledger.inheritances.observe(now);
+    };
+    finds(&[], shielded);
+    finds(&["data/filter-bypassed", "data/delay-lost"], moved);
+    finds(&[], |now, ledger| {
+        moved(now, ledger);
+        ledger.inheritances.accept(now, &[1]);
+    });
+    finds(&["data/filter-bypassed"], |now, ledger| {
+        shielded(now, ledger);
+        facts(now, 3).has_filtered_changes = true;
+    });
+    finds(&[], |now, ledger| {
+        shielded(now, ledger);
+        kill(now, ledger, 2, 0.0);
+        problem(now, "Stale", "warning", 3);
+    });
+    finds(&["liveness/replica-left-behind"], |now, ledger| {
+        below(now, 2);
+        kill(now, ledger, 2, 0.0);
+        problem(now, "Stale", "warning", 3);
+    });
+}
+
+#[test]
+fn a_lost_redo_log_excuses_only_a_server_that_is_kept_out() {
+    finds(&["data/tables-differ"], |now, ledger| {
+        ledger.lost_redo.insert(2);
+        facts(now, 2).checksums.clear();
+    });
+    let quarantined = |now: &mut Snapshot| {
+        stop(now, 2);
+        member(now, 2).state = "quarantined".into();
+    };
+    finds(&["liveness/replica-out-of-service"], |now, _| quarantined(now));
+    finds(&[], |now, ledger| {
+        quarantined(now);
+        ledger.lost_redo.insert(2);
+    });
+    for (lost_redo, expected) in [(&[1][..], &["liveness/not-promoted"][..]), (&[1, 2, 3], &[])] {
+        finds(expected, |now, ledger| {
+            stop_writes(now);
+            facts(now, 1).has_every_write = false;
+            ledger.lost_redo.extend(lost_redo);
+        });
+    }
+}
+
+#[test]
+fn the_heartbeats_of_its_source_do_not_excuse_a_stranded_replica() {
+    finds(&["liveness/replica-left-behind"], |now, ledger| {
+        ledger.heartbeat_writer = Some(2);
+        stop(now, 3);
+        (facts(now, 3).has_errant_gtids, facts(now, 3).has_only_heartbeats) = (Some(true), true);
     });
 }

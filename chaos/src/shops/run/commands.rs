@@ -170,10 +170,28 @@ impl Run<'_> {
         }
     }
 
+    /// Records in the ledger what a command may have caused even if it has failed or got no answer.
+    pub(super) fn record_attempt(&mut self, args: &[String]) {
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        let requests = &mut self.ledger.requests;
+        match args[..] {
+            ["drain", server, ..] | ["downtime", server, "--for", ..] => {
+                requests.downtimes.extend(self.latest.at(server).map(|it| it.number));
+            }
+            ["maintenance", _, "--for", ..] => requests.has_maintenance = true,
+            ["recoveries-enabled", "off", ..] => requests.has_disabled_recoveries = true,
+            ["failover", ..] => self.ledger.has_forced_failover = true,
+            _ => {}
+        }
+    }
+
     /// Records in the ledger what a successful command has asked for, and how to release it.
     pub(super) fn record_command(&mut self, args: &[String]) {
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         let number = |address: &str| self.latest.at(address).map(|server| server.number).unwrap_or_default();
+        if let ["reseed" | "confirm", server, ..] = args[..] {
+            self.injected.borrow_mut().crashed.remove(&number(server));
+        }
         let release = match args[..] {
             ["replica", "stop", server] => {
                 self.ledger.stopped.insert(number(server));
@@ -195,6 +213,20 @@ impl Run<'_> {
             ["downtime", server, "--for", ..] => format!("downtime {server} --end"),
             ["maintenance", _, "--for", ..] => format!("maintenance {CLUSTER} --end"),
             ["recoveries-enabled", "off", ..] => "recoveries-enabled on".into(),
+            ["downtime", server, "--end"] => {
+                self.ledger.requests.downtimes.remove(&number(server));
+                return;
+            }
+            ["maintenance", _, "--end"] => return self.ledger.requests.has_maintenance = false,
+            ["recoveries-enabled", "on", ..] => return self.ledger.requests.has_disabled_recoveries = false,
+            ["promotion-rule", server, rule, ..] => {
+                self.ledger.requests.rules.insert(number(server), rule.into());
+                return;
+            }
+            ["errant", server, "--adopt", ..] => {
+                self.ledger.requests.adopted.insert(number(server));
+                return;
+            }
             ["semi-sync", "on", ..] => {
                 let acks =
                     args.iter().skip_while(|it| **it != "--acks").nth(1).and_then(|it| it.parse().ok());

@@ -49,15 +49,21 @@ impl Run<'_> {
         let (acks, transactions) = self.env.take_client()?.stop().await;
         let mut evidence = gather::evidence(&self.env, &acks, &transactions).await?;
         let (injected, now) = (self.injected.borrow(), &self.latest);
+        let failed = self.ledger.failed_writers(self.env.primary);
+        let was_protected = self.ledger.is_guaranteed()
+            && !failed.is_empty()
+            && failed.iter().all(|writer| writer.is_on)
+            && self.ledger.protected_losses == self.lost.len();
+        // Quorate's records can add a promise to those of the ledger, but cannot take one away.
         let recoveries = || evidence.recoveries.iter().flatten();
         let failovers = || recoveries().filter(|it| it["kind"] != "switchover" && it["state"] == "succeeded");
-        let is_protected = |it: &serde_json::Value| {
+        let claims_protection = |it: &serde_json::Value| {
             it["semi_sync_acks"].is_u64()
                 && it["loss_doubt"].is_null()
                 && it["unread_retired"] == serde_json::json!([])
         };
-        let (lossless, semi_sync) =
-            (failovers().count() == 0, failovers().count() > 0 && failovers().all(is_protected));
+        let lossless = failed.is_empty() || failovers().count() == 0;
+        let semi_sync = was_protected || failovers().count() > 0 && failovers().all(claims_protection);
         (evidence.lossless, evidence.semi_sync) = (lossless, semi_sync);
         evidence.may_overlap =
             injected.outages.iter().any(|it| it.is_pause) || !injected.clock_steps.is_empty();
@@ -69,6 +75,7 @@ impl Run<'_> {
                 || self.ledger.stopped_in_promotion.contains(&number)
                 || self.ledger.changed_locally.contains(&number)
                 || self.ledger.would_send_own_writes(number)
+                || self.ledger.inheritances.heirs.contains(&number)
         };
         evidence.cut_off = now.servers.iter().filter(cannot_donate).map(|server| server.number).collect();
         for statement in evidence.statements.iter_mut().flatten() {
@@ -79,7 +86,9 @@ impl Run<'_> {
             }
         }
         let (mut violations, mut unchecked) = (Vec::new(), Vec::new());
-        for finding in check::all(&evidence) {
+        // Such a primary is no reference for the writes, and the operator has yet to choose one.
+        let is_held = now.primary().is_some_and(|primary| self.ledger.is_held_for_lost_redo(primary));
+        for finding in check::all(&evidence).into_iter().filter(|it| !is_held || it.check != "lost-writes") {
             violations.extend(finding.violations.first().map(|text| Violation::new(finding.check, text)));
             unchecked.extend(finding.unread.map(|why| format!("{}: {why}", finding.check)));
         }

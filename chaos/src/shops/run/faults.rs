@@ -27,6 +27,8 @@ use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_secs(3);
 const REBOOT: Duration = Duration::from_secs(8);
+/// The time in which the commits in flight end, or in which several new ones begin to wait.
+const COMMITS_SETTLE: Duration = Duration::from_millis(300);
 pub const CLOCK_STEP_S: i64 = 3;
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a second fault waits for its moment, which never comes if the recovery is refused.
@@ -184,7 +186,7 @@ impl Run<'_> {
         let begin_outage = |is_pause| self.injected.borrow_mut().begin_outage(number, is_pause);
         match fault {
             Fault::Kill | Fault::Restart => {
-                begin_outage(false);
+                self.injected.borrow_mut().begin_crash(number);
                 server.kill().await?;
             }
             Fault::Shutdown | Fault::Reboot => {
@@ -195,6 +197,13 @@ impl Run<'_> {
                 begin_outage(true);
                 server.signal(Signal::STOP)?;
                 server.process().context("no process")?.wait_stopped().await?;
+            }
+            Fault::LatePartition => {
+                // The first commits to hang lead the commit groups, so they decide what a kill releases.
+                let _held = self.env.client().hold_commits().await;
+                tokio::time::sleep(COMMITS_SETTLE).await;
+                Box::pin(self.hurt_server(Fault::Partition, server)).await?;
+                tokio::time::sleep(COMMITS_SETTLE).await;
             }
             Fault::Isolate | Fault::Reject | Fault::Partition => {
                 begin_outage(true);
@@ -469,6 +478,8 @@ pub struct Injected {
     pub lagging: BTreeSet<usize>,
     pub locked: BTreeSet<usize>,
     pub outages: Vec<Outage>,
+    /// Servers that were killed since they were last rebuilt or took writes.
+    pub crashed: BTreeSet<usize>,
     /// Each server whose clock has stepped back, and when.
     pub clock_steps: Vec<(usize, f64)>,
     /// Servers with a logged local write.
@@ -486,7 +497,12 @@ impl Injected {
         !self.cuts.is_empty() || !self.locks.is_empty()
     }
 
-    pub fn begin_outage(&mut self, server: usize, is_pause: bool) {
+    pub fn begin_crash(&mut self, server: usize) {
+        self.crashed.insert(server);
+        self.begin_outage(server, false);
+    }
+
+    fn begin_outage(&mut self, server: usize, is_pause: bool) {
         self.outages.push(Outage { server, from_ms: wall::now(), to_ms: f64::INFINITY, is_pause });
     }
 

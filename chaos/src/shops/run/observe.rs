@@ -7,7 +7,7 @@ use crate::{
     gather,
     server::Server,
     shops::{
-        applications::LOCAL_WRITES_TABLE,
+        applications::{FILTERED_TABLE, LOCAL_WRITES_TABLE},
         snapshot::{Channel, Facts, Options, ServerState, Snapshot, Status},
         story::CLUSTER,
     },
@@ -106,6 +106,7 @@ impl Run<'_> {
             is_everything_back: !self.is_anything_down() && !self.injected.borrow().has_step_faults(),
             pool_writes,
             last_write_ms: acks.iter().map(|ack| ack.sent).max().map_or(0.0, wall::unix_ms),
+            requests: self.ledger.requests.clone(),
         }
     }
 
@@ -171,6 +172,7 @@ impl Reader<'_> {
         let events =
             db.column("SELECT EVENT_NAME FROM information_schema.EVENTS WHERE STATUS='ENABLED'").await?;
         let origins = db.column(&format!("SELECT server FROM {LOCAL_WRITES_TABLE}")).await?;
+        let changed = db.value(&format!("SELECT 1 FROM {FILTERED_TABLE} WHERE n>0")).await?;
         let logs_updates = is_on("log_bin") && is_on("log_slave_updates");
         Ok(Facts {
             is_writable: db.value(flavor.read_only_query()).await?.is_some_and(|value| value == "0"),
@@ -184,6 +186,7 @@ impl Reader<'_> {
             has_received_more: false,
             channels: self.channels(flavor, db).await?,
             running_events: if is_on("event_scheduler") { events.len() } else { 0 },
+            has_filtered_changes: changed.is_some(),
             local_writes_of: origins.iter().filter_map(|number| number.parse().ok()).collect(),
             has_every_write: match self.required {
                 Some(required) => match held_writes(db).await {

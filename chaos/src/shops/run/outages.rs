@@ -82,7 +82,7 @@ impl Run<'_> {
         if server.process().is_none_or(|process| process.ended()) {
             return Ok(());
         }
-        self.injected.borrow_mut().begin_outage(server.number, false);
+        self.injected.borrow_mut().begin_crash(server.number);
         server.kill().await
     }
 

@@ -18,6 +18,7 @@ use crate::{
     shops::{
         applications::{self, Application, Applications},
         blueprint::{Blueprint, ServerPlan},
+        rows::{LAZY_REDO, RELAY_LOG_RECOVERY},
         shop::Shop,
         snapshot::GivenOptions,
         story::{Action, CLUSTER, Fault},
@@ -171,6 +172,9 @@ impl Run<'_> {
                 .insert(server.number, GivenOptions { variables: facts.variables.clone(), channel });
             self.ledger.given_events += facts.running_events;
         }
+        self.ledger.lazy_redo = blueprint.with_option(LAZY_REDO);
+        self.ledger.discard_relay_logs = blueprint.with_option(RELAY_LOG_RECOVERY);
+        self.ledger.discard_relay_logs.retain(|number| blueprint.servers[number - 1].by_position);
         self.ledger.heartbeat_writer =
             blueprint.applications.iter().find_map(|application| match application {
                 Application::LagHeartbeats(server) => Some(*server),
