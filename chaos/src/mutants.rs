@@ -138,6 +138,7 @@ fn baseline_passes(programs: &Programs, entries: &[&MutantEntry], args: &Mutants
                 true => Vec::new(),
                 false => vec![format!("{target} {name}")],
             },
+            Detector::Shop { name, .. } => programs.shop(None, name)?,
         };
         failed.iter().for_each(|what| println!("baseline FAILED: {what}"));
         all_passed &= failed.is_empty();
@@ -166,6 +167,12 @@ fn test_mutant(
                 true => Err(format!("`{name}` of {target} passes")),
                 false => Ok(Detection { detector: format!("`{name}` ({target})"), effort: None }),
             },
+            Detector::Shop { name, violation } => {
+                match programs.shop(Some(entry.mutant), name)?.iter().any(|kind| kind == violation) {
+                    true => Ok(Detection { detector: format!("`{violation}` (shop {name})"), effort: None }),
+                    false => Err(format!("the shop {name} does not report `{violation}`")),
+                }
+            }
         };
         result.detections.push(detection);
     }

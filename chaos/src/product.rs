@@ -8,7 +8,7 @@ use std::process::Command;
 
 /// Environment variable that names a binary to test instead of building one, such as an older release. A file
 /// next to it with the extension `commit` gives its commit.
-const BINARY_VARIABLE: &str = "QUORATE_CHAOS_BINARY";
+pub const BINARY_VARIABLE: &str = "QUORATE_CHAOS_BINARY";
 
 /// Environment variable that names the binary of an earlier release, for upgrade scenarios.
 const PREVIOUS_VARIABLE: &str = "QUORATE_CHAOS_PREVIOUS";

@@ -13,6 +13,8 @@ use crate::{harness_error::harness_failure, paths};
 
 /// The target name that stands for the library's unit tests.
 pub const LIB: &str = "lib";
+/// The target name that stands for the `quorate` binary, which cargo builds with any target under `tests/`.
+pub const BINARY: &str = "bin";
 /// The target name that stands for the unit tests of `quorate-core`.
 const CORE: &str = "core";
 
@@ -44,7 +46,7 @@ pub fn build_with(
     if targets.contains(CORE) || targets.contains(LIB) {
         command.arg("--lib");
     }
-    for name in targets.iter().filter(|name| ![LIB, CORE].contains(name)) {
+    for name in targets.iter().filter(|name| ![LIB, CORE, BINARY].contains(name)) {
         command.args(["--test", name]);
     }
     let built = command.current_dir(paths::root()).stderr(Stdio::inherit()).output()?;
@@ -60,6 +62,7 @@ pub fn build_with(
             Some("test") => message["target"]["name"].as_str().unwrap_or_default(),
             Some("lib") if message["target"]["name"] == "quorate_core" => CORE,
             Some("lib") => LIB,
+            Some("bin") if message["target"]["name"] == "quorate" => BINARY,
             _ => continue,
         };
         programs.insert(name.to_owned(), PathBuf::from(program));

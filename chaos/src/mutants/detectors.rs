@@ -1,6 +1,6 @@
 //! The checks and tests that must catch each mutant.
 
-use crate::flavor::Flavor;
+use crate::{flavor::Flavor, targets};
 
 /// A check that catches a mutant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,6 +12,13 @@ pub enum Detector {
         target: &'static str,
         /// The full name of the test in that target.
         name: &'static str,
+    },
+    /// A saved shop, which installs the servers that it needs.
+    Shop {
+        /// The name of its file in `chaos/shops`, without the extension.
+        name: &'static str,
+        /// The kind of violation that it must report.
+        violation: &'static str,
     },
 }
 
@@ -29,6 +36,7 @@ impl Detector {
         match self {
             Detector::Sim => None,
             Detector::Test { target, .. } => Some(target),
+            Detector::Shop { .. } => Some(targets::BINARY),
         }
     }
 
@@ -318,5 +326,9 @@ pub const MUTANTS: &[MutantEntry] = &[
     entry(
         "donors-own-writes-copied",
         &[core("plan::binlog_match::tests::a_donor_sends_no_write_of_its_own")],
+    ),
+    entry(
+        "interrupted-session-spared",
+        &[Detector::Shop { name: "statement-time-limit", violation: "durability/lost" }],
     ),
 ];

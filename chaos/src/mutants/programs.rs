@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::File,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde::Deserialize;
 
-use crate::{harness_error::harness_failure, paths, targets};
+use crate::{harness_error::harness_failure, paths, product, targets};
 
 /// Environment variable that selects the mutant (`src/core/mutant.rs`).
 const VARIABLE: &str = "QUORATE_MISTAKE";
@@ -149,12 +149,31 @@ impl Programs {
         }
     }
 
-    fn command(&self, target: &str, mutant: Option<&str>) -> Command {
-        let mut command = Command::new(&self.0[target]);
-        command.current_dir(paths::root()).stdin(Stdio::null()).env_remove(VARIABLE);
-        command.envs(mutant.map(|name| (VARIABLE, name)));
-        command
+    /// Runs a saved shop, whose nodes inherit the mutant, and returns the kinds of its violations.
+    pub fn shop(&self, mutant: Option<&str>, name: &str) -> Result<Vec<String>> {
+        let mut command = with_mutant(&std::env::current_exe()?, mutant);
+        command.env(product::BINARY_VARIABLE, &self.0[targets::BINARY]);
+        command.args(["shops", &format!("chaos/shops/{name}.toml"), "--dir"]);
+        command.arg(paths::runs().join("mutants").join(mutant.unwrap_or("none")));
+        let (passed, output) = run(command, mutant.unwrap_or("none"))?;
+        let findings = output.lines().filter_map(|line| line.strip_prefix("  step ")?.split(": ").nth(1));
+        let kinds: Vec<String> = findings.map(Into::into).collect();
+        match passed || !kinds.is_empty() {
+            true => Ok(kinds),
+            false => Err(harness_failure(format!("shop {name} was not checked: {}", last_lines(&output)))),
+        }
     }
+
+    fn command(&self, target: &str, mutant: Option<&str>) -> Command {
+        with_mutant(&self.0[target], mutant)
+    }
+}
+
+fn with_mutant(program: &Path, mutant: Option<&str>) -> Command {
+    let mut command = Command::new(program);
+    command.current_dir(paths::root()).stdin(Stdio::null()).env_remove(VARIABLE);
+    command.envs(mutant.map(|name| (VARIABLE, name)));
+    command
 }
 
 /// Runs a command and returns whether it succeeded, and its output, which is also saved as a log.
