@@ -191,7 +191,10 @@ impl StoreClient {
             };
             // After a conflict, the stored addresses are as recent as this node's.
             let compared = keys_to_compare(&stored, wanted, &root, replaces_ips && conflicts == 0);
-            let Some(revision) = revision_if_outdated(&stored, &compared, &root, primary) else {
+            // The store is read before the confirmation. If a quorum then confirms this epoch, a higher one there dates from
+            // before a restore of the group.
+            let unconfirmed = Some(primary).filter(|_| confirm.is_none());
+            let Some(revision) = revision_if_outdated(&stored, &compared, &root, unconfirmed) else {
                 return Ok(false);
             };
             if let Some(confirm) = confirm {
@@ -317,13 +320,20 @@ fn epoch_value(primary: &Primary) -> String {
     format!("{} {}", primary.id, primary.epoch)
 }
 
-/// Returns the revision of the `epoch` key (0 if it is missing) if the keys need to be written. Returns
-/// `None` if they are correct, or if the store has a newer epoch.
-fn revision_if_outdated(stored: &StoredKeys, wanted: &Pairs, root: &str, primary: &Primary) -> Option<u64> {
+/// Returns the revision of the `epoch` key (0 if it is missing) if the keys need to be written. Returns `None` if they are
+/// correct, or if the store has a newer epoch than an `unconfirmed` primary.
+fn revision_if_outdated(
+    stored: &StoredKeys,
+    wanted: &Pairs,
+    root: &str,
+    unconfirmed: Option<&Primary>,
+) -> Option<u64> {
     let epoch = stored.get(&epoch_key(root));
-    let newer = epoch.and_then(|(value_text, _)| value_text.rsplit_once(' ')).is_some_and(|(id, epoch)| {
-        id == primary.id && epoch.parse::<u64>().is_ok_and(|epoch| epoch > primary.epoch)
-    });
+    let newer = epoch.and_then(|(value, _)| value.rsplit_once(' ')).zip(unconfirmed).is_some_and(
+        |((id, epoch), primary)| {
+            id == primary.id && epoch.parse::<u64>().is_ok_and(|epoch| epoch > primary.epoch)
+        },
+    );
     let is_current =
         wanted.iter().all(|(key, value)| stored.get(key).is_some_and(|(stored, _)| stored == value));
     (!newer && !is_current).then(|| epoch.map_or(0, |(_, revision)| *revision))
@@ -349,13 +359,13 @@ mod tests {
             let in_store = StoredKeys::from([("k/ipv4".to_owned(), (stored.to_owned(), 7))]);
             let wanted = Pairs::from([("k/ipv4".to_owned(), found.to_owned())]);
             let compared = keys_to_compare(&in_store, &wanted, "k", is_new_lookup);
-            let revision = revision_if_outdated(&in_store, &compared, "k", &primary(3));
+            let revision = revision_if_outdated(&in_store, &compared, "k", Some(&primary(3)));
             assert_eq!(revision.is_some(), is_written, "{stored} {found} {is_new_lookup}");
         }
     }
 
     #[tokio::test]
-    async fn a_newer_epoch_is_never_overwritten() {
+    async fn only_a_confirmed_primary_overwrites_a_newer_epoch() {
         let store =
             Store { kind: Kind::Etcd, urls: vec![], prefix: "mysql/master/".into(), login: None, ca: None };
         let wanted = store.desired_keys(&primary(3)).await;
@@ -373,14 +383,16 @@ mod tests {
             let mut kept: StoredKeys = wanted.iter().map(|(k, v)| (k.clone(), (v.clone(), 7))).collect();
             kept.insert(epoch_key(&root), (epoch.to_owned(), 9));
             kept.insert(root.clone(), (address.to_owned(), 7));
-            revision_if_outdated(&kept, &wanted, &root, &primary(3))
+            revision_if_outdated(&kept, &wanted, &root, Some(&primary(3)))
         };
-        assert_eq!(revision_if_outdated(&StoredKeys::new(), &wanted, &root, &primary(3)), Some(0));
+        assert_eq!(revision_if_outdated(&StoredKeys::new(), &wanted, &root, Some(&primary(3))), Some(0));
         assert_eq!(kept("c-1 3", "127.0.0.1:3306"), None);
         assert_eq!(kept("c-1 2", "10.0.0.1:3306"), Some(9));
         // Another program changed the address.
         assert_eq!(kept("c-1 3", "10.0.0.1:3306"), Some(9));
         assert_eq!(kept("c-1 4", "10.0.0.1:3306"), None);
+        let before_restore = StoredKeys::from([(epoch_key(&root), ("c-1 4".to_owned(), 9))]);
+        assert_eq!(revision_if_outdated(&before_restore, &wanted, &root, None), Some(9));
         // The epoch belongs to an earlier cluster with the same alias.
         assert_eq!(kept("c-0 4", "10.0.0.1:3306"), Some(9));
     }
