@@ -472,6 +472,12 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// Returns what the nodes have last seen of a cluster's servers, including those that no longer respond.
+    #[doc(hidden)]
+    async fn last_seen(&self, _cluster: &ClusterId) -> crate::core::plan::declared_primary::LastSeen {
+        Default::default()
+    }
+
     /// Returns whether this node and its followers hold the log.
     #[doc(hidden)]
     fn log_health(&self) -> LogHealth {

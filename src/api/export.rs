@@ -30,6 +30,11 @@ pub async fn export_errant(
         invalid(format!("{address} cannot be compared with its primary, which is not responding"))
     })?;
     let selection = unshared_selection(&cluster, &member.server, server_facts, primary_facts);
+    if !server_facts.gtid_on && selection.wanted.is_empty() {
+        return Err(invalid(format!(
+            "gtid_mode is not ON on {address}, so its errant transactions are unknown"
+        )));
+    }
     let set = selection.wanted.to_string();
     let parts = if selection.wanted.is_empty() {
         let nothing = ExportSummary { transactions: 0, bytes: 0, missing: selection.wanted };

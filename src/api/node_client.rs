@@ -29,6 +29,7 @@ use crate::{
     core::{
         agreement::DatedVerdict,
         plan::{
+            declared_primary::LastSeen,
             readiness::{Probes, Readiness},
             reseed::Readings,
         },
@@ -197,6 +198,10 @@ impl Backend for NodeClient {
 
     fn readiness(&self, cluster: &ClusterId) -> Option<Readiness> {
         self.node.readiness(cluster)
+    }
+
+    async fn last_seen(&self, cluster: &ClusterId) -> LastSeen {
+        self.node.last_seen(cluster).await
     }
 
     fn probes(&self, cluster: &ClusterId) -> Option<Probes> {

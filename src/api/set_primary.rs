@@ -31,10 +31,10 @@ pub async fn set_primary(
         or_status(state.find_server(&server)).map(|(cluster, member)| (cluster.clone(), member.clone()))
     })?;
     let facts = dispatcher.backend.facts(&cluster.id).await;
-    let plan =
-        or_status(dispatcher.read_state(|state| {
-            declared_primary::plan_recovery(state, &cluster, &member, &facts, accept_loss)
-        }))?;
+    let last_seen = dispatcher.backend.last_seen(&cluster.id).await;
+    let plan = or_status(dispatcher.read_state(|state| {
+        declared_primary::plan_with_history(state, &cluster, &member, (&facts, &last_seen), accept_loss)
+    }))?;
     let mut effect = dispatcher.mutate(mutation, |_| Ok(plan.change)).await?;
     effect.warnings.extend(plan.warnings);
     let recovery = |state: &State| state.recoveries.get(&effect.index).cloned();

@@ -16,6 +16,8 @@ mod messages;
 pub mod node;
 pub mod observation;
 pub mod orchestrator;
+#[doc(hidden)]
+pub mod position_scope;
 pub mod problem;
 pub mod receiver;
 pub mod repairable;

@@ -51,6 +51,8 @@ pub mod starved;
 #[doc(hidden)]
 pub(crate) mod succession;
 pub mod switchover;
+#[doc(hidden)]
+pub mod unused_policy;
 pub mod watermarks;
 pub mod write_probe;
 

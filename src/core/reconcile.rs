@@ -17,6 +17,7 @@ mod duplicates;
 mod group;
 mod housekeeping;
 mod intent;
+mod lazy_redo;
 mod members;
 mod memory;
 mod primary;

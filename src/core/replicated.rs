@@ -14,6 +14,8 @@ pub mod drill;
 pub mod extension;
 pub mod index;
 #[doc(hidden)]
+pub mod lazy_redo;
+#[doc(hidden)]
 pub mod loss;
 pub mod observation;
 pub mod operation;
@@ -21,6 +23,8 @@ pub mod operation;
 pub mod problems;
 pub mod query;
 pub mod recovery;
+#[doc(hidden)]
+pub mod relays;
 pub mod reseed;
 mod restored;
 #[doc(hidden)]

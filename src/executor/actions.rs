@@ -11,6 +11,7 @@ pub(super) mod applier;
 mod apply;
 mod binlog_server;
 mod channel;
+mod co_primary;
 mod committed;
 mod connection_limit;
 mod coordinates;
@@ -46,7 +47,7 @@ mod write_probe;
 
 pub(super) use self::{
     receiver::ReplicationSyntax,
-    sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection},
+    sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_own},
 };
 use super::batch::{StepRun, done};
 use crate::{
@@ -75,6 +76,10 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         Some(AddedAction::StartOutside) => return outside::start(run).await,
         Some(AddedAction::FenceStopping { held }) => return stopping::fence(run, &held).await,
         Some(AddedAction::FindShutdown { from }) => return shutdown::find(run, from.as_deref()).await,
+        Some(AddedAction::FindCrash { was_replica }) => return shutdown::find_crash(run, was_replica).await,
+        Some(AddedAction::FindLead { channel, candidate }) => {
+            return pseudo_gtid::find_lead(run, &channel, &candidate).await;
+        }
         Some(AddedAction::Reconnect { channel, only_start: true }) => {
             return receiver::resume(run, &channel).await;
         }

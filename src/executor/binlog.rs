@@ -16,6 +16,7 @@ use std::ops::ControlFlow;
 use self::{checkpoints::Checkpoint, reader::Reader};
 use crate::{
     core::{
+        analysis::position_scope::FILES_MAX,
         plan::binlog_match::{Tail, Transaction},
         step::{Coordinates, position::order},
     },
@@ -23,8 +24,6 @@ use crate::{
     session::{BinlogDump, SessionError},
 };
 
-/// The number of most recent files that are searched.
-const FILES_MAX: usize = 10;
 /// The largest binlog that is read only for the transactions before a marker in the next one.
 const SMALL_FILE_BYTES: u64 = 64 << 20;
 const FIRST_EVENT: u64 = BinlogDump::FIRST_EVENT as u64;
@@ -155,17 +154,61 @@ impl Log {
         earlier.filter(|earlier| start.at.1 > FIRST_EVENT || is_small(earlier)).unwrap_or(start)
     }
 
-    /// Returns the last marker, with the transactions around it.
+    /// Returns the last marker, with the transactions around it. The tail has no marker if the log does not prove that
+    /// they were applied.
     pub(super) async fn tail(&self, reader: &mut Reader<'_>) -> Result<Tail, LogError> {
-        let mut tail = Tail::default();
+        let (mut tail, mut marker_at) = (Tail::default(), None);
         if let Some(start) = self.start_before_marker(reader, &|_| Some(true), None).await? {
             self.read(reader, (&start.at, &self.end.at), &mut |transaction| {
+                if transaction.marker.is_some() {
+                    marker_at = Some(transaction.start.clone());
+                }
                 tail.push(transaction);
                 ControlFlow::Continue(())
             })
             .await?;
         }
-        Ok(tail)
+        match marker_at {
+            Some(at) if self.may_be_unapplied(reader, &at).await? => Ok(Tail::default()),
+            _ => Ok(tail),
+        }
+    }
+
+    /// Returns whether a relay log from `position` on may have transactions that a restart has discarded. The files stay,
+    /// and the applier continues in a new one. The channel's own position is the second witness.
+    async fn may_be_unapplied(
+        &self,
+        reader: &mut Reader<'_>,
+        position: &Coordinates,
+    ) -> Result<bool, LogError> {
+        let (LogKind::Relay(name), true) = (&self.kind, reader.discards_relay_log) else { return Ok(false) };
+        let applied = reader.facts.channel(name).map(|channel| channel.executed_position.1 % (1 << 32));
+        let (own, mut received) = (reader.facts.identity.server_id, None);
+        for (file, from) in self.closed_files(position) {
+            let mut is_rotated = false;
+            let _ = listing::read_file(reader, &self.kind, (file, from), &mut |event| {
+                is_rotated = event.kind == "Rotate" && event.server_id == own;
+                if matches!(
+                    event.kind,
+                    "Xid" | "Query" | "Query_compressed" | "Transaction_payload" | "XA_prepare"
+                ) {
+                    received = event.end;
+                }
+                ControlFlow::Continue(())
+            })
+            .await?;
+            if !is_rotated && (received.is_none() || received != applied) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the files from `position` up to the current one, each with the offset from which it counts.
+    fn closed_files<'s>(&'s self, position: &'s Coordinates) -> impl Iterator<Item = (&'s String, u64)> {
+        let files = self.files.iter().map(|(name, _)| name).skip_while(|name| **name != position.0);
+        let closed = files.take_while(|name| **name != self.end.at.0);
+        closed.map(|file| (file, if *file == position.0 { position.1 } else { FIRST_EVENT }))
     }
 
     /// Returns whether a binlog from `position` on ends without a rotation or a shutdown.
@@ -174,9 +217,8 @@ impl Log {
         reader: &mut Reader<'_>,
         position: &Coordinates,
     ) -> Result<bool, LogError> {
-        let files = self.files.iter().map(|(name, _)| name).skip_while(|name| **name != position.0);
-        for file in files.take_while(|name| **name != self.end.at.0) {
-            let (from, mut is_closed) = (if *file == position.0 { position.1 } else { FIRST_EVENT }, false);
+        for (file, from) in self.closed_files(position) {
+            let mut is_closed = false;
             let _ = listing::read_file(reader, &self.kind, (file, from), &mut |event| {
                 is_closed = matches!(event.kind, "Rotate" | "Stop");
                 ControlFlow::Continue(())

@@ -20,7 +20,7 @@ use tokio::{
 
 use super::{
     Environment, ExecutorContext, NOT_POISONED, Permit, StallDetector,
-    actions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection},
+    actions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_own},
     admin,
     keepalive::{Demand, Keepalive},
     session_lock, start_lock,
@@ -427,10 +427,16 @@ impl OpenSession {
 
     async fn kill(&mut self, connection: u64, within: Duration) -> Result<(), SessionError> {
         let until = Instant::now() + within;
-        let sql = [start_lock::ACQUIRE, &kill_connection(connection), start_lock::RELEASE].join("; ");
+        let kill = kill_own(self.session.flavor(), connection).join("; ");
+        let sql = [start_lock::ACQUIRE, &kill, start_lock::RELEASE].join("; ");
         let Some(error) = self.session.run_all(&sql, within).await?.error else { return Ok(()) };
         self.session.run(start_lock::RELEASE, until.saturating_duration_since(Instant::now())).await?;
-        if error.code() == Some(NO_SUCH_THREAD) { Ok(()) } else { Err(error) }
+        // The caller reads the holder of the lock again, which shows a session that was spared.
+        if matches!(error.code(), Some(NO_SUCH_THREAD | super::batch::GUARD_ERROR)) {
+            Ok(())
+        } else {
+            Err(error)
+        }
     }
 }
 

@@ -33,16 +33,44 @@ enum Matcher {
     Ip(IpAddr),
     Alias(String),
     AliasPattern(Arc<Regex>),
-    Pattern(Arc<Regex>),
+    Pattern(Arc<HostPattern>),
     /// Matches nothing. Reading a log entry must not fail, so [`check`] rejects it later.
     Invalid,
 }
 
+/// How the capitals in a policy entry are compared with a host name, which is always in lower case.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Capitals {
+    Ignored,
+    /// They match nothing, as on the nodes of earlier releases.
+    Significant,
+}
+
+/// A regular expression for host names.
+struct HostPattern {
+    as_written: Regex,
+    any_case: Option<Regex>,
+}
+
+impl HostPattern {
+    fn variants(&self, capitals: Capitals) -> impl Iterator<Item = &Regex> {
+        [&self.as_written]
+            .into_iter()
+            .chain(self.any_case.iter().filter(move |_| capitals == Capitals::Ignored))
+    }
+
+    fn is_match(&self, name: &str, capitals: Capitals) -> bool {
+        self.variants(capitals).any(|pattern| pattern.is_match(name))
+    }
+}
+
 impl From<String> for Filter {
     fn from(text: String) -> Self {
-        let compile = |pattern: &str| {
-            let compiled = RegexBuilder::new(pattern).size_limit(COMPILED_MAX).build();
-            compiled.ok().filter(|_| !pattern.is_empty() && pattern.len() <= FILTER_MAX).map(Arc::new)
+        let compile = |pattern: &str, ignores_case: bool| {
+            let compiled =
+                RegexBuilder::new(pattern).case_insensitive(ignores_case).size_limit(COMPILED_MAX).build();
+            compiled.ok().filter(|_| !pattern.is_empty() && pattern.len() <= FILTER_MAX)
         };
         let matcher = if text == "*" {
             Matcher::Everything
@@ -51,9 +79,11 @@ impl From<String> for Filter {
         } else if let Some(alias) = text.strip_prefix("alias=") {
             Matcher::Alias(alias.to_owned())
         } else if let Some(pattern) = text.strip_prefix("alias~=") {
-            compile(pattern).map_or(Matcher::Invalid, Matcher::AliasPattern)
+            compile(pattern, false).map(Arc::new).map_or(Matcher::Invalid, Matcher::AliasPattern)
         } else {
-            compile(&text).map_or(Matcher::Invalid, Matcher::Pattern)
+            compile(&text, false).map_or(Matcher::Invalid, |as_written| {
+                Matcher::Pattern(Arc::new(HostPattern { as_written, any_case: compile(&text, true) }))
+            })
         };
         Self { text, matcher }
     }
@@ -87,13 +117,18 @@ impl Eq for Filter {}
 
 impl Filter {
     /// Returns whether the filter selects a server. An IP address must be the whole host; a regular
-    /// expression may match anywhere in `HOST` or `HOST:PORT`.
+    /// expression may match anywhere in `HOST` or `HOST:PORT`, in upper or lower case.
     pub fn matches_server(&self, address: &Address) -> bool {
+        self.selects_server(address, Capitals::Ignored)
+    }
+
+    #[doc(hidden)]
+    pub fn selects_server(&self, address: &Address, capitals: Capitals) -> bool {
         match &self.matcher {
             Matcher::Everything => true,
             Matcher::Ip(ip) => address.host.parse::<IpAddr>().is_ok_and(|host| host == *ip),
             Matcher::Pattern(pattern) => {
-                pattern.is_match(&address.host) || pattern.is_match(&address.to_string())
+                pattern.is_match(&address.host, capitals) || pattern.is_match(&address.to_string(), capitals)
             }
             Matcher::Alias(_) | Matcher::AliasPattern(_) | Matcher::Invalid => false,
         }
@@ -101,6 +136,16 @@ impl Filter {
 
     /// Returns whether the filter selects a cluster, by its alias or by its primary's `HOST:PORT`.
     pub fn matches_cluster(&self, primary: Option<&Address>, alias: Option<&str>) -> bool {
+        self.selects_cluster(primary, alias, Capitals::Ignored)
+    }
+
+    #[doc(hidden)]
+    pub fn selects_cluster(
+        &self,
+        primary: Option<&Address>,
+        alias: Option<&str>,
+        capitals: Capitals,
+    ) -> bool {
         let name = || primary.map(ToString::to_string).unwrap_or_default();
         // As in orchestrator, the name serves as the alias of a cluster that has none.
         let alias = || alias.map_or_else(name, str::to_owned);
@@ -110,7 +155,7 @@ impl Filter {
             Matcher::Alias(wanted) => *wanted == alias(),
             Matcher::AliasPattern(pattern) => pattern.is_match(&alias()),
             Matcher::Pattern(pattern) => {
-                self.text == alias() || self.text == name() || pattern.is_match(&name())
+                self.text == alias() || self.text == name() || pattern.is_match(&name(), capitals)
             }
             Matcher::Invalid => false,
         }
@@ -118,16 +163,17 @@ impl Filter {
 
     /// Returns the text that the first group of a regular expression captures in a host name, unless it is empty.
     #[doc(hidden)]
-    pub fn capture<'a>(&self, host: &'a str) -> Option<&'a str> {
+    pub fn capture<'a>(&self, host: &'a str, capitals: Capitals) -> Option<&'a str> {
         let Matcher::Pattern(pattern) = &self.matcher else { return None };
-        Some(pattern.captures(host)?.get(1)?.as_str()).filter(|text| !text.is_empty())
+        let captures = pattern.variants(capitals).find_map(|pattern| pattern.captures(host))?;
+        Some(captures.get(1)?.as_str()).filter(|text| !text.is_empty())
     }
 
     /// Validates a filter for [`Self::capture`]. The error completes a sentence about the key that holds it.
     #[doc(hidden)]
     pub fn check_capture(&self) -> Result<(), String> {
         match &self.matcher {
-            Matcher::Pattern(pattern) if pattern.captures_len() > 1 => Ok(()),
+            Matcher::Pattern(pattern) if pattern.as_written.captures_len() > 1 => Ok(()),
             _ => Err(format!(
                 "has `{}`, which is not a regular expression with a group in parentheses",
                 self.text

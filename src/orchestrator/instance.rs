@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use super::lookup;
+use super::{lookup, pseudo_gtid};
 use crate::{
     model::{address::Address, datetime, filters::ALIAS_TAG},
     proto::v1 as pb,
@@ -133,7 +133,7 @@ pub fn to_json(cluster: &pb::Cluster, member: &pb::Member) -> Value {
         "SupportsOracleGTID": live.gtid_on && !is_mariadb,
         "UsingOracleGTID": live.by_gtid && !is_mariadb,
         "UsingMariaDBGTID": live.by_gtid && is_mariadb,
-        "UsingPseudoGTID": false,
+        "UsingPseudoGTID": pseudo_gtid::is_by_position(member) && pseudo_gtid::can_match(cluster, member),
         "ExecutedGtidSet": live.gtid_executed,
         "GtidPurged": live.gtid_purged,
         "GtidErrant": super::errant::gtid_set(cluster, member),

@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 
-use super::group::{ApiError, Group, rpc};
+use super::{
+    group::{ApiError, Group, rpc},
+    pseudo_gtid,
+};
 use crate::{model::address::Address, proto::v1 as pb};
 
 /// The port that is assumed when a name has none.
@@ -29,17 +32,32 @@ pub async fn all(group: &dyn Group) -> Result<Vec<pb::Cluster>, ApiError> {
     }
     let mut clusters: Vec<pb::Cluster> = by_id.into_values().collect();
     clusters.sort_by_cached_key(name);
+    for cluster in &mut clusters {
+        note_missing_markers(group, cluster).await;
+    }
     Ok(clusters)
 }
 
 /// Returns the cluster that `hint` names. If there is none, retries with the default port appended.
 pub async fn cluster(group: &dyn Group, hint: &str) -> Result<pb::Cluster, ApiError> {
     let get = |cluster: String| rpc(group, pb::GetClusterRequest { cluster, stale: false });
-    match (get(hint.to_owned()).await, Address::parse_with_port(hint, SERVER_PORT)) {
+    let mut cluster = match (get(hint.to_owned()).await, Address::parse_with_port(hint, SERVER_PORT)) {
         (Err(unknown), Ok(address)) if unknown.reason == "NOT_FOUND" && address.to_string() != hint => {
             get(address.to_string()).await.map_err(|_| unknown)
         }
         (found, _) => found,
+    }?;
+    note_missing_markers(group, &mut cluster).await;
+    Ok(cluster)
+}
+
+/// Lists all replicas by position as unmatchable if the cluster's policy uses no markers.
+async fn note_missing_markers(group: &dyn Group, cluster: &mut pb::Cluster) {
+    let by_position = cluster.members.iter().filter(|member| pseudo_gtid::is_by_position(member));
+    let by_position: Vec<String> = by_position.map(|member| member.address.clone()).collect();
+    let request = pb::GetClusterPolicyRequest { cluster: cluster.cluster.clone(), stale: false };
+    if !by_position.is_empty() && !rpc(group, request).await.is_ok_and(pseudo_gtid::are_markers_written) {
+        cluster.readiness.get_or_insert_default().unmatchable = by_position;
     }
 }
 

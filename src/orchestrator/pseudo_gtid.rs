@@ -8,10 +8,14 @@ pub fn is_by_position(member: &pb::Member) -> bool {
         && member.live.as_ref().is_some_and(|live| !live.receiver.is_empty() && !live.by_gtid)
 }
 
-/// Returns whether a cluster's policy writes markers.
+/// Returns whether a cluster's policy writes markers, or relies on another program's. [`can_match`] shows if those arrive.
 pub fn are_markers_written(policy: pb::ClusterPolicyDocument) -> bool {
     let settings = policy.policy.unwrap_or_default().settings;
-    settings.iter().any(|setting| setting.key == "binlog_marks_ms" && setting.value != "0")
+    settings.iter().any(|setting| match setting.key.as_str() {
+        "binlog_marks_ms" => setting.value != "0",
+        "failover_by_position" => setting.value == "true",
+        _ => false,
+    })
 }
 
 /// Returns whether readiness has found nothing that keeps markers from matching a server.

@@ -38,7 +38,7 @@ pub(crate) const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN 
     'persisted_globals_load','replica_parallel_workers','slave_parallel_workers','slave_parallel_threads',\
     'replica_preserve_commit_order','slave_preserve_commit_order','replica_exec_mode','slave_exec_mode',\
     'replica_skip_errors','slave_skip_errors','sync_binlog','innodb_flush_log_at_trx_commit','binlog_format',\
-    'binlog_storage_engine')";
+    'binlog_storage_engine','max_statement_time')";
 
 /// Runs the access check on one server as `account`. If `replication` is given, also tests a login with that
 /// account.

@@ -9,7 +9,7 @@ pub mod features;
 pub mod grants;
 mod innodb_binlog;
 mod limits;
-pub(crate) mod markers;
+mod markers;
 mod replication;
 mod restarts;
 mod settings;
@@ -184,6 +184,7 @@ pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
     let found = [
         limits::stalled_commits,
         limits::stalled_acker,
+        limits::statement_time_limit,
         restarts::start_unseen,
         restarts::starts_acknowledging,
         restarts::binlog_trimming,

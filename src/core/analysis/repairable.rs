@@ -10,6 +10,7 @@ use crate::{
     structure::{Cluster, Member},
 };
 use quorate_model::{
+    filters::Capitals,
     policy::{Ackers, OnDeadSource, OnReadOnlyPrimary, Policy},
     server::ServerId,
 };
@@ -29,9 +30,13 @@ pub fn makes_primary_writable(policy: &Policy) -> bool {
 
 /// Returns whether policy allows moving the replicas of a dead intermediate source in this cluster.
 pub fn repairs_sources(policy: &Policy, cluster: &Cluster) -> bool {
+    selects_for_repairs(policy, cluster, Capitals::Ignored)
+}
+
+pub(crate) fn selects_for_repairs(policy: &Policy, cluster: &Cluster, capitals: Capitals) -> bool {
     let (primary, alias) = (cluster.primary_member().map(|member| &member.address), cluster.alias.as_deref());
     policy.on_dead_source == OnDeadSource::Move
-        && policy.source_repair_clusters.iter().any(|filter| filter.matches_cluster(primary, alias))
+        && policy.source_repair_clusters.iter().any(|filter| filter.selects_cluster(primary, alias, capitals))
 }
 
 /// Returns the problems that this node sees and that policy allows to be repaired. Also adds an

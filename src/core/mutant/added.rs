@@ -43,6 +43,8 @@ table! {
         "a replica is matched by the number of transactions after a marker, whichever they are";
     DonorsOwnWritesCopied "donors-own-writes-copied" "P15" ["core/plan/binlog_match.rs"]
         "a candidate without GTIDs also fetches what its donor has written itself";
+    InterruptedSessionSpared "interrupted-session-spared" "P6" ["executor/actions/sessions.rs"]
+        "a fence on MariaDB takes a session whose statement has timed out for disconnected, and confirms its commit";
 }
 
 impl AddedMutant {

@@ -11,6 +11,8 @@ pub mod job;
 #[doc(hidden)]
 pub mod reconnect;
 pub mod rejoin;
+#[doc(hidden)]
+pub mod run_end;
 #[cfg(test)]
 mod tests;
 

@@ -14,6 +14,7 @@ pub mod change_request;
 pub mod detach;
 mod downtime;
 mod errant;
+mod inheritance;
 mod move_order;
 pub mod move_request;
 pub mod notes;

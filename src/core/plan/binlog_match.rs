@@ -148,6 +148,8 @@ pub struct Found {
     logged: BTreeMap<(u32, u32), u64>,
     /// The writers whose transactions the replica need not have.
     local_writers: BTreeSet<u32>,
+    /// The first transaction that the source would send.
+    next: Option<Fingerprint>,
 }
 
 /// The comparison of a replica's [`Tail`] with a source's binlogs, which it visits in order.
@@ -168,7 +170,8 @@ pub struct Search<'a> {
     /// Whether the source has written the marker and everything since, so that it was still the primary.
     is_source_primary: bool,
     logged: BTreeMap<(u32, u32), u64>,
-    position: Option<Coordinates>,
+    /// The start of the first transaction that the replica lacks.
+    next: Option<(Coordinates, Fingerprint)>,
     mismatch: Option<Mismatch>,
 }
 
@@ -197,7 +200,7 @@ impl<'a> Search<'a> {
             matched: 0,
             is_source_primary: marker_writer == writers.source,
             logged: BTreeMap::new(),
-            position: None,
+            next: None,
             mismatch: None,
         })
     }
@@ -258,7 +261,7 @@ impl<'a> Search<'a> {
     /// Checks a transaction that the source would send to the replica.
     fn check_later(&mut self, transaction: &Transaction) -> Result<ControlFlow<()>, Mismatch> {
         let Transaction { start, fingerprint, .. } = transaction;
-        self.position.get_or_insert_with(|| start.clone());
+        self.next.get_or_insert_with(|| (start.clone(), *fingerprint));
         // The source has logged in parts what the replica has logged as one transaction.
         let is_repeated =
             !matches!(fingerprint.id, TransactionId::Content(_)) && self.expected.last() == Some(fingerprint);
@@ -283,7 +286,8 @@ impl<'a> Search<'a> {
             return Err(Mismatch::SourceBehind);
         }
         Ok(Found {
-            position: self.position.unwrap_or_else(|| end.clone()),
+            next: self.next.as_ref().map(|(_, fingerprint)| *fingerprint),
+            position: self.next.map_or_else(|| end.clone(), |(start, _)| start),
             logged: self.logged,
             local_writers: &self.left_out | &self.local_to_source,
         })

@@ -116,6 +116,8 @@ pub(crate) struct Setbacks {
     pub failed_ackers: BTreeSet<ServerId>,
     /// Candidates that did not apply their relay log in time. They have a backlog, whatever lag they report.
     pub overdue: BTreeSet<ServerId>,
+    /// A replica that markers have shown to be ahead of a candidate with another source.
+    pub leading: Option<ServerId>,
 }
 
 struct Candidate<'a> {
@@ -255,7 +257,7 @@ pub(crate) fn decide_after(
     }
     let resumed = resumed::as_replicas(state, cluster, recovery, inputs);
     let (cluster, inputs) = (&*resumed.cluster, &*resumed.inputs);
-    let positions = Positions::read(state, cluster, recovery, inputs);
+    let positions = Positions::read(state, cluster, recovery, (inputs, setbacks.leading.as_ref()));
     let inputs = &*second_tier::as_replicas(cluster, recovery, inputs);
     let mut considered = resumed.set_aside.clone();
     let mut candidates = Vec::new();

@@ -30,6 +30,7 @@ use super::{
     compatibility,
     guard::{self, Chosen, Use},
     manual,
+    watermarks::Watermarks,
 };
 
 /// The changes of the record that an operator's declaration causes.
@@ -41,6 +42,14 @@ pub struct Declaration {
     pub warnings: Vec<String>,
 }
 
+/// What the nodes have seen earlier, which stands for the members that do not respond.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct LastSeen {
+    pub facts: BTreeMap<ServerId, ServerFacts>,
+    pub watermarks: Watermarks,
+}
+
 /// Plans the declaration from fresh readings of the members that respond.
 pub fn plan(
     cluster: &Cluster,
@@ -48,7 +57,8 @@ pub fn plan(
     facts: &BTreeMap<ServerId, ServerFacts>,
     accepts_loss: bool,
 ) -> Result<Declaration, Refusal> {
-    plan_with_loss(cluster, new, facts, accepts_loss).map(|(declaration, _)| declaration)
+    plan_with_loss(cluster, new, (facts, &LastSeen::default()), accepts_loss)
+        .map(|(declaration, _)| declaration)
 }
 
 /// Plans the declaration as a recovery, which repoints the replicas itself and leaves the old channel to the reconciler. A group whose upgrade is held gets the
@@ -60,7 +70,19 @@ pub fn plan_recovery(
     facts: &BTreeMap<ServerId, ServerFacts>,
     accepts_loss: bool,
 ) -> Result<Declaration, Refusal> {
-    let (mut declaration, lost) = plan_with_loss(cluster, new, facts, accepts_loss)?;
+    plan_with_history(state, cluster, new, (facts, &LastSeen::default()), accepts_loss)
+}
+
+/// Like [`plan_recovery`], and also counts what the members that do not respond are known to have.
+#[doc(hidden)]
+pub fn plan_with_history(
+    state: &State,
+    cluster: &Cluster,
+    new: &Member,
+    (facts, last_seen): (&BTreeMap<ServerId, ServerFacts>, &LastSeen),
+    accepts_loss: bool,
+) -> Result<Declaration, Refusal> {
+    let (mut declaration, lost) = plan_with_loss(cluster, new, (facts, last_seen), accepts_loss)?;
     let (Change::ReplacePrimary { why, .. }, true) =
         (&declaration.change, state.feature_level >= RESUME_LEVEL)
     else {
@@ -68,9 +90,9 @@ pub fn plan_recovery(
     };
     let warnings = &mut declaration.warnings;
     let by_position = works_by_position(state, cluster, facts)
-        .then(|| positions(cluster, new, facts, accepts_loss, warnings));
+        .then(|| positions(cluster, new, (facts, last_seen), accepts_loss, warnings));
     let by_position = by_position.transpose()?;
-    let has_markers = state.policy_of(&cluster.id).binlog_marks_ms > 0;
+    let has_markers = state.has_markers(cluster);
     let (mut siblings, mut left_alone) = (Vec::new(), Vec::new());
     let is_behind = |member: &&Member| {
         let channels = facts.get(&member.server).into_iter().flat_map(|facts| &facts.channels);
@@ -154,20 +176,30 @@ fn works_by_position(state: &State, cluster: &Cluster, facts: &BTreeMap<ServerId
 fn positions(
     cluster: &Cluster,
     new: &Member,
-    facts: &BTreeMap<ServerId, ServerFacts>,
+    (facts, last_seen): (&BTreeMap<ServerId, ServerFacts>, &LastSeen),
     accepts_loss: bool,
     warnings: &mut Vec<String>,
 ) -> Result<ByPosition, Refusal> {
     let mut found = ByPosition { by_gtid: facts[&new.server].gtid_on, ..ByPosition::default() };
     let Some(old) = cluster.primary_member() else { return Ok(found) };
     let channel = |member: &Member| {
-        facts.get(&member.server)?.channel_from(&old.identity, &old.address, &member.channel)
+        facts.get(&member.server).or(last_seen.facts.get(&member.server))?.channel_from(
+            &old.identity,
+            &old.address,
+            &member.channel,
+        )
     };
     let left_at = channel(new).map(|channel| &channel.executed_position).filter(|(file, _)| !file.is_empty());
     found.junction = Junction {
         coordinates: vec![(old.target(), left_at.cloned().unwrap_or(position::UNKNOWN))],
         written: None,
     };
+    if !found.by_gtid {
+        warnings.push(format!(
+            "without GTIDs, nothing shows yet whether {} has more than {}",
+            old.address, new.address
+        ));
+    }
     for member in cluster.members.values().filter(|member| guard::in_service(member).is_ok()) {
         let Some(received) = channel(member).filter(|channel| !channel.by_gtid).map(position::received)
         else {
@@ -214,7 +246,7 @@ fn attachment_obstacle(
 fn plan_with_loss(
     cluster: &Cluster,
     new: &Member,
-    facts: &BTreeMap<ServerId, ServerFacts>,
+    (facts, last_seen): (&BTreeMap<ServerId, ServerFacts>, &LastSeen),
     accepts_loss: bool,
 ) -> Result<(Declaration, GtidSet), Refusal> {
     let (name, refuse) = (&new.address, |why: String| Err(Refusal::Invalid(why)));
@@ -248,15 +280,16 @@ fn plan_with_loss(
         }
     }
     for member in in_service().filter(|member| member.server != new.server) {
-        let Some(other) = facts.get(&member.server) else {
+        let held = facts.get(&member.server).map(ServerFacts::executed_or_received).or_else(|| {
             warnings.push(format!(
                 "{} does not respond, and may have transactions that {name} lacks",
                 member.address
             ));
-            continue;
-        };
+            last_seen.watermarks.get(&member.server).map(|watermark| watermark.held.clone())
+        });
+        let Some(held) = held else { continue };
         // The servers are read at slightly different times, and the new primary is taking writes.
-        let mut only_there = new_facts.executed.lost_since(&other.executed_or_received());
+        let mut only_there = new_facts.executed.lost_since(&held);
         only_there = only_there.subtract(&only_there.written_by(&new.identity));
         if member.server != old.server {
             only_there = only_there.subtract(&only_there.written_by(&member.identity));
@@ -347,6 +380,25 @@ mod tests {
         };
         assert!(matches!(declare(ahead, false), Err(Refusal::PossibleDataLoss { .. })));
         assert!(declare(ahead, true).is_ok());
+    }
+
+    #[test]
+    fn what_the_nodes_have_seen_on_a_dead_server_is_a_known_loss() {
+        let cluster = samples::cluster(Flavor::MySql, 3);
+        let state = State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..samples::state() };
+        let mut new = samples::facts(Flavor::MySql, 2);
+        (new.read_only, new.super_read_only, new.channels) = (false, Some(false), Vec::new());
+        let (facts, orders) = ([(id(2), new)].into(), samples::set(&format!("{}:1-20", id(1))));
+        let mut last_seen = LastSeen { watermarks: samples::caught_up([3]), ..LastSeen::default() };
+        last_seen.watermarks.get_mut(&id(3)).unwrap().held = orders.clone();
+        let declare = |accepts_loss| {
+            plan_with_history(&state, &cluster, &cluster.members[&id(2)], (&facts, &last_seen), accepts_loss)
+        };
+        assert!(matches!(declare(false), Err(Refusal::PossibleDataLoss { .. })));
+        let Some(AddedChange::DeclarePrimary { decision, .. }) = declare(true).unwrap().change.added() else {
+            panic!()
+        };
+        assert_eq!(decision.lost, orders);
     }
 
     #[test]

@@ -72,6 +72,12 @@ pub fn detect(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<ServerFacts>>) -
             new.address, old.address
         ));
     }
+    if !old_follows && !old_facts.gtid_on {
+        return unclear(format!(
+            "{} is writable, and cannot be compared with {} without GTIDs; `quorate set-primary` can accept that",
+            new.address, old.address
+        ));
+    }
     let only_old = facts[&new.server].executed.lost_since(&old_facts.executed);
     if !old_follows && !only_old.is_empty() {
         return unclear(format!(

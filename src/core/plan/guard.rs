@@ -4,7 +4,7 @@
 
 use super::manual::{self, ManualState};
 use crate::{
-    replicated::State,
+    replicated::{State, lazy_redo::TableDoubt},
     structure::{Cluster, Member, MemberState},
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::PromotionRule, server::ServerId};
@@ -46,6 +46,8 @@ pub(crate) enum Hold {
     Manual(ManualState),
     #[error("it has {0} sources; multi-source servers are never promoted")]
     MultiSource(usize),
+    #[error("it {0}")]
+    Tables(TableDoubt),
     /// The disputed GTIDs are `None` if the server was not read.
     #[error("its GTIDs may stand for other transactions than those of that source")]
     Disputed(Option<GtidSet>),
@@ -72,6 +74,10 @@ pub(crate) fn may(
         manual::of(state, cluster, server, facts).filter(|_| chosen == Chosen::Automatically)
     {
         return Err(Hold::Manual(manual));
+    }
+    if let Some(doubt) = state.table_doubt(server, facts).filter(|_| matches!(to, Use::Promote | Use::Donate))
+    {
+        return Err(Hold::Tables(doubt));
     }
     let sources = facts.map_or(0, |facts| facts.channels.len()).max(member.channels as usize);
     match to {

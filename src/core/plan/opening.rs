@@ -9,7 +9,7 @@ pub(crate) mod returned;
 
 use super::{guard, rejoin::could_be_trimmed, watermarks::Watermarks};
 use crate::{
-    replicated::{Decision, Recovery, State, state::RESUME_LEVEL},
+    replicated::{Decision, Recovery, State, lazy_redo::TableDoubt, state::RESUME_LEVEL},
     step::{
         Coordinates,
         position::{order, received},
@@ -43,6 +43,8 @@ pub(crate) enum Obstacle {
     DivergedCandidate { candidate: Address, errant: String },
     #[error("{0} is unreachable, and may have acknowledged a write of a failed recovery's candidate")]
     UnreadAcker(Address),
+    #[error("it {0}. Promote a replica, or accept that with `quorate read-only off`")]
+    Tables(TableDoubt),
     #[error("{0} is writable")]
     OtherWriter(Address),
     #[error(
@@ -181,6 +183,7 @@ pub(crate) fn check<'a>(
         return Err(Obstacle::OtherWriter(writer.address.clone()));
     }
     check_own_writes(cluster, (primary, facts), &read, watermarks)?;
+    state.table_doubt(&primary.server, Some(facts)).map_or(Ok(()), |doubt| Err(Obstacle::Tables(doubt)))?;
     check_candidates_writes(state, cluster, (primary, facts), read, watermarks)
 }
 
@@ -280,10 +283,9 @@ pub(crate) fn has_returned(cluster: &Cluster, facts: &ServerFacts) -> bool {
     facts.read_only && has_restarted
 }
 
-/// Returns whether the read-only primary may have lost writes that no GTID shows, so that it must pass
-/// [`check_positions`].
+/// Returns whether the read-only primary has no GTIDs that would show a loss, so that it must pass [`check_positions`].
 pub(crate) fn needs_positions(cluster: &Cluster, facts: &ServerFacts) -> bool {
-    !facts.gtid_on && has_returned(cluster, facts) && (wrote_unsynced(cluster) || !facts.syncs_every_commit())
+    !facts.gtid_on && has_returned(cluster, facts)
 }
 
 /// Checks that no replica has received more than a restarted primary without GTIDs still has. `ends` has the end of each
@@ -301,14 +303,21 @@ pub(crate) fn check_positions<'a>(
             let facts = read(&member.server)?;
             Some((member, facts.channel_from(&primary.identity, &primary.address, &member.channel)?))
         })
-        .filter(|(_, channel)| ends.last().is_none_or(|(current, _)| *current != received(channel).0))
         .collect();
     replicas.sort_by_key(|(_, channel)| std::cmp::Reverse(order(received(channel))));
     let size_of = |file: &String| ends.iter().find(|end| end.0 == *file).map(|end| end.1);
+    // A primary that syncs its commits loses some only in a restore, which leaves it behind every replica.
+    let is_durable =
+        !wrote_unsynced(cluster) && read(&primary.server).is_some_and(ServerFacts::syncs_every_commit);
     for (member, channel) in replicas {
-        let (file, offset) = received(channel);
-        if size_of(file).is_some_and(|size| *offset > size) {
+        let at @ (file, offset) = received(channel);
+        if size_of(file).is_some_and(|size| *offset > size)
+            || ends.last().is_some_and(|end| order(at) > order(end))
+        {
             return Err(Obstacle::ShortenedBinlog(member.address.clone()));
+        }
+        if is_durable || ends.last().is_some_and(|(current, _)| current == file) {
+            continue;
         }
         // The reading of a replica that receives may be older than the restart. And if only the current file is left,
         // the purged one in which a replica stands may be the one that the restart has ended.

@@ -118,6 +118,7 @@ pub(super) fn recovery(
         near: vec![],
     })?;
     let mut revoked = request.revoked.clone();
+    state.leave_below_relays(cluster, &mut revoked);
     state.add_unfinished(cluster, &mut revoked);
     Ok(Recovery {
         id: 0,

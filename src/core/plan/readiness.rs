@@ -34,18 +34,15 @@ use crate::{
     agreement::{AgreedFailure, DatedVerdict},
     analysis::{
         Class, Code, Finding, Severity, Verdict,
-        checks::{
-            grants,
-            markers::{self, Risk},
-        },
+        checks::grants,
         observation::Observation,
+        position_scope::{self, Unmet},
     },
     refusal::{Considered, Refusal},
     replicated::{Decision, RecoveryKind, State, command::StartRecovery},
     structure::{Cluster, Member, MemberState, starts::WriteMode},
 };
 use quorate_model::{
-    access::Access,
     address::Address,
     facts::{Receiver, ServerFacts},
     server::ServerId,
@@ -232,12 +229,11 @@ fn answer(
         false => state.check_start(&start).err().filter(|refusal| !is_consequence(refusal)),
     };
     let setbacks = Setbacks { failed_ackers: aftermath.slow_to_repoint(), ..Setbacks::default() };
-    let (of_promotion, unmatchable) = match decide(state, cluster, start, aftermath, &setbacks) {
-        Ok(decision) => (
-            missing_grant(&decision, probes).or_else(|| blocked_applier(&decision, probes)),
-            unmatchable(&decision, probes),
-        ),
-        Err(refusal) => (Some(Cause::Refused(refusal)), Vec::new()),
+    let decision = decide(state, cluster, start, aftermath, &setbacks);
+    let unmatchable = unmatchable(state, cluster, decision.as_ref().ok(), probes);
+    let of_promotion = match decision {
+        Ok(decision) => missing_grant(&decision, probes).or_else(|| blocked_applier(&decision, probes)),
+        Err(refusal) => Some(Cause::Refused(refusal)),
     };
     let mut causes: Vec<Cause> = undetected.into_iter().chain(of_promotion).collect();
     let is_unprobed = |server: &ServerId| {
@@ -269,7 +265,9 @@ pub fn describe_return(state: &State, cluster: &Cluster, probes: &Probes) -> Opt
     let primary = cluster.primary_member()?;
     let outcome = match decide_return(state, cluster, primary, probes)? {
         Ok(Opening::Reopen) => "can be made writable without a failover".to_owned(),
-        Ok(Opening::Replace { .. }) => "must be replaced by a replica, or it could reuse GTIDs".to_owned(),
+        Ok(Opening::Replace { .. }) => {
+            "must be replaced by a replica, because its restart may have cost it transactions".to_owned()
+        }
         Err(obstacle) => format!("stays read-only: {obstacle}"),
     };
     Some(format!("{} is back, and {outcome}", primary.address))
@@ -296,29 +294,40 @@ fn decide_return(
     Some(returned.decide())
 }
 
-/// Returns the replicas that may not be matched. Any replica may be behind when the primary dies, and any other may
-/// then be promoted, so the candidate is included.
-fn unmatchable(decision: &Decision, probes: &Probes) -> Vec<Address> {
-    if decision.special.by_position.is_none() || decision.siblings.is_empty() {
+/// Returns the replicas that may not be matched when their source dies. Any direct replica may be behind then, and any
+/// other may be promoted, so the candidate is included.
+fn unmatchable(
+    state: &State,
+    cluster: &Cluster,
+    decision: Option<&Decision>,
+    probes: &Probes,
+) -> Vec<Address> {
+    if !state.policy_of(&cluster.id).failover_by_position {
         return Vec::new();
     }
-    let targets =
-        [&decision.candidate].into_iter().chain(decision.siblings.iter().map(|sibling| &sibling.target));
-    let replicas: Vec<_> = targets
-        .filter_map(|replica| {
-            let seen = probes.observations.get(&replica.server)?;
-            Some((&replica.address, seen.facts.as_deref()?, seen.access.as_deref()))
+    let is_direct = |member: &Member| member.source == cluster.primary;
+    let replicas = cluster.members.values().filter(|member| {
+        super::guard::in_service(member).is_ok() && cluster.primary.as_ref() != Some(&member.server)
+    });
+    let replicas: Vec<_> = replicas
+        .filter_map(|member| {
+            let seen = probes.observations.get(&member.server)?;
+            let facts = seen.facts.as_deref()?;
+            Some((member, facts, position_scope::unmet_by(facts, seen.access.as_deref())))
         })
         .collect();
-    let reordering =
-        replicas.iter().filter(|(_, facts, access)| markers::reordering(facts, *access).is_some());
-    let reordering: Vec<&Address> = reordering.map(|(address, ..)| *address).collect();
-    let may_fail = |(address, facts, access): &&(&Address, &ServerFacts, Option<&Access>)| {
-        let is_by_position = facts.channels.iter().any(|channel| !channel.by_gtid);
-        markers::risk(facts, *access).is_some_and(|risk| !matches!(risk, Risk::RelayLogOnly(_)))
-            || is_by_position && reordering.iter().any(|other| other != address)
+    let needs_no_match =
+        decision.is_some_and(|it| it.special.by_position.is_none() || it.siblings.is_empty());
+    let may_fail = |(member, facts, unmet): &&(&Member, &ServerFacts, Vec<Unmet>)| {
+        let mut candidates =
+            replicas.iter().filter(|(other, ..)| is_direct(other) && other.server != member.server);
+        let may_get_unordered_source = is_direct(member)
+            && facts.channels.iter().any(|channel| !channel.by_gtid)
+            && candidates.any(|(.., unmet)| unmet.contains(&Unmet::Reorders));
+        (unmet.iter().any(Unmet::strands) || may_get_unordered_source)
+            && !(is_direct(member) && needs_no_match)
     };
-    replicas.iter().filter(may_fail).map(|(address, ..)| (*address).clone()).collect()
+    replicas.iter().filter(may_fail).map(|(member, ..)| member.address.clone()).collect()
 }
 
 /// Returns the command that the leader would propose if each voter reported what `finding_of` returns for it.
@@ -354,6 +363,7 @@ fn decide(
     setbacks: &Setbacks,
 ) -> Result<Decision, Refusal> {
     let StartRecovery { kind, to, waived, kill_writers, mut revoked, semi_sync, .. } = start;
+    state.leave_below_relays(cluster, &mut revoked);
     state.add_unfinished(cluster, &mut revoked);
     let inputs = aftermath.into_inputs(&revoked);
     preview::decide_after(

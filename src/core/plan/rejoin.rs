@@ -8,6 +8,7 @@ pub(crate) mod origin;
 
 use self::origin::Circumstances;
 use super::applied::{has_delayed_relay_log, is_applied, stop_would_strand};
+pub(crate) use crate::structure::rejoin_tasks::REBUILD_ADVICE;
 use crate::{
     mutant::{Mutant, is_injected},
     replicated::Recovery,
@@ -48,9 +49,6 @@ pub enum Comparison {
     },
 }
 
-/// The advice for a server that the primary cannot bring up to date.
-pub(crate) const REBUILD_ADVICE: &str =
-    "rebuild it from a backup or a clone of the primary, then run `quorate confirm` on it";
 /// A crash trims at most this many transactions for each session: the commit that is under way, and the one before it, which
 /// InnoDB may not have synced.
 const TRIMMED_PER_SESSION: u64 = 2;
@@ -142,6 +140,11 @@ fn purged(task: &RejoinTask, returned: &ServerFacts, primary: &ServerFacts) -> O
              {REBUILD_ADVICE}"
         )
     })
+}
+
+/// Returns whether the channel's source has rejected its position, so that it receives nothing more from there.
+pub(crate) fn is_rejected(channel: &Channel) -> bool {
+    channel.receiver_error.as_ref().is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))
 }
 
 /// Returns the reason for a quarantine if the primary has rejected the repointed server with an error that no

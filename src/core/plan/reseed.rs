@@ -518,7 +518,7 @@ fn warnings(
         (donor.server == primary.server)
             .then(|| "the donor is the primary, so the copy competes with its clients for disk and network".into()),
         is_filtered.then(|| format!("{address} has replication filters, but the copy contains all tables")),
-        is_second_tier.then(|| format!("{address} will replicate from the primary, not from its current source")),
+        is_second_tier.then(|| format!("{address} will replicate from the primary, without the filters or the delay of its current source")),
         (start.options.delay_s > 0)
             .then(|| format!("{address} is a delayed replica, and loses the older data that it holds now")),
         (member.identity.flavor == Flavor::MySql).then(|| {

@@ -92,7 +92,8 @@ pub(super) fn follow_replacement(cx: &Context<'_>) -> Vec<Finding> {
     // Only an operator may accept a loss, with `quorate set-primary`.
     let of_old_primary = cluster.primary.as_ref().and_then(|old| cx.view.watermarks.get(old));
     let lacks_nothing = |new: &&Member| {
-        of_old_primary.is_some_and(|mark| cx.fresh[&new.server].executed.lost_since(&mark.held).is_empty())
+        let facts = &cx.fresh[&new.server];
+        facts.gtid_on && of_old_primary.is_some_and(|mark| facts.executed.lost_since(&mark.held).is_empty())
     };
     let new = external_change::replacement(cluster, &cx.fresh).filter(|_| is_agreed);
     new.filter(lacks_nothing).map(finding).into_iter().collect()

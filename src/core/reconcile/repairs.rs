@@ -21,6 +21,7 @@ use crate::{
     replicated::{
         Change, Ending, Recovery, RecoveryKind,
         command::{REPAIR_LEVEL, StartOperation, StartRecovery},
+        lazy_redo::TableDoubt,
         recovery::{StepResult, Waiver},
     },
     step::Action,
@@ -178,6 +179,10 @@ pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
             && (cx.policy.rejoin || rejoin_task.cause == RejoinCause::Writable || undoes_reseed(rejoin_task))
             && rejoin_task.target.server != primary.server
             && !may_be_resumed(cx, &rejoin_task.target.server)
+            && cx.state.table_doubt(
+                &rejoin_task.target.server,
+                cx.fresh.get(&rejoin_task.target.server).map(AsRef::as_ref),
+            ) != Some(TableDoubt::Unchecked)
     };
     let finding = |rejoin_task: &RejoinTask| {
         let task = Task::Rejoin { order: rejoin_task.clone(), primary: primary.target() };

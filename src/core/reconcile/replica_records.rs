@@ -7,12 +7,14 @@ use crate::{
     plan::watermarks,
     replicated::{
         extension::AddedChange,
+        relays::Relay,
         returns::{Checkpoint, ReplicaRecord, is_started},
         state::RETURN_LEVEL,
     },
-    structure::Member,
+    structure::{Member, MemberState, starts::has_lazy_redo},
 };
 use quorate_model::{
+    access::MARKER_FOUND,
     facts::{ServerFacts, is_same_start},
     gtid::GtidSet,
     server::ServerId,
@@ -68,7 +70,25 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Re
     };
     let checkpoint =
         Checkpoint::of(facts).filter(|now| cx.is_primary(&member.server) && facts.writable() && is_due(now));
+    // A quarantine ends only with a reseed or an operator's word, either of which settles the doubt.
+    let is_in_doubt = matches!(member.state, MemberState::Normal | MemberState::Replaced)
+        && cx.state.table_doubt(&member.server, Some(facts)).is_some();
+    let was_lazy = before.lazy_redo_in.is_some_and(|run| is_same_start(run, started_at_s));
+    let is_lazy = facts.log_bin && facts.durability.map_or(was_lazy, has_lazy_redo);
+    let primary = cx.primary().map(|(_, facts)| facts);
     Some(ReplicaRecord {
+        lazy_redo_in: if is_in_doubt {
+            before.lazy_redo_in
+        } else {
+            this_run(before.lazy_redo_in).filter(|_| is_lazy)
+        },
+        is_unsynced: facts.durability.map_or(before.is_unsynced, |settings| settings != (1, 1)),
+        has_crashed: is_in_doubt && before.has_crashed,
+        relay: Some(match cx.is_primary(&member.server) {
+            true => Relay::default(),
+            false => before.relay.unwrap_or_default().observed(facts, primary),
+        }),
+        has_marker: access.map_or(before.has_marker, |access| access.setting(MARKER_FOUND).is_some()),
         applied_in,
         checkpoint: checkpoint.or(before.checkpoint),
         synced_after_commit: access

@@ -68,7 +68,10 @@ fn refusal(primary: &Member, obstacle: &Obstacle) -> Task {
 
 /// Returns whether the other rules usually remove an obstacle within seconds.
 fn is_being_removed(obstacle: &Obstacle) -> bool {
-    matches!(obstacle, Obstacle::SemiSyncOff | Obstacle::TooFewAckers { .. } | Obstacle::NoSuccessor)
+    matches!(
+        obstacle,
+        Obstacle::SemiSyncOff | Obstacle::TooFewAckers { .. } | Obstacle::NoSuccessor | Obstacle::Tables(_)
+    )
 }
 
 /// Finds a read-only primary that may be made writable. The other nodes are asked first.

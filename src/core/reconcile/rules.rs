@@ -5,8 +5,8 @@ use super::{
     context::{Context, FRESH_MS, GroupContext},
     dead_connections, duplicates, group, housekeeping,
     intent::{Response, Task},
-    members, primary, repairs, replica_records, retirement, returned_primary, rewinds, semi_sync, starts,
-    stopped, stopping_primary,
+    lazy_redo, members, primary, repairs, replica_records, retirement, returned_primary, rewinds, semi_sync,
+    starts, stopped, stopping_primary,
 };
 
 /// One place where a rule applies.
@@ -240,6 +240,11 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::always(Pacing::record("compare the primary with a replica that is ahead"), rewinds::replica_ahead)
         .then(rewinds::record_if_ahead),
     Rule::always(Pacing::record("record which replicas hold lost transactions"), rewinds::cleared_holders),
+    // The wait lets a replica connect, which may then show that it has fetched its lost transactions again.
+    Rule::always(
+        Pacing::record("look for a crash with a lazy redo log").after(GRACE_MS).backoff(1_000, 5_000),
+        lazy_redo::restarted,
+    ),
     // Servers that a recovery left behind or fenced.
     Rule::always(Pacing::record("record the replication that operators have stopped"), stopped::record),
     Rule::always(Pacing::record("order a replica to follow the new primary"), repairs::left_behind),

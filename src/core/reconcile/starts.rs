@@ -112,9 +112,11 @@ fn is_split_off(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> bool 
 
 fn has_own_writes(cx: &Context<'_>, facts: &ServerFacts) -> bool {
     let primary = cx.cluster.primary.as_ref().and_then(|primary| cx.observation(primary)?.facts.as_ref());
-    primary.is_some_and(|primary| {
-        !primary.executed.lost_since(&facts.executed.written_by(&facts.identity)).is_empty()
-    })
+    // Without GTIDs, only a source shows that a server is no primary.
+    !facts.gtid_on && facts.channels.is_empty()
+        || primary.is_some_and(|primary| {
+            !primary.executed.lost_since(&facts.executed.written_by(&facts.identity)).is_empty()
+        })
 }
 
 /// Returns whether the first reading of a server's run is early enough to show its own configuration.

@@ -127,6 +127,8 @@ pub enum AddedChange {
     RecordRaisedLimit { cluster: ClusterId, server: ServerId, raised: Option<RaisedLimit> },
     /// Records what a returned primary holds, before it is replaced.
     RecordReturnedPrimary { cluster: ClusterId, returned: ReturnedPrimary },
+    /// Records how a member's run with a lazy redo log has ended. A replica that has crashed is quarantined.
+    RecordRunEnd { cluster: ClusterId, server: ServerId, started_at_s: u64, has_crashed: bool },
 }
 
 impl AddedChange {
@@ -143,7 +145,8 @@ impl AddedChange {
             | Self::RecordOutside { .. } => RESUME_LEVEL,
             Self::RecordReplicas { .. }
             | Self::RecordRaisedLimit { .. }
-            | Self::RecordReturnedPrimary { .. } => RETURN_LEVEL,
+            | Self::RecordReturnedPrimary { .. }
+            | Self::RecordRunEnd { .. } => RETURN_LEVEL,
         }
     }
 
@@ -161,6 +164,7 @@ impl AddedChange {
             Self::RecordReplicas { .. } => "record_replicas",
             Self::RecordRaisedLimit { .. } => "record_raised_limit",
             Self::RecordReturnedPrimary { .. } => "record_returned_primary",
+            Self::RecordRunEnd { .. } => "record_run_end",
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 };
 use quorate_model::{
     address::Address,
-    filters::Filter,
+    filters::{Capitals, Filter},
     ownership::OwnershipMarker,
     policy::{Policy, PromotionRule},
     server::{ClusterId, ServerId},
@@ -230,10 +230,23 @@ impl State {
         self.rules.get(server).map(|r| r.rule).unwrap_or_default()
     }
 
+    /// Returns how policy entries are compared with host names. `apply` depends on that, so it changes on all nodes at
+    /// the same entry.
+    pub(crate) fn capitals(&self) -> Capitals {
+        if self.feature_level >= super::state::RETURN_LEVEL {
+            Capitals::Ignored
+        } else {
+            Capitals::Significant
+        }
+    }
+
     pub(crate) fn is_never_promoted(&self, server: &ServerId) -> bool {
         self.cluster_of(server).is_some_and(|cluster| {
             let address = &cluster.members[server].address;
-            self.policy_of(&cluster.id).never_promote.iter().any(|filter| filter.matches_server(address))
+            self.policy_of(&cluster.id)
+                .never_promote
+                .iter()
+                .any(|it| it.selects_server(address, self.capitals()))
         })
     }
 
@@ -247,19 +260,24 @@ impl State {
     pub fn repairs_sources(&self, cluster: &Cluster) -> bool {
         self.recoveries_switch.enabled
             && cluster.recoveries.enabled
-            && repairable::repairs_sources(self.policy_of(&cluster.id), cluster)
+            && repairable::selects_for_repairs(self.policy_of(&cluster.id), cluster, self.capitals())
     }
 
     /// Returns why the policy's filters exclude a cluster from automatic failovers.
     fn filter_refusal(&self, cluster: &Cluster) -> Option<Refusal> {
-        let policy = self.policy_of(&cluster.id);
+        let (policy, capitals) = (self.policy_of(&cluster.id), self.capitals());
         let (primary, alias) =
             (cluster.primary_member().map(|member| &member.address), cluster.alias.as_deref());
-        let ignored = primary
-            .and_then(|primary| policy.never_recover.iter().find(|filter| filter.matches_server(primary)));
+        let ignored = primary.and_then(|primary| {
+            policy.never_recover.iter().find(|filter| filter.selects_server(primary, capitals))
+        });
         let why = match ignored {
             Some(filter) => format!("`{}` in `never_recover` matches the primary", filter.text()),
-            None if policy.failover_clusters.iter().any(|filter| filter.matches_cluster(primary, alias)) => {
+            None if policy
+                .failover_clusters
+                .iter()
+                .any(|filter| filter.selects_cluster(primary, alias, capitals)) =>
+            {
                 return None;
             }
             None => "no filter in `failover_clusters` matches the cluster".to_owned(),
@@ -271,21 +289,29 @@ impl State {
     /// then for the longest matching pattern. Then `datacenter_pattern` applies, and last the datacenter that the
     /// server reported.
     pub fn datacenter_of(&self, address: &Address) -> Option<String> {
-        let captured = || self.location_patterns().0?.capture(&address.host);
+        let captured = || self.location_patterns().0?.capture(&address.host, self.capitals());
         if self.policy.datacenters.is_empty() && self.sites.is_empty() {
             return captured().map(str::to_owned);
         }
         let (all, full_address) = (&self.policy.datacenters, address.to_string());
         let patterns = || {
-            let patterns = all.iter().filter(|(key, _)| key.contains('*'));
-            let matching = patterns.filter(|(key, _)| {
-                matches_wildcard(&full_address, key) || matches_wildcard(&address.host, key)
-            });
-            matching.max_by_key(|(key, _)| key.len()).map(|(_, name)| name)
+            let matching = all
+                .iter()
+                .filter(|(key, _)| self.datacenter_key_selects(key, (&full_address, &address.host)));
+            matching.max_by_key(|(key, _)| (!key.contains('*'), key.len())).map(|(_, name)| name)
         };
         let reported = || self.sites.get(&full_address).map(|site| site.datacenter.as_str());
         let listed = all.get(&full_address).or_else(|| all.get(&address.host)).or_else(patterns);
         listed.map(String::as_str).or_else(captured).or_else(reported).map(str::to_owned)
+    }
+
+    /// Returns whether a key of `datacenters` with capitals or wildcards selects a server, given its address and its host.
+    fn datacenter_key_selects(&self, key: &str, (address, host): (&str, &str)) -> bool {
+        let selects = |key: &str| matches_wildcard(address, key) || matches_wildcard(host, key);
+        match self.capitals() == Capitals::Ignored && key.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            true => selects(&key.to_ascii_lowercase()),
+            false => key.contains('*') && selects(key),
+        }
     }
 
     /// Returns the policy's `datacenter_pattern` and `region_pattern`.
@@ -319,7 +345,7 @@ impl State {
         inside.take(REGION_SAMPLE).find_map(|member| {
             let reported =
                 self.sites.get(&member.address.to_string()).and_then(|site| site.region.as_deref());
-            reported.or_else(|| of_region?.capture(&member.address.host))
+            reported.or_else(|| of_region?.capture(&member.address.host, self.capitals()))
         })
     }
 

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
+use super::{State, relays::Relay};
 use crate::structure::{Cluster, starts::WriteMode};
 use quorate_model::{
     facts::{Channel, ServerFacts, is_same_start},
@@ -25,6 +25,16 @@ pub struct ReplicaRecord {
     pub synced_after_commit: bool,
     /// How much it had written at a recent moment as the primary.
     pub checkpoint: Option<Checkpoint>,
+    /// Whether it was last seen without settings that sync every commit.
+    pub is_unsynced: bool,
+    /// The start time of a run in which its tables could fall behind its binlog (`replicated::lazy_redo`).
+    pub lazy_redo_in: Option<u64>,
+    /// Whether that run has ended in a crash.
+    pub has_crashed: bool,
+    /// What it does to the transactions that it passes on.
+    pub relay: Option<Relay>,
+    /// Whether it replicates by position, and has a recent Pseudo-GTID marker.
+    pub has_marker: bool,
 }
 
 /// A count of a server's own transactions. A server that later has fewer has been restored from a backup.
@@ -85,6 +95,12 @@ impl State {
     /// replica from applying a transaction twice.
     pub(crate) fn starts_after_restart(&self, server: &ServerId, facts: &ServerFacts) -> bool {
         self.is_stopped_by_restart(server, facts) && facts.channels.iter().all(|channel| channel.by_gtid)
+    }
+
+    /// Returns whether Quorate or another program writes Pseudo-GTID markers in a cluster.
+    pub(crate) fn has_markers(&self, cluster: &Cluster) -> bool {
+        self.policy_of(&cluster.id).binlog_marks_ms > 0
+            || cluster.members.keys().any(|server| self.replica_record(server).has_marker)
     }
 
     #[cfg(test)]

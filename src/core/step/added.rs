@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Action, SourceOptions};
+use crate::structure::Target;
 use quorate_model::gtid::GtidSet;
 
 /// The query for MySQL's transactions without a session: prepared XA transactions, and briefly InnoDB's own.
@@ -26,6 +27,12 @@ pub enum AddedAction {
     /// Look for a clean shutdown of MySQL from this binlog on, or else in the last closed one. The report is `unmatched`
     /// unless there was none.
     FindShutdown { from: Option<String> },
+    /// Find out whether the server's earlier run has left its tables behind its binlog. The report is `unmatched` if it may
+    /// have. A MariaDB server that `was_replica` can show by its `gtid_slave_pos` that it has fetched the difference again.
+    FindCrash { was_replica: bool },
+    /// Compare a replica with a drained candidate that had another source, by their Pseudo-GTID markers. The report is
+    /// `unmatched` if the replica has more. The step is refused if neither order can be proved.
+    FindLead { channel: String, candidate: Target },
     /// Restart a receiver that has nothing unapplied, or only start one that has stopped.
     Reconnect { channel: String, only_start: bool },
     /// Restart a receiver that is waiting for its next attempt to connect.
@@ -48,6 +55,8 @@ impl AddedAction {
             Self::RemoveOutside => "remove_outside",
             Self::StartOutside => "start_outside",
             Self::FindShutdown { .. } => "find_shutdown",
+            Self::FindCrash { .. } => "find_crash",
+            Self::FindLead { .. } => "find_lead",
             Self::Reconnect { .. } | Self::RetryNow { .. } => "restart_receiver",
             Self::StartReplication { .. } => "start_replication",
             Self::SetConnectionLimit { .. } => "set_connection_limit",

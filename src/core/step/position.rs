@@ -16,7 +16,8 @@ pub struct Junction {
 }
 
 /// The coordinates of a junction that is not known. Everything lies beyond them.
-pub(crate) const UNKNOWN: Coordinates = (String::new(), 0);
+#[doc(hidden)]
+pub const UNKNOWN: Coordinates = (String::new(), 0);
 
 impl Junction {
     pub fn on(&self, address: &Address) -> Option<&Coordinates> {

@@ -15,6 +15,10 @@ use quorate_model::{
     server::{ClusterId, Flavor},
 };
 
+/// The advice for a server that the primary cannot bring up to date.
+pub(crate) const REBUILD_ADVICE: &str =
+    "rebuild it from a backup or a clone of the primary, then run `quorate confirm` on it";
+
 /// The reason why a server has a rejoin task.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -66,6 +66,15 @@ impl ServerStart {
     }
 }
 
+/// Returns whether a crash can leave the tables behind the binlog, given `sync_binlog` and
+/// `innodb_flush_log_at_trx_commit`.
+///
+/// With 2 that takes a power failure, which SQL cannot tell from a crash. But if the binlog is never synced, a power
+/// failure shortens it too, and the comparison with the other servers finds that.
+pub(crate) fn has_lazy_redo(durability: (u32, u32)) -> bool {
+    matches!(durability, (_, 0) | (1.., 2))
+}
+
 /// One run of the primary's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrimaryRun {

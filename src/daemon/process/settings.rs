@@ -30,13 +30,17 @@ pub(super) fn channels(raft: &Raft) -> ChannelConfig {
     }
 }
 
-/// Returns the lookup of the servers whose clusters use Pseudo-GTID markers, which another program may write.
+/// Returns the lookup of the servers whose clusters may use Pseudo-GTID markers, which another program may write.
 pub(super) fn marker_policy(raft: &Raft) -> MarkerPolicyLookup {
     let raft = raft.clone();
     Arc::new(move |server| {
         raft.read(|state| {
             let policy = state.policy_of_server(server);
-            policy.failover_by_position || policy.binlog_marks_ms > 0
+            let is_by_position =
+                |server| state.channel_setup(server).is_some_and(|it| it.by_gtid == Some(false));
+            policy.failover_by_position
+                || policy.binlog_marks_ms > 0
+                || state.cluster_of(server).is_some_and(|cluster| cluster.members.keys().any(is_by_position))
         })
     })
 }

@@ -30,8 +30,10 @@ use crate::{
     core::{
         agreement::DatedVerdict,
         plan::{
+            declared_primary::LastSeen,
             readiness::{Probes, Readiness, outlook::Outlook},
             reseed::Readings,
+            watermarks,
         },
         refusal::Refusal,
         replicated::{Change, Outcome, RecoveryKind, State},
@@ -375,6 +377,18 @@ impl Backend for NodeBackend {
 
     fn probes(&self, cluster: &ClusterId) -> Option<Probes> {
         Some(self.local_probes(cluster))
+    }
+
+    async fn last_seen(&self, cluster: &ClusterId) -> LastSeen {
+        let of_peers = crate::daemon::base::watermarks::fetch_from_peers(&self.tools, cluster).await;
+        let snapshot = self.observer.snapshot(cluster.clone()).await.unwrap_or_default();
+        let mut watermarks = snapshot.sets.marks.clone();
+        of_peers.into_iter().for_each(|others| watermarks::merge(&mut watermarks, others));
+        let facts = snapshot
+            .observations
+            .iter()
+            .filter_map(|(server, seen)| Some((server.clone(), seen.facts.as_deref()?.clone())));
+        LastSeen { facts: facts.collect(), watermarks }
     }
 
     fn log_health(&self) -> LogHealth {

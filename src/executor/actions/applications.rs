@@ -65,7 +65,9 @@ pub(in crate::executor) async fn end(
     let selected: Vec<u64> = listed.iter().filter(is_selected).map(|(id, _)| *id).collect();
     let is_handover = *selection == Selection::AllBeforeHandover;
     let would_log = !is_handover && !remaining.is_empty() && has_logged_temporary_tables(run).await?;
-    if selected.is_empty() || !facts.read_only || would_log {
+    // On MariaDB, killing one waiting session would confirm the commits of those that are spared.
+    let would_confirm = run.flavor() == Flavor::MariaDb && facts.semi_sync.source_waiting > Some(0);
+    if selected.is_empty() || !facts.read_only || would_log || would_confirm {
         return Ok(Listing::new(facts, 0, remaining, would_log));
     }
     let killed = sessions::kill(run, &selected).await?;

@@ -128,6 +128,12 @@ pub(super) async fn delay(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Re
     };
     // MySQL keeps the relay log across the change only while the receiver runs.
     let is_stopped_on_mysql = run.flavor() == Flavor::MySql && found.receiver == Receiver::Stopped;
+    // Without GTIDs, only a connected receiver shows that the source can send it again.
+    let deletes_only_copy =
+        is_stopped_on_mysql || run.flavor() == Flavor::MariaDb && found.receiver != Receiver::Running;
+    if deletes_only_copy && !found.by_gtid && !is_applied(&facts, found) {
+        return Err(run.refuse("this would delete its unapplied relay log; reconnect it to its source first"));
+    }
     if has_delayed_relay_log(&facts, found)
         || is_stopped_on_mysql && found.by_gtid && !is_applied(&facts, found)
     {

@@ -2,7 +2,7 @@
 
 pub(super) mod admin_lockout;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     committed, events,
@@ -252,7 +252,8 @@ async fn kill_clients_on_mariadb(
 ) -> Result<StepEnd, StepEnd> {
     if run.flavor() == Flavor::MariaDb {
         let clients = sessions::clients(run).await?;
-        killed += sessions::kill(run, &sessions::ids(&clients, |client| !client.is_killed())).await?.count;
+        killed +=
+            sessions::kill(run, &sessions::ids(&clients, |client| !client.is_disconnected())).await?.count;
         admin_lockout::lock_out(run).await?;
     }
     Ok(fenced(facts, killed))
@@ -291,19 +292,23 @@ async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
 }
 
 /// Fences a blocked MariaDB server. `KILL CONNECTION` ends a waiting commit without an OK, whereas `KILL
-/// QUERY` would send one. Idle clients are killed too, because the process list does not show their table locks.
+/// QUERY` would send one. Every client is killed: the process list shows neither an idle one's table locks, nor whether
+/// one that is `Killed` is still connected.
 ///
 /// Returns the facts, the results of [`follow_up_queries`] and the number of sessions killed.
 async fn force_fence_mariadb(run: &mut StepRun<'_>) -> Result<(ServerFacts, Vec<ResultSet>, u32), StepEnd> {
     let (mut killed, queries, mut is_first) = (0, follow_up_queries(run), true);
     let statements = read_only_on(&run.profile()?, LOCK_WAIT_S);
+    let mut disconnected = BTreeSet::new();
     loop {
-        let clients = sessions::ids(&sessions::clients(run).await?, |client| !client.is_killed());
+        let mut clients = sessions::ids(&sessions::clients(run).await?, |client| !client.is_disconnected());
+        clients.retain(|id| disconnected.insert(*id));
         killed += match std::mem::take(&mut is_first) {
             true => committed::note_and_kill(run, &clients).await?,
             false => sessions::kill(run, &clients).await?.count,
         };
         write_probe::kill_hung(run).await?;
+        sessions::kill_own_waiting(run).await?;
         release_applier(run).await?;
         match run.change_and_query_all(&statements, &queries).await {
             Ok((after, results)) if is_fenced(&after) => return Ok((after, results, killed)),
@@ -329,7 +334,7 @@ async fn wait_for_clients_killed(run: &mut StepRun<'_>) -> Result<u32, StepEnd> 
         let clients = sessions::clients(run).await?;
         let spared =
             |client: &Client| not_ours.contains(&client.id()) && (client.is_idle() || client.only_locks());
-        let alive = sessions::ids(&clients, |client| !client.is_killed() && !spared(client));
+        let alive = sessions::ids(&clients, |client| !client.is_disconnected() && !spared(client));
         if alive.is_empty() {
             if !not_ours.is_empty() {
                 run.note(format!("{}; these connections remain: {not_ours:?}", sessions::NOT_KILLED));

@@ -198,10 +198,16 @@ pub(super) async fn pair(
     applier::prepare_stop(run, name, &facts).await?;
     let mut statements = Vec::new();
     statements.extend(before.map(|_| syntax.control("STOP", "", name)));
-    // MariaDB requests what follows this position, which must not be older than the server's own writes.
-    let set_position = "SET GLOBAL gtid_slave_pos=@@GLOBAL.gtid_binlog_pos".to_owned();
-    statements.extend((run.flavor() == Flavor::MariaDb).then_some(set_position));
-    statements.extend([settings.change_by_gtid(&profile, name, false), syntax.control("START", "", name)]);
+    let position = super::co_primary::start_position(run, &options.source).await?;
+    if let Some((file, offset)) = &position {
+        statements.push(settings.change_by_position(&profile, name, (file, *offset)));
+    } else {
+        // MariaDB requests what follows this position, which must not be older than the server's own writes.
+        let set_position = "SET GLOBAL gtid_slave_pos=@@GLOBAL.gtid_binlog_pos".to_owned();
+        statements.extend((run.flavor() == Flavor::MariaDb).then_some(set_position));
+        statements.push(settings.change_by_gtid(&profile, name, false));
+    }
+    statements.push(syntax.control("START", "", name));
     let mut facts = run.change_all(&statements).await?;
     loop {
         let connected = poll_until_connected(run, name, facts, &mut settings).await;
@@ -222,7 +228,11 @@ pub(super) async fn pair(
         // moment.
         let is_ahead =
             connected.as_ref().is_err_and(|failure| failure.receiver_error == Some(POSITION_NOT_IN_BINLOG));
-        if !is_ahead || run.flavor() != Flavor::MariaDb || run.time_left() <= MAX_POLL_INTERVAL {
+        if !is_ahead
+            || position.is_some()
+            || run.flavor() != Flavor::MariaDb
+            || run.time_left() <= MAX_POLL_INTERVAL
+        {
             return Ok(done(connected.map_err(|failure| failure.end)?));
         }
         run.sleep(POLL_INTERVAL).await;

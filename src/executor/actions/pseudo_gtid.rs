@@ -10,12 +10,20 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::follow::Match;
+use super::{
+    follow::Match,
+    relay_log::{self, Exactness},
+    source,
+};
 use crate::{
     core::{
         analysis::applier::ApplierSettings,
         plan::binlog_match::{Found, GtidStates, Mismatch, Search, Tail, Writers},
-        step::{Coordinates, MarkerPosition, StepEnd, StepReport, position::Junction},
+        step::{
+            Coordinates, MarkerPosition, StepEnd, StepReport,
+            position::{Junction, UNKNOWN},
+        },
+        structure::Target,
     },
     executor::{
         ExecutorContext,
@@ -95,6 +103,49 @@ pub(super) async fn match_on(
     }
 }
 
+/// Compares the target with a drained candidate. A lead counts only if the candidate's last transactions are found on the
+/// target, because a search also fails for a replica that is far behind.
+pub(super) async fn find_lead(
+    run: &mut StepRun<'_>,
+    name: &str,
+    candidate: &Target,
+) -> Result<StepEnd, StepEnd> {
+    let (context, own, other) = (run.options.clone(), run.target().clone(), &candidate.address);
+    let unknown =
+        |why: String| StepEnd::Refused { why: format!("{} may have more than {other}: {why}", own.address) };
+    let facts = run.facts().await?;
+    let before = relay_log::existing(run, &facts, name)?;
+    if before.delay_s > 0 && before.read_position != before.executed_position {
+        return Err(unknown("it is delayed, and has not applied its relay log".into()));
+    }
+    let facts = relay_log::apply(run, name, Exactness::Required).await?;
+    let facts = facts.ok_or_else(|| unknown("it has applied a part of a transaction".into()))?;
+    // The applier is stopped to roll such a part back. The step that repoints the replica would take that for a failure.
+    if !relay_log::existing(run, &facts, name)?.applier_running {
+        run.change_all(&[run.syntax()?.control("START", "SQL_THREAD", name)]).await?;
+    }
+    let theirs = source::read(run, other).await.map_err(|why| unknown(format!("{other} {why}")))?;
+    // Both have stopped receiving, so neither is waited for.
+    let junction =
+        &Junction { coordinates: vec![(candidate.clone(), UNKNOWN), (own.clone(), UNKNOWN)], written: None };
+    let until = run.until;
+    let is_found_on = async |source: &Address, (replica, facts): (&Address, &ServerFacts)| {
+        let matcher = Matcher { context: &context, until, replica, facts, source, junction };
+        match Box::pin(matcher.run()).await {
+            Ok(_) | Err(Failure::Mismatch(Mismatch::LocalWrites)) => Ok(()),
+            Err(failure) => Err(failure),
+        }
+    };
+    let Err(why) = is_found_on(other, (&own.address, &facts)).await else { return Ok(done(facts)) };
+    let is_ahead = matches!(why, Failure::Mismatch(Mismatch::SourceBehind))
+        && is_found_on(&own.address, (other, &theirs)).await.is_ok();
+    if !is_ahead {
+        return Err(unknown(why.to_string()));
+    }
+    let note = format!("{} has received more than {other}", own.address);
+    Ok(StepEnd::Done(StepReport { unmatched: Some(note.as_str().into()), note, ..StepReport::default() }))
+}
+
 fn has_stood_still(before: &ServerFacts, after: &ServerFacts) -> bool {
     let positions = |facts: &ServerFacts| -> Vec<Coordinates> {
         facts.channels.iter().map(|channel| channel.executed_position.clone()).collect()
@@ -125,13 +176,33 @@ impl<'a> Matcher<'a> {
         if self.facts.channels.len() > 1 {
             return Err(Failure::Setting("it has several sources"));
         }
-        let (tail, kind) = self.read_tail().await.map_err(unreadable(self.replica))?;
+        let mut has_other_format = false;
+        let found = self.attempt(None, &mut has_other_format).await;
+        // A replica that logs rows leaves out the statements that have changed none. Its relay log has them.
+        let is_different =
+            matches!(found, Err(Failure::Mismatch(Mismatch::Different | Mismatch::DomainOrder(_))));
+        match self.facts.channels.first().filter(|_| is_different && has_other_format) {
+            Some(channel) => {
+                self.attempt(Some(LogKind::Relay(channel.name.clone())), &mut false).await.or(found)
+            }
+            None => found,
+        }
+    }
+
+    /// Matches one of the replica's logs, by default the one that shows what it has applied.
+    async fn attempt(
+        &self,
+        log: Option<LogKind>,
+        has_other_format: &mut bool,
+    ) -> Result<Coordinates, Failure> {
+        let (tail, kind) = self.read_tail(log).await.map_err(unreadable(self.replica))?;
         let (_, marker_writer) = tail.marker().ok_or(Mismatch::NoMarker)?;
         let mut searched_until = None;
         loop {
             let known = self.junction.coordinates.iter().find(|(server, _)| server.address == *self.source);
             let opened = self.open(self.source, known.map(|(server, _)| &server.identity)).await;
             let mut source = opened.map_err(unreadable(self.source))?;
+            *has_other_format = source.facts.binlog_format != self.facts.binlog_format;
             // The server that wrote the marker has applied nothing of what follows.
             if source.facts.identity.server_id != marker_writer {
                 check_source_settings(&source, &kind)?;
@@ -163,10 +234,10 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns the end of the replica's log, and the way to read binlogs that makes them comparable with it.
-    async fn read_tail(&self) -> Result<(Tail, LogKind), LogError> {
+    async fn read_tail(&self, log: Option<LogKind>) -> Result<(Tail, LogKind), LogError> {
         let mut replica = self.open(self.replica, Some(&self.facts.identity)).await?;
         let (mut kind, is_mysql) =
-            (replica.applied_log().await?, self.facts.identity.flavor == Flavor::MySql);
+            (log.unwrap_or(replica.applied_log().await?), self.facts.identity.flavor == Flavor::MySql);
         let log = Log::open(&mut replica, kind.clone()).await?;
         let mut tail = log.tail(&mut replica).await?;
         // A power failure may have cut the binlog and the data at different points. MariaDB's GTID state shows that.

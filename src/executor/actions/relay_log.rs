@@ -298,13 +298,17 @@ async fn discard_rest(
     .await
 }
 
-/// Reports the end of the server's own binlogs, and how far the channel `name` has applied its source's.
-pub(super) async fn read_position(run: &mut StepRun<'_>, name: Option<&str>) -> Result<StepEnd, StepEnd> {
+/// Returns the end of the server's own binlogs.
+pub(super) async fn binlog_end(run: &mut StepRun<'_>) -> Result<Coordinates, StepEnd> {
     let sets = run.query(run.profile()?.binlog_status()).await?;
     let row = sets.first().and_then(|set| set.first());
-    let written: Option<Coordinates> =
-        row.and_then(|row| Some((row.non_empty("file")?.to_owned(), row.number("position")?)));
-    let written = written.ok_or_else(|| run.refuse("it writes no binlog"))?;
+    let end = row.and_then(|row| Some((row.non_empty("file")?.to_owned(), row.number("position")?)));
+    end.ok_or_else(|| run.refuse("it writes no binlog"))
+}
+
+/// Reports the end of the server's own binlogs, and how far the channel `name` has applied its source's.
+pub(super) async fn read_position(run: &mut StepRun<'_>, name: Option<&str>) -> Result<StepEnd, StepEnd> {
+    let written = binlog_end(run).await?;
     let facts = run.facts().await?;
     let applied = match name {
         Some(name) => existing(run, &facts, name)?.executed_position,

@@ -15,7 +15,7 @@ use crate::{
         start_lock,
     },
     model::{facts::ServerFacts, server::Flavor},
-    mutant::{Mutant, is_injected},
+    mutant::{AddedMutant, Mutant, is_injected},
     session::{ResultSet, Row},
 };
 
@@ -53,6 +53,9 @@ pub(super) struct Client {
     user: String,
     host: String,
     command: String,
+    /// Whether its client can no longer receive a response. MariaDB also shows a session as `Killed` when only its
+    /// statement has been interrupted or has timed out, so there it is never known.
+    is_disconnected: bool,
     statement: String,
     /// How long the session has been running its statement, or has been idle.
     in_state: Age,
@@ -76,9 +79,8 @@ impl Age {
 }
 
 impl Client {
-    /// Returns whether the session is being killed. Its client is already disconnected.
-    pub(super) fn is_killed(&self) -> bool {
-        self.command.eq_ignore_ascii_case("Killed")
+    pub(super) fn is_disconnected(&self) -> bool {
+        self.is_disconnected
     }
 
     pub(super) fn id(&self) -> u64 {
@@ -102,7 +104,7 @@ impl Client {
 
     /// Returns whether the session is running a statement or has an open transaction.
     pub(super) fn is_writer(&self) -> bool {
-        !self.is_killed() && (self.transaction.is_some() || !self.is_idle())
+        !self.is_disconnected && (self.transaction.is_some() || !self.is_idle())
     }
 }
 
@@ -152,6 +154,8 @@ fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
         user: text("user"),
         host: text("host"),
         command: text("command"),
+        is_disconnected: text("command").eq_ignore_ascii_case("Killed")
+            && (flavor == Flavor::MySql || AddedMutant::InterruptedSessionSpared.is_injected()),
         statement: row.redacted("statement", STATEMENT_MAX),
         in_state,
         transaction: row.get("transaction_id").map(str::to_owned).zip(in_transaction),
@@ -261,6 +265,29 @@ pub(in crate::executor) fn kill_connection(id: u64) -> String {
     format!("KILL CONNECTION {id}")
 }
 
+/// Returns the statements that kill a session of Quorate's own. On MariaDB that session may be waiting on behalf of a
+/// commit group, so they fail while commits wait and any client is busy. A fence disconnects the clients first.
+pub(in crate::executor) fn kill_own(flavor: Flavor, id: u64) -> Vec<String> {
+    let guard = format!(
+        "SELECT ~0 + IF(SUM(ID={id} AND COMMAND<>'Sleep')>0 AND SUM({WAITS_FOR_ACK})>0 AND SUM(COMMAND IN \
+         ('Query','Execute','Bulk_execute','Killed') AND USER<>SUBSTRING_INDEX(CURRENT_USER(),'@',1))>0,1,0) \
+         AS quorate_commit_group FROM information_schema.PROCESSLIST"
+    );
+    (flavor == Flavor::MariaDb).then_some(guard).into_iter().chain([kill_connection(id)]).collect()
+}
+
+/// Kills the sessions of Quorate's account that wait for an acknowledgement. Every client must be disconnected.
+pub(super) async fn kill_own_waiting(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
+    let own = run.own_users()?;
+    let sql = format!(
+        "SELECT ID AS own_id FROM information_schema.PROCESSLIST WHERE USER IN ({own}) AND {WAITS_FOR_ACK}"
+    );
+    let sets = run.query(&sql).await?;
+    let ids: Vec<u64> =
+        sets.iter().flat_map(|set| set.rows().filter_map(|row| row.number("own_id"))).collect();
+    kill(run, &ids).await.map(drop)
+}
+
 /// Returns the connection ids of the clients that `chosen` selects.
 pub(super) fn ids<'a>(clients: &'a [Client], chosen: impl Fn(&Client) -> bool + 'a) -> Vec<u64> {
     clients.iter().filter(|client| chosen(client)).map(|client| client.id).collect()
@@ -301,7 +328,7 @@ impl Client {
     /// Returns the kind of the session's current work and its age, or `None` if it has none.
     fn current_work(&self) -> Option<(&'static str, Age)> {
         match &self.transaction {
-            _ if self.is_killed() => None,
+            _ if self.is_disconnected => None,
             Some((_, age)) => Some(("transaction", *age)),
             None if self.is_idle() => None,
             None => Some(("statement", self.in_state)),
@@ -515,17 +542,20 @@ impl OtherNodeSessions {
     /// Kills the sessions and lists those that remain. This takes one round trip unless one has already
     /// ended.
     async fn kill(&self, run: &mut StepRun<'_>, ids: &[u64]) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
-        let release = [start_lock::RELEASE.to_owned()];
+        let (flavor, release) = (run.flavor(), [start_lock::RELEASE.to_owned()]);
         let mut statements = vec![start_lock::ACQUIRE.to_owned()];
-        statements.extend(ids.iter().map(|id| kill_connection(*id)).chain(release.clone()));
+        statements.extend(ids.iter().flat_map(|id| kill_own(flavor, *id)).chain(release.clone()));
         match self.list_after(run, &statements).await {
-            Ok(sessions) => Ok(sessions),
-            Err(BatchError::Statement(..)) => {
-                let killed = kill(run, ids).await;
-                let remaining = self.list_after(run, &release).await;
-                killed.and(remaining.map_err(|failure| run.fail(failure)))
-            }
-            Err(failure) => Err(run.fail(failure)),
+            Err(BatchError::Statement(..)) => {}
+            all_killed => return all_killed.map_err(|failure| run.fail(failure)),
         }
+        // A session that cannot be killed now is listed again.
+        for id in ids {
+            if let Err(BatchError::StepEnded(end)) = run.change(&kill_own(flavor, *id)).await {
+                return Err(end);
+            }
+        }
+        let remaining = self.list_after(run, &release).await;
+        remaining.map_err(|failure| run.fail(failure))
     }
 }

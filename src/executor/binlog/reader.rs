@@ -25,6 +25,8 @@ pub(in crate::executor) struct Reader<'a> {
     /// The facts at the first login.
     pub facts: ServerFacts,
     pub settings: ApplierSettings,
+    /// Whether a restart discards the unapplied relay log (`relay_log_recovery`).
+    pub(super) discards_relay_log: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -44,8 +46,8 @@ impl<'a> Reader<'a> {
         let profile = facts_reader.profile().cloned();
         let profile = profile.ok_or_else(|| LogError::Transient("its version is not known".into()))?;
         let variables = session.run(access::SETTINGS, time_left()).await?;
-        let settings =
-            ApplierSettings::from_variables(&variables.first().map(access::settings).unwrap_or_default());
+        let variables = variables.first().map(access::settings).unwrap_or_default();
+        let settings = ApplierSettings::from_variables(&variables);
         Ok(Self {
             context,
             address: address.clone(),
@@ -54,6 +56,9 @@ impl<'a> Reader<'a> {
             profile,
             facts,
             settings,
+            discards_relay_log: variables
+                .iter()
+                .any(|(name, value)| name == "relay_log_recovery" && value == "ON"),
         })
     }
 
@@ -124,7 +129,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    pub(super) async fn binlog_end(&mut self) -> Result<Checkpoint, LogError> {
+    pub async fn binlog_end(&mut self) -> Result<Checkpoint, LogError> {
         let mut sql = self.profile.binlog_status().to_owned();
         if self.flavor() == Flavor::MariaDb {
             sql += "; SELECT @@GLOBAL.gtid_binlog_state AS state";

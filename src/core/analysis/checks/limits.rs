@@ -33,6 +33,23 @@ pub(super) fn stalled_commits(server: &ServerView<'_>) -> Issues {
     found
 }
 
+/// Finds a time limit for statements on MariaDB. It makes a commit that waits look like one whose client is gone.
+pub(super) fn statement_time_limit(server: &ServerView<'_>) -> Issues {
+    let applies = server.cluster.flavor == Flavor::MariaDb && !server.cluster.durability.ackers().is_empty();
+    let limit = server.access.filter(|_| applies).and_then(|access| access.setting("max_statement_time"));
+    let Some(seconds) = limit.and_then(|it| it.parse::<f64>().ok()).filter(|it| *it > 0.0) else {
+        return Vec::new();
+    };
+    let what = format!(
+        "max_statement_time is {seconds} s. A COMMIT that waits longer for its acknowledgement shows as Killed, but its \
+         client is still connected. Killing any waiting session then confirms commits that no replica has"
+    );
+    vec![(
+        what,
+        "let no job, driver or operator kill sessions that write; the limit itself can stay".to_owned(),
+    )]
+}
+
 /// Finds a semi-sync replica whose IO thread may be impossible to stop. A failover could then not determine
 /// what the replica has acknowledged.
 pub(super) fn stalled_acker(server: &ServerView<'_>) -> Issues {

@@ -95,7 +95,10 @@ pub(super) fn starts_acknowledging(server: &ServerView<'_>) -> Issues {
         Flavor::MySql => Advice::of(server).variable("rpl_semi_sync_replica_enabled").to_string(),
     };
     vec![(
-        format!("{evidence}. While it is down as a replica, even after a drain, it can block a failover"),
+        format!(
+            "{evidence}. While it is down as a replica, even after a drain, it can block a failover. If it restarts below \
+             a replaced primary, it acknowledges writes that are then lost"
+        ),
         format!("remove {variable} from my.cnf if it is there, and restart the server"),
     )]
 }

@@ -3,7 +3,7 @@
 use super::advice::{Advice, SHORT_HEARTBEAT};
 use crate::{
     analysis::{checks::Issues, members::server::ServerView},
-    structure::{Durability, boot_settings::TIMEOUT_MAX_MS},
+    structure::{Durability, boot_settings::TIMEOUT_MAX_MS, starts::has_lazy_redo},
 };
 use quorate_model::{access::Access, server::Flavor};
 
@@ -104,7 +104,12 @@ fn flush_settings(server: &ServerView<'_>) -> Issues {
     if flush != 1 {
         let what = format!(
             "innodb_flush_log_at_trx_commit is {flush}, so a power failure may lose acknowledged \
-             transactions"
+             transactions{}",
+            if has_lazy_redo((sync_binlog, flush)) {
+                ". After any crash it stays out of service until it is reseeded"
+            } else {
+                ""
+            }
         );
         found.push((what, Advice::of(server).set("innodb_flush_log_at_trx_commit", 1)));
     }

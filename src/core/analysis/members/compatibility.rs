@@ -30,7 +30,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         describes: "no replica of the primary uses GTIDs, so none can be moved to another source by GTID",
         applies: |s| {
             has_several_replicas(s)
-                && !(s.policy.failover_by_position && s.policy.binlog_marks_ms > 0)
+                && !s.policy.failover_by_position
                 && s.followers.iter().all(|(_, channel)| channel.is_some_and(|c| !c.by_gtid))
         },
         says: |s| {

@@ -7,6 +7,8 @@
 //! otherwise:     ────────────────────────────────────────────────────┘
 //! ```
 //!
+//! Replicas of another dead source are compared with the drained candidate by their markers. One that has more replaces it.
+//!
 //! No server changes its source before the coordinates that lead back are in the log. Every step can be repeated, so
 //! a new leader starts from the beginning.
 
@@ -14,15 +16,16 @@ use super::{Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT
 use crate::{
     plan::choose::{
         self,
-        by_position::{after_drain, may_lose, unconfirmed_leads},
+        by_position::{after_drain, may_lose, unconfirmed_leads, unordered},
         second_tier,
     },
     replicated::{
         Change,
-        recovery::{ByPosition, Decision},
+        recovery::{ByPosition, Decision, Revoked},
     },
     step::{
         Action, CoordinatePair, Coordinates, StepEnd, StepReport,
+        added::AddedAction,
         position::{order, received},
     },
     structure::{Cluster, Member, MemberState, Target},
@@ -36,6 +39,8 @@ use quorate_model::{
 const STEP_TIMEOUT_MS: u64 = 10_000;
 /// The timeout for matching the candidate on its donor, which reads binlogs on both.
 const MATCH_TIMEOUT_MS: u64 = 120_000;
+/// The timeout for comparing the candidate with a replica of another source, if a loss is allowed.
+const OPTIONAL_LEAD_TIMEOUT_MS: u64 = 3_000;
 const RETRY_MS: u64 = 200;
 
 /// The next step towards the junction.
@@ -46,6 +51,8 @@ pub(super) enum Search {
     FollowDonor,
     /// The candidate must get this far in the binlogs of its source.
     DrainCandidate(Option<Coordinates>),
+    /// This replica is compared with the candidate, which was drained up to those coordinates.
+    FindLead(Revoked, Option<Coordinates>),
     Found,
     /// The old primary of a switchover has written more since the candidate was detached.
     Diverged,
@@ -76,6 +83,11 @@ impl PromotionMachine {
             }
             (Search::DrainCandidate(until), _) => {
                 (candidate, Action::DrainByPosition { channel, until }, STEP_TIMEOUT_MS)
+            }
+            (Search::FindLead(Revoked { target, channel }, _), _) => {
+                let is_optional = may_lose(context.state, &self.recovery);
+                let timeout_ms = if is_optional { OPTIONAL_LEAD_TIMEOUT_MS } else { STEP_TIMEOUT_MS };
+                (target, AddedAction::FindLead { channel, candidate }.into(), timeout_ms)
             }
             (_, None) => {
                 self.drain.search = Search::DrainCandidate(None);
@@ -121,6 +133,10 @@ impl PromotionMachine {
         // Until a position is in the log, the candidate can be replaced like one with GTIDs.
         let is_replaceable = self.drain.search == Search::DrainCandidate(None) && !self.is_switchover();
         let next = match end {
+            end if let Search::FindLead(replica, until) = self.drain.search.clone() => {
+                self.drain.search = Search::DrainCandidate(until);
+                self.on_lead_searched(replica.target, &end, context)
+            }
             StepEnd::Done(report) => self.continue_search(report, context),
             StepEnd::Unknown { .. } if self.may_wait_for_drain(waited_ms) => {
                 self.drain.retry_at_ms = Some(context.now_ms + RETRY_MS);
@@ -136,6 +152,36 @@ impl PromotionMachine {
             }
         };
         next.map_or_else(|why| self.start_undo(why, context), |effect| vec![effect])
+    }
+
+    /// Handles the comparison of `replica` with the candidate. An order that is not proved counts as a possible loss.
+    fn on_lead_searched(
+        &mut self,
+        replica: Target,
+        end: &StepEnd,
+        context: &Context<'_>,
+    ) -> Result<Effect, String> {
+        let (address, candidate) = (&replica.address, self.current_decision().candidate.address);
+        let doubt = match end {
+            StepEnd::Done(StepReport { unmatched: None, .. }) => None,
+            StepEnd::Done(_) => {
+                let before = self.setbacks.leading.replace(replica.server.clone());
+                let why = format!("{address}, which had another source, has more");
+                if let Some(next) = self.propose_from_inputs(why, context) {
+                    return Ok(next);
+                }
+                (self.setbacks.leading, self.drain.loses_lead) = (before, true);
+                Some(format!("{address} has received more than {candidate}, and cannot take its place"))
+            }
+            end => Some(format!(
+                "{address} had another source, and could not be compared with {candidate} ({end})"
+            )),
+        };
+        if let Some(why) = doubt.filter(|_| !may_lose(context.state, &self.recovery)) {
+            return Err(format!("{why}. The policy forbids a loss; to accept one, pass `--waive loss`"));
+        }
+        self.drain.compared.insert(replica.server);
+        Ok(self.drain_step(context))
     }
 
     fn continue_search(&mut self, report: StepReport, context: &Context<'_>) -> Result<Effect, String> {
@@ -203,6 +249,15 @@ impl PromotionMachine {
                 if let Some(next) = self.replace_if_overrated((&applied, &facts.executed), context) {
                     return Ok(next);
                 }
+                let mut others = unordered(context.state, &self.recovery, &self.inputs, &origin.server);
+                others.retain(|replica| !self.drain.compared.contains(&replica.target.server));
+                if let (Some(replica), Search::DrainCandidate(until)) =
+                    (others.pop(), self.drain.search.clone())
+                {
+                    self.drain.search = Search::FindLead(replica, until);
+                    return Ok(self.drain_step(context));
+                }
+                found.loses_received |= self.drain.loses_lead;
                 found.junction.set(donor.as_ref().map_or(&origin, |donor| &donor.target), applied);
                 found.junction.set(&decision.candidate, written);
                 found.junction.written = Some(facts.executed.written_by(&old.identity));

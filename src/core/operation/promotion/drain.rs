@@ -9,7 +9,7 @@
 //! repeated, and is replaced if it does not respond, its applier has failed, or a restart has cost it its relay log.
 //! It is also replaced if it has missed the deadline without getting as far as the next candidate was before it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     mutant::AddedMutant,
@@ -51,6 +51,10 @@ pub(super) struct DrainState {
     pub(super) next_candidate: Option<(Decision, String)>,
     pub(super) catch_up: Progress,
     pub(super) search: super::by_position::Search,
+    /// The replicas of other sources that have been compared with the candidate by their markers.
+    pub(super) compared: BTreeSet<ServerId>,
+    /// Whether one of them has more than the candidate.
+    pub(super) loses_lead: bool,
     /// When to repeat the drain, if it was refused, blocked by a lock or followed by `TakeBack`.
     pub(super) retry_at_ms: Option<u64>,
     /// The last drain was refused, so the candidate is read before the next one.
@@ -384,6 +388,7 @@ impl PromotionMachine {
             && !self.is_fed_by_intermediate_source(&next.candidate.server, context);
         (self.decision, self.drain.catch_up) = (Some(next), Progress::NotStarted);
         self.drain.search = super::by_position::Search::Start;
+        (self.drain.compared, self.drain.loses_lead) = (BTreeSet::new(), false);
         vec![self.drain_step(context)]
     }
 }

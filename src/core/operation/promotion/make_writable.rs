@@ -139,7 +139,7 @@ impl PromotionMachine {
             // A privileged account has written to the old primary. `Detach` succeeds only once that is applied.
             return vec![self.detach_step()];
         }
-        if let Some(why) = self.lost_own_writes(&end, context) {
+        if let Some(why) = self.lost_own_writes(&end, context).or_else(|| self.unseen_loss(&end, context)) {
             return self.finish(Ending::Failed, why, context);
         }
         if end.is_done() {
@@ -191,7 +191,20 @@ impl PromotionMachine {
         Some((Action::EnableSemiSyncSource { acks }, SHORT_TIMEOUT_MS))
     }
 
+    /// Returns why a candidate without GTIDs may have lost transactions since it was drained.
+    fn unseen_loss(&self, end: &StepEnd, context: &Context<'_>) -> Option<String> {
+        let (server, facts) = (self.current_decision().candidate.server, end.facts()?);
+        let may_have_lost = !facts.gtid_on
+            && context.state.replica_record(&server).is_unsynced
+            && !self.has_kept_running(&server, facts, context);
+        may_have_lost
+            .then(|| "the candidate has restarted, has no GTIDs and does not sync its commits".to_owned())
+    }
+
     pub(super) fn on_writable_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+        if let Some(why) = self.unseen_loss(&end, context) {
+            return self.finish(Ending::Failed, why, context);
+        }
         if !end.is_done() {
             return self
                 .on_attempt_failed(format!("the candidate could not be made writable: {end}"), context);

@@ -13,7 +13,7 @@ use super::{
     job::{CATCH_UP_MS, MoveSpec},
 };
 use crate::{
-    plan::{arrange::rules::CATCH_UP_S, guard},
+    plan::{arrange::rules::CATCH_UP_S, guard, rejoin::is_rejected},
     replicated::{State, recovery::ByPosition},
     step::{
         Action, Coordinates, ServerCommand, SourceOptions,
@@ -28,7 +28,7 @@ const POLL_INTERVAL_MS: u64 = 100;
 
 pub(super) struct PositionMove {
     spec: MoveSpec,
-    /// The current source. `None` if it is not in service or the replica is delayed, which rules out a
+    /// The current source. `None` if it is not in service or the replica is delayed or rejected, which rules out a
     /// reference replica.
     old_source: Option<Target>,
     /// The current source, if it is a replaced primary. Its last transactions may then exist only in the relay log.
@@ -92,7 +92,9 @@ impl PositionMove {
         Self {
             spec,
             old_source: old_source
-                .filter(|member| found.delay_s == 0 && guard::in_service(member).is_ok())
+                .filter(|member| {
+                    found.delay_s == 0 && !is_rejected(found) && guard::in_service(member).is_ok()
+                })
                 .map(|member| member.target()),
             abandoned_source: old_source
                 .filter(|member| member.state == MemberState::Replaced)

@@ -16,7 +16,9 @@ use crate::{
         },
         succession,
     },
-    replicated::{Change, Decision, EventKind, State, channels::BinlogGap, recovery::ByPosition},
+    replicated::{
+        Change, Decision, EventKind, State, channels::BinlogGap, lazy_redo::TableDoubt, recovery::ByPosition,
+    },
     step::{Action, SourceOptions, StepReport, added::AddedAction, position::UNKNOWN},
     structure::{
         MemberState, Target,
@@ -48,8 +50,8 @@ pub struct Rejoin {
     fallback: Option<NextAction>,
     /// Why its binlog position could not be matched.
     unmatched: Option<String>,
-    /// The alert that the server now replicates by GTID, although it should have kept positions.
-    switched_to_gtids: Option<Change>,
+    /// The alert that follows the rejoin, if the server has had to switch to GTIDs or could not be compared.
+    alert: Option<Change>,
 }
 
 /// The action that was requested last.
@@ -127,7 +129,7 @@ impl Sequence for Rejoin {
                     (Phase::NotPointed(failure.why), NextAction::read(server))
                 }
                 last => {
-                    self.switched_to_gtids = self.switch_alert(context.state, &last?);
+                    self.alert = self.switch_alert(context.state, &last?);
                     self.join(actions)
                 }
             },
@@ -158,7 +160,7 @@ impl Rejoin {
             had_gtids: None,
             fallback: None,
             unmatched: None,
-            switched_to_gtids: None,
+            alert: None,
         }
     }
 
@@ -225,6 +227,11 @@ impl Rejoin {
     }
 
     fn reason_to_wait(&self, state: &State, returned: &ServerFacts) -> Option<String> {
+        if let Some(doubt @ TableDoubt::Unchecked) =
+            state.table_doubt(&self.order.target.server, Some(returned))
+        {
+            return Some(format!("it {doubt}"));
+        }
         let cluster =
             state.clusters.get(&self.order.cluster).filter(|_| self.order.cause == RejoinCause::LeftBehind);
         let is_stopped = cluster.is_some_and(|cluster| {
@@ -329,6 +336,7 @@ impl Rejoin {
             record(evidence.into_iter().chain(comparison).chain([end]).collect())
         };
         self.comparison = origin::comparison(state, task, returned, None);
+        let doubt = self.doubt_about_tables(state, returned, &primary);
         match rejoin::compare(&self.order, known.missed_an_acker, returned, &primary) {
             Comparison::Errant { errant, .. } => {
                 let found = possible_shutdown.map(|why| format!(" ({why})")).unwrap_or_default();
@@ -337,6 +345,7 @@ impl Rejoin {
                     format!("{}{found}", origin::explain(&self.order, &known, returned)),
                 )
             }
+            _ if let Some(doubt) = doubt => quarantine(None, format!("{doubt}; {}", rejoin::REBUILD_ADVICE)),
             Comparison::Lost { why } => {
                 let cluster = cluster.filter(|_| !self.keeps_its_source());
                 let Some(trimmed) =
@@ -354,12 +363,46 @@ impl Rejoin {
                 )
             }
             Comparison::Purged { why } => quarantine(None, why),
-            Comparison::Contained { .. } if self.keeps_its_source() => self.join(VecDeque::new()),
+            Comparison::Contained { .. } if self.keeps_its_source() => {
+                let address = &self.order.target.address;
+                self.alert = (!returned.gtid_on).then(|| Change::Note {
+                    kind: EventKind::Alert,
+                    cluster: Some(self.order.cluster.clone()),
+                    server: Some(address.to_string()),
+                    text: format!(
+                        "{address} was writable, and without GTIDs nothing shows whether clients wrote on it. Compare \
+                         its tables with the primary's"
+                    ),
+                });
+                self.join(VecDeque::new())
+            }
             Comparison::Contained { gtid_slave_pos } => {
                 let actions = self.rejoin_actions(state, (returned, &primary), gtid_slave_pos);
                 self.join(actions)
             }
         }
+    }
+
+    /// Returns why the server's tables may lack what its GTIDs and its binlog show, worded to follow its name.
+    fn doubt_about_tables(
+        &self,
+        state: &State,
+        returned: &ServerFacts,
+        primary: &ServerFacts,
+    ) -> Option<String> {
+        let server = &self.order.target.server;
+        // A former co-primary that restarts gets its successor's transactions from its partner, before any node reaches it.
+        let through_filters = || {
+            let source = state.clusters.get(&self.order.cluster)?.source_of(returned.channels.first()?)?;
+            let later =
+                returned.executed.written_by(&primary.identity).subtract(&self.promotion(state)?.must_hold);
+            let is_filtered = source.server != self.primary.server
+                && state.withholds((&source.server, state.relay(&source.server, None)?), server);
+            (self.order.cause == RejoinCause::Replaced && is_filtered && !later.is_empty()).then(|| {
+                format!("has received {later} through {}, which filters out some data", source.address)
+            })
+        };
+        state.table_doubt(server, Some(returned)).map(|doubt| doubt.to_string()).or_else(through_filters)
     }
 
     /// Returns the decision that promoted the current primary, if the task comes from that recovery.
@@ -482,7 +525,7 @@ impl Rejoin {
             Some(next) => (Phase::Joining(actions), next),
             None => {
                 let end = Change::AdvanceOrder { order: self.order.id, stage: RejoinTaskStage::Rejoined };
-                record(self.comparison.iter().chain(&self.switched_to_gtids).cloned().chain([end]).collect())
+                record(self.comparison.iter().chain(&self.alert).cloned().chain([end]).collect())
             }
         }
     }

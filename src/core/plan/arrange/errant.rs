@@ -138,5 +138,8 @@ fn primary_and_errant(
              the server with `quorate reseed {address}`"
         ));
     }
+    if !facts.gtid_on {
+        return invalid(format!("gtid_mode is not ON on {address}, so its errant transactions are unknown"));
+    }
     Ok((primary.clone(), rules::errant(facts, primary_facts)))
 }

@@ -1,7 +1,7 @@
 //! Translates an operator's move request into the requested source of each affected server.
 
 use super::{
-    Edges, downtime, rules,
+    Edges, downtime, inheritance, rules,
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
@@ -156,8 +156,14 @@ pub fn edges(
                 let nearest = undrained_ancestor(topology, replica, servers)?;
                 Ok((replica.clone(), downtime::source_after_drain(topology, replica, nearest, servers)))
             };
-            let edges: Result<Edges, Refusal> = moved.map(edge).collect();
-            Ok((edges?, format!("drain {} of replicas", names(topology, servers))))
+            let edges = moved.map(edge).collect::<Result<Edges, Refusal>>()?;
+            // A host's shutdown starts a drain too, and then nobody reads the plan.
+            let each: Vec<String> =
+                edges.keys().filter_map(|it| inheritance::check(topology, &edges, it).err()).collect();
+            if !each.is_empty() {
+                return Err(Refusal::CannotFollow { each });
+            }
+            Ok((edges, format!("drain {} of replicas", names(topology, servers))))
         }
         MoveRequest::Return { servers } => {
             let mut edges = Edges::new();
@@ -235,7 +241,8 @@ fn replicas(
 ) -> Result<(Edges, String), Refusal> {
     let wanted = |entry: &&TopologyEntry<'_>| {
         let address = entry.member.address.to_string();
-        entry.member.server != *target && matching.is_none_or(|pattern| matches_wildcard(&address, pattern))
+        entry.member.server != *target
+            && matching.is_none_or(|pattern| matches_wildcard(&address, &pattern.to_ascii_lowercase()))
     };
     let servers: Vec<ServerId> =
         topology.replicas_of(of).filter(wanted).map(|entry| entry.member.server.clone()).collect();

@@ -1,6 +1,6 @@
 //! Warnings that an operator should read before a plan runs: what it waits for and what it risks.
 
-use super::{ClusterTopology, Plan, rules};
+use super::{ClusterTopology, Edges, Plan, inheritance, rules};
 use crate::{
     plan::manual::{self, ManualState},
     replicated::{Job, JobKind},
@@ -14,6 +14,10 @@ pub fn for_plan(topology: &ClusterTopology<'_>, plan: &Plan) -> Vec<String> {
     let jobs = plan.stages.iter().flatten();
     let mut notes: Vec<String> = jobs.filter_map(|job| for_job(topology, job)).collect();
     notes.extend(plan.stages.iter().flatten().filter_map(|job| override_note(topology, job)));
+    let moves =
+        plan.stages.iter().flatten().filter_map(|job| Some((job.server.clone(), job.source()?.clone())));
+    let edges: Edges = moves.collect();
+    notes.extend(edges.keys().filter_map(|replica| inheritance::loss(topology, &edges, replica)));
     notes.extend(fewer_ackers(topology, plan));
     notes.extend(after_restarts(topology, plan));
     notes

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    ClusterTopology, Edges, downtime,
+    ClusterTopology, Edges, downtime, inheritance,
     move_order::MoveOrder,
     rules::{check_back_in_service, check_move_in_order},
     topology::TopologyEntry,
@@ -105,14 +105,15 @@ pub fn plan(
         });
         let mut why = format!("no server upstream of {} is alive", topology.name(source));
         let order = MoveOrder::new(topology, &moves.edges);
-        let chosen =
-            candidates.into_iter().find(|(_, entry)| match check_move_in_order(&order, orphan, entry) {
-                Ok(()) => true,
-                Err(refused) => {
-                    why = refused;
-                    false
-                }
-            });
+        let check = |source: &TopologyEntry<'_>| {
+            let (replica, mut edges) = (&orphan.member.server, moves.edges.clone());
+            edges.insert(replica.clone(), source.member.server.clone());
+            inheritance::check(topology, &edges, replica)
+        };
+        let chosen = candidates.into_iter().find(|(_, entry)| {
+            let checked = check(entry).and_then(|()| check_move_in_order(&order, orphan, entry));
+            checked.map_err(|refused| why = refused).is_ok()
+        });
         match chosen {
             Some((relation, entry)) => {
                 placed_outside.extend((relation != Relation::OtherOrphan).then_some(orphan));

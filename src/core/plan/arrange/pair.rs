@@ -84,7 +84,6 @@ fn obstacle(partner: &TopologyEntry<'_>, primary: &ServerId, primary_facts: &Ser
             channel.is_none_or(|c| c.receiver != Receiver::Running || !c.applier_running),
             "its replication is not running",
         ),
-        (channel.is_some_and(|c| !c.by_gtid), "it replicates by file and position"),
         (
             !facts.log_bin || !facts.log_replica_updates,
             "it does not write replicated transactions to its binlog (log_replica_updates)",

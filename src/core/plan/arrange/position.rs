@@ -3,7 +3,7 @@
 //! markers (see `operation::sequence::by_position`).
 
 use super::{move_order::MoveOrder, topology::TopologyEntry};
-use crate::plan::guard;
+use crate::plan::{guard, rejoin::is_rejected};
 use quorate_model::{facts::Channel, server::ServerId};
 
 /// Returns the server whose coordinates translate the replica's position: the new source if it is the
@@ -13,8 +13,11 @@ pub fn reference_server<'a>(
     replica: &TopologyEntry<'a>,
     source: &TopologyEntry<'a>,
 ) -> Option<&'a ServerId> {
-    // A delayed replica would need its whole delay to reach the reference server's position.
-    replica.cluster_channel().filter(|channel| !channel.by_gtid && channel.delay_s == 0)?;
+    // A delayed replica would need its whole delay to reach the reference server's position, and one that its source
+    // has rejected would never reach it.
+    replica
+        .cluster_channel()
+        .filter(|channel| !channel.by_gtid && channel.delay_s == 0 && !is_rejected(channel))?;
     let (old, new) = (replica.source?, &source.member.server);
     // The replica fetches from its old source up to that position, which would include errant transactions.
     guard::in_service(order.topology.entry(old).ok()?.member).ok()?;
@@ -37,6 +40,12 @@ pub fn obstacle<'a>(
         let why = "it replicates by file and position, and a binlog server supports only GTID; switch it \
              to GTID first (see `quorate explain NoReplicaByGtid`)";
         return Some(why.to_owned());
+    }
+    // The replicas that move below it in a swap would wait for it in vain.
+    if replica.cluster_channel().is_some_and(is_rejected)
+        && replica.source.is_some_and(|old| order.stage_of(old).is_some())
+    {
+        return Some("its source has rejected its position; move it alone first".to_owned());
     }
     if reference_server(order, replica, source).is_some() {
         return None;

@@ -32,15 +32,11 @@ pub const CATCH_UP_S: u64 = 60;
 
 /// Returns the transactions that `source` must have before the server with `facts` can replicate from it.
 ///
-/// Transactions that the server wrote itself (a `FLUSH`, for example) are not required. On MySQL, neither are
-/// those written by an intermediate source between the server and the primary. On MariaDB only the GTID
-/// position counts.
+/// Transactions that the server wrote itself (a `FLUSH`, for example) are not required, and neither are those written
+/// by an intermediate source between the server and the primary, such as its heartbeats. On MariaDB only the GTID
+/// position counts, and a source accepts it only if such writes are in a domain of which that source has nothing.
 pub fn required_on_source(cluster: &Cluster, facts: &ServerFacts, source: &ServerFacts) -> GtidSet {
-    let first = facts
-        .channels
-        .first()
-        .filter(|_| cluster.flavor == Flavor::MySql)
-        .and_then(|channel| cluster.source_of(channel));
+    let first = facts.channels.first().and_then(|channel| cluster.source_of(channel));
     let between = iter::successors(first, |member| cluster.members.get(member.source.as_ref()?))
         .take(cluster.members.len())
         .take_while(|member| {
@@ -49,10 +45,18 @@ pub fn required_on_source(cluster: &Cluster, facts: &ServerFacts, source: &Serve
     let writers = between
         .map(|member| &member.identity)
         .filter(|writer| !writer.matches_ignoring_uid(&source.identity));
-    writers
-        .chain([&facts.identity])
-        .fold(facts.executed_or_received(), |all, writer| all.subtract(&all.written_by(writer)))
+    let all = facts.executed_or_received();
+    let local = writers.map(|writer| all.written_by(writer));
+    let local = local.filter(|set| cluster.flavor == Flavor::MySql || !shares_domain(set, &source.executed));
+    local
+        .chain([all.written_by(&facts.identity)])
+        .fold(all.clone(), |rest, local| rest.subtract(&local))
         .position()
+}
+
+/// Returns whether two MariaDB sets have a domain in common, in which one of them must then come first.
+fn shares_domain(one: &GtidSet, other: &GtidSet) -> bool {
+    !one.at_or_before(other).is_empty() || !other.at_or_before(one).is_empty()
 }
 
 /// Returns the server's errant transactions: those that the primary lacks. The primary's own transactions are
@@ -188,6 +192,9 @@ fn replica_obstacle<'a>(
             "it has no source and is writable; run `quorate read-only on {}` first",
             replica.member.address
         )),
+        (0, _) if !facts.gtid_on => {
+            Some("it has neither a source nor GTIDs, so its position is unknown".into())
+        }
         (0, _) => None,
         (1, None) => Some("its source is not a member of this cluster".into()),
         (1, Some(_)) if replica.cluster_channel().is_some_and(|channel| !channel.by_gtid) => {

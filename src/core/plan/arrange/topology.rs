@@ -38,6 +38,7 @@ pub struct ClusterTopology<'a> {
     /// The cluster's record in the replicated state.
     pub cluster: &'a Cluster,
     entries: BTreeMap<&'a ServerId, TopologyEntry<'a>>,
+    pub(super) state: Option<&'a State>,
     /// Whether the binlogs contain Pseudo-GTID markers, by which replicas without GTIDs can be moved.
     pub marked: bool,
     /// Whether policy makes writable replicas read-only. Such a replica may be quarantined for its writes, so
@@ -70,6 +71,7 @@ impl<'a> ClusterTopology<'a> {
         Self {
             cluster,
             entries: cluster.members.values().map(entry).collect(),
+            state: None,
             marked: false,
             closes_replicas: false,
             in_work: BTreeSet::new(),
@@ -105,7 +107,8 @@ impl<'a> ClusterTopology<'a> {
                 .collect(),
             in_downtime: members.filter(|server| state.downtimes.contains_key(*server)).collect(),
             is_fed: state.outside_channel(&self.cluster.id).is_some(),
-            marked: policy.binlog_marks_ms > 0,
+            state: Some(state),
+            marked: state.has_markers(self.cluster),
             closes_replicas: policy.on_writable_replica == OnWritableReplica::Close,
             in_work: running.flat_map(Operation::changed_servers).collect(),
             ..self.with_mode(state, across_datacenters)

@@ -1,7 +1,7 @@
 //! Checks a position against MariaDB's GTID states. A parallel applier lets one domain overtake another by any
 //! distance, so no number of neighbouring transactions proves that two binlogs have the same order.
 
-use super::{Found, Mismatch};
+use super::{Fingerprint, Found, Mismatch, TransactionId};
 use quorate_model::{gtid::GtidSet, server::Flavor};
 
 /// The GTID states of a replica and of its new source.
@@ -29,7 +29,8 @@ impl Found {
             gtid.iter().for_each(|gtid| before.merge(gtid));
         }
         let mut misplaced = beyond(&before.subtract(&states.oldest), &states.replica);
-        misplaced.merge(&states.replica.intersection(&states.now).subtract(&before));
+        let applied_later = states.replica.intersection(&states.now).subtract(&before);
+        misplaced.merge(&beyond(&applied_later, &self.before_next()));
         let misplaced = self.without_local(misplaced);
         if !misplaced.is_empty() {
             return Err(Mismatch::DomainOrder(misplaced));
@@ -40,6 +41,18 @@ impl Found {
             true => Ok(()),
             false => Err(Mismatch::SourceBehind),
         }
+    }
+
+    /// Returns the GTID before the one that the source would send first. A source that logs rows leaves out the statements
+    /// that have changed none, so the replica may have applied some that are in neither binlog.
+    fn before_next(&self) -> GtidSet {
+        let text = match self.next {
+            Some(Fingerprint { writer, id: TransactionId::Gtid { domain, sequence: next @ 2.. } }) => {
+                format!("{domain}-{writer}-{}", next - 1)
+            }
+            _ => String::new(),
+        };
+        GtidSet::parse(Flavor::MariaDb, &text).unwrap_or_else(|_| GtidSet::empty(Flavor::MariaDb))
     }
 
     fn without_local(&self, set: GtidSet) -> GtidSet {

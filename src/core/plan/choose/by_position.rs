@@ -19,12 +19,16 @@ use super::{
     not_chosen, revoked, second_tier, union,
 };
 use crate::{
+    analysis::{
+        applier::ApplierSettings,
+        position_scope::{self, Unmet},
+    },
     mutant::{AddedMutant, Mutant, is_injected},
-    plan::{opening, rejoin::FATAL_SOURCE_ERRORS},
+    plan::{guard, opening, rejoin::is_rejected},
     refusal::{Considered, Refusal},
     replicated::{
         Decision, Recovery, RecoveryKind, State,
-        recovery::{ByPosition, Waiver},
+        recovery::{ByPosition, Revoked, Waiver},
         state::READINESS_LEVEL,
     },
     step::{
@@ -93,13 +97,47 @@ pub(crate) fn unconfirmed_leads(
     kept: &ServerId,
 ) -> Option<Vec<ServerId>> {
     let cluster = state.clusters.get(&recovery.cluster).filter(|_| recovery.semi_sync.is_some())?;
-    let positions = Positions::read(state, cluster, recovery, inputs)?;
+    let positions = Positions::read(state, cluster, recovery, (inputs, None))?;
     let kept = positions.replica(cluster.members.get(kept)?)?.member;
     let held = union(state, cluster, recovery, inputs, |member| is_acker(recovery, inputs, member));
     let margin =
         loss::check_semi_sync(state, cluster, recovery, inputs, &held, &BTreeSet::new(), true).ok()?;
     let leads = positions.beyond(kept).chain(positions.compared(kept, None));
     Some(leads.map(|replica| replica.member.server.clone()).collect()).filter(|leads| margin.covers(leads))
+}
+
+/// Returns the replicas that neither positions nor GTIDs can compare with a candidate whose source was `origin`: of each
+/// other source, the one that has received the most. Under semi-sync, no client saw what only such a replica has.
+pub(crate) fn unordered(
+    state: &State,
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+    origin: &ServerId,
+) -> Vec<Revoked> {
+    let matters = recovery.kind != RecoveryKind::Switchover
+        && (recovery.semi_sync.is_none() || recovery.waived.contains(&Waiver::Loss));
+    let Some(cluster) = state.clusters.get(&recovery.cluster).filter(|_| matters) else { return Vec::new() };
+    let counts = |member: &&Member| {
+        guard::in_service(member).is_ok()
+            && recovery.revoked.iter().any(|read| read.target.server == member.server)
+            && left_alone::manual_state(state, recovery, inputs, &member.server).is_none()
+    };
+    let is_listed = |Replica { member, channel, .. }: &Replica<'_>| {
+        inputs.facts[&member.server].gtid_on
+            && (channel.by_gtid || *received(channel) == channel.executed_position)
+    };
+    let mut replicas: Vec<_> = cluster
+        .members
+        .values()
+        .filter(counts)
+        .filter_map(|it| as_replica(cluster, recovery, inputs, it))
+        .collect();
+    replicas.sort_by_key(|it| (order(received(it.channel)), order(&it.channel.executed_position)));
+    let furthest: BTreeMap<_, _> =
+        replicas.into_iter().map(|replica| (&replica.source.server, replica)).collect();
+    let others =
+        furthest.into_values().filter(|replica| replica.source.server != *origin && !is_listed(replica));
+    others.map(|replica| revoked(replica.member, recovery)).collect()
 }
 
 /// Returns the inputs as they are known once `server` has applied everything, up to `applied`. What it had received beyond
@@ -182,12 +220,7 @@ const EMPTY_BINLOG_BYTES: u64 = 200;
 /// of the one, or the other has received nothing from the next file.
 fn suggests_restart(earlier: &Replica<'_>, later: &Replica<'_>) -> bool {
     is_followed_by(earlier, later)
-        && (is_rejected(earlier) || received(later.channel).1 <= EMPTY_BINLOG_BYTES)
-}
-
-/// Returns whether the source has rejected the replica's position.
-fn is_rejected(replica: &Replica<'_>) -> bool {
-    replica.channel.receiver_error.as_ref().is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))
+        && (is_rejected(earlier.channel) || received(later.channel).1 <= EMPTY_BINLOG_BYTES)
 }
 
 /// Returns whether a change of primary works by position, given whether each replica uses GTIDs.
@@ -197,12 +230,12 @@ pub(crate) fn applies(policy: &Policy, by_gtid: &[bool]) -> bool {
 
 impl<'a> Positions<'a> {
     /// Returns the positions if the recovery works by them. Without the policy, only a switchover does that GTIDs
-    /// could not carry out.
+    /// could not carry out. The source of a `leading` replica is the origin.
     pub fn read(
         state: &'a State,
         cluster: &'a Cluster,
         recovery: &'a Recovery,
-        inputs: &'a DecisionInputs,
+        (inputs, leading): (&'a DecisionInputs, Option<&ServerId>),
     ) -> Option<Self> {
         let is_allowed = state.policy_of(&cluster.id).failover_by_position;
         if !(is_allowed || recovery.kind == RecoveryKind::Switchover) || state.feature_level < READINESS_LEVEL
@@ -225,7 +258,8 @@ impl<'a> Positions<'a> {
         let members = cluster.members.values().filter(counts);
         let mut replicas: Vec<_> =
             members.filter_map(|member| as_replica(cluster, recovery, inputs, member)).collect();
-        let origin = origin(recovery, inputs, &replicas)?;
+        let leading = replicas.iter().find(|replica| Some(&replica.member.server) == leading);
+        let origin = leading.map(|replica| replica.source).or_else(|| origin(recovery, inputs, &replicas))?;
         replicas.retain(|replica| replica.source.server == origin.server);
         let has_recorded_restart = opening::may_have_shortened_binlog(cluster);
         let is_doubtful = origin.server == recovery.old_primary.server
@@ -337,7 +371,7 @@ impl<'a> Positions<'a> {
         self.compared(member, None).filter(move |other| {
             own.is_some_and(|own| {
                 let shows_restart = self.has_recorded_restart
-                    || self.replicas.iter().any(|it| is_rejected(it) && is_followed_by(it, other));
+                    || self.replicas.iter().any(|it| is_rejected(it.channel) && is_followed_by(it, other));
                 order(received(other.channel)) > order(received(own.channel))
                     && !(shows_restart && is_followed_by(own, other))
             })
@@ -499,16 +533,12 @@ impl<'a> Positions<'a> {
         Ok(())
     }
 
-    /// Returns why a replica that is behind could certainly not be matched. Readiness knows more reasons.
-    fn unmatchable(&self, server: &ServerId) -> Option<&'static str> {
+    /// Returns why a replica that is behind could not be matched. Readiness also knows the servers' settings.
+    fn unmatchable(&self, server: &ServerId) -> Option<Unmet> {
         let facts =
             self.inputs.facts.get(server).filter(|_| self.recovery.kind != RecoveryKind::Switchover)?;
-        let has_markers = self.state.policy_of(&self.recovery.cluster).binlog_marks_ms > 0;
-        match &facts.channels[..] {
-            channels if channels.iter().all(|channel| channel.by_gtid) => None,
-            [_] => (!has_markers).then_some("Quorate writes no Pseudo-GTID markers (binlog_marks_ms)"),
-            _ => Some("it has several sources"),
-        }
+        let has_markers = self.state.has_markers(self.state.clusters.get(&self.recovery.cluster)?);
+        position_scope::unmet(facts, ApplierSettings::default(), has_markers).into_iter().find(Unmet::strands)
     }
 
     /// Returns the warning for a semi-sync cluster. Matching a replica can take long or fail, so the new primary does

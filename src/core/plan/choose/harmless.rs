@@ -21,7 +21,7 @@ pub(crate) fn is_harmless(
     member: &Member,
     inputs: &DecisionInputs,
 ) -> bool {
-    let is_by_position = Positions::read(state, cluster, recovery, inputs).is_some();
+    let is_by_position = Positions::read(state, cluster, recovery, (inputs, None)).is_some();
     let Ok(candidate) = eligible(state, cluster, recovery, member, inputs, is_by_position) else {
         return false;
     };

@@ -14,10 +14,10 @@ use crate::{
         arrange::acks::enough::is_in_effect,
         durability,
         guard::{self, Chosen, Use},
-        rejoin::could_be_trimmed,
+        rejoin::{could_be_trimmed, is_rejected},
         watermarks::Watermarks,
     },
-    replicated::{Decision, State, returns::Checkpoint},
+    replicated::{Decision, State, lazy_redo::TableDoubt, returns::Checkpoint},
     structure::{Cluster, Durability, Member},
 };
 use quorate_model::{
@@ -30,7 +30,8 @@ use quorate_model::{
 pub(crate) enum Opening {
     /// The primary becomes writable.
     Reopen,
-    /// A replica that has all of the primary's transactions takes over, because the primary would reuse GTIDs.
+    /// A replica that has all of the primary's transactions takes over, because the primary would reuse GTIDs, or its
+    /// tables may lack some.
     Replace {
         /// Whether the primary still has everything that it confirmed, so that the failover needs no acker's word.
         is_witness: bool,
@@ -58,6 +59,12 @@ impl Returned<'_> {
             Err(Obstacle::Rewind) if self.has_only_lost_its_tail() => self.replace(),
             // The unread replica may have trimmed transactions. A new primary writes other GTIDs, which shows that.
             Err(Obstacle::UnreadReplica(_)) if self.may_be_replaced() && self.is_witness() => self.replace(),
+            // Its binlog is whole, so a replica that has all of it has the commits which its tables may lack.
+            Err(obstacle @ Obstacle::Tables(TableDoubt::Crashed))
+                if self.primary.1.gtid_on && self.has_taken_no_write() =>
+            {
+                self.replace().or(Err(obstacle))
+            }
             Err(obstacle) => Err(obstacle),
         }
     }
@@ -70,6 +77,17 @@ impl Returned<'_> {
             return Err(Obstacle::Rewind);
         }
         super::check_own_writes(cluster, self.primary, self.read(), self.watermarks)?;
+        // Without GTIDs, a loss shows in a replica whose position the primary has rejected.
+        let is_rejected = |member: &&Member| {
+            guard::in_service(member).is_ok()
+                && self.facts.get(&member.server).is_some_and(|facts| facts.channels.iter().any(is_rejected))
+        };
+        let mut replicas = cluster.replicas_of(&self.primary.0.server);
+        if let Some(replica) =
+            replicas.find(is_rejected).filter(|_| super::needs_positions(cluster, self.primary.1))
+        {
+            return Err(Obstacle::ShortenedBinlog(replica.address.clone()));
+        }
         check_ackers(cluster, self.primary, self.read())
     }
 
@@ -177,8 +195,11 @@ impl Returned<'_> {
 
     /// Returns whether the primary has ackers, and has taken no write since its start.
     fn may_be_replaced(&self) -> bool {
-        !self.cluster.durability.ackers().is_empty()
-            && self.seen.and_then(|seen| seen.boot).is_some_and(|boot| boot.read_only)
+        !self.cluster.durability.ackers().is_empty() && self.has_taken_no_write()
+    }
+
+    fn has_taken_no_write(&self) -> bool {
+        self.seen.and_then(|seen| seen.boot).is_some_and(|boot| boot.read_only)
             && self.facts.values().all(|facts| !facts.writable())
     }
 

@@ -10,7 +10,7 @@ use crate::{
     samples::id,
     structure::{MemberState, starts::WriteMode},
 };
-use quorate_model::{facts::Receiver, server::Flavor};
+use quorate_model::{access::MARKER_FOUND, facts::Receiver, server::Flavor};
 
 /// Makes replica 3 wait for its next attempt after this error.
 fn sleeping(w: &mut World, error: u32) {
@@ -55,6 +55,17 @@ fn stopped(w: &mut World) {
 fn restarted_stopped(w: &mut World) {
     stopped(w);
     w.restart(3);
+}
+
+fn lazy_restart(w: &mut World) {
+    w.replica_record(3).lazy_redo_in = Some(1);
+    w.restart(3);
+}
+
+fn crashed(w: &mut World) {
+    let cluster = w.cluster().id.clone();
+    w.apply(AddedChange::RecordRunEnd { cluster, server: id(3), started_at_s: 1, has_crashed: true }.into());
+    assert!(matches!(w.member(3).state, MemberState::Quarantined { .. }));
 }
 
 fn without_ackers(w: &mut World) {
@@ -138,6 +149,19 @@ pub(super) const TABLES: &[Table] = &[
         ("the primary has written for five minutes", |w| { w.facts(1).executed = primary_gtids(12); w.facts(1).uptime_s = Some(86_700) }, r#"written\":12"#),
         ("it has written for a moment", |w| w.facts(1).executed = primary_gtids(12), NOTHING),
         ("its start time jitters", |w| w.facts(3).started_at_s = Some(2), NOTHING),
+    ]),
+    ("record the state of the replicas", &[
+        ("a redo log is written once a second", |w| w.facts(3).durability = Some((1, 0)), r#"lazy_redo_in\":1"#),
+        ("only a synced binlog can overtake it", |w| w.facts(3).durability = Some((0, 2)), r#"lazy_redo_in\":null"#),
+        ("a restart with other settings settles nothing", lazy_restart, r#"lazy_redo_in\":1"#),
+        ("a replica has filters", |w| w.facts(3).channels[0].filtered = true, r#"has_replication_filters\":true"#),
+        ("a shop's marker has arrived", |w| w.inspect(3, "USAGE", &[(MARKER_FOUND, "ON")]), r#"has_marker\":true"#),
+    ]),
+    ("look for a crash with a lazy redo log", &[
+        ("such a server has restarted", lazy_restart, "FindCrash"),
+        ("it has kept running", |w| w.replica_record(3).lazy_redo_in = Some(1), NOTHING),
+        ("a crashed one is in service", |w| { lazy_restart(w); w.replica_record(3).has_crashed = true }, "record_run_end"),
+        ("its crash has quarantined it", |w| { lazy_restart(w); crashed(w); w.replica_record(3).has_crashed = true }, NOTHING),
     ]),
     ("record a replica that has fallen behind", &[
         ("it is down", |w| w.kill(3), r#"keeps_up\":false"#),

@@ -130,6 +130,7 @@ impl World {
             caught_up_in: Some(1),
             keeps_up: n != 1,
             checkpoint,
+            relay: Some(Default::default()),
             ..Default::default()
         };
         self.cluster().members.insert(id(n), samples::member(Flavor::MySql, n));

@@ -75,6 +75,9 @@ impl State {
             AddedChange::RecordReturnedPrimary { cluster, returned } => {
                 self.record_returned_primary(cluster, returned)
             }
+            AddedChange::RecordRunEnd { cluster, server, started_at_s, has_crashed } => {
+                self.record_run_end(context, (cluster, server), *started_at_s, *has_crashed)
+            }
         }
     }
 

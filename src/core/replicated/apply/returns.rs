@@ -7,8 +7,10 @@ use crate::{
     refusal::{EPOCH, Refusal},
     replicated::{
         EventKind, State,
+        lazy_redo::TableDoubt,
         returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary},
     },
+    structure::{Member, MemberState, rejoin_tasks::REBUILD_ADVICE},
 };
 use quorate_model::server::{ClusterId, ServerId};
 
@@ -49,6 +51,44 @@ impl State {
             None => return Ok(Applied::default()),
         };
         self.audit(context, EventKind::Durability, Some(cluster), Some(address), None, text);
+        Ok(Applied::default())
+    }
+
+    pub(super) fn record_run_end(
+        &mut self,
+        context: &mut Context<'_>,
+        (id, server): (&ClusterId, &ServerId),
+        started_at_s: u64,
+        has_crashed: bool,
+    ) -> Result<Applied, Refusal> {
+        let cluster = self.cluster_mut(id)?;
+        if let Some(recovery) = cluster.slot {
+            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery });
+        }
+        let is_primary = cluster.primary.as_ref() == Some(server);
+        let member = cluster.members.get(server).ok_or_else(|| unknown("server", &server.0))?.clone();
+        let records = &mut self.indexes.extension_mut().replicas;
+        let Some(record) = records.get_mut(server).filter(|it| it.lazy_redo_in == Some(started_at_s)) else {
+            return Ok(Applied::default());
+        };
+        (record.lazy_redo_in, record.has_crashed) = (has_crashed.then_some(started_at_s), has_crashed);
+        // A rejoin task quarantines its server itself.
+        if !has_crashed || member.state != MemberState::Normal || self.rejoin_task_of(server).is_some() {
+            return Ok(Applied::default());
+        }
+        let (address, why) = (member.address.to_string(), TableDoubt::Crashed);
+        let (kind, text) = if is_primary {
+            (EventKind::Alert, format!("primary {address} {why}"))
+        } else {
+            let why = format!("{why}; {REBUILD_ADVICE}");
+            let text = format!("{address} is quarantined: it {why}");
+            let cluster = self.cluster_mut(id)?;
+            let state = MemberState::Quarantined { errant: String::new(), why };
+            cluster.members.insert(server.clone(), Member { state, ..member });
+            cluster.generation += 1;
+            (EventKind::Quarantined, text)
+        };
+        self.audit(context, kind, Some(id), Some(address), None, text);
         Ok(Applied::default())
     }
 

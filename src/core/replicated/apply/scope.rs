@@ -18,7 +18,8 @@ impl State {
                     | AddedChange::RecordOutside { cluster, .. }
                     | AddedChange::RecordReplicas { cluster, .. }
                     | AddedChange::RecordRaisedLimit { cluster, .. }
-                    | AddedChange::RecordReturnedPrimary { cluster, .. },
+                    | AddedChange::RecordReturnedPrimary { cluster, .. }
+                    | AddedChange::RecordRunEnd { cluster, .. },
                 ) => Some(cluster),
                 Some(AddedChange::SetPolicy { .. }) => {
                     self.indexes.touch_all();

@@ -17,6 +17,7 @@ impl State {
         let Some(recovery) = self.recoveries.get(&id) else { return };
         let Some(cluster) = self.clusters.get(&recovery.cluster) else { return };
         let mut revoked = recovery.revoked.clone();
+        self.leave_below_relays(cluster, &mut revoked);
         self.add_unfinished(cluster, &mut revoked);
         self.recoveries.entry(id).and_modify(|recovery| recovery.revoked = revoked);
     }

@@ -544,7 +544,7 @@ fn step_pause_points(action: &Action, stage: Stage) -> &'static [&'static str] {
         Action::EnableSemiSyncSource { .. } => &["ackers"],
         Action::Detach { .. } => &["detach"],
         Action::MakeWritable { .. } => &["writable"],
-        Action::VerifyWrite { .. } => &["verify"],
+        Action::VerifyWrite { .. } if action.added().is_none() => &["verify"],
         Action::Promote { .. } => &["detach", "writable", "verify"],
         Action::Point { .. } if stage == Stage::Ackers => &["acker"],
         Action::Point { .. } | Action::PointByPosition(_) if stage == Stage::Repoint => &["repoint"],

@@ -10,7 +10,7 @@ use crate::{
         analysis::repairable::RepairableProblems,
         operation::{
             authorization::Authorization,
-            sequence::{reconnect, rejoin::Rejoin},
+            sequence::{reconnect, rejoin::Rejoin, run_end},
         },
         reconcile::{AfterStep, Intent, Key, Outcome, Response, Task},
         replicated::{self, Change, StepRecord, command::StartRecovery},
@@ -199,6 +199,9 @@ impl Worker {
             let result = driver.run(&mut sequence).await;
             self.refresh(cluster, vec![step.target.server]).await;
             return result.map_or_else(Outcome::from, |_| Outcome::Done);
+        }
+        if let Some(mut sequence) = self.context.read(|state| run_end::of(state, &step)) {
+            return driver.run(&mut sequence).await.map_or_else(Outcome::from, |_| Outcome::Done);
         }
         let began_ms = self.context.now_ms();
         let end = match driver.step(step.clone(), timeout).await {

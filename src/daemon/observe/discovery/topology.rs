@@ -198,11 +198,11 @@ fn primary_with_a_channel(members: &[Member], read: &[ServerReading]) -> Option<
         return (facts.channels.len() == 1).then_some(at);
     }
     let has_replicas = members.iter().any(|member| member.source.as_ref() == Some(&writer.server));
-    // If the source has more transactions, it is a temporarily read-only primary and the writable server is a
+    // If the source has or may have more transactions, it is a temporarily read-only primary and the writable server is a
     // stopped replica.
     let is_behind = source.is_some_and(|source| {
         let more = read[source].1.executed.subtract(&facts.executed);
-        !more.subtract(&more.written_by(&facts.identity)).is_empty()
+        !facts.gtid_on || !more.subtract(&more.written_by(&facts.identity)).is_empty()
     });
     (has_replicas && is_only_channel_stopped(facts) && !is_behind).then_some(at)
 }

@@ -231,7 +231,24 @@ fn member_problems(
         .iter()
         .map(|problem| problem_view(node, policy, problem))
         .chain(unverifiable.map(as_recorded))
+        .chain(crashed_primary(node, state, cluster))
         .collect()
+}
+
+/// Returns the problem of a primary whose tables may lack commits that its replicas have.
+fn crashed_primary(node: u64, state: &State, cluster: &Cluster) -> Option<ProblemView> {
+    let primary = cluster.primary_member()?;
+    let doubt = state.table_doubt(&primary.server, None)?;
+    Some(ProblemView {
+        code: Code::HistoryRewritten,
+        orchestrator: None,
+        class: Class::None,
+        severity: Severity::Critical,
+        repair: "nothing",
+        server: Some(primary.server.clone()),
+        text: format!("primary {} {doubt}. Promote a replica, and reseed this server", primary.address),
+        nodes: vec![node],
+    })
 }
 
 /// Returns whether a replica is ahead of the primary's last probe only in the primary's own transactions, and in those

@@ -13,7 +13,7 @@ use crate::{
             members::server::ServerView,
             problem::View,
         },
-        plan::{acker_placement, sessions},
+        plan::{acker_placement, sessions, unused_policy},
         structure::{Cluster, Member},
     },
     model::{
@@ -36,6 +36,9 @@ const PRIVILEGED_CLIENTS: &str = "SELECT GROUP_CONCAT(DISTINCT IF(u.GRANTEE IS N
     ON LOCATE(CONCAT('''',p.USER,'''@'),u.GRANTEE)=1 AND u.PRIVILEGE_TYPE IN ('READ_ONLY ADMIN','SUPER') \
     WHERE p.COMMAND NOT IN ('Binlog Dump','Daemon','Connect') AND p.USER NOT IN \
     ('system user','event_scheduler','unauthenticated user',SUBSTRING_INDEX(CURRENT_USER(),'@',1))";
+/// Lists the scheduled events that kill sessions. Quorate sees only the events for which it has the EVENT privilege.
+const KILLING_EVENTS: &str = "SELECT GROUP_CONCAT(EVENT_SCHEMA,'.',EVENT_NAME SEPARATOR ', ') FROM information_schema.EVENTS \
+    WHERE STATUS='ENABLED' AND EVENT_DEFINITION REGEXP '(?i)(^|[^a-z])kill([^a-z]|$)'";
 
 impl NodeBackend {
     /// Returns the warnings about a cluster, or about one server of it, from this node's observations.
@@ -44,6 +47,7 @@ impl NodeBackend {
         let snapshot = self.observer.snapshot(id.clone()).await.unwrap_or_default();
         let node = self.raft.node_id();
         let privileged = self.privileged_clients(&cluster, only).await;
+        let killers = self.killing_events(&cluster).await;
         let mut warnings = self.unavailable_features(&cluster, only).await;
         self.raft.read(|state| {
             let view = View {
@@ -63,7 +67,7 @@ impl NodeBackend {
                 let server = ServerView::new(&view, None, member);
                 let mut limits = checks::limits(&server);
                 let advice = server.is_primary.then(|| acker_placement::standing_advice(state, &cluster));
-                limits.extend(privileged.clone().filter(|_| server.is_primary));
+                limits.extend(privileged.iter().chain(&killers).filter(|_| server.is_primary).cloned());
                 limits.extend(advice.flatten().map(|(what, mend)| Finding {
                     check: Check::Durability,
                     what,
@@ -96,6 +100,17 @@ impl NodeBackend {
                     mend,
                     nodes: [node].into(),
                 }
+            }));
+            let unused = if only.is_none() { unused_policy::entries(state, &cluster) } else { Vec::new() };
+            warnings.extend(unused.into_iter().map(|(key, entry)| CheckFinding {
+                check: "policy".to_owned(),
+                server: String::new(),
+                text: format!(
+                    "`{}` in the policy `{key}` matches no server",
+                    sanitize_text(&entry, NAMES_MAX)
+                ),
+                mend: format!("correct that entry of `{key}`, or remove it"),
+                nodes: [node].into(),
             }));
             warnings
         })
@@ -141,6 +156,25 @@ impl NodeBackend {
             }));
         }
         warnings
+    }
+
+    /// Returns a warning if a scheduled event kills sessions on a MariaDB primary with semi-sync.
+    async fn killing_events(&self, cluster: &Cluster) -> Option<Finding> {
+        let applies = cluster.flavor == Flavor::MariaDb && !cluster.durability.ackers().is_empty();
+        let query = self
+            .tools
+            .ports
+            .servers
+            .query(&cluster.primary_member().filter(|_| applies)?.address, KILLING_EVENTS);
+        let events = self.tools.within(QUERY_TIMEOUT, query).await?.ok()?.into_iter().next()??;
+        Some(Finding {
+            check: Check::Durability,
+            what: format!(
+                "scheduled events kill sessions ({}). Killing one whose commit waits confirms commits that no replica has",
+                sanitize_text(&events, NAMES_MAX)
+            ),
+            mend: "let them kill only SELECT statements".to_owned(),
+        })
     }
 
     /// Returns a warning if accounts that ignore `read_only` are connected to a MariaDB primary.

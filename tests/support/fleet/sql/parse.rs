@@ -20,6 +20,7 @@ type Parsed = Option<(Vec<Statement>, Shape)>;
 const WITHOUT_EFFECT: &[&str] = &[
     "@@admin_address",
     "AS donor_list",
+    "AS own_id",
     "AS place",
     "DATA DIRECTORY='/dev/null/",
     "FROM information_schema.COLLATIONS",
@@ -57,6 +58,8 @@ pub(super) fn statement(sql: &str) -> Parsed {
     match sql.split_once(' ')? {
         // The model starts a replication thread in one step, so no kill can interrupt that.
         ("SELECT", _) if sql.ends_with("AS quorate_start_lock") => done(Vec::new()),
+        // The model has no commit groups, so a kill confirms nothing.
+        ("SELECT", _) if sql.contains("AS quorate_commit_group") => done(Vec::new()),
         ("SELECT", _) if sql.starts_with("SELECT ~0 + IF(") => done(guard(sql)?),
         ("SET", rest) if rest.starts_with("SESSION ") => done(session_settings(sql)?),
         ("SET", rest) if !rest.starts_with("STATEMENT ") => done(vec![set(rest)?]),
