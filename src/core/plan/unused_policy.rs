@@ -70,10 +70,7 @@ pub fn entries(state: &State, cluster: &Cluster) -> Vec<(&'static str, String)> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        replicated::state::RETURN_LEVEL,
-        samples::{self, id},
-    };
+    use crate::samples::{self, id};
     use quorate_model::{policy::PromotionRule, server::Flavor};
 
     #[test]
@@ -89,13 +86,12 @@ mod tests {
         let unused =
             |state: &State| Vec::from_iter(entries(state, &cluster).into_iter().map(|(_, entry)| entry));
 
-        state.feature_level = RETURN_LEVEL;
         assert_eq!(state.rule_of(&id(2)), PromotionRule::MustNot);
         let datacenter = |n| state.datacenter_of(&cluster.members[&id(n)].address);
         assert_eq!([datacenter(2), datacenter(3)], [Some("west".into()), Some("east".into())]);
         assert_eq!(unused(&state), ["db9", "db8", "East"]);
 
-        state.feature_level = RETURN_LEVEL - 1;
+        state.feature_level = samples::older_level(12);
         assert_eq!(state.rule_of(&id(2)), PromotionRule::default());
         assert_eq!(unused(&state), ["^DB2", "db9", "DB3", "Db*", "db8", "East"]);
     }

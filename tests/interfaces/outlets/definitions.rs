@@ -210,21 +210,22 @@ async fn a_transaction_that_consul_denies_is_a_permission_error() {
 }
 
 #[tokio::test]
-async fn only_a_write_needs_a_confirmation_and_none_happens_without_it() {
+async fn a_higher_epoch_is_replaced_and_nothing_is_written_without_a_confirmation() {
     // The value is `c 2`.
     let newer = r#"[{"Key": "mysql/master/orders/epoch", "Value": "YyAy", "ModifyIndex": 9}]"#;
-    let mock = Mock::start(&[("200 OK", newer), ("404 Not Found", ""), OK]).await;
+    let mock = Mock::start(&[("200 OK", newer), ("404 Not Found", ""), ("200 OK", newer), OK]).await;
     let definition = format!("stores.kv = {{ consul = ['{}'], endpoint_timeout_ms = 60000 }}", mock.url);
     let (outlets, _folder) = load(&definition, &[]).unwrap();
     let outlets = Arc::new(outlets);
-    for expected in [Ok(()), Err("no quorum".to_owned())] {
+    for confirmation in [Err("no quorum".to_owned()), Err("no quorum".to_owned()), Ok(())] {
+        let expected = confirmation.clone();
         let address = "127.0.0.1:3306".parse().unwrap();
         let primary = Primary { cluster: "orders".into(), id: "c".into(), epoch: 1, address };
-        let confirm: Confirm = Box::new(|| Box::pin(std::future::ready(Err("no quorum".to_owned()))));
+        let confirm: Confirm = Box::new(move || Box::pin(std::future::ready(confirmation.clone())));
         let result = outlets.clone().keep_confirmed(sink(json!({"store": "kv"})), primary, confirm).await;
         assert_eq!(result, expected);
     }
-    assert_eq!(mock.requests().len(), 2);
+    assert_eq!(mock.requests().len(), 4);
 }
 
 #[tokio::test]
