@@ -76,7 +76,9 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         Some(AddedAction::StartOutside) => return outside::start(run).await,
         Some(AddedAction::FenceStopping { held }) => return stopping::fence(run, &held).await,
         Some(AddedAction::FindShutdown { from }) => return shutdown::find(run, from.as_deref()).await,
-        Some(AddedAction::FindCrash { was_replica }) => return shutdown::find_crash(run, was_replica).await,
+        Some(AddedAction::FindCrash { from_binlog, was_replica }) => {
+            return shutdown::find_crash(run, from_binlog, was_replica).await;
+        }
         Some(AddedAction::FindLead { channel, candidate }) => {
             return pseudo_gtid::find_lead(run, &channel, &candidate).await;
         }

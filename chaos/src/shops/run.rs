@@ -336,6 +336,12 @@ impl<'a> Run<'a> {
         {
             let mut injected = self.injected.borrow_mut();
             (ledger.outages, ledger.lagging) = (injected.outages.clone(), injected.lagging.clone());
+            // The link stays cut when a promotion reverses its direction.
+            let reversed = injected
+                .cut_links
+                .iter()
+                .filter(|(replica, source)| now.server(*source).source() == Some(*replica));
+            ledger.lagging.extend(reversed.map(|(_, source)| *source));
             let outage = ledger.last_outage(self.env.primary);
             if now.writes_flow && outage.is_some_and(|it| it.to_ms < now.last_write_ms) {
                 injected.crashed.remove(&self.env.primary);

@@ -164,6 +164,9 @@ pub fn plan(
     }));
     let channel = facts.and_then(|facts| facts.channel(&start.member.channel));
     let by_gtid = channel.map(|it| it.by_gtid).or_else(|| state.channel_setup(&start.member.server)?.by_gtid);
+    // A former primary has no channel, and would otherwise follow as the others do.
+    let by_gtid =
+        by_gtid.or_else(|| cluster.members.keys().filter_map(|it| state.channel_setup(it)?.by_gtid).min());
     warnings.extend((by_gtid == Some(false)).then(|| {
         format!(
             "{} will replicate by GTID instead of by position, because that is how a copy is placed",

@@ -11,13 +11,13 @@ use crate::{
         returns::{Checkpoint, ReplicaRecord, is_started},
         state::RETURN_LEVEL,
     },
-    structure::{Member, MemberState, starts::has_lazy_redo},
+    structure::{Member, starts::has_lazy_redo},
 };
 use quorate_model::{
     access::MARKER_FOUND,
     facts::{ServerFacts, is_same_start},
     gtid::GtidSet,
-    server::ServerId,
+    server::{Flavor, ServerId},
 };
 
 /// The lag up to which a replica keeps up. A backup is older than this by the time that it has been restored.
@@ -25,7 +25,7 @@ const KEEPS_UP_WITHIN_S: u64 = 60;
 /// The time between two checkpoints of a primary that writes. A backup that is older shows when it is restored.
 const CHECKPOINT_INTERVAL_S: u64 = 300;
 
-fn propose(cx: &Context<'_>, replicas: BTreeMap<ServerId, ReplicaRecord>) -> Finding {
+pub(super) fn propose(cx: &Context<'_>, replicas: BTreeMap<ServerId, ReplicaRecord>) -> Finding {
     let version = replicas.clone();
     let change = AddedChange::RecordReplicas { cluster: cx.cluster.id.clone(), replicas };
     Finding::new(Task::Propose(change.into())).version(version)
@@ -33,9 +33,11 @@ fn propose(cx: &Context<'_>, replicas: BTreeMap<ServerId, ReplicaRecord>) -> Fin
 
 /// Returns whether a replica receives and applies all of the primary's transactions, without much delay.
 fn keeps_up(cx: &Context<'_>, server: &ServerId) -> bool {
-    let channel = cx.cluster.primary_member().zip(cx.fresh.get(server)).and_then(|(primary, facts)| {
-        facts.channel_from(&primary.identity, &primary.address, "").filter(|_| facts.gtid_on)
-    });
+    let channel = cx
+        .cluster
+        .primary_member()
+        .zip(cx.fresh.get(server))
+        .and_then(|(primary, facts)| facts.channel_from(&primary.identity, &primary.address, ""));
     channel.is_some_and(|channel| {
         channel.replicates()
             && channel.delay_s == 0
@@ -70,11 +72,14 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Re
     };
     let checkpoint =
         Checkpoint::of(facts).filter(|now| cx.is_primary(&member.server) && facts.writable() && is_due(now));
-    // A quarantine ends only with a reseed or an operator's word, either of which settles the doubt.
-    let is_in_doubt = matches!(member.state, MemberState::Normal | MemberState::Replaced)
-        && cx.state.table_doubt(&member.server, Some(facts)).is_some();
+    let is_in_doubt = cx.state.table_doubt(&member.server, Some(facts)).is_some();
     let was_lazy = before.lazy_redo_in.is_some_and(|run| is_same_start(run, started_at_s));
-    let is_lazy = facts.log_bin && facts.durability.map_or(was_lazy, has_lazy_redo);
+    // MariaDB keeps the position of such a channel in a file, which a crash leaves ahead of the tables too.
+    let is_ahead_in_file = |(_, flush): (u32, u32)| {
+        flush == 0 && cx.cluster.flavor == Flavor::MariaDb && facts.channels.iter().any(|it| !it.by_gtid)
+    };
+    let is_lazy =
+        facts.durability.map_or(was_lazy, |it| facts.log_bin && has_lazy_redo(it) || is_ahead_in_file(it));
     let primary = cx.primary().map(|(_, facts)| facts);
     Some(ReplicaRecord {
         lazy_redo_in: if is_in_doubt {
@@ -82,6 +87,7 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Re
         } else {
             this_run(before.lazy_redo_in).filter(|_| is_lazy)
         },
+        lazy_binlog: before.lazy_binlog.filter(|_| is_in_doubt || was_lazy && is_lazy),
         is_unsynced: facts.durability.map_or(before.is_unsynced, |settings| settings != (1, 1)),
         has_crashed: is_in_doubt && before.has_crashed,
         relay: Some(match cx.is_primary(&member.server) {
@@ -95,8 +101,9 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Re
             .filter(|_| facts.writable())
             .map_or(before.synced_after_commit, |access| access.syncs_after_commit()),
         caught_up_in: this_run(before.caught_up_in).filter(|_| has_caught_up || is_undecided),
+        // Without GTIDs its position shows a restore of the primary (`opening::check_positions`).
         keeps_up: !cx.is_primary(&member.server) && before.keeps_up
-            || has_caught_up && keeps_up(cx, &member.server),
+            || (has_caught_up || !facts.gtid_on) && keeps_up(cx, &member.server),
     })
 }
 

@@ -130,7 +130,7 @@ pub(super) fn reopen(cx: &Context<'_>, _subject: &str, responses: &[Response]) -
 }
 
 /// Returns the end of each binlog in the response to [`LIST_BINLOGS`].
-fn binlog_ends(response: &Response, server: &Member) -> Option<Vec<Coordinates>> {
+pub(super) fn binlog_ends(response: &Response, server: &Member) -> Option<Vec<Coordinates>> {
     let Response::Rows(rows) = response else { return None };
     let files = rows.get(&server.address)?.as_ref().ok()?.chunks_exact(2);
     files.map(|file| Some((file[0].clone()?, file[1].as_ref()?.parse().ok()?))).collect()

@@ -240,6 +240,11 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::always(Pacing::record("compare the primary with a replica that is ahead"), rewinds::replica_ahead)
         .then(rewinds::record_if_ahead),
     Rule::always(Pacing::record("record which replicas hold lost transactions"), rewinds::cleared_holders),
+    Rule::always(
+        Pacing::record("record the binlog of a server with a lazy redo log"),
+        lazy_redo::unknown_binlog,
+    )
+    .then(lazy_redo::record_binlog),
     // The wait lets a replica connect, which may then show that it has fetched its lost transactions again.
     Rule::always(
         Pacing::record("look for a crash with a lazy redo log").after(GRACE_MS).backoff(1_000, 5_000),

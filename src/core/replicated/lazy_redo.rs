@@ -17,7 +17,7 @@ pub enum TableDoubt {
     )]
     Unchecked,
     #[error(
-        "has crashed without innodb_flush_log_at_trx_commit=1, so its tables may lack commits that its binlog has"
+        "may have crashed without innodb_flush_log_at_trx_commit=1, so its tables may lack commits that its logs have"
     )]
     Crashed,
 }

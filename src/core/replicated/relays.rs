@@ -68,14 +68,22 @@ impl State {
         relay.has_binlog_filters || relay.has_replication_filters && !are_same
     }
 
-    /// Takes the replicas of a filtering or delayed source out of a failover, which would point them at the new primary.
+    /// Returns the filtering or delayed source of a replica that a failover must leave where it is.
+    pub(crate) fn relay_above<'a>(&self, cluster: &'a Cluster, member: &Member) -> Option<&'a Member> {
+        let source = cluster.intermediate_source(cluster.primary.as_ref()?, member)?;
+        let relay = self.replica_record(&source.server).relay?;
+        let is_acker = cluster.durability.ackers().contains(&member.server);
+        let must_stay = relay.delay_s > 0 || self.withholds((&source.server, relay), &member.server);
+        (must_stay && !is_acker).then_some(source)
+    }
+
+    /// Takes such replicas out of a failover, which would point them at the new primary.
     pub(crate) fn leave_below_relays(&self, cluster: &Cluster, revoked: &mut Vec<Revoked>) {
-        let must_stay = |member: &Member| {
-            let source = &cluster.intermediate_source(cluster.primary.as_ref()?, member)?.server;
-            let relay = self.replica_record(source).relay?;
-            let is_acker = cluster.durability.ackers().contains(&member.server);
-            Some(!is_acker && (relay.delay_s > 0 || self.withholds((source, relay), &member.server)))
-        };
-        revoked.retain(|it| cluster.members.get(&it.target.server).and_then(must_stay) != Some(true));
+        revoked.retain(|it| {
+            cluster
+                .members
+                .get(&it.target.server)
+                .is_none_or(|member| self.relay_above(cluster, member).is_none())
+        });
     }
 }

@@ -29,6 +29,8 @@ pub struct ReplicaRecord {
     pub is_unsynced: bool,
     /// The start time of a run in which its tables could fall behind its binlog (`replicated::lazy_redo`).
     pub lazy_redo_in: Option<u64>,
+    /// The number of a binlog that the server has written in that run.
+    pub lazy_binlog: Option<u32>,
     /// Whether that run has ended in a crash.
     pub has_crashed: bool,
     /// What it does to the transactions that it passes on.

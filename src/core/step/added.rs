@@ -29,7 +29,8 @@ pub enum AddedAction {
     FindShutdown { from: Option<String> },
     /// Find out whether the server's earlier run has left its tables behind its binlog. The report is `unmatched` if it may
     /// have. A MariaDB server that `was_replica` can show by its `gtid_slave_pos` that it has fetched the difference again.
-    FindCrash { was_replica: bool },
+    /// The run in question had not ended before the binlog with the number `from_binlog`.
+    FindCrash { from_binlog: Option<u32>, was_replica: bool },
     /// Compare a replica with a drained candidate that had another source, by their Pseudo-GTID markers. The report is
     /// `unmatched` if the replica has more. The step is refused if neither order can be proved.
     FindLead { channel: String, candidate: Target },

@@ -65,6 +65,12 @@ pub fn order(at: &Coordinates) -> (usize, &Coordinates) {
     (at.0.len(), at)
 }
 
+/// Returns the number at the end of a binlog's name.
+#[doc(hidden)]
+pub fn binlog_number(file: &str) -> Option<u32> {
+    file.rsplit_once('.')?.1.parse().ok()
+}
+
 /// Returns how far a channel has got in its source's binlogs. After a crash, MariaDB's read position can be older than
 /// its executed position.
 #[doc(hidden)]

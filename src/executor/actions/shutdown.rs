@@ -4,7 +4,7 @@
 //! crash with a lazy redo log leaves the tables behind the binlog.
 
 use crate::{
-    core::step::{Coordinates, StepEnd, StepReport},
+    core::step::{Coordinates, StepEnd, StepReport, position::binlog_number},
     executor::{
         batch::StepRun,
         binlog::{LogError, reader::Reader},
@@ -19,6 +19,8 @@ const STOP_EVENT_BYTES: [u64; 2] = [23, 19];
 const ROTATE_EVENT_BYTES: [u64; 2] = [31, 27];
 /// The number of newest binlogs that are searched for the end of the previous run.
 const FILES_MAX: usize = 100;
+/// The number of events at the start of a binlog that are searched for a repeated transaction.
+const FIRST_EVENTS: usize = 1_000;
 /// The header of an encrypted binlog, which counts towards its size but not towards its positions.
 const ENCRYPTION_HEADER_BYTES: u64 = 512;
 /// The error for a position at which no event begins.
@@ -57,50 +59,91 @@ async fn doubt(reader: &mut Reader<'_>, from: Option<&str>) -> Result<Option<Str
     Ok(None)
 }
 
-pub(super) async fn find_crash(run: &mut StepRun<'_>, was_replica: bool) -> Result<StepEnd, StepEnd> {
+pub(super) async fn find_crash(
+    run: &mut StepRun<'_>,
+    from_binlog: Option<u32>,
+    was_replica: bool,
+) -> Result<StepEnd, StepEnd> {
     // That binlog is recovered together with the tables.
     if run.profile()?.has_innodb_binlog {
         return Ok(StepEnd::Done(StepReport::default()));
     }
+    let has_binlog = run.facts().await?.log_bin;
+    // Asked first, so that the binlog already shows what the replica has fetched twice.
+    let has_caught_up = was_replica && run.flavor() == Flavor::MariaDb && has_refetched(run).await?;
     let search = async {
+        if !has_binlog {
+            return Ok(Some("it has no binlog that could show a shutdown".to_owned()));
+        }
         let mut reader = Reader::open(&run.options, &run.target().address, run.until).await?;
-        let found = last_crash(&mut reader).await;
+        let found = crash(&mut reader, from_binlog, has_caught_up).await;
         reader.close().await;
         found
     };
-    let mut why = match search.await {
+    let why = match search.await {
         Ok(why) => why,
         Err(LogError::Permanent(why)) => Some(why),
         Err(LogError::Transient(why)) => return Err(run.refuse(why)),
     };
-    if why.is_some() && was_replica && run.flavor() == Flavor::MariaDb && has_refetched(run).await? {
-        why = None;
-    }
     let note = why.clone().unwrap_or_default();
     Ok(StepEnd::Done(StepReport { note, unmatched: why.map(Into::into), ..StepReport::default() }))
 }
 
-/// Returns the evidence of a crash since the last run that wrote something and was shut down.
-async fn last_crash(reader: &mut Reader<'_>) -> Result<Option<String>, LogError> {
+/// Returns the evidence of a crash since the binlog with the number `from` was begun. Without a shutdown in the binlogs
+/// that are left, the file that would show the crash may have been purged.
+async fn crash(
+    reader: &mut Reader<'_>,
+    from: Option<u32>,
+    has_caught_up: bool,
+) -> Result<Option<String>, LogError> {
     let files = binlog_ends(reader).await?;
-    for pair in files.windows(2).rev().take(FILES_MAX) {
+    let mut has_ended = false;
+    for (index, pair) in files.windows(2).enumerate().rev().take(FILES_MAX) {
         let [file, (next, _)] = pair else { continue };
+        if binlog_number(&file.0).zip(from).is_some_and(|(number, from)| number < from) {
+            break;
+        }
         if ends_with(reader, file, "Rotate", ROTATE_EVENT_BYTES.map(|bytes| bytes + next.len() as u64))
             .await?
         {
             continue;
         }
-        if !ends_with(reader, file, "Stop", STOP_EVENT_BYTES).await? {
+        let is_harmless = ends_with(reader, file, "Stop", STOP_EVENT_BYTES).await?
+            || has_caught_up && !repeats_gtids(reader, &files[index + 1..]).await?;
+        if !is_harmless {
             return Ok(Some(format!("{} ends without a shutdown", file.0)));
         }
-        let sql = format!("SHOW BINLOG EVENTS IN {} FROM 4 LIMIT 0,10", literal(&file.0));
+        has_ended = true;
+    }
+    Ok((!has_ended).then(|| "none of its binlogs shows a shutdown".into()))
+}
+
+/// Returns whether one of these MariaDB binlogs begins with transactions that an earlier one has. A replica of this
+/// server would apply them twice.
+async fn repeats_gtids(reader: &mut Reader<'_>, files: &[Coordinates]) -> Result<bool, LogError> {
+    for (name, _) in files {
+        let sql = format!("SHOW BINLOG EVENTS IN {} FROM 4 LIMIT 0,{FIRST_EVENTS}", literal(name));
         let events = reader.try_query(&sql).await??;
-        let mut kinds = events.iter().flat_map(ResultSet::rows).filter_map(|row| row.get("event_type"));
-        if kinds.any(|kind| matches!(kind, "Gtid" | "Anonymous_Gtid")) {
-            return Ok(None);
+        let mut earlier = GtidSet::empty(Flavor::MariaDb);
+        for row in events.iter().flat_map(ResultSet::rows) {
+            let parse = |text| GtidSet::parse(Flavor::MariaDb, text).ok();
+            match row.get("event_type").zip(row.get("info")) {
+                Some(("Gtid_list", list)) => {
+                    earlier.merge(&parse(list.trim_matches(['[', ']'])).ok_or_else(|| {
+                        LogError::Permanent(format!("{name} begins with an unreadable list of GTIDs"))
+                    })?)
+                }
+                Some(("Gtid", info)) => {
+                    let gtid = info.rsplit_once("GTID ").and_then(|(_, rest)| parse(rest.split(' ').next()?));
+                    if gtid.is_none_or(|gtid| !gtid.at_or_before(&earlier).is_empty()) {
+                        return Ok(true);
+                    }
+                }
+                _ => {}
+            }
         }
     }
-    Ok((files.len() > FILES_MAX + 1).then(|| format!("its last {FILES_MAX} binlogs show no shutdown")))
+    Ok(false)
 }
 
 /// Returns whether a MariaDB replica's own position has reached the end of its binlog. That position is stored in a table,

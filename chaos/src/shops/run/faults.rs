@@ -224,6 +224,7 @@ impl Run<'_> {
                 let mut injected = self.injected.borrow_mut();
                 injected.cuts.push(Cut::between(&server.host, &[self.env.topology.server(source).host.ip])?);
                 injected.lagging.insert(number);
+                injected.cut_links.push((number, source));
             }
             Fault::StepClock => {
                 let mut injected = self.injected.borrow_mut();
@@ -439,6 +440,7 @@ impl Run<'_> {
         for number in std::mem::take(&mut injected.cut_off) {
             injected.end_outage(number);
         }
+        injected.cut_links.clear();
         (injected.locks, injected.lagging, injected.locked, injected.blind_nodes) = Default::default();
         self.env.group.nodes.iter().for_each(|node| node.come_back());
         self.note("the network heals, and locks are released".into());
@@ -476,6 +478,8 @@ pub struct Injected {
     /// Servers whose host is permanently lost, and which the operator has removed.
     pub forgotten: BTreeSet<usize>,
     pub lagging: BTreeSet<usize>,
+    /// Each of those replicas with the source from which it was cut off.
+    pub cut_links: Vec<(usize, usize)>,
     pub locked: BTreeSet<usize>,
     pub outages: Vec<Outage>,
     /// Servers that were killed since they were last rebuilt or took writes.

@@ -340,9 +340,11 @@ impl Rejoin {
         match rejoin::compare(&self.order, known.missed_an_acker, returned, &primary) {
             Comparison::Errant { errant, .. } => {
                 let found = possible_shutdown.map(|why| format!(" ({why})")).unwrap_or_default();
+                let also =
+                    doubt.map(|it| format!(". It also {it}; {}", rejoin::REBUILD_ADVICE)).unwrap_or_default();
                 quarantine(
                     Some(&errant),
-                    format!("{}{found}", origin::explain(&self.order, &known, returned)),
+                    format!("{}{found}{also}", origin::explain(&self.order, &known, returned)),
                 )
             }
             _ if let Some(doubt) = doubt => quarantine(None, format!("{doubt}; {}", rejoin::REBUILD_ADVICE)),

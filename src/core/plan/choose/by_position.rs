@@ -137,7 +137,16 @@ pub(crate) fn unordered(
         replicas.into_iter().map(|replica| (&replica.source.server, replica)).collect();
     let others =
         furthest.into_values().filter(|replica| replica.source.server != *origin && !is_listed(replica));
-    others.map(|replica| revoked(replica.member, recovery)).collect()
+    // The replicas below a dead filtering or delayed source were not read, so each of them may have the most.
+    let unread = cluster.members.values().filter(|member| {
+        guard::in_service(member).is_ok()
+            && !inputs.facts.contains_key(&member.server)
+            && state
+                .relay_above(cluster, member)
+                .is_some_and(|source| !inputs.facts.contains_key(&source.server))
+            && state.channel_setup(&member.server).is_none_or(|setup| setup.by_gtid != Some(true))
+    });
+    others.map(|replica| replica.member).chain(unread).map(|member| revoked(member, recovery)).collect()
 }
 
 /// Returns the inputs as they are known once `server` has applied everything, up to `applied`. What it had received beyond

@@ -4,10 +4,13 @@ use std::iter::successors;
 
 use super::{Readings, settings};
 use crate::{
-    plan::arrange::rules,
+    plan::{
+        arrange::rules,
+        guard::{self, Chosen, Hold, Use},
+    },
     refusal::Considered,
-    replicated::State,
-    structure::{Cluster, Member, MemberState},
+    replicated::{State, lazy_redo::TableDoubt},
+    structure::{Cluster, Member},
 };
 use quorate_model::{
     address::Address,
@@ -48,6 +51,8 @@ enum Unsuitable {
     OutOfService,
     #[error("it is a binlog server, which holds no data")]
     BinlogServer,
+    #[error("it {0}")]
+    Tables(TableDoubt),
     #[error("it does not respond")]
     Unreachable,
     #[error("the primary does not respond")]
@@ -184,16 +189,19 @@ fn check(
     readings: &Readings,
 ) -> Result<(), Unsuitable> {
     let server = &member.server;
-    let is_out_of_service = member.state != MemberState::Normal
-        || state.rejoin_task_of(server).is_some()
-        || state.reseed_holding(server).is_some();
-    if is_out_of_service {
+    if state.rejoin_task_of(server).is_some() || state.reseed_holding(server).is_some() {
         return Err(Unsuitable::OutOfService);
     }
-    if member.is_binlog_server() {
-        return Err(Unsuitable::BinlogServer);
-    }
-    let facts = readings.members.get(server).ok_or(Unsuitable::Unreachable)?;
+    let facts = readings.members.get(server);
+    // A server that an operator has stopped or delayed fails `check_replica`.
+    guard::may(state, cluster, (member, facts), Use::Donate, Chosen::ByOperator).map_err(
+        |hold| match hold {
+            Hold::BinlogServer => Unsuitable::BinlogServer,
+            Hold::Tables(doubt) => Unsuitable::Tables(doubt),
+            _ => Unsuitable::OutOfService,
+        },
+    )?;
+    let facts = facts.ok_or(Unsuitable::Unreachable)?;
     let (primary, primary_facts) = readings.primary(cluster).ok_or(Unsuitable::PrimaryUnreachable)?;
     if primary.server != *server {
         if request.only.is_none() && state.downtimes.contains_key(server) {

@@ -154,8 +154,13 @@ pub(super) const TABLES: &[Table] = &[
         ("a redo log is written once a second", |w| w.facts(3).durability = Some((1, 0)), r#"lazy_redo_in\":1"#),
         ("only a synced binlog can overtake it", |w| w.facts(3).durability = Some((0, 2)), r#"lazy_redo_in\":null"#),
         ("a restart with other settings settles nothing", lazy_restart, r#"lazy_redo_in\":1"#),
+        ("nor does a quarantine", |w| { lazy_restart(w); crashed(w); w.facts(3).channels[0].filtered = true }, r#"has_crashed\":true"#),
         ("a replica has filters", |w| w.facts(3).channels[0].filtered = true, r#"has_replication_filters\":true"#),
         ("a shop's marker has arrived", |w| w.inspect(3, "USAGE", &[(MARKER_FOUND, "ON")]), r#"has_marker\":true"#),
+    ]),
+    ("record the binlog of a server with a lazy redo log", &[
+        ("none is on record", |w| w.replica_record(3).lazy_redo_in = Some(1), "SHOW BINARY LOGS"),
+        ("the run has ended", lazy_restart, NOTHING),
     ]),
     ("look for a crash with a lazy redo log", &[
         ("such a server has restarted", lazy_restart, "FindCrash"),

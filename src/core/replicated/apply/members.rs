@@ -405,7 +405,9 @@ impl State {
         if self.feature_level >= DESIRED_STATE_LEVEL {
             self.confirmed.insert(server.clone(), context.index);
         }
-        let text = format!("{address} was confirmed as a member");
+        let accepted =
+            if self.trust_tables(server) { ", and its tables are trusted despite its crash" } else { "" };
+        let text = format!("{address} was confirmed as a member{accepted}");
         self.audit(context, EventKind::Discovered, Some(id), Some(address), None, text);
         Ok(Applied::default())
     }

@@ -390,6 +390,7 @@ impl State {
         cluster.desired.stopped.remove(&reseed.server);
         self.remove_rejoin_tasks(&reseed.cluster, &reseed.server);
         self.confirmed.insert(reseed.server.clone(), context.index);
+        self.trust_tables(&reseed.server);
     }
 
     /// Makes the recipient a semi-sync replica again. An operation does that, because it records the server

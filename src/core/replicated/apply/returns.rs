@@ -72,6 +72,12 @@ impl State {
             return Ok(Applied::default());
         };
         (record.lazy_redo_in, record.has_crashed) = (has_crashed.then_some(started_at_s), has_crashed);
+        record.lazy_binlog = record.lazy_binlog.filter(|_| has_crashed);
+        if let Some(Member { state: MemberState::Quarantined { why, .. }, .. }) =
+            self.cluster_mut(id)?.members.get_mut(server).filter(|_| has_crashed)
+        {
+            *why = format!("{why}. Since then it {}", TableDoubt::Crashed);
+        }
         // A rejoin task quarantines its server itself.
         if !has_crashed || member.state != MemberState::Normal || self.rejoin_task_of(server).is_some() {
             return Ok(Applied::default());
@@ -90,6 +96,17 @@ impl State {
         };
         self.audit(context, kind, Some(id), Some(address), None, text);
         Ok(Applied::default())
+    }
+
+    /// Ends the doubt about a server's tables, after a reseed or on an operator's word. Returns whether it had crashed.
+    pub(super) fn trust_tables(&mut self, server: &ServerId) -> bool {
+        if self.replica_record(server).lazy_redo_in.is_none() {
+            return false;
+        }
+        self.indexes.extension_mut().replicas.get_mut(server).is_some_and(|record| {
+            (record.lazy_redo_in, record.lazy_binlog) = (None, None);
+            std::mem::take(&mut record.has_crashed)
+        })
     }
 
     pub(super) fn record_returned_primary(

@@ -246,7 +246,10 @@ fn crashed_primary(node: u64, state: &State, cluster: &Cluster) -> Option<Proble
         severity: Severity::Critical,
         repair: "nothing",
         server: Some(primary.server.clone()),
-        text: format!("primary {} {doubt}. Promote a replica, and reseed this server", primary.address),
+        text: format!(
+            "primary {0} {doubt}. Promote a replica and reseed this server, or compare the tables and run `quorate confirm {0}`",
+            primary.address
+        ),
         nodes: vec![node],
     })
 }
