@@ -20,11 +20,12 @@ pub fn is_applied(facts: &ServerFacts, channel: &Channel) -> bool {
     }
 }
 
-/// Returns whether every received byte is applied. GTIDs do not show a partly received transaction, which a restart
-/// fetches again, and so would apply twice to a non-transactional table.
+/// Returns whether a restart of the receiver changes nothing. By position it continues where it was. GTIDs do not show a
+/// partly received transaction, which a restart fetches again, and so would apply twice to a non-transactional table.
 #[doc(hidden)]
 pub fn has_nothing_to_lose(channel: &Channel) -> bool {
-    channel.replicates() && !channel.has_until_condition && channel.read_position == channel.executed_position
+    let is_applied = channel.read_position == channel.executed_position;
+    channel.replicates() && !channel.has_until_condition && (is_applied || !channel.by_gtid)
 }
 
 /// The lag, in seconds, from which a replica has a backlog. Less is in flight on any busy cluster.
