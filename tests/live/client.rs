@@ -293,6 +293,10 @@ mod mariadb {
         super::examples::watch_switch_over_and_acknowledge(super::Flavor::MariaDb).await;
     }
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_second_name_is_no_second_cluster() {
+        super::take_over::a_second_name_is_no_second_cluster(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_take_over_fails_until_the_marker_is_replaced() {
         super::take_over::fails_until_the_marker_is_replaced(super::Flavor::MariaDb).await;
     }

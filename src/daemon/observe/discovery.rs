@@ -263,6 +263,9 @@ impl Discovery {
         }
         let group = self.ports.log.read(|state| state.group_id.clone()).unwrap_or_default();
         let Crawl { read, unread, remarks, seed_cluster, fed, .. } = crawl;
+        if let Some(address) = self.find_member_under_other_name(&read).await {
+            return Box::pin(self.crawl_for(&address, take_over)).await;
+        }
         let mut claims = foreign_markers(&group, &read);
         if seed_cluster.is_none() && !take_over {
             if let Some((address, claim)) = claims.iter().find(|(_, claim)| claim.is_table()) {
@@ -296,6 +299,32 @@ impl Discovery {
     ) -> (Address, Via, Result<ServerFacts, ReadError>) {
         let reading = self.read(&address).await;
         (address, via, reading)
+    }
+
+    /// Returns the recorded address of a member that was read under another one, unless the readings already lead to a
+    /// cluster. MariaDB has no UUID that would show this, and two clusters of the same servers promote two primaries. A
+    /// copy has the member's marker and `server_id` too, so the member is read to tell them apart.
+    async fn find_member_under_other_name(&self, read: &[ServerReading]) -> Option<Address> {
+        let namesakes: Vec<(Address, &ServerFacts)> = self.ports.log.read(|state| {
+            let namesake = |facts: &ServerFacts| {
+                let own =
+                    facts.claims.iter().flatten().filter(|it| Some(&it.group) == state.group_id.as_ref());
+                own.filter_map(|marker| state.clusters.get(&marker.cluster))
+                    .flat_map(|cluster| cluster.members.values())
+                    .find(|member| member.identity.matches_ignoring_uid(&facts.identity))
+                    .map(|member| member.address.clone())
+            };
+            let is_new =
+                read.iter().all(|(address, facts)| recorded_cluster(state, address, facts).is_none());
+            read.iter().filter(|_| is_new).filter_map(|(_, facts)| Some((namesake(facts)?, facts))).collect()
+        });
+        for (address, facts) in namesakes {
+            // If it cannot be read there, the crawl from that address says so.
+            if self.read(&address).await.ok().is_none_or(|member| topology::is_same_process(&member, facts)) {
+                return Some(address);
+            }
+        }
+        None
     }
 
     /// Returns a server on which another group has sessions. Reads it again after a delay, because this

@@ -42,3 +42,19 @@ pub async fn fails_until_the_marker_is_replaced(flavor: Flavor) {
     until("the take-over succeeds", || take_over().code == 0);
     assert_ne!(primary.value(MARKER).await, old_marker);
 }
+
+/// MariaDB has no UUID that shows a member under a second name.
+pub async fn a_second_name_is_no_second_cluster(flavor: Flavor) {
+    let _turn = one_at_a_time().await;
+    let Some(install) = Install::find(flavor) else { return };
+    let (primary, replica) = (Server::start(&install, 1, &[]).await, Server::start(&install, 2, &[]).await);
+    replica.replicate_from(&primary).await;
+    let group = Group::with_passwords(1, PASSWORD, REPL_PASSWORD);
+    group.init();
+    group.json(1, &["discover", &primary.address().to_string()]);
+    primary.until("the group writes its marker", MARKER, |marker| marker.is_some()).await;
+
+    let output = group.at(1, &["discover", &format!("localhost:{}", primary.address().port)]);
+    assert!(output.code == 0 && output.out.contains("is already known"), "{} {}", output.out, output.err);
+    assert_eq!(group.json(1, &["clusters"]).as_array().map(Vec::len), Some(1));
+}

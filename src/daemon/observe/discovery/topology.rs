@@ -36,8 +36,7 @@ pub(super) fn is_already_read(
         if !same_uuid && known.identity.server_id != facts.identity.server_id {
             continue;
         }
-        let started = known.started_at_s.zip(facts.started_at_s).is_none_or(|(a, b)| is_same_start(a, b));
-        if known.reports_as == facts.reports_as && started {
+        if is_same_process(known, facts) {
             return Ok(true);
         }
         let what = match (&facts.identity.server_uuid, same_uuid) {
@@ -47,6 +46,12 @@ pub(super) fn is_already_read(
         return Err(DiscoverError::Duplicate { what, first: other.clone(), second: address.clone() });
     }
     Ok(false)
+}
+
+/// Returns whether two readings with one identity come from one server.
+pub(super) fn is_same_process(one: &ServerFacts, other: &ServerFacts) -> bool {
+    one.reports_as == other.reports_as
+        && one.started_at_s.zip(other.started_at_s).is_none_or(|(one, other)| is_same_start(one, other))
 }
 
 /// Builds the topology from the servers that were read. `unique` generates the ids of servers that have no
