@@ -268,7 +268,7 @@ pub(crate) fn may_have_shortened_binlog(cluster: &Cluster) -> bool {
         && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
 }
 
-pub(super) fn wrote_unsynced(cluster: &Cluster) -> bool {
+pub(crate) fn wrote_unsynced(cluster: &Cluster) -> bool {
     let start = cluster.primary.as_ref().and_then(|primary| cluster.starts.servers.get(primary));
     start.is_some_and(|start| start.wrote_unsynced)
 }

@@ -33,6 +33,8 @@ pub struct Acknowledged {
     /// The transaction of each acknowledged row. Its GTID is needed if the server loses the transaction and
     /// reuses the GTID.
     written: BTreeMap<u64, Arc<Txn>>,
+    /// Rows that were acknowledged while semi-sync was off.
+    asynchronous: BTreeSet<u64>,
     /// A fault made the semi-sync timeout finite. Later writes are unprotected, possibly before the product
     /// can notice.
     timeout_made_finite: bool,
@@ -106,6 +108,9 @@ impl Acknowledged {
         let log = &world.fleet.server(server).log;
         if let Some(txn) = written_in(row, log) {
             self.written.insert(row, txn.clone());
+        }
+        if !world.fleet.server(server).semi.source_enabled {
+            self.asynchronous.insert(row);
         }
         let rows = self.rows.entry(server).or_default();
         if self.resumed.insert(server) && self.gtids_may_be_reused {
@@ -200,7 +205,11 @@ impl Acknowledged {
             self.written.get(&row).is_some_and(|txn| new_log.executed_as_read().contains(&txn.gtid))
         };
         let excused = |row| self.gtids_may_be_reused && is_gtid_taken(row);
-        let is_required = |row| !switchover || old_log.holds(row);
+        let is_gone = |row| {
+            self.asynchronous.contains(&row)
+                && world.fleet.servers().iter().all(|server| !server.log.holds(row))
+        };
+        let is_required = |row| old_log.holds(row) || !switchover && !is_gone(row);
         let lost = |row: &&u64| !new_log.holds(**row) && is_required(**row) && !excused(**row);
         self.check_none_lost(old, lost, || format!("server {} is published", new.0))
     }

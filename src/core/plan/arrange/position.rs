@@ -3,7 +3,7 @@
 //! markers (see `operation::sequence::by_position`).
 
 use super::{move_order::MoveOrder, topology::TopologyEntry};
-use crate::plan::{guard, rejoin::is_rejected};
+use crate::plan::{guard, opening, rejoin::is_rejected};
 use quorate_model::{facts::Channel, server::ServerId};
 
 /// Returns the server whose coordinates translate the replica's position: the new source if it is the
@@ -39,6 +39,16 @@ pub fn obstacle<'a>(
     if source.member.is_binlog_server() {
         let why = "it replicates by file and position, and a binlog server supports only GTID; switch it \
              to GTID first (see `quorate explain NoReplicaByGtid`)";
+        return Some(why.to_owned());
+    }
+    // It may hold writes that the primary has lost. Their GTIDs and their markers have been used again, and would match.
+    let cluster = order.topology.cluster;
+    if replica.cluster_channel().is_some_and(is_rejected)
+        && replica.source == cluster.primary.as_ref()
+        && opening::wrote_unsynced(cluster)
+    {
+        let why = "the primary has rejected its position and does not sync every commit, so this replica may hold \
+             writes that the primary has lost; rebuild it";
         return Some(why.to_owned());
     }
     // The replicas that move below it in a swap would wait for it in vain.
