@@ -4,12 +4,11 @@
 
 use std::{future::Future, io::IsTerminal, path::Path, process::ExitCode};
 
-use quorate::{
-    cli::{self, CliError, Color, Command, Connect, NodesCommand, ProxyArgs, args::LogFormat},
-    config::Config,
-    daemon::process::{disaster_recovery::RecoveredGroup, log_writer::LogWriter},
-    entry, mutant, proxy,
-};
+use quorate_cli::{self as cli, CliError, Color, Command, Connect, NodesCommand, ProxyArgs, args::LogFormat};
+use quorate_config::Config;
+use quorate_core::mutant;
+use quorate_daemon::process::{disaster_recovery::RecoveredGroup, entry, log_writer::LogWriter};
+use quorate_proxy as proxy;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -29,7 +28,9 @@ fn main() -> ExitCode {
             Ok(runtime) => runtime,
             Err(error) => return cli::report(&CliError::local(format!("cannot start: {error}")), json),
         };
-    let Some(cli) = cli else { return runtime.block_on(entry::orchestrator_client(arguments.collect())) };
+    let Some(cli) = cli else {
+        return runtime.block_on(cli::entry::orchestrator_client(arguments.collect()));
+    };
     let result = runtime.block_on(async {
         match &cli.verb {
             Command::Serve { config, check: true, .. } => check(config, json),
@@ -45,7 +46,7 @@ fn main() -> ExitCode {
                 let config = load(config)?;
                 rescue(entry::rebuild(&config), json).await
             }
-            _ => return Ok(entry::client(cli).await),
+            _ => return Ok(cli::entry::client(cli).await),
         }
         .map(|()| ExitCode::SUCCESS)
     });
@@ -102,7 +103,7 @@ async fn proxy(args: ProxyArgs, connect: &Connect, color: Color) -> Result<(), C
         let (ways, login) = (cli::channels(connect).map_err(text)?, cli::login(connect).map_err(text)?);
         Ok(proxy::Nodes { ways, login, timeout: connect.timeout.0 })
     };
-    let result = entry::proxy(options, &nodes, connect.tls_cert.clone()).await;
+    let result = proxy::entry::run(options, &nodes, connect.tls_cert.clone()).await;
     journal.finish();
     result.map_err(|error| CliError::local(chain(&error)))
 }
@@ -145,7 +146,7 @@ fn start_log(journal: LogWriter, format: LogFormat, color: Color) {
     // warns about every heartbeat to a node that is down, which `raft::peers` reports only once.
     let filter = std::env::var("QUORATE_LOG")
         .ok()
-        .and_then(|filter| quorate::daemon::log_filter(&filter).parse().ok())
+        .and_then(|filter| quorate_daemon::log_filter(&filter).parse().ok())
         .unwrap_or_else(|| tracing_subscriber::EnvFilter::new("info,openraft=error,h2=error"));
     let colour = match color {
         Color::Auto => std::io::stderr().is_terminal(),

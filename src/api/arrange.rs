@@ -18,24 +18,22 @@ use super::{
     set_primary::set_primary,
     status::{bad_field, check_free_text, refused},
 };
-use crate::{
-    core::{
-        analysis::Severity,
-        plan::arrange::{
-            self, MoveRequest, ServerRequest,
-            change_request::{self, ChangeRequest as Resolved, ClusterReading},
-        },
-        refusal::Refusal,
-        replicated::{Change, Outcome, State},
+use quorate_core::{
+    analysis::Severity,
+    plan::arrange::{
+        self, MoveRequest, ServerRequest,
+        change_request::{self, ChangeRequest as Resolved, ClusterReading},
     },
-    model::{
-        binlog_export::ExportSelection,
-        server::{ClusterId, Flavor, ServerId},
-    },
-    proto::v1::{
-        self as pb, arrange_client::ArrangeClient, arrange_request::Wish, arrange_server,
-        list_errant_response::Transaction,
-    },
+    refusal::Refusal,
+    replicated::{Change, Outcome, State},
+};
+use quorate_model::{
+    binlog_export::ExportSelection,
+    server::{ClusterId, Flavor, ServerId},
+};
+use quorate_proto::v1::{
+    self as pb, arrange_client::ArrangeClient, arrange_request::Wish, arrange_server,
+    list_errant_response::Transaction,
 };
 
 /// How long a request waits for a running automatic repair of its cluster.
@@ -51,7 +49,7 @@ pub struct Arrange {
     pub dispatcher: Dispatcher,
 }
 
-service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::api::backend::LeaderChannel> {
+service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::backend::LeaderChannel> {
     arrange(ArrangeRequest) -> Operation;
     list_operations(ListOperationsRequest) -> ListOperationsResponse;
     wait_operation(WaitOperationRequest) -> Operation;

@@ -19,30 +19,31 @@ use tonic::{
     transport::Channel,
 };
 
-use crate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::{Class, Code, Severity, observation::ProbeResult},
-        plan::{
-            readiness::{Probes, Readiness},
-            reseed::Readings,
-        },
-        refusal::{Considered, Refusal},
-        replicated::{Change, Outcome, RecoveryKind, State, recovery::Waiver},
-        step::Step,
-        structure::Member,
+use quorate_core::{
+    agreement::DatedVerdict,
+    analysis::{
+        Class, Code, Severity,
+        observation::{Observation, ProbeResult},
     },
-    model::{
-        address::Address,
-        binlog_export::{ExportPart, ExportSelection},
-        binlog_transaction::BinlogTransaction,
-        facts::ServerFacts,
-        gtid::GtidSet,
-        policy::Policy,
-        server::{ClusterId, ServerId},
+    plan::{
+        readiness::{Probes, Readiness},
+        reseed::Readings,
     },
-    proto::v1 as pb,
+    refusal::{Considered, Refusal},
+    replicated::{Change, Outcome, RecoveryKind, State, recovery::Waiver},
+    step::Step,
+    structure::Member,
 };
+use quorate_model::{
+    address::Address,
+    binlog_export::{ExportPart, ExportSelection},
+    binlog_transaction::BinlogTransaction,
+    facts::ServerFacts,
+    gtid::GtidSet,
+    policy::Policy,
+    server::{ClusterId, ServerId},
+};
+use quorate_proto::v1 as pb;
 
 pub use self::group::{GroupChange, GroupView, NodeRole, NodeView, Program, StateHash};
 
@@ -155,7 +156,20 @@ pub struct SharedLiveServer {
     /// The factor by which this node stretches the probe interval of replicas while it is overloaded.
     pub replica_interval_factor: u64,
     /// The result of the last inspection.
-    pub(crate) access: Option<Arc<crate::model::access::Access>>,
+    pub(crate) access: Option<Arc<quorate_model::access::Access>>,
+}
+
+impl SharedLiveServer {
+    /// Returns an observation as it is at `now_ms`.
+    pub fn new(observation: &Observation, now_ms: u64, replica_interval_factor: u64) -> Self {
+        let age = |at_ms: u64| now_ms.saturating_sub(at_ms);
+        Self {
+            facts: observation.facts.clone().zip(observation.answered_ms.map(age)),
+            last_attempt: observation.last_attempt.clone().map(|(at_ms, end)| (end, age(at_ms))),
+            replica_interval_factor,
+            access: observation.access.clone(),
+        }
+    }
 }
 
 impl SharedLiveServer {
@@ -204,8 +218,8 @@ pub struct ProblemView {
 pub const UNKNOWN_AGE: u64 = u64::MAX;
 
 /// The names of the checks for current problems and for the size of the group.
-pub(crate) const PROBLEMS_CHECK: &str = "problems";
-pub(crate) const GROUP_CHECK: &str = "group";
+pub const PROBLEMS_CHECK: &str = "problems";
+pub const GROUP_CHECK: &str = "group";
 
 /// A request to discover a replication topology.
 #[derive(Debug, Clone, PartialEq)]
@@ -324,18 +338,15 @@ pub struct CheckFinding {
 }
 
 /// What the requests on all ports of one node share.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct RequestState {
     /// Held from planning an operation until it is committed, so that the next plan takes it into account. Two
     /// plans that each leave enough semi-sync replicas could leave none when combined.
-    pub(crate) planning: tokio::sync::Mutex<()>,
+    pub planning: tokio::sync::Mutex<()>,
 }
 
 /// What a node knows about the replication of the log.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct LogHealth {
     /// The leader, if it is heard and has a quorum.
     pub leader: Option<u64>,
@@ -353,7 +364,6 @@ pub trait Backend: Send + Sync + 'static {
     fn node_id(&self) -> u64;
 
     /// Returns the state that the node's requests share. It is called once for each port.
-    #[doc(hidden)]
     fn request_state(&self) -> Arc<RequestState> {
         Arc::default()
     }
@@ -439,7 +449,6 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Returns a sentence for each replica on which writes are blocked, as by a backup's lock.
-    #[doc(hidden)]
     async fn blocked_replicas(&self, _cluster: &ClusterId) -> Result<Vec<String>, Failure> {
         Ok(Vec::new())
     }
@@ -473,13 +482,11 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Returns what the nodes have last seen of a cluster's servers, including those that no longer respond.
-    #[doc(hidden)]
-    async fn last_seen(&self, _cluster: &ClusterId) -> crate::core::plan::declared_primary::LastSeen {
+    async fn last_seen(&self, _cluster: &ClusterId) -> quorate_core::plan::declared_primary::LastSeen {
         Default::default()
     }
 
     /// Returns whether this node and its followers hold the log.
-    #[doc(hidden)]
     fn log_health(&self) -> LogHealth {
         LogHealth::default()
     }
@@ -509,13 +516,11 @@ pub trait Backend: Send + Sync + 'static {
     async fn discover(&self, wish: DiscoveryRequest) -> Result<DiscoveryResult, Failure>;
 
     /// Returns this node's configuration, without secrets, and its metrics.
-    #[doc(hidden)]
     async fn node_report(&self) -> pb::NodeReport {
         pb::NodeReport::default()
     }
 
     /// Discovers a topology with a named set of credentials.
-    #[doc(hidden)]
     async fn discover_with(
         &self,
         _request: DiscoveryRequest,
@@ -525,7 +530,6 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Tests whether a cluster's servers accept a set of credentials.
-    #[doc(hidden)]
     async fn test_credentials(&self, _cluster: ClusterId, _name: String) -> Result<(), Failure> {
         Ok(())
     }
@@ -545,7 +549,6 @@ pub trait Backend: Send + Sync + 'static {
     async fn plan(&self, wish: &RoleChange) -> Result<PlanView, Failure>;
 
     /// Plans a change of primary as if the replicated state were `state`.
-    #[doc(hidden)]
     async fn plan_in(&self, _state: Arc<State>, wish: &RoleChange) -> Result<PlanView, Failure> {
         self.plan(wish).await
     }
@@ -582,15 +585,3 @@ pub fn read_state<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T
     });
     result.expect("`Backend::look` calls its closure before it returns")
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::RoleChange as Wish;
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    AddIdentity as Stamp, CheckFinding as Found, CheckReport as Checked, DiscoveryRequest as DiscoverWish,
-    DiscoveryResult as Discovered, GroupErrorKind as GroupTrouble, IdentityInterceptor as Stamped,
-    ServerErrorKind as ServerTrouble, read_state as look,
-};

@@ -8,11 +8,9 @@ use tonic::{Request, Status, metadata::MetadataMap};
 
 use self::authentication::{Admitted, denied};
 use super::status::bad_field;
-use crate::{
-    authorization::Principal,
-    core::replicated::State,
-    proto::{Effect, Rpc, v1 as pb},
-};
+use quorate_authorization::Principal;
+use quorate_core::replicated::State;
+use quorate_proto::{Effect, Rpc, v1 as pb};
 
 /// The maximum length of `request_id` and `by`.
 const NAME_MAX: usize = 64;
@@ -183,7 +181,7 @@ fn grpc_timeout(metadata: &MetadataMap) -> Option<std::time::Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authorization::Rules;
+    use quorate_authorization::Rules;
 
     #[test]
     fn the_grpc_timeout_header_is_parsed() {
@@ -216,8 +214,10 @@ mod tests {
             name: "client at 10.0.0.1:5".into(),
             admitted: certified.map(|name| Admitted {
                 can_log_in: false,
-                grant: Rules::default()
-                    .grant(crate::authorization::Port::Client, Some(Principal::Certificate(name.to_owned()))),
+                grant: Rules::default().grant(
+                    quorate_authorization::Port::Client,
+                    Some(Principal::Certificate(name.to_owned())),
+                ),
             }),
             timeout: None,
         }

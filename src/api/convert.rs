@@ -12,10 +12,8 @@ pub mod reseed;
 
 use std::collections::BTreeMap;
 
-use crate::{
-    core::{analysis::Severity, refusal::Refusal, replicated::State, structure::Cluster},
-    model::server::ServerId,
-};
+use quorate_core::{analysis::Severity, refusal::Refusal, replicated::State, structure::Cluster};
+use quorate_model::server::ServerId;
 
 /// Returns the stable name of a severity.
 pub fn severity_name(severity: Severity) -> &'static str {
@@ -56,6 +54,6 @@ impl Addresses {
 }
 
 /// Returns the alias of a cluster, or an empty string if the cluster has none or no longer exists.
-pub fn alias_of(state: &State, cluster: &crate::model::server::ClusterId) -> String {
+pub fn alias_of(state: &State, cluster: &quorate_model::server::ClusterId) -> String {
     state.clusters.get(cluster).and_then(|c| c.alias.clone()).unwrap_or_default()
 }

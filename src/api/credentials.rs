@@ -7,17 +7,15 @@ use super::{
     forward::service,
     topology,
 };
-use crate::{
-    core::{replicated::Change, structure::Cluster},
-    model::access::DEFAULT_SET,
-    proto::v1::{self as pb, credentials_client::CredentialsClient, credentials_server},
-};
+use quorate_core::{replicated::Change, structure::Cluster};
+use quorate_model::access::DEFAULT_SET;
+use quorate_proto::v1::{self as pb, credentials_client::CredentialsClient, credentials_server};
 
 pub struct Credentials {
     pub dispatcher: Dispatcher,
 }
 
-service!(Credentials: credentials_server::Credentials, CredentialsClient<crate::api::backend::LeaderChannel> {
+service!(Credentials: credentials_server::Credentials, CredentialsClient<crate::backend::LeaderChannel> {
     discover_with(DiscoverWithRequest) -> DiscoverResponse;
     set_credentials(SetCredentialsRequest) -> Changed;
     list_credentials(ListCredentialsRequest) -> ListCredentialsResponse;

@@ -19,16 +19,14 @@ use super::{
     readiness,
     status::{bad_field, error_info, leader_unreachable, no_leader, refused, status},
 };
-use crate::{
-    authorization::SharedRules,
-    core::{
-        refusal::Refusal,
-        replicated::{Change, Command, Outcome, State},
-        structure::{Cluster, Member},
-    },
+use quorate_authorization::SharedRules;
+use quorate_core::{
     mutant::{Mutant, is_injected},
-    proto::v1 as pb,
+    refusal::Refusal,
+    replicated::{Change, Command, Outcome, State},
+    structure::{Cluster, Member},
 };
+use quorate_proto::v1 as pb;
 
 /// How long a node waits for a leader before it reports that there is none. A refusal must take at most 2 s
 /// (P7).
@@ -148,7 +146,7 @@ impl Dispatcher {
                     let call = async {
                         tokio::select! {
                             response = call => response,
-                            () = self.leader_falls_silent(), if I::EFFECT == crate::proto::Effect::Read => {
+                            () = self.leader_falls_silent(), if I::EFFECT == quorate_proto::Effect::Read => {
                                 Err(Failure::NotLeader { leader: None }.into())
                             }
                         }

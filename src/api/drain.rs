@@ -19,18 +19,16 @@ use super::{
     lists::LIST_MAX,
     status::{bad_field, check_free_text, refused, status_as_message},
 };
-use crate::{
-    core::{
-        plan::outage::datacenter_of,
-        replicated::{
-            RecoveryKind, State,
-            drain::{DrainFailure, DrainGoal},
-        },
-        structure::{Cluster, Member},
+use quorate_core::{
+    plan::outage::datacenter_of,
+    replicated::{
+        RecoveryKind, State,
+        drain::{DrainFailure, DrainGoal},
     },
-    model::server::{ClusterId, ServerId},
-    proto::v1 as pb,
+    structure::{Cluster, Member},
 };
+use quorate_model::server::{ClusterId, ServerId};
+use quorate_proto::v1 as pb;
 
 /// A validated request to drain or return servers.
 struct Request {

@@ -14,18 +14,16 @@ use super::{
     status::{bad_field, refused, status},
     topology,
 };
-use crate::{
-    core::{
-        plan::drill::{delays, obstacles},
-        refusal::Refusal,
-        replicated::{
-            Change, Outcome, State,
-            drill::{Drill, DrillChange, DrillStart},
-        },
+use quorate_core::{
+    plan::drill::{delays, obstacles},
+    refusal::Refusal,
+    replicated::{
+        Change, Outcome, State,
+        drill::{Drill, DrillChange, DrillStart},
     },
-    model::server::{ClusterId, ServerId},
-    proto::v1 as pb,
 };
+use quorate_model::server::{ClusterId, ServerId};
+use quorate_proto::v1 as pb;
 
 /// The default and the limits of `StartDrillRequest.wait_ms`.
 const WAIT_DEFAULT_MS: u64 = 60_000;

@@ -16,16 +16,14 @@ use super::{
     forward::service,
     status::{bad_field, status},
 };
-use crate::core::replicated::{
+use quorate_core::replicated::{AuditEntry, EventKind, State};
+use quorate_core::replicated::{
     SYSTEM_USER,
     audit::EventSubject,
     problems::{EVENT_KINDS, ProblemEvent},
 };
-use crate::{
-    core::replicated::{AuditEntry, EventKind, State},
-    model::{server::ClusterId, suggest::similar_names, text::sanitize_text},
-    proto::v1::{self as pb, events_client::EventsClient, events_server},
-};
+use quorate_model::{server::ClusterId, suggest::similar_names, text::sanitize_text};
+use quorate_proto::v1::{self as pb, events_client::EventsClient, events_server};
 
 /// The maximum number of events in a batch. The events of one log index are never split, so a batch can be
 /// larger.
@@ -44,7 +42,7 @@ pub struct Events {
     pub dispatcher: Dispatcher,
 }
 
-service!(Events: events_server::Events, EventsClient<crate::api::backend::LeaderChannel> {
+service!(Events: events_server::Events, EventsClient<crate::backend::LeaderChannel> {
     list_events(ListEventsRequest) -> EventBatch;
     confirm_hold(ConfirmHoldRequest) -> ConfirmHoldResponse;
 }

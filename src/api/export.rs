@@ -7,11 +7,9 @@ use super::{
     dispatcher::{Dispatcher, or_status},
     status::refused,
 };
-use crate::{
-    core::{plan::arrange::rules::unshared_selection, refusal::Refusal},
-    model::binlog_export::{ExportPart, ExportSummary},
-    proto::v1::{self as pb, errant_export_part::Summary},
-};
+use quorate_core::{plan::arrange::rules::unshared_selection, refusal::Refusal};
+use quorate_model::binlog_export::{ExportPart, ExportSummary};
+use quorate_proto::v1::{self as pb, errant_export_part::Summary};
 
 pub async fn export_errant(
     dispatcher: Dispatcher,

@@ -15,7 +15,7 @@ macro_rules! service {
                     self.dispatcher
                         .dispatch(request, $method, |channel, request| async move {
                             let client = <$client>::new(channel);
-                            client.max_decoding_message_size(crate::api::RESPONSE_BYTES_MAX).$method(request).await
+                            client.max_decoding_message_size(crate::RESPONSE_BYTES_MAX).$method(request).await
                         })
                         .await
                 }

@@ -29,7 +29,7 @@ use super::{
     call::authentication::{Admitted, Authenticator},
     status::status,
 };
-use crate::proto::{Rpc as _, v1 as pb};
+use quorate_proto::{Rpc as _, v1 as pb};
 
 /// The maximum number of concurrent short requests.
 const MAX_CONCURRENT_REQUESTS: usize = 256;

@@ -26,10 +26,8 @@ use super::{
     mount_services,
     node_client::NodeClient,
 };
-use crate::{
-    authorization,
-    wire::{CertificateFiles, ReloadableTls, TlsIncoming, accept},
-};
+use quorate_authorization as authorization;
+use quorate_wire::{CertificateFiles, ReloadableTls, TlsIncoming, accept};
 
 /// The maximum number of open HTTP/2 streams per connection.
 const STREAMS_MAX: u32 = 128;
@@ -301,7 +299,7 @@ fn reflection_builder() -> tonic_reflection::server::Builder<'static> {
     let public = NEEDS_LEADER.into_iter().chain(NEEDS_NO_LEADER).filter(|name| !name.is_empty());
     public.chain(["grpc.health.v1.Health"]).fold(
         tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(crate::proto::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(quorate_proto::DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET),
         |builder, name| builder.with_service_name(name),
     )

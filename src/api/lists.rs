@@ -11,10 +11,8 @@ use super::{
     pages::{Page, PageRequest},
     status::bad_field,
 };
-use crate::{
-    core::replicated::{Change, Outcome, State},
-    model::server::ClusterId,
-};
+use quorate_core::replicated::{Change, Outcome, State};
+use quorate_model::server::ClusterId;
 
 /// The maximum number of records in one response.
 pub const LIST_MAX: u32 = 1_000;

@@ -25,26 +25,24 @@ use super::{
     },
     worker_thread::run_on,
 };
-use crate::{
-    core::{
-        agreement::DatedVerdict,
-        plan::{
-            declared_primary::LastSeen,
-            readiness::{Probes, Readiness},
-            reseed::Readings,
-        },
-        replicated::{Change, Outcome, State},
+use quorate_core::{
+    agreement::DatedVerdict,
+    plan::{
+        declared_primary::LastSeen,
+        readiness::{Probes, Readiness},
+        reseed::Readings,
     },
-    model::{
-        address::Address,
-        binlog_export::{ExportPart, ExportSelection},
-        binlog_transaction::BinlogTransaction,
-        facts::ServerFacts,
-        gtid::GtidSet,
-        server::{ClusterId, ServerId},
-    },
-    proto::v1 as pb,
+    replicated::{Change, Outcome, State},
 };
+use quorate_model::{
+    address::Address,
+    binlog_export::{ExportPart, ExportSelection},
+    binlog_transaction::BinlogTransaction,
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::{ClusterId, ServerId},
+};
+use quorate_proto::v1 as pb;
 
 /// The maximum number of concurrent calls of one merged kind. Further callers share the next call.
 const MAX_CONCURRENT_CALLS: usize = 4;

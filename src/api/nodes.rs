@@ -12,14 +12,12 @@ use super::{
     forward::service,
     status::{bad_field, no_leader},
 };
-use crate::{
-    core::replicated::{Change, EventKind},
-    model::{
-        address::Address,
-        upgrade::{NodeRelease, Phase, Release, Upgrade},
-    },
-    proto::v1::{self as pb, nodes_client::NodesClient, nodes_server},
+use quorate_core::replicated::{Change, EventKind};
+use quorate_model::{
+    address::Address,
+    upgrade::{NodeRelease, Phase, Release, Upgrade},
 };
+use quorate_proto::v1::{self as pb, nodes_client::NodesClient, nodes_server};
 
 /// The maximum number of voters in a new group.
 const FIRST_NODES_MAX: usize = 7;
@@ -30,7 +28,7 @@ pub struct Nodes {
     pub dispatcher: Dispatcher,
 }
 
-service!(Nodes: nodes_server::Nodes, NodesClient<crate::api::backend::LeaderChannel> {
+service!(Nodes: nodes_server::Nodes, NodesClient<crate::backend::LeaderChannel> {
     init(InitRequest) -> InitResponse;
     status(StatusRequest) -> GroupStatus;
     add(AddNodeRequest) -> NodesChanged;

@@ -13,17 +13,15 @@ use super::{
     forward::service,
     status::{bad_field, check_free_text},
 };
-use crate::{
-    core::replicated::Change,
-    model::{policy::PromotionRule, text::is_printable},
-    proto::v1::{self as pb, operations_client::OperationsClient, operations_server},
-};
+use quorate_core::replicated::Change;
+use quorate_model::{policy::PromotionRule, text::is_printable};
+use quorate_proto::v1::{self as pb, operations_client::OperationsClient, operations_server};
 
 pub struct Operations {
     pub dispatcher: Dispatcher,
 }
 
-service!(Operations: operations_server::Operations, OperationsClient<crate::api::backend::LeaderChannel> {
+service!(Operations: operations_server::Operations, OperationsClient<crate::backend::LeaderChannel> {
     set_recoveries(SetRecoveriesRequest) -> Changed;
     set_downtime(SetDowntimeRequest) -> Changed;
     set_maintenance(SetMaintenanceRequest) -> Changed;
@@ -176,7 +174,7 @@ async fn get_settings(
     _input: pb::GetSettingsRequest,
 ) -> Result<pb::Settings, Status> {
     Ok(dispatcher.read_with_time(|state, now| {
-        let address = |server: &crate::model::server::ServerId| {
+        let address = |server: &quorate_model::server::ServerId| {
             let member = state.cluster_of(server).and_then(|c| c.members.get(server));
             member.map(|m| m.address.to_string()).unwrap_or_default()
         };

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use http_body::{Body as _, Frame};
 
 use super::WorkerThread;
-use crate::proto::{Rpc as _, v1 as pb};
+use quorate_proto::{Rpc as _, v1 as pb};
 
 /// The methods whose cost grows with the fleet.
 const LISTS: [&str; 8] = [

@@ -8,16 +8,14 @@ use super::{
     forward::service,
     status::{bad_field, status},
 };
-use crate::{
-    core::{
-        publish,
-        refusal::Refusal,
-        replicated::{Change, State, extension::AddedChange},
-        structure::Cluster,
-    },
-    model::policy::{AddedPolicy, Overrides, WholePolicy},
-    proto::v1::{self as pb, policy_client::PolicyClient, policy_server},
+use quorate_core::{
+    publish,
+    refusal::Refusal,
+    replicated::{Change, State, extension::AddedChange},
+    structure::Cluster,
 };
+use quorate_model::policy::{AddedPolicy, Overrides, WholePolicy};
+use quorate_proto::v1::{self as pb, policy_client::PolicyClient, policy_server};
 
 /// The maximum number of settings in one call. It exceeds the number of keys.
 const SETTINGS_MAX: usize = 100;
@@ -26,7 +24,7 @@ pub struct Policy {
     pub dispatcher: Dispatcher,
 }
 
-service!(Policy: policy_server::Policy, PolicyClient<crate::api::backend::LeaderChannel> {
+service!(Policy: policy_server::Policy, PolicyClient<crate::backend::LeaderChannel> {
     get_policy(GetPolicyRequest) -> PolicyDocument;
     set_policy(SetPolicyRequest) -> PolicyDocument;
     get_cluster_policy(GetClusterPolicyRequest) -> ClusterPolicyDocument;
@@ -186,7 +184,7 @@ fn unit_of(key: &str) -> &'static str {
 }
 
 fn unknown_key<'a>(key: &str, keys: impl Iterator<Item = &'a String>) -> Status {
-    let near = crate::model::suggest::similar_names(key, keys.cloned());
+    let near = quorate_model::suggest::similar_names(key, keys.cloned());
     let hint = if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
     bad_field(key, format!("unknown policy key{hint}"))
 }

@@ -4,14 +4,12 @@ use super::{
     convert::{counted_down, severity_name},
     dispatcher::Dispatcher,
 };
-use crate::{
-    core::{
-        plan::readiness::{Answer, Cause, Obstacle, Readiness, outlook::Outlook},
-        replicated::{Change, State, command::StartOperation, extension::AddedChange},
-    },
-    model::server::{ClusterId, ServerId},
-    proto::v1 as pb,
+use quorate_core::{
+    plan::readiness::{Answer, Cause, Obstacle, Readiness, outlook::Outlook},
+    replicated::{Change, State, command::StartOperation, extension::AddedChange},
 };
+use quorate_model::server::{ClusterId, ServerId};
+use quorate_proto::v1 as pb;
 
 /// The number of clusters on which a change of the group's policy is tried out. A large fleet would take seconds.
 const POLICY_CLUSTERS_MAX: usize = 200;

@@ -19,17 +19,17 @@ use super::{
     lists,
     status::{as_message, bad_field, check_free_text, refused, status_as_message},
 };
-use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{
-            Change, EventKind, Outcome, RecoveryKind, State, audit::EventSubject, command::AckScope,
-            recovery::Waiver,
-        },
-        structure::rejoin_tasks::{RejoinCause, RejoinTaskStage, quarantine_text},
+use quorate_core::{
+    refusal::Refusal,
+    replicated::{
+        Change, EventKind, Outcome, RecoveryKind, State, audit::EventSubject, command::AckScope,
+        recovery::Waiver,
     },
-    model::server::{ClusterId, ServerId},
-    proto::v1::{self as pb, acknowledge_request::Scope, recovery_client::RecoveryClient, recovery_server},
+    structure::rejoin_tasks::{RejoinCause, RejoinTaskStage, quarantine_text},
+};
+use quorate_model::server::{ClusterId, ServerId};
+use quorate_proto::v1::{
+    self as pb, acknowledge_request::Scope, recovery_client::RecoveryClient, recovery_server,
 };
 
 /// The maximum number of waivers in one call. It exceeds the number of rules.
@@ -39,7 +39,7 @@ pub struct Recovery {
     pub dispatcher: Dispatcher,
 }
 
-service!(Recovery: recovery_server::Recovery, RecoveryClient<crate::api::backend::LeaderChannel> {
+service!(Recovery: recovery_server::Recovery, RecoveryClient<crate::backend::LeaderChannel> {
     list_recoveries(ListRecoveriesRequest) -> ListRecoveriesResponse;
     list_observations(ListObservationsRequest) -> ListObservationsResponse;
     get_recovery(GetRecoveryRequest) -> RecoveryRecord;

@@ -9,21 +9,19 @@ use super::{
     lists,
     status::{bad_field, refused},
 };
-use crate::{
-    core::{
-        plan::reseed::{ReseedRequest, plan},
-        refusal::Refusal,
-        replicated::{Change, Outcome, State, reseed::ReseedUpdate},
-    },
-    model::{address::Address, server::ClusterId},
-    proto::v1::{self as pb, reseeds_client::ReseedsClient, reseeds_server},
+use quorate_core::{
+    plan::reseed::{ReseedRequest, plan},
+    refusal::Refusal,
+    replicated::{Change, Outcome, State, reseed::ReseedUpdate},
 };
+use quorate_model::{address::Address, server::ClusterId};
+use quorate_proto::v1::{self as pb, reseeds_client::ReseedsClient, reseeds_server};
 
 pub struct Reseeds {
     pub dispatcher: Dispatcher,
 }
 
-service!(Reseeds: reseeds_server::Reseeds, ReseedsClient<crate::api::backend::LeaderChannel> {
+service!(Reseeds: reseeds_server::Reseeds, ReseedsClient<crate::backend::LeaderChannel> {
     start_reseed(StartReseedRequest) -> Reseed;
     cancel_reseed(CancelReseedRequest) -> Reseed;
     list_reseeds(ListReseedsRequest) -> ListReseedsResponse;

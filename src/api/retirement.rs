@@ -6,16 +6,14 @@ use super::{
     dispatcher::{Dispatcher, Mutation, or_status},
     status::refused,
 };
-use crate::{
-    core::{
-        analysis::observation::ProbeResult,
-        plan::{durability::Progress, retirement},
-        refusal::Refusal,
-        replicated::Change,
-        structure::retirement::RetirementCause,
-    },
-    proto::v1 as pb,
+use quorate_core::{
+    analysis::observation::ProbeResult,
+    plan::{durability::Progress, retirement},
+    refusal::Refusal,
+    replicated::Change,
+    structure::retirement::RetirementCause,
 };
+use quorate_proto::v1 as pb;
 
 pub async fn retire_replica(
     dispatcher: Dispatcher,

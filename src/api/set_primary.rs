@@ -6,13 +6,11 @@ use super::{
     dispatcher::{Dispatcher, Mutation, or_status},
     lists,
 };
-use crate::{
-    core::{
-        plan::declared_primary,
-        replicated::{Change, State},
-    },
-    proto::v1 as pb,
+use quorate_core::{
+    plan::declared_primary,
+    replicated::{Change, State},
 };
+use quorate_proto::v1 as pb;
 
 /// How long a call waits for the replicas to be repointed.
 const REPOINT_WAIT_MS: u32 = 20_000;
@@ -48,7 +46,7 @@ pub async fn set_primary(
         let is_ordered = validate_only
             || matches!(
                 dispatcher.backend.submit(change, &by, None).await,
-                Ok((_, crate::core::replicated::Outcome::Done { .. }))
+                Ok((_, quorate_core::replicated::Outcome::Done { .. }))
             );
         match is_ordered {
             true => effect.texts.push(text),

@@ -8,7 +8,9 @@ pub use tonic_types::pb::ErrorInfo;
 use tonic_types::{ErrorDetail, RetryInfo, StatusExt as _};
 
 use super::backend::{Failure, GroupErrorKind, ServerErrorKind};
-use crate::{core::refusal::Refusal, model::text::is_printable, proto::v1 as pb};
+use quorate_core::refusal::Refusal;
+use quorate_model::text::is_printable;
+use quorate_proto::v1 as pb;
 
 /// The `ErrorInfo` domain of every reason.
 pub const DOMAIN: &str = "quorate";

@@ -15,17 +15,15 @@ use super::{
     forward::service,
     status::bad_field,
 };
-use crate::{
-    core::{
-        replicated::{Change, Outcome},
-        structure::Cluster,
-    },
-    model::{
-        address::Address,
-        server::{ClusterId, Flavor},
-    },
-    proto::v1::{self as pb, topology_client::TopologyClient, topology_server},
+use quorate_core::{
+    replicated::{Change, Outcome},
+    structure::Cluster,
 };
+use quorate_model::{
+    address::Address,
+    server::{ClusterId, Flavor},
+};
+use quorate_proto::v1::{self as pb, topology_client::TopologyClient, topology_server};
 
 /// The port that is assumed if an address to discover has none.
 const SERVER_PORT: u16 = 3306;
@@ -34,7 +32,7 @@ pub struct Topology {
     pub dispatcher: Dispatcher,
 }
 
-service!(Topology: topology_server::Topology, TopologyClient<crate::api::backend::LeaderChannel> {
+service!(Topology: topology_server::Topology, TopologyClient<crate::backend::LeaderChannel> {
     discover(DiscoverRequest) -> DiscoverResponse;
     forget_server(ForgetServerRequest) -> Changed;
     forget_cluster(ForgetClusterRequest) -> Changed;

@@ -13,20 +13,20 @@ use tokio::{
 };
 
 /// A single-threaded runtime that starts on first use. Dropping the value ends the thread and its tasks.
-pub(crate) struct WorkerThread {
+pub struct WorkerThread {
     name: &'static str,
     /// The runtime, and the sender whose drop stops it.
     running: Mutex<Option<(Handle, oneshot::Sender<()>)>>,
 }
 
 impl WorkerThread {
-    pub(crate) fn new(name: &'static str) -> Self {
+    pub fn new(name: &'static str) -> Self {
         Self { name, running: Mutex::default() }
     }
 
     /// Runs `work` on the thread, or on the caller's thread if the system cannot start another. Dropping the
     /// returned future cancels the work.
-    pub(crate) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
+    pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         match self.runtime() {
             Ok(runtime) => run_on(&runtime, work).await,
             Err(error) => {

@@ -91,11 +91,6 @@ fn account(passwd: &str, uid: u32, own: Option<u32>) -> Account {
     }
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::login_name as behind;
-
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, TcpStream};

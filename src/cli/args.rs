@@ -147,7 +147,6 @@ pub enum Command {
     #[command(name = "clusters")]
     ListClusters(PageArgs),
     /// The released form of `ListClusters`, which lists all clusters.
-    #[doc(hidden)]
     #[command(skip)]
     Clusters,
     /// Show a cluster's replication topology.
@@ -576,12 +575,3 @@ pub struct SuspensionArgs {
     #[arg(long, conflicts_with_all = ["for_", "why"])]
     pub end: bool,
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    ArrangeCommand as ArrangeVerb, Command as Verb, DrainArgs as WorkArgs, ImportCommand as ImportVerb,
-    NodesCommand as NodesVerb, PolicyCommand as PolicyVerb, RecoveryMode as OnOff, ReplicaAction as Threads,
-    RunFlags as Way, SuspensionArgs as PauseArgs,
-};

@@ -31,11 +31,9 @@ use super::{
     show::style::{Style, sanitize},
     write_out,
 };
-use crate::{
-    model::{guide, suggest::similar_names},
-    orchestrator::pseudo_gtid,
-    proto::v1::{self as pb, recovery_client::RecoveryClient, topology_client::TopologyClient},
-};
+use quorate_model::{guide, suggest::similar_names};
+use quorate_orchestrator::pseudo_gtid;
+use quorate_proto::v1::{self as pb, recovery_client::RecoveryClient, topology_client::TopologyClient};
 
 /// The largest response that is accepted.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;

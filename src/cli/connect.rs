@@ -15,13 +15,11 @@ use super::{
     error::{CliError, EXIT_NO_LEADER, EXIT_UNREACHABLE, error_info, is_transport, transport_text},
     retry::{self, ApiRequest, RetrySafety, is_outcome_unknown, is_timeout},
 };
-use crate::{
-    proto::v1::{self as pb, nodes_client::NodesClient},
-    wire::{
-        certificates,
-        dial::{self, ConnectTimeouts},
-        pem,
-    },
+use quorate_proto::v1::{self as pb, nodes_client::NodesClient};
+use quorate_wire::{
+    certificates,
+    dial::{self, ConnectTimeouts},
+    pem,
 };
 
 /// Timeout for opening one connection.
@@ -234,7 +232,7 @@ pub fn none_reachable(failures: &[String]) -> CliError {
 fn create_channel(text: &str, tls: Option<&ClientTlsConfig>, share: Duration) -> Result<Channel, CliError> {
     let bad = |why: String| CliError::usage(format!("endpoint `{text}`: {why}"));
     let bare = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or(text);
-    let address: crate::model::address::Address =
+    let address: quorate_model::address::Address =
         bare.trim_end_matches('/').parse().map_err(|e| bad(format!("{e}")))?;
     if text.starts_with("https://") && tls.is_none() {
         return Err(bad("https needs --tls-ca".into()));
@@ -289,7 +287,7 @@ pub fn login(connect: &Connect) -> Result<Option<MetadataValue<Ascii>>, CliError
     }
     let is_loopback = |text: &String| {
         let bare = text.trim_start_matches("http://").trim_end_matches('/');
-        let host = bare.parse::<crate::model::address::Address>().map(|address| address.host);
+        let host = bare.parse::<quorate_model::address::Address>().map(|address| address.host);
         host.is_ok_and(|host| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
     };
     if connect.tls_ca.is_none() && !connect.endpoints.iter().all(is_loopback) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::model::duration::{self, DurationError};
+use quorate_model::duration::{self, DurationError};
 
 /// A duration given on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

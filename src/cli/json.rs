@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, Value as Field};
 use serde_json::{Map, Value, json};
 
-use crate::proto::{POOL, v1 as pb};
+use quorate_proto::{POOL, v1 as pb};
 
 /// The package of the messages. The tables below name fields relative to it.
 const PACKAGE_PREFIX: &str = "quorate.v1.";

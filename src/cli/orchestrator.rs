@@ -20,10 +20,8 @@ use self::{
     show::OutputFormat,
 };
 use super::{Cli, connect::Session, error::CliError, show::style::sanitize, write_out};
-use crate::{
-    import::config::Config,
-    orchestrator::{self, ApiError, ApiRequest, ApiResponse},
-};
+use quorate_import::config::Config;
+use quorate_orchestrator::{self as orchestrator, ApiError, ApiRequest, ApiResponse};
 
 /// The program names that select this client.
 const PROGRAM_NAMES: [&str; 2] = ["orchestrator", "orchestrator-client"];
@@ -131,8 +129,3 @@ async fn cluster_name(nodes: &Nodes, hint: &str) -> Result<serde_json::Value, Ap
     let request = ApiRequest::parse(&format!("cluster-info/{}", commands::percent_encode(hint)), Vec::new())?;
     Ok(orchestrator::respond(nodes, &request).await?.body["ClusterName"].take())
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::is_invoked_as_orchestrator as is_called;

@@ -3,7 +3,7 @@
 use tonic::{Code, Status};
 
 use super::error::{CliError, EXIT_FAILED, error_info, is_transport};
-use crate::proto::{Effect, Rpc};
+use quorate_proto::{Effect, Rpc};
 
 /// Whether a request is safe to send again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

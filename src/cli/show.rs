@@ -12,8 +12,8 @@ pub mod status;
 pub mod style;
 pub mod tree;
 
-pub use crate::model::datetime::format_utc;
-use crate::proto::v1 as pb;
+pub use quorate_model::datetime::format_utc;
+use quorate_proto::v1 as pb;
 
 /// Returns a cluster's alias, or its id if it has no alias.
 pub fn cluster_name<'a>(alias: &'a str, id: &'a str) -> &'a str {

@@ -8,7 +8,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
 use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
 use super::{Config, ConfigError, ConfigSource, PemFiles, Secret, credentials::key_prefix, secret};
-use crate::wire::certificates;
+use quorate_wire::certificates;
 
 impl Config {
     /// Reloads the passwords of the `[servers]` account and the `[replication]` account.

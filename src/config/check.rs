@@ -6,8 +6,9 @@ use super::{
     Config, ConfigError, ConfigSource, Replication, ServerTls, Servers, WithoutLeader,
     credentials::key_prefix, sinks,
 };
-use crate::model::{address::Address, replication_tls::ReplicationTls};
-use crate::{authorization::GROUP_PREFIX, model::access::DEFAULT_SET};
+use quorate_authorization::GROUP_PREFIX;
+use quorate_model::access::DEFAULT_SET;
+use quorate_model::{address::Address, replication_tls::ReplicationTls};
 
 type Checked = Result<(), ConfigError>;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::Deserialize;
 
 use super::{Config, ConfigError, ConfigSource, ListedServer, Replication, ServerTls, Servers, secret};
-use crate::model::access::DEFAULT_SET;
+use quorate_model::access::DEFAULT_SET;
 
 /// The accounts of some clusters. A cluster gets them with `quorate discover --credentials NAME`.
 #[derive(Debug, Clone, Deserialize)]
@@ -21,6 +21,13 @@ pub struct CredentialSet {
     pub discover: Vec<ListedServer>,
 }
 
+impl CredentialSet {
+    /// Returns a set that discovers nothing by itself.
+    pub fn new(servers: Servers, replication: Replication) -> Self {
+        Self { servers, replication, discover: Vec::new() }
+    }
+}
+
 /// Returns the text with which the keys of a set begin.
 pub(super) fn key_prefix(name: &str) -> String {
     match name {
@@ -31,7 +38,7 @@ pub(super) fn key_prefix(name: &str) -> String {
 
 impl Config {
     /// Returns the name and the two sections of every set, including the default one.
-    pub(crate) fn accounts(&self) -> impl Iterator<Item = (&str, &Servers, &Replication)> {
+    pub fn accounts(&self) -> impl Iterator<Item = (&str, &Servers, &Replication)> {
         let named =
             self.credentials.iter().map(|(name, set)| (name.as_str(), &set.servers, &set.replication));
         std::iter::once((DEFAULT_SET, &self.servers, &self.replication)).chain(named)
@@ -58,7 +65,7 @@ impl Config {
     }
 
     /// Returns the entries of all `discover` lists, each with the name of its set.
-    pub(crate) fn listed_servers(&self) -> Vec<(ListedServer, Option<String>)> {
+    pub fn listed_servers(&self) -> Vec<(ListedServer, Option<String>)> {
         let named = self.credentials.iter().map(|(name, set)| (&set.discover, Some(name)));
         let lists = std::iter::once((&self.discover, None)).chain(named);
         lists
@@ -67,7 +74,7 @@ impl Config {
     }
 
     /// Reads all user names and passwords again. Returns the error of each set that keeps its previous ones.
-    pub(crate) fn reload_accounts(&mut self) -> Vec<ConfigError> {
+    pub fn reload_accounts(&mut self) -> Vec<ConfigError> {
         self.load_accounts(&ConfigSource::default())
     }
 

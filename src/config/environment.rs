@@ -11,7 +11,7 @@ use super::{
     ConfigError, ListedServer, PeerAddress,
     layers::{Layer, Origin},
 };
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 const NODE_ID: &str = "QUORATE_NODE_ID";
 const NODE_ORDINAL: &str = "QUORATE_NODE_ORDINAL";

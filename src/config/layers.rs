@@ -9,7 +9,7 @@ use std::{
 use toml::de::{DeTable, DeValue};
 
 use super::ConfigError;
-use crate::wire::pem;
+use quorate_wire::pem;
 
 /// The directory of drop-in files, beside the main file.
 const DROP_IN_DIRECTORY: &str = "conf.d";

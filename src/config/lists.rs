@@ -7,7 +7,7 @@ use serde::{
     de::{self, MapAccess, Visitor, value::MapAccessDeserializer},
 };
 
-use crate::model::{address::Address, text::sanitize_text};
+use quorate_model::{address::Address, text::sanitize_text};
 
 /// The port of a listed server that has none.
 const SERVER_PORT: u16 = 3306;

@@ -7,7 +7,7 @@ use reqwest::Url;
 use serde::Deserialize;
 
 use super::{Config, ConfigError, ConfigSource};
-use crate::wire::http::{ClientCertificate, check_tls, header_map, hide_urls, parse_headers};
+use quorate_wire::http::{ClientCertificate, check_tls, header_map, hide_urls, parse_headers};
 
 /// The allowed values of `endpoint_timeout_ms`.
 const ENDPOINT_TIMEOUT_MS: RangeInclusive<u64> = 100..=600_000;

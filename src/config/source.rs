@@ -17,10 +17,8 @@ use super::{
     Config, ConfigError,
     layers::{self, Layer},
 };
-use crate::{
-    model::{policy::WholePolicy, suggest::similar_names},
-    wire::pem,
-};
+use quorate_model::{policy::WholePolicy, suggest::similar_names};
+use quorate_wire::pem;
 
 /// The sections, with their keys; `""` is the part above the first section.
 const KEYS: [(&str, &[&str]); 12] = [

@@ -360,11 +360,3 @@ fn most_reported_code(nodes: &[u64], counted: &BTreeMap<u64, Vote>) -> Code {
 
 #[cfg(test)]
 mod tests;
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    AgreedFailure as Agreed, VoteContext as Question, agree_on_canary_check as agree_on_witness,
-    is_healthy_again as is_over,
-};

@@ -2,13 +2,11 @@
 //! own observations. `rows` covers the primary and is the only source of verdicts; `members` covers every
 //! server.
 
-#[doc(hidden)]
 pub mod applier;
 pub mod checks;
 mod code;
 pub mod commit_stall;
 pub mod derive;
-#[doc(hidden)]
 pub mod heartbeats;
 pub mod lag;
 pub mod members;
@@ -16,7 +14,6 @@ mod messages;
 pub mod node;
 pub mod observation;
 pub mod orchestrator;
-#[doc(hidden)]
 pub mod position_scope;
 pub mod problem;
 pub mod receiver;
@@ -202,14 +199,3 @@ impl Verdict {
         }
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "moved"]
-pub use self::replica_evidence as testimony;
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    PrimaryEvidence as PrimarySign, ReplicaEvidence as ReplicaSign, repairable as ailing,
-    replica_evidence as replica_sign,
-};

@@ -15,10 +15,7 @@ macro_rules! invariant {
 
 pub mod agreement;
 pub mod analysis;
-mod compat;
-#[doc(hidden)]
 pub mod legacy;
-#[doc(hidden)]
 pub mod mutant;
 pub mod operation;
 pub mod plan;
@@ -27,12 +24,9 @@ pub mod reconcile;
 pub mod refusal;
 pub mod replicated;
 #[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
 pub mod samples;
 pub mod step;
 pub mod structure;
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "moved"]
-pub use self::operation::promotion as recovery;
+#[path = "../../compat/methods/core.rs"]
+mod released_methods;

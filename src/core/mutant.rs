@@ -9,7 +9,6 @@ mod added;
 
 use std::fmt;
 
-#[doc(hidden)]
 pub use self::added::AddedMutant;
 use quorate_model::suggest::similar_names;
 
@@ -64,9 +63,7 @@ pub struct Row {
 }
 
 /// What [`Row`] says about a released or an added mutant.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Description {
     pub name: &'static str,
     pub promise: &'static str,
@@ -75,7 +72,6 @@ pub struct Description {
 }
 
 /// Returns every mutant.
-#[doc(hidden)]
 pub fn all() -> impl Iterator<Item = Description> {
     let released = TABLE.iter().map(|&Row { name, promise, places, wrong, .. }| Description {
         name,
@@ -292,11 +288,6 @@ table! {
     DrainAbandoned "drain-abandoned" "P4" ["daemon/lead/procedure.rs"]
         "a new leader does not continue the drains of its predecessor";
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{UnknownMutant as UnknownMistake, is_injected as planted};
 
 #[cfg(test)]
 mod tests {

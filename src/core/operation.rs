@@ -2,14 +2,8 @@
 //! other work is a [`sequence`] of steps, each of which needs a valid authorization ([`warrant`]).
 
 pub mod authorization;
-#[doc(hidden)]
 pub mod failure_streaks;
 pub mod promotion;
 pub mod reseed;
 pub mod sequence;
 pub mod stages;
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::authorization as warrant;

@@ -226,8 +226,3 @@ pub fn primary(cluster: &Cluster) -> Option<Primary> {
 
 #[cfg(test)]
 mod tests;
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{Notification as Next, RecoverySummary as Change, pre_failover_input as question};

@@ -21,7 +21,6 @@ mod lazy_redo;
 mod members;
 mod memory;
 mod primary;
-#[doc(hidden)]
 pub mod problem_history;
 mod repairs;
 mod replica_records;
@@ -38,7 +37,6 @@ mod stuck_appliers;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use self::attention::probe_affects_rules;
 pub use self::{
     attention::affects_rules,

@@ -18,7 +18,6 @@ pub struct Considered {
 /// The value of `what` in [`Refusal::Outdated`] when the recorded topology has changed.
 pub const GENERATION: &str = "structure generation";
 /// The value of `what` in [`Refusal::Outdated`] when the primary has changed.
-#[doc(hidden)]
 pub const EPOCH: &str = "primary epoch";
 
 /// The reason for a refusal. [`Refusal::reason`] returns the stable name that clients see.
@@ -212,7 +211,6 @@ pub enum Refusal {
 }
 
 /// Formats a duration in its two largest units, such as `45s`, `29m 59s` or `2h`.
-#[doc(hidden)]
 pub fn format_seconds(seconds: u64) -> String {
     let (major, major_unit, minor, minor_unit) = match seconds {
         0..60 => return format!("{seconds}s"),

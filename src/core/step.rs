@@ -1,8 +1,6 @@
 //! A step, which is one action on one server, and its possible results.
 
-#[doc(hidden)]
 pub mod added;
-#[doc(hidden)]
 pub mod position;
 mod server_command;
 
@@ -65,12 +63,18 @@ pub enum Action {
     /// Stop the receiver, so that it acknowledges nothing more, and report the GTID sets read *after* the
     /// stop. On MariaDB a stopped applier is started first if relay log is unapplied, because that relay log
     /// is deleted once both threads have been stopped.
-    StopReceiver { channel: String },
+    StopReceiver {
+        channel: String,
+    },
     /// Start the receiver. Reverses `StopReceiver`.
-    StartReceiver { channel: String },
+    StartReceiver {
+        channel: String,
+    },
     /// Stop and immediately start the receiver of a canary replica. Refused if the receiver or the applier is
     /// not running or, on MariaDB, if received transactions are unapplied.
-    RestartReceiver { channel: String },
+    RestartReceiver {
+        channel: String,
+    },
     /// Read the server's current facts.
     ReadFacts,
     /// Make the server reject client writes, killing any sessions that block this. The statements depend on
@@ -87,11 +91,17 @@ pub enum Action {
     },
     /// Wait until the relay log is applied and the executed set contains `until`. Starts the applier if it is
     /// stopped.
-    Drain { channel: String, until: GtidSet },
+    Drain {
+        channel: String,
+        until: GtidSet,
+    },
     /// Run the applier without its delay, keeping the relay log, and wait briefly for it to reach `until`.
     /// Changes nothing if `until` is already executed. Succeeds whenever the applier is running: the facts
     /// show its progress.
-    ApplyRelayLog { channel: String, until: GtidSet },
+    ApplyRelayLog {
+        channel: String,
+        until: GtidSet,
+    },
     /// Undo the changes that `ApplyRelayLog` made to the channel.
     RestoreDelay {
         channel: String,
@@ -171,7 +181,9 @@ pub enum Action {
     Tend(ServerCommand),
     /// List client sessions that hold table locks, or whose statement or transaction is older than
     /// `older_than_ms`.
-    ListBlockers { older_than_ms: u64 },
+    ListBlockers {
+        older_than_ms: u64,
+    },
     /// Kill client sessions with open transactions. Never kills Quorate's own sessions or replication
     /// threads.
     KillWriters,
@@ -187,13 +199,13 @@ pub enum Action {
         test_row: Option<(String, u64)>,
     },
     /// Read the end of the server's own binlogs.
-    #[doc(hidden)]
     ReadPosition,
     /// Receive up to `until`, stop the receiver, apply every complete transaction, and read the coordinates. For a
     /// server without channels, `until` is in its own binlogs, and the report is `unmatched` if they do not end there.
-    #[doc(hidden)]
-    DrainByPosition { channel: String, until: Option<Coordinates> },
-    #[doc(hidden)]
+    DrainByPosition {
+        channel: String,
+        until: Option<Coordinates>,
+    },
     PointByPosition(Box<position::Follow>),
 }
 
@@ -232,7 +244,6 @@ impl Action {
     }
 
     /// Returns why the action has not reached its goal. Some actions succeed although they must be repeated.
-    #[doc(hidden)]
     pub fn obstacle(&self, end: &StepEnd) -> Option<String> {
         let StepEnd::Done(report) = end else { return end.failure().map(str::to_owned) };
         let facts = report.facts.as_deref()?;
@@ -350,17 +361,14 @@ pub struct StepReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incomplete_transaction: Option<Box<GtidSet>>,
     /// Absent in the reports of earlier releases. Read it through [`Self::fence_findings`].
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<FenceFindings>,
     /// Why `PointByPosition` has left the source unchanged, if no retry can find the position.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmatched: Option<Box<str>>,
 }
 
 /// What a step that makes a server read-only has met.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FenceFindings {
@@ -371,7 +379,6 @@ pub struct FenceFindings {
 }
 
 impl StepReport {
-    #[doc(hidden)]
     pub fn fence_findings(&self) -> FenceFindings {
         self.fence.unwrap_or_else(|| crate::legacy::fence_findings(&self.note))
     }
@@ -403,7 +410,6 @@ impl StepEnd {
 
     /// Returns what a MariaDB server had committed when a `Fence` began to kill the commits that waited for an
     /// acknowledgement. No client has seen a later transaction succeed.
-    #[doc(hidden)]
     pub fn committed_before_fence(&self) -> Option<&GtidSet> {
         self.incomplete_transaction()
     }
@@ -417,7 +423,6 @@ impl StepEnd {
     }
 
     /// Returns why the step failed, or `None` if it succeeded.
-    #[doc(hidden)]
     pub fn failure(&self) -> Option<&str> {
         match self {
             Self::Done(_) => None,
@@ -447,8 +452,3 @@ impl fmt::Display for StepEnd {
         }
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{CoordinatePair as Stand, MarkerPosition as Place, ServerCommand as Chore};

@@ -247,7 +247,6 @@ pub struct Cluster {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<String>,
     /// The latest evidence about each member's quarantine.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unconfirmed: BTreeMap<ServerId, rejoin_tasks::Unconfirmed>,
 }
@@ -360,8 +359,3 @@ impl Cluster {
         self.members.values().find(|m| &m.address == address)
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{CanaryCheck as Witness, Suspension as Pause, ownership as care, rejoin_tasks as orders};

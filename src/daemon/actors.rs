@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use crate::daemon::{
+use crate::{
     act::{fencer::Fencer, isolation},
     base::{context::NodeContext, ports::Ports},
     exchange::{peer::PeerHandler, reporter},
@@ -23,7 +23,7 @@ use crate::daemon::{
 /// Capacity of the channel from the observer to the reporter.
 const OBSERVER_EVENT_CAPACITY: usize = 1_024;
 
-/// Handles to a node's running tasks. The simulation can stop the tasks through [`crate::daemon::base::ports::Host::task`].
+/// Handles to a node's running tasks. The simulation can stop the tasks through [`crate::base::ports::Host::task`].
 #[derive(Clone)]
 pub struct Actors {
     /// The context that all tasks share.

@@ -2,6 +2,7 @@
 
 pub(crate) mod credentials;
 pub mod disaster_recovery;
+pub mod entry;
 pub(crate) mod file_limit;
 pub(crate) mod gauges;
 mod log_aliases;

@@ -16,19 +16,17 @@ use tokio::{
 };
 
 use self::fake_ports::{FakePorts, start};
-use crate::daemon::{
+use crate::{
     act::driver::{self, RecoveryHandle},
     actors,
     base::context::NodeContext,
     lead::leader::{Message, StartError},
 };
-use crate::{
-    core::replicated::{Change, Outcome, RecoveryKind},
-    raft::ProposeError,
-};
+use quorate_core::replicated::{Change, Outcome, RecoveryKind};
+use quorate_raft::ProposeError;
 
 /// Requests a switchover from the leader, as the API does for an operator.
-async fn request_switchover(leader: &crate::daemon::lead::leader::LeaderHandle) -> Result<u64, StartError> {
+async fn request_switchover(leader: &crate::lead::leader::LeaderHandle) -> Result<u64, StartError> {
     let (reply, response) = oneshot::channel();
     let start = Box::new(start(RecoveryKind::Switchover));
     let (by, request_id) = ("dba".to_owned(), Some("r1".to_owned()));
@@ -126,7 +124,7 @@ async fn a_rollback_does_not_overtake_a_stop_that_waits_for_a_read_barrier() {
     fakes.next_barrier_ms.store(100, std::sync::atomic::Ordering::Relaxed);
     let (id, handle) = start_failover(&fakes);
     tokio::time::sleep(Duration::from_millis(20)).await;
-    let cancel = crate::core::operation::promotion::Event::Cancel { why: "a test".into() };
+    let cancel = quorate_core::operation::promotion::Event::Cancel { why: "a test".into() };
     handle.events.send(cancel).await.expect("the driver runs");
     fakes.wait_for_start(&format!("start_receiver of {id}")).await;
     let ran = fakes.ran();
@@ -156,6 +154,6 @@ fn released_log_filters_select_the_same_modules() {
         super::log_filter(
             "info,quorate::server::leader=debug,quorate::daemon::lead=warn,quorate::daemon=trace"
         ),
-        "info,quorate::daemon::lead::leader=debug,quorate::daemon::lead=warn,quorate::daemon=trace"
+        "info,quorate_daemon::lead::leader=debug,quorate_daemon::lead=warn,quorate_daemon=trace"
     );
 }

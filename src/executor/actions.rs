@@ -50,10 +50,8 @@ pub(super) use self::{
     sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_own},
 };
 use super::batch::{StepRun, done};
-use crate::{
-    core::step::{Action, ServerCommand, StepEnd, added::AddedAction},
-    model::server::Flavor,
-};
+use quorate_core::step::{Action, ServerCommand, StepEnd, added::AddedAction};
+use quorate_model::server::Flavor;
 
 /// Runs one action and returns its result.
 pub(super) async fn run(run: &mut StepRun<'_>, action: &Action) -> StepEnd {
@@ -86,14 +84,13 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
             return receiver::resume(run, &channel).await;
         }
         Some(AddedAction::Reconnect { channel, .. }) => {
-            return receiver::restart(run, &channel, crate::core::plan::applied::has_nothing_to_lose).await;
+            return receiver::restart(run, &channel, quorate_core::plan::applied::has_nothing_to_lose).await;
         }
         Some(AddedAction::RetryNow { channel }) => return receiver::retry_now(run, &channel).await,
         Some(AddedAction::StartReplication { channel }) => return receiver::start_both(run, &channel).await,
         Some(AddedAction::SetConnectionLimit { from, to }) => {
             return connection_limit::set(run, from, to).await;
         }
-        Some(_) => return Err(run.refuse("this action is unknown")),
         None => {}
     }
     match action {

@@ -7,11 +7,9 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use crate::{
-    executor::ExecutorContext,
-    model::{address::Address, server::Flavor},
-    session::{Account, Link, SessionOptions},
-};
+use crate::ExecutorContext;
+use quorate_model::{address::Address, server::Flavor};
+use quorate_session::{Account, Link, SessionOptions};
 
 /// Timeout of each query in this module.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);

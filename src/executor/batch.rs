@@ -13,24 +13,22 @@ use super::{
     session_cache::{self, SessionLease},
     start_lock, write_blockers,
 };
-use crate::core::step::FenceFindings;
-use crate::{
-    core::{
-        plan::applied::{DRAINED_READING_MS, is_drained},
-        step::{Action, Step, StepEnd, StepReport},
-        structure::Target,
-    },
-    model::{
-        facts::{Channel, ServerFacts},
-        gtid::GtidSet,
-        replication_tls::ReplicationTls,
-        server::Flavor,
-    },
+use quorate_core::step::FenceFindings;
+use quorate_core::{
     mutant::{Mutant, is_injected},
-    session::{
-        BatchResult, Profile, ReadError, ResultSet, Scope, SessionError, identity_condition,
-        keyring::Credentials, lacks_privilege, literal,
-    },
+    plan::applied::{DRAINED_READING_MS, is_drained},
+    step::{Action, Step, StepEnd, StepReport},
+    structure::Target,
+};
+use quorate_model::{
+    facts::{Channel, ServerFacts},
+    gtid::GtidSet,
+    replication_tls::ReplicationTls,
+    server::Flavor,
+};
+use quorate_session::{
+    BatchResult, Profile, ReadError, ResultSet, Scope, SessionError, identity_condition,
+    keyring::Credentials, lacks_privilege, literal,
 };
 
 /// The state of one running step.

@@ -14,15 +14,13 @@ pub(super) mod reader;
 use std::ops::ControlFlow;
 
 use self::{checkpoints::Checkpoint, reader::Reader};
-use crate::{
-    core::{
-        analysis::position_scope::FILES_MAX,
-        plan::binlog_match::{Tail, Transaction},
-        step::{Coordinates, position::order},
-    },
-    model::gtid::GtidSet,
-    session::{BinlogDump, SessionError},
+use quorate_core::{
+    analysis::position_scope::FILES_MAX,
+    plan::binlog_match::{Tail, Transaction},
+    step::{Coordinates, position::order},
 };
+use quorate_model::gtid::GtidSet;
+use quorate_session::{BinlogDump, SessionError};
 
 /// The largest binlog that is read only for the transactions before a marker in the next one.
 const SMALL_FILE_BYTES: u64 = 64 << 20;

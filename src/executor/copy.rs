@@ -12,21 +12,19 @@ use super::{
     batch::{GUARD_ERROR, StepRun, describe_error},
     session_cache::invalid_permit_reason,
 };
-use crate::{
-    core::{
-        operation::reseed::ReseedStep,
-        step::{Action, Step, StepEnd},
-        structure::Target,
-    },
-    model::{
-        address::Address,
-        copy::{CloneSettings, CloneState, CloneStatus, CopyAccess, CopyProgress},
-        grants::Grants,
-        gtid::GtidSet,
-    },
-    session::{
-        Account, Link, Purpose, ResultSet, SessionError, SessionOptions, Tls, identity_condition, literal,
-    },
+use quorate_core::{
+    operation::reseed::ReseedStep,
+    step::{Action, Step, StepEnd},
+    structure::Target,
+};
+use quorate_model::{
+    address::Address,
+    copy::{CloneSettings, CloneState, CloneStatus, CopyAccess, CopyProgress},
+    grants::Grants,
+    gtid::GtidSet,
+};
+use quorate_session::{
+    Account, Link, Purpose, ResultSet, SessionError, SessionOptions, Tls, identity_condition, literal,
 };
 
 /// The user-level lock of the session that runs CLONE on a recipient.
@@ -75,7 +73,6 @@ pub struct CloneSession {
 }
 
 /// A session on a recipient in which CLONE makes its own checks, and copies nothing. The server can stay in service.
-#[doc(hidden)]
 pub struct CloneTrial {
     session: Box<dyn Link>,
     account: Account,
@@ -97,7 +94,7 @@ impl Executor {
     }
 
     /// Like [`Executor::run_reseed_step`], with the settings that [`ReseedStep::ResetPersisted`] restores.
-    pub(crate) async fn run_restoring_step(
+    pub async fn run_restoring_step(
         &self,
         permit: &Permit,
         target: &Target,
@@ -182,7 +179,7 @@ impl Executor {
 
     /// Takes a user-level lock on a server, and returns the session that holds it. A copy command that finds the
     /// lock has reached this very server.
-    pub(crate) async fn hold_lock(&self, server: &Target, name: &str) -> Result<Box<dyn Link>, SessionError> {
+    pub async fn hold_lock(&self, server: &Target, name: &str) -> Result<Box<dyn Link>, SessionError> {
         let mut session = self.options().connect(&server.address, Purpose::Probe).await?;
         let sql =
             format!("{}; SELECT GET_LOCK({},0)", guard(&identity_condition(&server.identity)), literal(name));
@@ -246,7 +243,6 @@ impl Executor {
     }
 
     /// Opens the session for a trial of CLONE.
-    #[doc(hidden)]
     pub async fn open_clone_trial(&self, recipient: &Target) -> Result<CloneTrial, String> {
         let (mut session, account) = self.connect_for_clone(recipient).await?;
         let sql = format!("{}; SELECT {DONOR_LIST}", guard(&identity_condition(&recipient.identity)));

@@ -11,12 +11,10 @@ use super::{
     binlog::{checkpoints::Checkpoints, heartbeats::HeartbeatTableLookup},
     session_lock::SessionLocks,
 };
-use crate::{
-    model::address::Address,
-    session::{
-        Account, Link, Purpose, Session, SessionError, SessionOptions, access,
-        keyring::{Credentials, Keyring},
-    },
+use quorate_model::address::Address;
+use quorate_session::{
+    Account, Link, Purpose, Session, SessionError, SessionOptions, access,
+    keyring::{Credentials, Keyring},
 };
 
 /// The network, the clock and the scheduler.

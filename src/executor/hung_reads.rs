@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::Executor;
-use crate::{model::address::Address, session::Purpose};
+use quorate_model::address::Address;
+use quorate_session::Purpose;
 
 /// Finds a hung `SHOW` in any session of this account, whichever node opened it.
 const FIND_HUNG_READ_SQL: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER=SUBSTRING_INDEX(USER(),'@',1) \

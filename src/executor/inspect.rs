@@ -7,17 +7,15 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use self::inherited::InheritedGtids;
 use super::{Executor, NOT_POISONED};
-use crate::{
-    model::{
-        access::{Access, MARKER_FOUND},
-        address::Address,
-        replication_tls::{ReplicationTls, TlsOptions},
-        server::ServerId,
-    },
-    session::{
-        SessionError,
-        access::{self, AccessCache},
-    },
+use quorate_model::{
+    access::{Access, MARKER_FOUND},
+    address::Address,
+    replication_tls::{ReplicationTls, TlsOptions},
+    server::ServerId,
+};
+use quorate_session::{
+    SessionError,
+    access::{self, AccessCache},
 };
 
 /// Returns the `replication_tls` policy of a server's cluster, if one is set.
@@ -65,11 +63,11 @@ impl ChannelConfig {
 
 impl Executor {
     /// Returns the inherited GTIDs that this executor adds to its readings.
-    pub(crate) fn inherited(&self) -> InheritedGtids {
+    pub fn inherited(&self) -> InheritedGtids {
         self.options().channels.inherited.clone()
     }
 
-    pub(crate) fn last_inspection(&self, address: &Address) -> Option<Arc<Access>> {
+    pub fn last_inspection(&self, address: &Address) -> Option<Arc<Access>> {
         self.options().channels.known.get(address)
     }
 

@@ -14,7 +14,7 @@ use super::{
     ExecutorContext, NOT_POISONED,
     session_cache::{CacheState, SessionCache},
 };
-use crate::session::{END_OF_STREAM, FileUsage, Pacer, next_tick_since};
+use quorate_session::{END_OF_STREAM, FileUsage, Pacer, next_tick_since};
 
 /// Idle sessions are pinged at this interval, so that a dead one is found before it is needed.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ const TICK: Duration = Duration::from_millis(50);
 
 /// How much a session to a server is wanted while no step needs it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Demand {
+pub enum Demand {
     /// A session is opened only for steps.
     #[default]
     None,

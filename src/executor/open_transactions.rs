@@ -3,10 +3,8 @@
 //! A replica's GTID sets list only complete transactions. If its source died while it was sending one, the sets
 //! look fully applied, although the applier is inside that transaction and waits for the rest.
 
-use crate::{
-    model::{gtid::GtidSet, server::Flavor},
-    session::{BatchResult, Profile, ResultSet},
-};
+use quorate_model::{gtid::GtidSet, server::Flavor};
+use quorate_session::{BatchResult, Profile, ResultSet};
 
 const OWNED_COLUMN: &str = "quorate_owned";
 

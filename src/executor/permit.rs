@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::mutant::{Mutant, is_injected};
+use quorate_core::mutant::{Mutant, is_injected};
 
 /// A reference to the committed decision that allows a step.
 #[derive(Debug, Clone, PartialEq, Eq)]

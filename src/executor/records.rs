@@ -3,30 +3,28 @@
 use std::sync::Arc;
 
 use super::{Executor, ExecutorContext, NOT_POISONED};
-use crate::{
-    core::{
-        plan::channels::{Channels, WriteObstacle},
-        replicated::{State, channels::OutsideChannel},
-        structure::Member,
-    },
-    model::{
-        address::Address,
-        facts::{Channel, ServerFacts},
-    },
+use quorate_core::{
+    plan::channels::{Channels, WriteObstacle},
+    replicated::{State, channels::OutsideChannel},
+    structure::Member,
+};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, ServerFacts},
 };
 
 /// Calls a function with the applied state.
 pub(crate) type StateReader = Arc<dyn Fn(&mut dyn FnMut(&State)) + Send + Sync>;
 
 impl Executor {
-    pub(crate) fn with_state(self, state: StateReader) -> Self {
+    pub fn with_state(self, state: StateReader) -> Self {
         let options = ExecutorContext { state: Some(state), ..ExecutorContext::clone(&self.options()) };
         *self.options.lock().expect(NOT_POISONED) = Arc::new(options);
         self
     }
 
     /// Removes the outside channel from a reading of the server at `address`.
-    pub(crate) fn hide_outside_channel(&self, address: &Address, facts: &mut ServerFacts) {
+    pub fn hide_outside_channel(&self, address: &Address, facts: &mut ServerFacts) {
         self.options().take_outside_channel(address, facts);
     }
 }

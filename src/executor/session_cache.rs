@@ -25,14 +25,14 @@ use super::{
     keepalive::{Demand, Keepalive},
     session_lock, start_lock,
 };
-use crate::{
-    core::step::StepEnd,
-    model::{address::Address, grants::Grants, gtid::GtidSet, server::Identity},
+use quorate_core::{
     mutant::{Mutant, is_injected},
-    session::{
-        Disconnect, FactsReader, Link, Purpose, REDIAL_INTERVAL_FAST, SessionError, SessionOptions,
-        identity_condition, keyring::Credentials,
-    },
+    step::StepEnd,
+};
+use quorate_model::{address::Address, grants::Grants, gtid::GtidSet, server::Identity};
+use quorate_session::{
+    Disconnect, FactsReader, Link, Purpose, REDIAL_INTERVAL_FAST, SessionError, SessionOptions,
+    identity_condition, keyring::Credentials,
 };
 
 /// Timeout of a ping, and of the first statements on a new session.

@@ -10,7 +10,7 @@
 
 use std::ops::Range;
 
-use crate::session::{Link, ResultSet, literal};
+use quorate_session::{Link, ResultSet, literal};
 
 /// The numbers of a node's spare locks.
 const SPARES: Range<u8> = 1..4;

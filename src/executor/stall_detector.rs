@@ -16,7 +16,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
 use super::NOT_POISONED;
-use crate::mutant::{Mutant, is_injected};
+use quorate_core::mutant::{Mutant, is_injected};
 
 /// The process counts as stalled after this long without a heartbeat: the timer loop's tolerance plus one
 /// interval.
@@ -52,7 +52,6 @@ impl StallDetector {
     }
 
     /// Records that a stall has just ended.
-    #[doc(hidden)]
     pub fn record_stall(&self) {
         *self.last_stall_end.lock().expect(NOT_POISONED) = Some(Instant::now());
     }

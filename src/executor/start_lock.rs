@@ -4,7 +4,7 @@
 //! server shows the thread as stopped, but the thread starts a moment later. So a session holds this lock for each
 //! start, and whoever kills an executor session holds it for the kill.
 
-use crate::session::ResultSet;
+use quorate_session::ResultSet;
 
 /// Takes the lock. After a second the caller goes on without it, because a start that hangs must still be killed.
 pub(super) const ACQUIRE: &str = "SELECT GET_LOCK('quorate/start',1) AS quorate_start_lock";

@@ -13,10 +13,8 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::{
-    model::server::Flavor,
-    session::{BatchResult, ResultSet},
-};
+use quorate_model::server::Flavor;
+use quorate_session::{BatchResult, ResultSet};
 
 /// How long MySQL waits for a lock before it aborts the read. MariaDB does not need to wait at all.
 const LOCK_WAIT_MS: u64 = 20;
@@ -76,7 +74,7 @@ pub(super) fn take_result(response: &mut BatchResult) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::SessionError;
+    use quorate_session::SessionError;
 
     fn set(column: &str, value: &str) -> ResultSet {
         ResultSet::new(vec![column.to_owned()], vec![vec![Some(value.to_owned())]])

@@ -21,14 +21,12 @@ use tokio::time::Instant;
 use super::{
     ExecutorContext, NOT_POISONED, Permit, StallDetector, batch::GUARD_ERROR, binlog::marker, session_cache,
 };
-use crate::{
-    core::{
-        step::{Action, ServerCommand, Step, StepEnd, StepReport},
-        structure::Target,
-    },
-    model::{address::Address, server::Flavor},
-    session::{FactsReader, Link, Purpose, SessionError, identity_condition},
+use quorate_core::{
+    step::{Action, ServerCommand, Step, StepEnd, StepReport},
+    structure::Target,
 };
+use quorate_model::{address::Address, server::Flavor};
+use quorate_session::{FactsReader, Link, Purpose, SessionError, identity_condition};
 
 /// The user-level lock that a session holds while its probe write runs. At most one can hang on a server,
 /// whichever node sent it.
@@ -98,7 +96,7 @@ pub(super) fn writers_query() -> String {
 }
 
 /// Returns whether a step releases waiting commits with a write, which needs no session of the executor.
-pub(crate) fn is_releasing_write(step: &Step) -> bool {
+pub fn is_releasing_write(step: &Step) -> bool {
     matches!(step.action, Action::Tend(ServerCommand::ReleaseCommits { .. }))
         && step.target.identity.flavor == Flavor::MySql
 }

@@ -5,10 +5,8 @@ use hyper::{Method, StatusCode};
 use serde_json::Value;
 
 use super::{Downtime, State, server};
-use crate::{
-    model::datetime,
-    wire::http::{HttpRequest, HttpResponse, send_once},
-};
+use quorate_model::datetime;
+use quorate_wire::http::{HttpRequest, HttpResponse, send_once};
 
 /// The largest response. A fleet of ten thousand servers takes about 40 MB.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;

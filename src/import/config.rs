@@ -10,7 +10,7 @@ use super::{
     hooks,
     keys::{Migration, migration_of},
 };
-use crate::model::{
+use quorate_model::{
     address::Address,
     filters::{self, Filter},
     query, shell,
@@ -534,7 +534,7 @@ mod tests {
             "PostUnsuccessfulFailoverProcesses": ["f"], "PostIntermediateMasterFailoverProcesses": ["g"]}"#;
         let config = Config::parse(text.as_bytes()).unwrap();
         let policy = json!({"pre_hooks": config.pre_hooks, "sinks": config.sinks});
-        let policy: crate::model::policy::Policy = serde_json::from_value(policy).unwrap();
+        let policy: quorate_model::policy::Policy = serde_json::from_value(policy).unwrap();
         policy.check().unwrap();
         let order: Vec<&str> = policy.pre_hooks.iter().map(|hook| hook.command.as_str()).collect();
         assert_eq!(

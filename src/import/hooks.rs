@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::model::shell;
+use quorate_model::shell;
 
 /// The longest timeout that the policy allows. orchestrator has none.
 const TIMEOUT_MS: u64 = 3_600_000;

@@ -3,10 +3,8 @@
 use std::{path::Path, time::Duration};
 
 use super::{Downtime, State, server, sqlite::Database};
-use crate::{
-    model::{address::Address, datetime},
-    session::{Account, Purpose, Session, SessionOptions},
-};
+use quorate_model::{address::Address, datetime};
+use quorate_session::{Account, Purpose, Session, SessionOptions};
 
 /// The timeout for reading one table.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -72,7 +70,7 @@ pub async fn read_mysql(address: &str) -> Result<State, String> {
         let read =
             session.run(&query, READ_TIMEOUT).await.map_err(|error| format!("{schema}.{table}: {error}"))?;
         let value =
-            |row: &crate::session::Row<'_>, n| row.get(&format!("c{n}")).unwrap_or_default().to_owned();
+            |row: &quorate_session::Row<'_>, n| row.get(&format!("c{n}")).unwrap_or_default().to_owned();
         let found = read.first().into_iter().flat_map(|set| set.rows());
         *rows = found.map(|row| (0..columns.len()).map(|n| value(&row, n)).collect()).collect();
     }

@@ -16,25 +16,19 @@ pub const CONFIGURED_READ_ONLY: &str = "configured_read_only";
 /// The name in [`Access::settings`] that is present if the semi-sync variables say `master` and `slave`.
 pub const OLD_SEMI_SYNC_NAMES: &str = "old_semi_sync_names";
 /// The name in [`Access::settings`] that is present if this node has found a Pseudo-GTID marker on the replica.
-#[doc(hidden)]
 pub const MARKER_FOUND: &str = "pseudo_gtid_marker_found";
 /// The name in [`Access::settings`] that is present if this node has seen a replica write heartbeats of its own. The value
 /// is the GTID of the last other transaction that the replica wrote, or empty.
-#[doc(hidden)]
 pub const OWN_WRITES_BESIDE_HEARTBEATS: &str = "own_writes_beside_heartbeats";
 /// The name in [`Access::settings`] of the JSON behind [`Access::channel_setups`].
-#[doc(hidden)]
 pub const CHANNEL_SETUPS: &str = "channel_setups";
 /// The name in [`Access::settings`] that is present if a channel has received nothing since its relay log was discarded.
-#[doc(hidden)]
 pub const UNUSED_RELAY_LOG: &str = "unused_relay_log";
 
 /// MySQL's error number for a replication password that a channel cannot store.
-#[doc(hidden)]
 pub const PASSWORD_TOO_LONG: u16 = 3056;
 
 /// The name of the credentials that consist of the top-level `[servers]` and `[replication]`.
-#[doc(hidden)]
 pub const DEFAULT_SET: &str = "default";
 
 /// The findings of one node's access check on one server. They contain no secrets.
@@ -154,20 +148,17 @@ impl Access {
 
     /// Returns the configuration of the server's channels. For a server without any, returns the last ones that this
     /// node has seen.
-    #[doc(hidden)]
     pub fn channel_setups(&self) -> Vec<ChannelSetup> {
         self.setting(CHANNEL_SETUPS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 
     /// Returns whether MariaDB runs with `init_rpl_role=SLAVE`. After a crash, it then removes the transactions from its
     /// binlog whose commit was not durable in InnoDB.
-    #[doc(hidden)]
     pub fn trims_binlog(&self) -> bool {
         matches!(self.setting("rpl_status"), Some("IDLE_SLAVE" | "ACTIVE_SLAVE"))
     }
 
     /// Returns whether MariaDB syncs InnoDB's commit record before it confirms, so that no confirmed commit is trimmed.
-    #[doc(hidden)]
     pub fn syncs_after_commit(&self) -> bool {
         self.setting("innodb_flush_log_at_trx_commit") == Some("3")
     }
@@ -177,8 +168,3 @@ impl Access {
         self.settings.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{ChannelConnection as Follows, ExternalFailover as Mover};

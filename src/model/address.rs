@@ -59,7 +59,6 @@ impl Address {
     }
 
     /// Returns a sort key that is the same in every run and that separates similar addresses.
-    #[doc(hidden)]
     pub fn scrambled(&self) -> u64 {
         BuildHasherDefault::<DefaultHasher>::default().hash_one((&self.host, self.port))
     }

@@ -19,8 +19,3 @@ pub struct BinlogTransaction {
     /// The beginning of its first statement, if it was logged as a statement.
     pub statement: String,
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::BinlogTransaction as Written;

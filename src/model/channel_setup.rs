@@ -8,7 +8,6 @@ use super::{address::Address, replication_tls::TlsOptions};
 
 /// One channel's configuration, without its password and its progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ChannelSetup {
     pub name: String,
     pub source: Address,
@@ -32,7 +31,6 @@ pub struct ChannelSetup {
 /// Whether a channel's applier may change the schema `quorate`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ApplierRights {
     #[default]
     Sufficient,
@@ -73,7 +71,6 @@ pub enum Reach {
 
 /// An option of `CHANGE REPLICATION SOURCE` or `CHANGE MASTER`.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct ChannelOption {
     /// The keyword. Older versions and MariaDB write `MASTER` for `SOURCE`.
     pub keyword: &'static str,

@@ -64,20 +64,16 @@ impl CloneSettings {
 
 impl CopyAccess {
     /// The prefix of a plugin in [`Self::file_settings`].
-    #[doc(hidden)]
     pub const PLUGIN: &str = "plugin ";
     /// The prefix of a collation in [`Self::file_settings`].
-    #[doc(hidden)]
     pub const COLLATION: &str = "collation ";
 
     /// Returns one of [`Self::file_settings`], if it was read.
-    #[doc(hidden)]
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.file_settings.get(name).map(String::as_str)
     }
 
     /// Returns the names of the plugins or collations that this server has and `other` lacks.
-    #[doc(hidden)]
     pub fn missing_on(&self, other: &Self, prefix: &str) -> Vec<String> {
         let missing = self.file_settings.keys().filter(|key| !other.file_settings.contains_key(*key));
         missing.filter_map(|key| key.strip_prefix(prefix)).map(str::to_owned).collect()

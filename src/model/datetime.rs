@@ -21,11 +21,6 @@ pub fn parse_unix_seconds(text: &str) -> Option<u64> {
     u64::try_from(time.duration_since(UNIX_EPOCH).as_secs()).ok()
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{format_utc as time, parse_unix_seconds as seconds};
-
 #[cfg(test)]
 mod tests {
     use super::*;

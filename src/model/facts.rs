@@ -89,7 +89,6 @@ impl ServerFacts {
     }
 
     /// Returns whether the server is known to lose no commit in a power failure.
-    #[doc(hidden)]
     pub fn syncs_every_commit(&self) -> bool {
         self.durability == Some((1, 1))
     }
@@ -105,14 +104,12 @@ impl ServerFacts {
 
     /// Returns whether `gtid_slave_pos` may count unapplied transactions. Whenever a MariaDB receiver connects by binlog
     /// position, it sets that variable to the end of the relay log. The applier's next commit sets it back.
-    #[doc(hidden)]
     pub fn may_overstate_position(&self) -> bool {
         self.identity.flavor == Flavor::MariaDb
             && self.channels.iter().any(|it| !it.by_gtid && it.read_position != it.executed_position)
     }
 
     /// Returns whether the server has one source, and logs all that it applies from it.
-    #[doc(hidden)]
     pub fn logs_its_only_source(&self) -> bool {
         self.log_bin && self.log_replica_updates && matches!(&self.channels[..], [only] if !only.filtered)
     }
@@ -263,8 +260,3 @@ pub struct DumpClient {
     /// Host the client connects from, without its ephemeral port.
     pub host: String,
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::RESTART_DETECTABLE_UPTIME_S as DATED_FROM_S;

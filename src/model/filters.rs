@@ -39,7 +39,6 @@ enum Matcher {
 }
 
 /// How the capitals in a policy entry are compared with a host name, which is always in lower case.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Capitals {
     Ignored,
@@ -122,7 +121,6 @@ impl Filter {
         self.selects_server(address, Capitals::Ignored)
     }
 
-    #[doc(hidden)]
     pub fn selects_server(&self, address: &Address, capitals: Capitals) -> bool {
         match &self.matcher {
             Matcher::Everything => true,
@@ -139,7 +137,6 @@ impl Filter {
         self.selects_cluster(primary, alias, Capitals::Ignored)
     }
 
-    #[doc(hidden)]
     pub fn selects_cluster(
         &self,
         primary: Option<&Address>,
@@ -162,7 +159,6 @@ impl Filter {
     }
 
     /// Returns the text that the first group of a regular expression captures in a host name, unless it is empty.
-    #[doc(hidden)]
     pub fn capture<'a>(&self, host: &'a str, capitals: Capitals) -> Option<&'a str> {
         let Matcher::Pattern(pattern) = &self.matcher else { return None };
         let captures = pattern.variants(capitals).find_map(|pattern| pattern.captures(host))?;
@@ -170,7 +166,6 @@ impl Filter {
     }
 
     /// Validates a filter for [`Self::capture`]. The error completes a sentence about the key that holds it.
-    #[doc(hidden)]
     pub fn check_capture(&self) -> Result<(), String> {
         match &self.matcher {
             Matcher::Pattern(pattern) if pattern.as_written.captures_len() > 1 => Ok(()),

@@ -133,7 +133,6 @@ impl GtidSet {
     }
 
     /// Returns the transactions whose origin has also written some of `other`.
-    #[doc(hidden)]
     pub fn of_origins_in(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::MySql(set), Self::MySql(other)) => Self::MySql(set.of_sources_in(other)),

@@ -16,11 +16,6 @@ pub fn lookup(word: &str) -> Option<(&'static str, &'static str)> {
     found.map(|(name, text)| (name, text.trim_end_matches(" |").trim_end()))
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::lookup as about;
-
 #[cfg(test)]
 mod tests {
     use super::*;

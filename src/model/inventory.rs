@@ -38,13 +38,11 @@ impl FiltersAndEvents {
 
     /// Returns whether the server is writable and has `event_scheduler=ON`, but no scheduler thread. Before MySQL
     /// 8.0.26, the thread exits if an event is due while `super_read_only` is on, and does not restart.
-    #[doc(hidden)]
     pub fn has_dead_scheduler(&self) -> bool {
         self.events.iter().any(|event| event.name.is_empty())
     }
 
     /// Records a dead scheduler. This type is released, so the record is an event without a name, which no server has.
-    #[doc(hidden)]
     pub fn note_dead_scheduler(&mut self) {
         self.events.push(ScheduledEvent { status: EventStatus::SchedulerOff, ..ScheduledEvent::default() });
     }
@@ -104,8 +102,3 @@ impl std::fmt::Display for ScheduledEvent {
         write!(f, "{}.{}", self.database, self.name)
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::FiltersAndEvents as Routine;

@@ -99,11 +99,6 @@ impl LagBy {
     }
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::LagReading as Beats;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,10 +6,8 @@ pub mod address;
 pub mod binlog_export;
 pub mod binlog_transaction;
 pub mod boot;
-#[doc(hidden)]
 pub mod channel_setup;
 pub mod commits;
-mod compat;
 pub mod copy;
 pub mod datetime;
 pub mod duration;
@@ -32,10 +30,5 @@ pub mod suggest;
 pub mod text;
 pub mod upgrade;
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    binlog_transaction as written, datetime as civil, inventory as routine, ownership as claim,
-    suggest as near, text as words,
-};
+#[path = "../../compat/methods/model.rs"]
+mod released_methods;

@@ -68,11 +68,6 @@ impl OwnershipMarker {
     }
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::OwnershipMarker as Claim;
-
 #[cfg(test)]
 mod tests {
     use super::*;

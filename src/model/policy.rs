@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-#[doc(hidden)]
 pub use self::added::{AddedPolicy, WholePolicy};
 pub use self::choices::{
     Ackers, DrainPolicy, OnDeadSource, OnReadOnlyPrimary, OnWritableReplica, PromotionRule, ScheduledEvents,
@@ -427,14 +426,12 @@ impl Default for Policy {
 impl Policy {
     /// Returns how long a switchover waits for the old primary to become read-only. If writers may be killed
     /// afterwards, half of the write pause is kept for that and for the candidate to catch up.
-    #[doc(hidden)]
     pub fn read_only_wait_ms(&self, may_kill_writers: bool) -> u64 {
         if may_kill_writers { self.switchover_pause_ms / 2 } else { self.switchover_pause_ms }
     }
 
     /// Returns `breaker_percent` and `breaker_datacenters` as they are in force. Their defaults never loosen
     /// a limit that an operator has chosen.
-    #[doc(hidden)]
     pub fn breaker_allowances(&self) -> (u32, u32) {
         let (percent, datacenters) =
             if self.breaker_recoveries == BREAKER_RECOVERIES { (10, 1) } else { (0, 0) };
@@ -467,7 +464,6 @@ impl Policy {
     }
 
     /// Returns the feature level that introduced a key.
-    #[doc(hidden)]
     pub fn level_of_key(key: &str) -> u32 {
         let otherwise = if AddedPolicy::has_key(key) { AddedPolicy::LEVEL } else { 1 };
         ADDED_KEYS.iter().find(|(added, ..)| *added == key).map_or(otherwise, |(.., level)| *level)

@@ -73,11 +73,6 @@ pub fn choose(mode: ReplicationTls, known: &TlsContext, configured: &TlsOptions)
     TlsChoice { on, options, may_fall_back }
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{TlsChoice as Choice, TlsContext as Known};
-
 #[cfg(test)]
 mod tests {
     use super::*;

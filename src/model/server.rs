@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::{address::Address, text::sanitize_text};
 
 /// The reason with which a node says that clients must not be sent to a cluster's recorded primary.
-#[doc(hidden)]
 pub const PRIMARY_IN_DOUBT: &str = "PRIMARY_IN_DOUBT";
 
 /// The two kinds of server that Quorate supports. They share the client protocol, but their replication
@@ -181,7 +180,6 @@ impl Flavor {
 
     /// Returns whether a server can be fenced while it shuts down. Before MySQL 8.0.29, `super_read_only` does not stop
     /// an `XA PREPARE`, which the shutdown would then confirm without a replica.
-    #[doc(hidden)]
     pub fn can_fence_while_stopping(self, version: &Version) -> bool {
         self == Self::MySql && version.at_least((8, 0, 29))
     }
@@ -194,7 +192,6 @@ impl Version {
 
     /// Returns whether `STOP` waits until a connection attempt of the receiver has timed out. MariaDB 11.8 does, and
     /// 10.11 does not.
-    #[doc(hidden)]
     pub fn waits_for_connection_attempts(&self, flavor: Flavor) -> bool {
         flavor == Flavor::MariaDb && self.at_least((11, 0, 0))
     }
@@ -243,14 +240,6 @@ impl fmt::Display for Version {
         f.write_str(&self.text)
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    ReplicationGroup as Alliance, ReplicationGroupKind as AllianceKind,
-    is_binlog_server_version as names_a_binlog_server,
-};
 
 #[cfg(test)]
 mod tests {

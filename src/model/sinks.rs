@@ -258,11 +258,6 @@ pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
     Ok(())
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::DeliveryFailure as Untold;
-
 #[cfg(test)]
 mod tests {
     use super::*;

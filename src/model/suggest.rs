@@ -20,11 +20,6 @@ pub fn similar_names(name: &str, names: impl Iterator<Item = String>) -> Vec<Str
     close.into_iter().take(3).map(|(_, n)| n).collect()
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::similar_names as near;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -22,7 +22,6 @@ pub fn sanitize_text(text: &str, max_chars: usize) -> String {
 }
 
 /// Returns a number with its noun, such as `1 cluster` or `2 clusters`.
-#[doc(hidden)]
 pub fn count(number: impl std::fmt::Display, noun: &str) -> String {
     let number = number.to_string();
     format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
@@ -64,11 +63,6 @@ pub fn matches_wildcard(text: &str, pattern: &str) -> bool {
         None => false,
     })
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{is_printable as is_plain, matches_wildcard as is_like, sanitize_text as tame};
 
 #[cfg(test)]
 mod tests {

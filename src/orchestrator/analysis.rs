@@ -10,7 +10,8 @@ use super::{
     instance::{Threads, errant, is_fresh, key, now_ms, timestamp},
     lookup,
 };
-use crate::{model::server::is_binlog_server_version, proto::v1 as pb};
+use quorate_model::server::is_binlog_server_version;
+use quorate_proto::v1 as pb;
 
 /// Problems that orchestrator reports only in `/api/problems`. They are omitted here, because users page on
 /// any analysis entry.

@@ -13,7 +13,7 @@ use super::{
     tree::{self, TreeFormat},
     wait,
 };
-use crate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 
 /// The number of replicas per category that `cluster-osc-replicas` returns.
 const OSC_REPLICAS_PER_CATEGORY: usize = 2;

@@ -7,10 +7,8 @@ use super::{
     instance::coordinates,
     policy,
 };
-use crate::{
-    model::{address::Address, filters::Filter},
-    proto::v1 as pb,
-};
+use quorate_model::{address::Address, filters::Filter};
+use quorate_proto::v1 as pb;
 
 /// Binlog positions are omitted from a response with more servers than this, because each costs a connection
 /// to the server.

@@ -1,9 +1,7 @@
 //! Errant transactions in orchestrator's definition and format.
 
-use crate::{
-    model::{gtid::GtidSet, server::Flavor},
-    proto::v1 as pb,
-};
+use quorate_model::{gtid::GtidSet, server::Flavor};
+use quorate_proto::v1 as pb;
 
 /// Returns the transactions that a server has but neither the primary nor its own source has. Errant
 /// transactions are thus reported where they originated, and not on every replica below.

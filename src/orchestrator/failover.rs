@@ -9,7 +9,7 @@ use super::{
     response::{ApiResponse, ApiResult},
     wait::{current_instance, run_operation, wait_for_recovery},
 };
-use crate::proto::v1::{
+use quorate_proto::v1::{
     self as pb, Waiver,
     arrange_request::{Replicas, Servers, Wish},
 };

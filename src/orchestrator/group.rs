@@ -8,7 +8,7 @@ use tonic::{
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
 };
 
-use crate::proto::{Effect, v1 as pb};
+use quorate_proto::{Effect, v1 as pb};
 
 /// The error of a request or call.
 #[derive(Debug, Clone, PartialEq)]
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn every_call_matches_the_proto_definition() {
         for (path, request, answer) in PATHS {
-            let method = crate::proto::method(path).unwrap_or_else(|| panic!("there is no {path}"));
+            let method = quorate_proto::method(path).unwrap_or_else(|| panic!("there is no {path}"));
             assert_eq!((method.input().name(), method.output().name()), (*request, *answer), "{path}");
         }
     }

@@ -9,7 +9,7 @@ use super::{
     request::ApiRequest,
     response::{ApiResponse, ApiResult},
 };
-use crate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 
 /// The number of entries per page.
 const PAGE_SIZE: usize = 20;

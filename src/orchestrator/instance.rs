@@ -6,10 +6,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 
 use super::{lookup, pseudo_gtid};
-use crate::{
-    model::{address::Address, datetime, filters::ALIAS_TAG},
-    proto::v1 as pb,
-};
+use quorate_model::{address::Address, datetime, filters::ALIAS_TAG};
+use quorate_proto::v1 as pb;
 
 /// Returns `{"Hostname": ..., "Port": ...}`. An invalid or empty address gives an empty host name and port 0.
 pub fn key(address: &str) -> Value {

@@ -10,7 +10,8 @@ use super::{
     group::{ApiError, Group, rpc},
     pseudo_gtid,
 };
-use crate::{model::address::Address, proto::v1 as pb};
+use quorate_model::address::Address;
+use quorate_proto::v1 as pb;
 
 /// The port that is assumed when a name has none.
 const SERVER_PORT: u16 = 3306;

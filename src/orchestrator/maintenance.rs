@@ -11,7 +11,7 @@ use super::{
     response::{ApiResponse, ApiResult},
     settings::duration_ms,
 };
-use crate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 
 /// Until every node supports locks, a maintenance is a downtime whose reason starts with this.
 const DOWNTIME_PREFIX: &str = "maintenance: ";

@@ -8,7 +8,7 @@ use super::{
     response::{ApiResponse, ApiResult},
     wait::{current_instance, run_operation},
 };
-use crate::proto::v1::{
+use quorate_proto::v1::{
     self as pb,
     arrange_request::{Below, Replicas, SemiSync, Servers, Tend, Wish, tend::Want},
 };

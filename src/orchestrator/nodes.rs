@@ -7,7 +7,8 @@ use super::{
     request::ApiRequest,
     response::{ApiResponse, ApiResult},
 };
-use crate::{model::address::Address, proto::v1 as pb};
+use quorate_model::address::Address;
+use quorate_proto::v1 as pb;
 
 /// The default status with which a follower answers a load balancer's leader check.
 const NOT_FOUND: u16 = 404;

@@ -8,7 +8,7 @@ use super::{
     request::ApiRequest,
     response::{ApiResponse, ApiResult},
 };
-use crate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 
 /// Handles this module's endpoints. Returns `None` for any other endpoint.
 pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult> {

@@ -1,6 +1,6 @@
 //! Says which servers the text trees label with `P-GTID`.
 
-use crate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 
 /// Returns whether a server replicates by binlog file and position. The primary's own channel does not count.
 pub fn is_by_position(member: &pb::Member) -> bool {

@@ -13,7 +13,7 @@ use super::{
     response::{ApiResponse, ApiResult},
     wait,
 };
-use crate::proto::v1::{self as pb, acknowledge_request::Scope};
+use quorate_proto::v1::{self as pb, acknowledge_request::Scope};
 
 /// orchestrator's default duration of a downtime or maintenance.
 const DEFAULT_DURATION: &str = "10m";
@@ -65,7 +65,7 @@ pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult
 
 async fn discover(group: &dyn Group, host: &str, port: &str) -> ApiResult {
     let port: u16 = port.parse().map_err(|_| ApiError::invalid(format!("invalid port `{port}`")))?;
-    let address = crate::model::address::Address::new(host, port).to_string();
+    let address = quorate_model::address::Address::new(host, port).to_string();
     let found = rpc(group, pb::DiscoverRequest { address: address.clone(), ..Default::default() }).await?;
     // The server may be registered under another address that it reports. In that case, return the cluster's
     // primary.
@@ -221,7 +221,7 @@ pub fn duration_ms(text: &str) -> Result<u64, ApiError> {
 
 /// Parses a duration such as `59s`, `59m`, `23h`, `6d` or `4w`. Zero is invalid.
 fn milliseconds(text: &str) -> Option<u64> {
-    u64::try_from(crate::model::duration::parse(text).ok()?.as_millis()).ok()
+    u64::try_from(quorate_model::duration::parse(text).ok()?.as_millis()).ok()
 }
 
 #[cfg(test)]

@@ -9,7 +9,8 @@ use super::{
     request::ApiRequest,
     response::{ApiResponse, ApiResult},
 };
-use crate::{model::filters::ALIAS_TAG, proto::v1 as pb};
+use quorate_model::filters::ALIAS_TAG;
+use quorate_proto::v1 as pb;
 
 /// The prefix of a pool's tag.
 const POOL: &str = "pool:";

@@ -4,7 +4,7 @@ use super::{
     instance::{Threads, is_fresh, sort_key},
     lookup, pseudo_gtid,
 };
-use crate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 
 /// How the tree is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::{
     request::ApiRequest,
     response::{ApiResponse, ApiResult},
 };
-use crate::model::suggest::similar_names;
+use quorate_model::suggest::similar_names;
 
 /// Endpoints that succeed without doing anything, each with the reason why it is unnecessary.
 const NO_OPS: &[(&str, &str)] = &[

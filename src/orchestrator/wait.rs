@@ -11,7 +11,7 @@ use super::{
     instance::{Threads, is_fresh},
     lookup,
 };
-use crate::proto::v1::{self as pb, arrange_request::Wish};
+use quorate_proto::v1::{self as pb, arrange_request::Wish};
 
 /// The timeout of one long poll.
 const WAIT_MS: u32 = 20_000;

@@ -5,12 +5,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::hung::HungProbes;
-use crate::{
-    model::address::Address,
-    session::{
-        FactsReader, FileUsage, Purpose, ReadError, Reading, Resource, Scope, Session, SessionError,
-        SessionOptions, keyring::Keyring,
-    },
+use quorate_model::address::Address;
+use quorate_session::{
+    FactsReader, FileUsage, Purpose, ReadError, Reading, Resource, Scope, Session, SessionError,
+    SessionOptions, keyring::Keyring,
 };
 
 /// The timeout for connecting and logging in on a new connection, and again for the probe's response.

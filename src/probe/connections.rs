@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use super::attempt::{Attempt, Finished, Login};
-use crate::session::{Deadline, Session, TransportHandle};
+use quorate_session::{Deadline, Session, TransportHandle};
 
 /// A probe without a response for this long is reported as silent.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);

@@ -4,13 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::{
-    model::{
-        access::Access, address::Address, commits::CommitQueue, facts::ServerFacts, lag::LagReading,
-        server::ServerId,
-    },
-    session::{END_OF_STREAM, MissingGrant, ReadError, Resource, SessionError},
+use quorate_model::{
+    access::Access, address::Address, commits::CommitQueue, facts::ServerFacts, lag::LagReading,
+    server::ServerId,
 };
+use quorate_session::{END_OF_STREAM, MissingGrant, ReadError, Resource, SessionError};
 
 /// The server to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +87,7 @@ pub struct ProbeEvent {
 impl ProbeEvent {
     /// Returns whether the server's own host has ended the session, or `None` if the event shows neither that nor a live
     /// server. A firewall can reset and refuse connections, but does not close them in order.
-    pub(crate) fn has_hung_up(&self) -> Option<bool> {
+    pub fn has_hung_up(&self) -> Option<bool> {
         match &self.outcome {
             Outcome::Closed(why) => (!self.fresh && why.ends_with(END_OF_STREAM)).then_some(true),
             Outcome::ShuttingDown(_) => Some(true),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::session::{FileUsage, Resource};
+use quorate_session::{FileUsage, Resource};
 
 /// The state of a node's probers as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::session::{Scope, Session, SessionError};
+use quorate_session::{Scope, Session, SessionError};
 
 /// The number of hung probes at which probing stops. A single hung probe may be a fault of that session
 /// alone.

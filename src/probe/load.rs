@@ -12,7 +12,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{Exhaustion, ProbeHealth};
-use crate::session::Pacer;
+use quorate_session::Pacer;
 
 /// A probe that starts this long after its time counts as late.
 const LATE_AFTER: Duration = Duration::from_millis(100);
@@ -37,7 +37,7 @@ pub(super) struct LoginQueue {
 
 /// The state that all of a node's probers share.
 #[derive(Debug)]
-pub(crate) struct ProbeLoad {
+pub struct ProbeLoad {
     /// The pacers, indexed by the two fields of [`LoginQueue`].
     logins: [[Pacer; 2]; 2],
     shedding: Mutex<Shedding>,
@@ -57,7 +57,7 @@ impl Default for ProbeLoad {
 }
 
 impl ProbeLoad {
-    pub(crate) fn health(&self) -> ProbeHealth {
+    pub fn health(&self) -> ProbeHealth {
         ProbeHealth { replica_interval_factor: self.shedding().factor, exhausted: Exhaustion::current() }
     }
 
@@ -67,7 +67,7 @@ impl ProbeLoad {
     }
 
     /// Reserves a login that is not a probe's, and returns when it may begin.
-    pub(crate) fn reserve_background_login(&self, now: Instant) -> Instant {
+    pub fn reserve_background_login(&self, now: Instant) -> Instant {
         self.reserve_login(LoginQueue { is_important: false, is_retry: false }, now)
     }
 

@@ -26,7 +26,7 @@ use super::{
     server_run::{Connection, ServerRun},
     urgent::{UrgentWaiter, UrgentWaiters},
 };
-use crate::session::{Deadline, FactsReader, Reading, keyring::Keyring, next_tick};
+use quorate_session::{Deadline, FactsReader, Reading, keyring::Keyring, next_tick};
 
 /// Regular probes start on multiples of this interval, so that many share one wakeup of the thread.
 const TICK: Duration = Duration::from_millis(10);

@@ -3,10 +3,8 @@
 //! Scanning the process list is too expensive for every probe of a busy primary. It is also needless there: a
 //! GTID position that moves proves that commits complete.
 
-use crate::{
-    model::gtid::GtidSet,
-    session::{Reading, Scope},
-};
+use quorate_model::gtid::GtidSet;
+use quorate_session::{Reading, Scope};
 
 /// The number of probes that sample after the position stopped advancing. The second one covers MariaDB,
 /// whose position moves once more when a commit begins to hang.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Mode, ProbeSettings};
-use crate::session::{REDIAL_INTERVAL, REDIAL_INTERVAL_FAST};
+use quorate_session::{REDIAL_INTERVAL, REDIAL_INTERVAL_FAST};
 
 /// The first delay before retrying a connection that was accepted and then reset. A dying server closes its
 /// connections before its listening socket, so a reset is inconclusive. The delay doubles up to

@@ -4,7 +4,7 @@
 //! things do not depend on the clock: a connection does not outlive its server's process, and connection ids only grow
 //! within one run. The prober uses them to report an uptime that falls only at a restart.
 
-use crate::model::facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts, is_same_start};
+use quorate_model::facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts, is_same_start};
 
 /// The connection over which a server was read.
 #[derive(Debug, Clone, Copy)]
@@ -58,8 +58,8 @@ impl ServerRun {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::server::Flavor;
     use quorate_core::samples;
+    use quorate_model::server::Flavor;
 
     #[test]
     fn the_uptime_falls_at_a_restart_and_not_with_the_clock() {

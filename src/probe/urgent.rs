@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use tokio::sync::oneshot;
 
 use super::{Outcome, ProbeEvent};
-use crate::session::Deadline;
+use quorate_session::Deadline;
 
 /// One caller that waits for an urgent probe.
 pub(super) struct UrgentWaiter {
@@ -73,7 +73,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{model::address::Address, probe::Silence, session::Resource};
+    use crate::Silence;
+    use quorate_model::address::Address;
+    use quorate_session::Resource;
 
     #[test]
     fn an_urgent_probe_without_a_new_connection_does_not_end_as_silence() {

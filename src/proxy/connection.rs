@@ -27,7 +27,7 @@ use super::{
     session,
     spec::Target,
 };
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 /// A client that is not routed within this time counts towards the limit of waiting clients.
 const HOLD_AFTER: Duration = Duration::from_millis(50);

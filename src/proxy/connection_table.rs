@@ -14,7 +14,7 @@ use std::{
 
 use futures::{future::AbortHandle, task::AtomicWaker};
 
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 /// The byte counters and the drain state of one connection.
 #[derive(Debug, Default)]

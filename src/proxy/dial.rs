@@ -8,7 +8,8 @@ use tokio::{io::AsyncWriteExt as _, net::TcpStream, task::JoinHandle, time::time
 use super::{
     facts::ClusterSnapshot, files::FilePermit, handshake, keepalive, listener::SharedResources, packet,
 };
-use crate::{model::address::Address, wire::resolver::Resolver};
+use quorate_model::address::Address;
+use quorate_wire::resolver::Resolver;
 
 /// The timeout of one connection attempt. A new attempt is faster than the kernel's exponential SYN
 /// retransmission.
@@ -119,12 +120,10 @@ mod tests {
 
     use super::*;
     use crate::{
-        proxy::{
-            facts::Replica,
-            fixtures::{replica, snapshot},
-        },
-        wire::resolver::testing::{NameServer, Reply},
+        facts::Replica,
+        fixtures::{replica, snapshot},
     };
+    use quorate_wire::resolver::testing::{NameServer, Reply};
 
     #[tokio::test]
     async fn a_replica_that_was_never_used_is_reached_while_the_name_server_is_silent() {

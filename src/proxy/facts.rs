@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 /// A cluster's state as reported by one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -209,7 +209,7 @@ impl ClusterView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxy::fixtures::{db, replica, snapshot, view_with};
+    use crate::fixtures::{db, replica, snapshot, view_with};
 
     #[test]
     fn stale_reports_do_not_restore_the_old_primary() {

@@ -1,7 +1,7 @@
 //! Cluster states for the unit tests of `facts` and `route`.
 
 use super::facts::{ClusterSnapshot, ClusterView, Replica};
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 pub fn db(port: u16) -> Address {
     Address::new("db", port)

@@ -22,7 +22,8 @@ use super::{
     listener::SharedResources,
     state::ProxyState,
 };
-use crate::{model::address::Address, wire::resolver::Resolver};
+use quorate_model::address::Address;
+use quorate_wire::resolver::Resolver;
 
 /// How often probes are started and stopped.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);

@@ -10,7 +10,7 @@ use super::{
     facts::PrimaryEvent, forward::REQUEST_STARTS_WITHIN, node::Node, session::BOUNDARY_DEADLINE,
     state::ProxyState,
 };
-use crate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);

@@ -14,10 +14,8 @@ use super::{
     protocol::Reason,
     state::{NodeHealth, ProxyState},
 };
-use crate::{
-    model::address::Address,
-    wire::metrics::{CONTENT_TYPE, Scrape, unix_seconds},
-};
+use quorate_model::address::Address;
+use quorate_wire::metrics::{CONTENT_TYPE, Scrape, unix_seconds};
 
 /// Binds the port and serves it until the returned task is aborted.
 pub async fn serve(address: &Address, state: Arc<ProxyState>) -> anyhow::Result<JoinHandle<()>> {

@@ -19,7 +19,7 @@ use super::{
     session::{pacing, settings::Sessions},
     spec::{ListenerSpec, Target},
 };
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 /// The limits and state that all listeners share.
 #[derive(Debug)]

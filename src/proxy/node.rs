@@ -9,7 +9,7 @@ use tonic::{
     transport::Channel,
 };
 
-use crate::proto::v1::{self as pb, events_client::EventsClient, topology_client::TopologyClient};
+use quorate_proto::v1::{self as pb, events_client::EventsClient, topology_client::TopologyClient};
 
 /// A client of one node.
 #[derive(Clone)]

@@ -4,7 +4,7 @@ use super::{
     facts::{ClusterView, Replica},
     spec::Target,
 };
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 /// The routing decision for one listener.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -103,7 +103,7 @@ fn to_replicas(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxy::{
+    use crate::{
         facts::PrimaryEvent,
         fixtures::{db, replica, view_with},
     };

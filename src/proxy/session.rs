@@ -38,7 +38,7 @@ use super::{
     listener::{ConnectionGuard, Listener},
     protocol::{Reason, relay::Relay},
 };
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 /// How long after the start of a hold a session may take to reach a transaction boundary.
 pub const BOUNDARY_DEADLINE: Duration = Duration::from_millis(350);

@@ -1,7 +1,8 @@
 //! Converts a node's `Cluster` response into the snapshot that routing is based on.
 
 use super::facts::{ClusterSnapshot, Replica};
-use crate::{model::server::PRIMARY_IN_DOUBT, proto::v1 as pb};
+use quorate_model::server::PRIMARY_IN_DOUBT;
+use quorate_proto::v1 as pb;
 
 /// The epoch of a record that is in doubt. It differs from every real one, so the last known primary is dropped.
 const NO_EPOCH: u64 = 0;

@@ -10,7 +10,8 @@ use std::{
 
 use anyhow::{Context, anyhow, bail};
 
-use crate::{model::address::Address, wire::pem};
+use quorate_model::address::Address;
+use quorate_wire::pem;
 
 /// The address that applications connect to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

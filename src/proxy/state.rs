@@ -13,7 +13,7 @@ use super::{
     route::Route,
     spec::Target,
 };
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 /// The quality of a node's reports, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -18,7 +18,8 @@ use super::{
     snapshot,
     state::{NodeHealth, ProxyState},
 };
-use crate::{proto::v1 as pb, wire::resolver::Resolver};
+use quorate_proto::v1 as pb;
+use quorate_wire::resolver::Resolver;
 
 /// The delay before reconnecting to a node.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);

@@ -22,7 +22,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::wire::http::hide_urls;
+use quorate_wire::http::hide_urls;
 
 /// The variables that a program inherits by default. The rest of the node's environment may contain
 /// passwords.
@@ -215,11 +215,6 @@ fn spawn_and_wait(
     process.group = None;
     child.wait().map_err(run_error)
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::run_for_status as ask;
 
 #[cfg(test)]
 mod tests {

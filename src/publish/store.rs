@@ -17,12 +17,10 @@ use futures::future::BoxFuture;
 use reqwest::{Method, StatusCode, Url};
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::{
-    model::sinks::Primary,
-    wire::{
-        http::{ClientCertificate, HttpClient, HttpRequest, HttpResponse, RESPONSE_BYTES_MAX, Secrets},
-        resolver::Resolver,
-    },
+use quorate_model::sinks::Primary;
+use quorate_wire::{
+    http::{ClientCertificate, HttpClient, HttpRequest, HttpResponse, RESPONSE_BYTES_MAX, Secrets},
+    resolver::Resolver,
 };
 
 /// The default time that one endpoint gets for a request before the next one is tried.
@@ -57,7 +55,6 @@ pub struct Store {
 
 /// A check that a primary is still the current one. It runs between reading the store and writing it, because the
 /// epoch protects nothing in a store that has lost its keys or was corrected by hand.
-#[doc(hidden)]
 pub type Confirm = Box<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Keys with their values.
@@ -139,7 +136,7 @@ impl StoreClient {
     }
 
     /// Like [`Self::publish`], but writes only if `confirm` succeeds.
-    pub(crate) async fn publish_confirmed(
+    pub async fn publish_confirmed(
         &self,
         primary: &Primary,
         confirm: Option<&Confirm>,

@@ -8,7 +8,7 @@ use reqwest::{Method, StatusCode};
 use sha2::Sha256;
 
 use super::{DeliveryError, first_line, read_login, read_secret};
-use crate::wire::http::{HttpClient, HttpRequest, RESPONSE_BYTES_MAX, Response, Secrets, parse_headers};
+use quorate_wire::http::{HttpClient, HttpRequest, RESPONSE_BYTES_MAX, Response, Secrets, parse_headers};
 
 /// One webhook request.
 #[derive(Debug, Clone, Default)]

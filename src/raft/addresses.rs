@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use super::node::identify;
 use super::peers::{Moved, Peers, TrafficClass};
 use super::types::{NodeInfo, StoredMembership};
-use crate::proto::raft::v1::raft_client::RaftClient;
-use crate::proto::raft::v1::{MovedNode, ShareAddressesRequest};
+use quorate_proto::raft::v1::raft_client::RaftClient;
+use quorate_proto::raft::v1::{MovedNode, ShareAddressesRequest};
 
 /// Returns a member's entry with `address`, if that member responds there with its recorded data directory.
 pub async fn member_at(peers: &Peers, id: u64, member: &NodeInfo, address: &str) -> Option<NodeInfo> {

@@ -19,7 +19,7 @@ use super::options::Options;
 use super::store::Store;
 use super::store::dir::{CreationState, DataDir, Identity};
 use super::types::{LogId, NodeInfo, SnapshotMeta, StoredMembership, Vote};
-use crate::core::replicated::State;
+use quorate_core::replicated::State;
 
 /// First bytes of a backup.
 const MAGIC: &[u8] = b"quorate-backup-1\n";

@@ -29,8 +29,8 @@ use super::peers::{Peers, TrafficClass};
 use super::quorum::is_quorum;
 use super::runtime;
 use super::types::{NodeInfo, StoredMembership, Types, Vote};
-use crate::proto::raft::v1::raft_client::RaftClient;
-use crate::proto::raft::v1::{PollLeaderRequest, WatchLeaderRequest};
+use quorate_proto::raft::v1::raft_client::RaftClient;
+use quorate_proto::raft::v1::{PollLeaderRequest, WatchLeaderRequest};
 
 /// How long the leader holds a follower's `WatchLeader` call.
 pub const WATCH_DURATION: Duration = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use tonic::{Request, Status};
 use super::machine::AppliedState;
 use super::tls;
 use super::types::Types;
-use crate::mutant::{Mutant, is_injected};
+use quorate_core::mutant::{Mutant, is_injected};
 
 /// Metadata key of a rejection's reason code. The caller uses it to recognize a rejection by the gate.
 const REASON: &str = "quorate-reason";

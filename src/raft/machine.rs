@@ -23,11 +23,11 @@ use self::copies::{Copies, Pair, Replay};
 use super::runtime;
 use super::store::Store;
 use super::types::{Entry, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, sanitize_version};
-use crate::core::replicated::{
+use quorate_core::mutant::{Mutant, is_injected};
+use quorate_core::replicated::{
     Command, Outcome, State,
     state::{DESIRED_STATE_LEVEL, READINESS_LEVEL, RESUME_LEVEL, RETURN_LEVEL},
 };
-use crate::mutant::{Mutant, is_injected};
 
 /// Newest format of snapshots and backups. A newer format is rejected. When this number is raised, older formats
 /// must be converted on reading.

@@ -29,8 +29,8 @@ use super::pace::Call;
 use super::peers::{PeerChannel, Peers, TrafficClass};
 use super::types::{LogId, NodeInfo, Snapshot, Types, Vote};
 use super::validate::{self, InvalidMessage};
-use crate::proto::raft::v1::raft_client::RaftClient;
-use crate::proto::raft::v1::{Frame, SnapshotPart, snapshot_part};
+use quorate_proto::raft::v1::raft_client::RaftClient;
+use quorate_proto::raft::v1::{Frame, SnapshotPart, snapshot_part};
 
 /// Largest message that a node accepts. A replication batch is cut off once it reaches 1 MiB, and one command
 /// is at most 1 MiB.

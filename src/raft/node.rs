@@ -54,8 +54,8 @@ use super::store::sync::SyncStats;
 use super::tcp::Tcp;
 use super::tls::Tls;
 use super::types::{NodeInfo, Types};
-use crate::core::replicated::State;
-use crate::wire::ReloadableTls;
+use quorate_core::replicated::State;
+use quorate_wire::ReloadableTls;
 
 /// How long a shutdown waits for the database to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -322,29 +322,29 @@ impl Raft {
     }
 
     /// Returns the directory of the database, which a disaster recovery replaces, or `None` after shutdown.
-    pub(crate) fn database_folder(&self) -> Option<std::path::PathBuf> {
+    pub fn database_folder(&self) -> Option<std::path::PathBuf> {
         let store = self.inner.shared.store.lock().unwrap_or_else(PoisonError::into_inner);
         store.as_ref().map(|store| store.folder().to_owned())
     }
 
     /// Returns the median duration of the last disk syncs, in microseconds.
-    pub(crate) fn typical_sync_us(&self) -> Option<u64> {
+    pub fn typical_sync_us(&self) -> Option<u64> {
         let store = self.inner.shared.store.lock().unwrap_or_else(PoisonError::into_inner);
         store.as_ref().map(|store| store.flusher().typical_us())
     }
 
     /// Returns whether this node's disk has the space and the speed that a leader should have.
-    pub(crate) fn is_fit_to_lead(&self) -> bool {
+    pub fn is_fit_to_lead(&self) -> bool {
         self.inner.eligibility.is_fit()
     }
 
     /// Returns whether this node's disk lets it lead, if only because no other node is fit.
-    pub(crate) fn can_lead(&self) -> bool {
+    pub fn can_lead(&self) -> bool {
         self.inner.eligibility.can_lead()
     }
 
     /// Records which other voters are fit to lead, and whether the group has long been without a leader.
-    pub(crate) fn set_alternatives(&self, fit_voters: Vec<u64>, is_leaderless: bool) {
+    pub fn set_alternatives(&self, fit_voters: Vec<u64>, is_leaderless: bool) {
         self.inner.eligibility.set_alternatives(fit_voters, is_leaderless);
     }
 

@@ -62,7 +62,6 @@ pub struct Options {
     /// Free disk space, in bytes, that is required to create the directory. A leader should have half of it.
     pub free_bytes_min: u64,
     /// The implementation of disk syncs. Only tests replace it.
-    #[doc(hidden)]
     pub sync: Arc<dyn DurableSync>,
 }
 

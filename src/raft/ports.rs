@@ -97,11 +97,3 @@ pub struct Ports {
     /// The simulated process; `None` uses the real threads and the system's randomness.
     pub process: Option<Arc<dyn Process>>,
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    PeerConnection as Line, PeerTransport as Carrier, ResponseFuture as Carried, SlotFile as Slots,
-    StorageBackend as Base, UnverifiedDatabase as Found,
-};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::raft::messages::AppendResponse;
+use crate::messages::AppendResponse;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;

@@ -29,8 +29,8 @@ use super::store::Store;
 use super::store::sync::DurableSync;
 use super::types::{Entry, LogId, Snapshot, SnapshotMeta, Types, Vote};
 use super::validate::{self, InvalidMessage};
-use crate::proto::raft::v1::raft_server::{self, RaftServer};
-use crate::proto::raft::v1::{
+use quorate_proto::raft::v1::raft_server::{self, RaftServer};
+use quorate_proto::raft::v1::{
     Frame, IdentifyRequest, IdentifyResponse, PollLeaderRequest, PollLeaderResponse, ReadIndexRequest,
     ReadIndexResponse, ShareAddressesRequest, ShareAddressesResponse, SnapshotPart, WatchLeaderRequest,
     WatchLeaderResponse, snapshot_part,

@@ -33,7 +33,7 @@ use self::high_water::HighWaterFile;
 use self::log_cache::LogCache;
 use self::sync::{DurableSync, Flusher, Work};
 use super::types::{LogId, Vote};
-use crate::mutant::{Mutant, is_injected};
+use quorate_core::mutant::{Mutant, is_injected};
 
 const VOTE: &[u8] = b"vote";
 const COMMITTED: &[u8] = b"committed";

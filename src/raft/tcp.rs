@@ -8,7 +8,7 @@ use tonic::transport::Endpoint;
 use super::options::Profile;
 use super::ports::{Net, PeerConnection};
 use super::tls::Tls;
-use crate::wire::dial::{self, ConnectTimeouts};
+use quorate_wire::dial::{self, ConnectTimeouts};
 
 /// Timeout for resolving a peer's host name. Calls that wait for the connection time out sooner.
 const DNS_TIMEOUT: Duration = Duration::from_secs(10);

@@ -16,7 +16,7 @@ use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted
 
 use super::error::OpenError;
 use super::options::{NodeTls, Options};
-use crate::wire::{Pems, ReloadableTls, certificates, pem};
+use quorate_wire::{Pems, ReloadableTls, certificates, pem};
 
 /// The certificates of the node port, as they were last read.
 #[derive(Clone)]

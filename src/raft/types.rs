@@ -9,11 +9,11 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::core::replicated::{Command, Outcome};
+use quorate_core::replicated::{Command, Outcome};
 
 mod declared {
     use super::{NodeInfo, Proposal, Reply};
-    use crate::raft::runtime::Runtime;
+    use crate::runtime::Runtime;
 
     openraft::declare_raft_types!(
         /// Standard Raft with one leader per term (`leader_id_std`), so a term identifies its leader.

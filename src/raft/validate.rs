@@ -4,7 +4,7 @@
 //! invalid one could stop this node (by failing an assertion), make it the leader, or use up all term
 //! numbers. Each function returns the reason why a message is rejected.
 
-use crate::raft::messages::AppendResponse;
+use crate::messages::AppendResponse;
 use openraft::entry::RaftEntry;
 use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,

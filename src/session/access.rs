@@ -15,7 +15,7 @@ use super::{
     dial::LOGIN_TIMEOUT,
     rows::{literal, normalize_name},
 };
-use crate::model::{
+use quorate_model::{
     access::{
         Access, CHANNEL_SETUPS, CONFIGURED_READ_ONLY, ChannelConnection, ExternalFailover, Login,
         OLD_SEMI_SYNC_NAMES, PASSWORD_TOO_LONG, PERSISTED, UNUSED_RELAY_LOG,
@@ -32,7 +32,7 @@ use crate::model::{
 const TEXT_MAX: usize = 255;
 
 /// The query for the settings that the checks use. `SHOW` does not fail on variables that a server lacks.
-pub(crate) const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('require_secure_transport','replica_net_timeout',\
+pub const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('require_secure_transport','replica_net_timeout',\
     'slave_net_timeout','skip_replica_start','skip_slave_start','sync_relay_log','relay_log_recovery','max_connections',\
     'rpl_semi_sync_source_timeout','rpl_semi_sync_master_timeout','event_scheduler','performance_schema','transaction_read_only','gtid_strict_mode',\
     'persisted_globals_load','replica_parallel_workers','slave_parallel_workers','slave_parallel_threads',\
@@ -167,7 +167,7 @@ const EVENTS: &str = "SELECT STATE AS name FROM information_schema.PROCESSLIST \
 const CURRENT_USER_AND_TIME: &str = "SELECT CURRENT_USER() AS account, UNIX_TIMESTAMP(NOW(6)) AS now_s";
 
 /// Returns the result of [`SETTINGS`], with the newer names of the variables.
-pub(crate) fn settings(set: &ResultSet) -> Vec<(String, String)> {
+pub fn settings(set: &ResultSet) -> Vec<(String, String)> {
     let read =
         |row: Row<'_>| Some((normalize_name(row.get("variable_name")?), row.sanitized("value", TEXT_MAX)));
     set.rows().filter_map(read).collect()
@@ -428,8 +428,3 @@ impl AccessCache {
         channels.find(|channel| channel.source == *source || channel.source == *server)?.tls.clone()
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{AccessCache as Accesses, accepts_replication_login as lets_in, check_access as look};

@@ -7,7 +7,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::time::timeout;
 
 use super::{Session, SessionError, guard::FULL, transport::Transport};
-use crate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 const COM_BINLOG_DUMP: u8 = 0x12;
 /// The flag that ends the dump at the end of the last binlog.
@@ -22,13 +22,13 @@ const READER_CAPABILITIES: &str =
 
 /// A piece of a binlog event. An event of 16 MiB or more has several.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum EventPiece {
+pub enum EventPiece {
     First(Bytes),
     Continuation(Bytes),
 }
 
 /// A running binlog dump.
-pub(crate) struct BinlogDump {
+pub struct BinlogDump {
     transport: Transport,
     packets: PacketReader,
     /// How long the server may stay silent.
@@ -37,10 +37,10 @@ pub(crate) struct BinlogDump {
 
 impl BinlogDump {
     /// The position of a binlog's first event.
-    pub(crate) const FIRST_EVENT: u32 = 4;
+    pub const FIRST_EVENT: u32 = 4;
 
     /// Requests all events from `position` in `file` to the end of the last binlog.
-    pub(crate) async fn start(
+    pub async fn start(
         session: &mut Session,
         (file, position): (&str, u32),
         patience: Duration,
@@ -62,7 +62,7 @@ impl BinlogDump {
     }
 
     /// Returns the next piece of an event, or `None` at the end of the last binlog.
-    pub(crate) async fn next(&mut self) -> Result<Option<EventPiece>, SessionError> {
+    pub async fn next(&mut self) -> Result<Option<EventPiece>, SessionError> {
         loop {
             match self.packets.take()? {
                 Packet::Event(piece) => return Ok(Some(piece)),

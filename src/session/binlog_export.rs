@@ -8,7 +8,7 @@ use futures::{Stream, stream};
 
 use self::filter::EventFilter;
 use super::{Link, Session, SessionError, binlog_dump::BinlogDump, literal};
-use crate::model::{
+use quorate_model::{
     binlog_export::{EXPORT_BYTES_MAX, ExportPart, ExportSelection},
     gtid::GtidSet,
 };
@@ -72,11 +72,7 @@ impl Session {
 
 impl dyn Link {
     /// Returns the transactions that were logged before a binlog, which its first events list.
-    pub(crate) async fn preceding_gtids(
-        &mut self,
-        file: &str,
-        timeout: Duration,
-    ) -> Result<GtidSet, SessionError> {
+    pub async fn preceding_gtids(&mut self, file: &str, timeout: Duration) -> Result<GtidSet, SessionError> {
         let sets = self.run(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(file)), timeout).await?;
         let mut events = sets.iter().flat_map(|set| set.rows());
         let list =

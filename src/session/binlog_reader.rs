@@ -10,7 +10,7 @@ use mysql_async::{
 use tokio::time::{Instant, timeout_at};
 
 use super::{Session, SessionError, binlog_event::*, literal};
-use crate::model::{
+use quorate_model::{
     binlog_export::READER_SERVER_ID_BASE,
     binlog_transaction::BinlogTransaction,
     gtid::GtidSet,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{ResultSet, Row, Session, SessionError, lacks_privilege, literal};
-use crate::model::{
+use quorate_model::{
     address::Address,
     channel_setup::{ASSIGN_GTIDS, ApplierRights, ChannelSetup, OPTIONS, PRIVILEGE_CHECKS_USER, Syntax},
     grants::Grants,
@@ -17,7 +17,7 @@ const NAME_MAX: usize = 255;
 /// The longest path or cipher list that is kept (MySQL stores 511 characters of a path).
 const VALUE_MAX: usize = 1_024;
 /// The longest list of a filter that is kept whole.
-pub(crate) const FILTER_MAX: usize = 16_384;
+pub const FILTER_MAX: usize = 16_384;
 
 /// The TLS columns of a channel's status, each with the option that sets it on a new channel (both flavors).
 const TLS_OPTIONS: [(&str, &str); 10] = [
@@ -106,7 +106,7 @@ async fn query(
 }
 
 /// Parses a row of `SHOW REPLICA STATUS`.
-pub(crate) fn from_status(row: &Row<'_>) -> Option<ChannelSetup> {
+pub fn from_status(row: &Row<'_>) -> Option<ChannelSetup> {
     let source = Address::from_reported(row.non_empty("source_host")?, row.number("source_port")?)?;
     let name = if row.get("channel_name").is_some() { "channel_name" } else { "connection_name" };
     let mut setup =
@@ -170,7 +170,7 @@ fn tls_options(row: &Row<'_>) -> TlsOptions {
 }
 
 /// Returns the user and the host of an account as `performance_schema` shows it, each as an SQL literal.
-pub(crate) fn account_literals(account: &str) -> (String, String) {
+pub fn account_literals(account: &str) -> (String, String) {
     let inner = account.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).unwrap_or(account);
     let (user, host) = inner.rsplit_once("'@'").unwrap_or((inner, "%"));
     let unescaped = |text: &str| {

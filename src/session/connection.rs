@@ -16,7 +16,7 @@ use super::{
     tls::TlsClient,
     transport::Transport,
 };
-use crate::model::{
+use quorate_model::{
     address::Address,
     server::{Flavor, Version},
 };
@@ -204,7 +204,7 @@ impl Session {
 
     /// Turns the session into one for periodic readings. It gives up the driver and parses responses itself,
     /// which takes one file and a fraction of the CPU time.
-    pub(crate) fn into_probing(mut self) -> Self {
+    pub fn into_probing(mut self) -> Self {
         self.release_driver();
         self.is_probing = true;
         self
@@ -336,7 +336,7 @@ impl Session {
 
     /// Returns whether the last query has left the session usable. Unlike [`Self::is_open`], this makes no
     /// system call.
-    pub(crate) fn is_in_sync(&self) -> bool {
+    pub fn is_in_sync(&self) -> bool {
         self.connection.is_some()
     }
 

@@ -15,14 +15,14 @@ const GRACE_FOR_READING: Duration = Duration::from_millis(25);
 
 /// A deadline that is extended once, if this node is the reason why it has passed.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Deadline {
+pub struct Deadline {
     at: Instant,
     is_extended: bool,
     allows_for_lateness: bool,
 }
 
 impl Deadline {
-    pub(crate) fn new(at: Instant) -> Self {
+    pub fn new(at: Instant) -> Self {
         Self { at, is_extended: false, allows_for_lateness: true }
     }
 
@@ -32,12 +32,12 @@ impl Deadline {
         Self { allows_for_lateness: false, ..Self::new(at) }
     }
 
-    pub(crate) fn at(&self) -> Instant {
+    pub fn at(&self) -> Instant {
         self.at
     }
 
     /// Returns whether the deadline has finally passed. `socket` is where the response is expected.
-    pub(crate) fn has_expired(&mut self, now: Instant, socket: Option<&TransportHandle>) -> bool {
+    pub fn has_expired(&mut self, now: Instant, socket: Option<&TransportHandle>) -> bool {
         if now < self.at || self.is_extended {
             return now >= self.at;
         }

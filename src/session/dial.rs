@@ -22,10 +22,8 @@ use super::{
     resources::CountedFiles,
     socket::Socket,
 };
-use crate::{
-    model::address::Address,
-    wire::resolver::{ConnectFailure, Destination, Resolver},
-};
+use quorate_model::address::Address;
+use quorate_wire::resolver::{ConnectFailure, Destination, Resolver};
 
 /// The default interval between parallel connection attempts.
 pub const REDIAL_INTERVAL: Duration = Duration::from_millis(250);
@@ -217,7 +215,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
-    use crate::wire::resolver::testing::{NameServer, Reply};
+    use quorate_wire::resolver::testing::{NameServer, Reply};
 
     const HOST: &str = "db1.test";
 

@@ -1,7 +1,7 @@
 //! The SQL statements and variable names of each server flavor and version.
 
 use super::rows::{ResultSet, switch};
-use crate::model::{
+use quorate_model::{
     ownership,
     server::{Flavor, ReplicationGroupKind, Version},
 };
@@ -9,7 +9,7 @@ use crate::model::{
 /// Which generation of semi-sync variable names a server uses. MySQL 8.0.26 introduced the new names. A
 /// server has those of the installed plug-in, never both (MySQL 8.4 manual, 19.4.10.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SemiSyncNames {
+pub enum SemiSyncNames {
     /// `source`, `replica`.
     New,
     /// `master`, `slave` (MariaDB has no others).
@@ -18,7 +18,7 @@ pub(crate) enum SemiSyncNames {
 
 impl SemiSyncNames {
     /// `rpl_semi_sync_source` or `rpl_semi_sync_master`.
-    pub(crate) fn source(self) -> &'static str {
+    pub fn source(self) -> &'static str {
         match self {
             Self::New => "rpl_semi_sync_source",
             Self::Old => "rpl_semi_sync_master",
@@ -26,7 +26,7 @@ impl SemiSyncNames {
     }
 
     /// `rpl_semi_sync_replica` or `rpl_semi_sync_slave`.
-    pub(crate) fn replica(self) -> &'static str {
+    pub fn replica(self) -> &'static str {
         match self {
             Self::New => "rpl_semi_sync_replica",
             Self::Old => "rpl_semi_sync_slave",
@@ -34,7 +34,7 @@ impl SemiSyncNames {
     }
 
     /// Returns the variable that makes a source wait even if no replica is connected.
-    pub(crate) fn wait_no_replica(self) -> &'static str {
+    pub fn wait_no_replica(self) -> &'static str {
         match self {
             Self::New => "rpl_semi_sync_source_wait_no_replica",
             Self::Old => "rpl_semi_sync_master_wait_no_slave",
@@ -42,7 +42,7 @@ impl SemiSyncNames {
     }
 
     /// Returns the variable for the number of acknowledgements. MariaDB has none, and always waits for one.
-    pub(crate) fn wait_for(self) -> &'static str {
+    pub fn wait_for(self) -> &'static str {
         match self {
             Self::New => "rpl_semi_sync_source_wait_for_replica_count",
             Self::Old => "rpl_semi_sync_master_wait_for_slave_count",
@@ -52,22 +52,22 @@ impl SemiSyncNames {
 
 /// The capabilities of one server, which determine the statements that a probe sends.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Profile {
-    pub(crate) flavor: Flavor,
-    pub(crate) version: Version,
+pub struct Profile {
+    pub flavor: Flavor,
+    pub version: Version,
     /// The names of the semi-sync source side, if it is loaded and can be enabled.
-    pub(crate) semi_source: Option<SemiSyncNames>,
+    pub semi_source: Option<SemiSyncNames>,
     /// The names of the semi-sync replica side, if it is loaded.
-    pub(crate) semi_replica: Option<SemiSyncNames>,
+    pub semi_replica: Option<SemiSyncNames>,
     /// Whether InnoDB stores the binlog (`binlog_storage_engine`, from MariaDB 12.3 on).
-    pub(crate) has_innodb_binlog: bool,
+    pub has_innodb_binlog: bool,
     /// Whether the server is MariaDB with the source side of semi-sync enabled. A waiting commit then holds the
     /// binlog's lock.
     pub(crate) waiting_commits_lock_binlog: bool,
     /// Whether `@@server_uid` exists (MariaDB).
     server_uid: bool,
     /// Whether `performance_schema` is on. Otherwise its tables of sessions and locks are empty.
-    pub(crate) performance_schema: bool,
+    pub performance_schema: bool,
     /// Whether Group Replication or Galera is enabled.
     pub(crate) replication_group: Option<ReplicationGroupKind>,
     /// The parts that are skipped because they failed earlier, usually for lack of a privilege (see
@@ -116,7 +116,7 @@ pub(crate) enum Part {
 }
 
 /// The SQL condition that `read_only` is off. The variable is a number, but an enumeration from MariaDB 12.0 on.
-pub(crate) const READ_ONLY_IS_OFF: &str = "CAST(@@global.read_only AS CHAR) IN ('0','OFF')";
+pub const READ_ONLY_IS_OFF: &str = "CAST(@@global.read_only AS CHAR) IN ('0','OFF')";
 
 /// The query that finds a server's optional variables. `SHOW` does not fail on variables that the server
 /// lacks.
@@ -191,23 +191,23 @@ impl Profile {
     }
 
     /// Returns whether the server is MySQL before 8.0.
-    pub(crate) fn is_before_mysql_8(&self) -> bool {
+    pub fn is_before_mysql_8(&self) -> bool {
         self.flavor.is_before_mysql_8(&self.version)
     }
 
     /// Returns whether the server has `read_only=NO_LOCK_NO_ADMIN`, which stops privileged accounts too.
-    pub(crate) fn can_lock_out_admins(&self) -> bool {
+    pub fn can_lock_out_admins(&self) -> bool {
         self.flavor == Flavor::MariaDb && self.version.at_least((12, 0, 1))
     }
 
     /// Returns whether the server shows this account which transaction a receiver has written only in part. That
     /// column is in the table of the heartbeats.
-    pub(crate) fn shows_queueing_transaction(&self) -> bool {
+    pub fn shows_queueing_transaction(&self) -> bool {
         self.flavor == Flavor::MySql && !self.is_before_mysql_8() && !self.skipped.contains(&Part::Heartbeats)
     }
 
     /// Returns the statement that loads the source side of semi-sync, or else the replica side.
-    pub(crate) fn install_semi_sync(&self, source_side: bool) -> String {
+    pub fn install_semi_sync(&self, source_side: bool) -> String {
         let available =
             if self.version.at_least((8, 0, 26)) { SemiSyncNames::New } else { SemiSyncNames::Old };
         let names = self.semi_source.or(self.semi_replica).unwrap_or(available);
@@ -317,7 +317,7 @@ impl Profile {
         )
     }
 
-    pub(crate) fn channels(&self) -> &'static str {
+    pub fn channels(&self) -> &'static str {
         match self.flavor {
             // Renamed in 8.0.22 (MySQL 8.0 manual, 15.7.7.35). The old name was removed in 8.4.
             Flavor::MySql if self.version.at_least((8, 0, 22)) => "SHOW REPLICA STATUS",
@@ -326,7 +326,7 @@ impl Profile {
         }
     }
 
-    pub(crate) fn binlog_status(&self) -> &'static str {
+    pub fn binlog_status(&self) -> &'static str {
         match self.flavor {
             // Renamed in 8.2.0. The old name was removed in 8.4 (MySQL 8.4 manual, 15.7.7.1).
             Flavor::MySql if self.version.at_least((8, 2, 0)) => "SHOW BINARY LOG STATUS",

@@ -7,7 +7,7 @@ use mysql_async::{DriverError, Error, IoError, ServerError};
 use mysql_common::proto::codec::error::PacketCodecError;
 
 use super::Resource;
-use crate::model::text::{redact_passwords, sanitize_text};
+use quorate_model::text::{redact_passwords, sanitize_text};
 
 /// The longest server error message that is kept. Genuine messages have fewer than 512 characters.
 const MESSAGE_MAX: usize = 512;

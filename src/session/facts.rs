@@ -3,7 +3,7 @@
 mod binlog_server;
 mod channels;
 mod commits;
-pub(crate) mod inventory;
+pub mod inventory;
 mod parse;
 mod recorded;
 mod replication_group;
@@ -21,9 +21,8 @@ use super::{
     dialect::{PROFILE_QUERY, Part, Profile},
     grants::lacks_privilege,
 };
-use crate::model::{commits::CommitQueue, facts::ServerFacts};
+use quorate_model::{commits::CommitQueue, facts::ServerFacts};
 
-#[doc(hidden)]
 pub use self::recorded::parse_recorded;
 
 /// The result of reading a server's facts once.
@@ -60,17 +59,17 @@ pub enum ReadError {
 
 impl ReadError {
     /// Returns whether nothing listens on the server's port.
-    pub(crate) fn is_refusal(&self) -> bool {
+    pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Session(SessionError::Refused))
     }
 
     /// Returns whether the server has rejected the account.
-    pub(crate) fn is_access_denied(&self) -> bool {
+    pub fn is_access_denied(&self) -> bool {
         matches!(self, Self::Session(SessionError::AccessDenied { .. }))
     }
 
     /// Returns whether this node lacked the files or ports to connect.
-    pub(crate) fn is_exhaustion(&self) -> bool {
+    pub fn is_exhaustion(&self) -> bool {
         matches!(self, Self::Session(SessionError::Exhausted(_)))
     }
 }
@@ -96,22 +95,22 @@ impl FactsReader {
         Self { user: user.into().into(), ..Self::default() }
     }
 
-    pub(crate) fn set_user(&mut self, user: &str) {
+    pub fn set_user(&mut self, user: &str) {
         self.user = user.into();
     }
 
     /// Returns MariaDB's count of the commits that have ended without an acknowledgement, as of the last reading.
-    pub(crate) fn unacknowledged_commits(&self) -> Option<u64> {
+    pub fn unacknowledged_commits(&self) -> Option<u64> {
         self.unacknowledged_commits
     }
 
     /// Returns the server's profile, if it has been read.
-    pub(crate) fn profile(&self) -> Option<&Profile> {
+    pub fn profile(&self) -> Option<&Profile> {
         self.statements.as_ref().map(|statements| &statements.profile)
     }
 
     /// Reads the server's profile, unless one is cached for its version.
-    pub(crate) async fn prepare(
+    pub async fn prepare(
         &mut self,
         session: &mut (dyn Link + 'static),
         timeout: Duration,
@@ -138,12 +137,12 @@ impl FactsReader {
 
     /// Returns the statements of a light reading, to append to other statements in one round trip. Empty
     /// before [`Self::prepare`].
-    pub(crate) fn sql(&self, brief: bool) -> String {
+    pub fn sql(&self, brief: bool) -> String {
         self.statements.as_ref().map(|all| all.after_step(brief).sql.clone()).unwrap_or_default()
     }
 
     /// Parses the results of [`Self::sql`].
-    pub(crate) fn parse(&self, sets: &[ResultSet], brief: bool) -> Result<ServerFacts, SessionError> {
+    pub fn parse(&self, sets: &[ResultSet], brief: bool) -> Result<ServerFacts, SessionError> {
         let Some(statements) = &self.statements else {
             return Err(SessionError::Protocol(
                 "the server's capabilities have not been read yet".to_owned(),
@@ -164,7 +163,7 @@ impl FactsReader {
     }
 
     /// Reads the facts and the optional parts in `scope`.
-    pub(crate) async fn read_scope(
+    pub async fn read_scope(
         &mut self,
         session: &mut (dyn Link + 'static),
         scope: Scope,

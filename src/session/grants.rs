@@ -1,7 +1,7 @@
 //! Works out which grant a refused statement needs, as a `GRANT` statement that an operator can paste.
 
 use super::{SessionError, dialect::Part};
-use crate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 /// A statement that the server refused for lack of a privilege, and the grant that would allow it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -17,7 +17,7 @@ pub struct MissingGrant {
 
 /// Returns whether the error reports a missing privilege: on a table (1142), a column (1143), the server
 /// (1227) or a routine (1370).
-pub(crate) fn lacks_privilege(error: &SessionError) -> bool {
+pub fn lacks_privilege(error: &SessionError) -> bool {
     matches!(error.code(), Some(1142 | 1143 | 1227 | 1370)) && error.keeps_session()
 }
 

@@ -1,7 +1,7 @@
 //! Parses a server's first packet before the driver sees it. The packet identifies the server, or says why it
 //! refuses the connection.
 
-use crate::model::server::{Flavor, Version, is_binlog_server_version};
+use quorate_model::server::{Flavor, Version, is_binlog_server_version};
 
 use super::SessionError;
 

@@ -8,8 +8,8 @@ use std::{
 };
 
 use super::{Account, SessionError};
-pub use crate::model::access::DEFAULT_SET;
-use crate::model::{
+pub use quorate_model::access::DEFAULT_SET;
+use quorate_model::{
     address::Address,
     replication_tls::{ReplicationTls, TlsOptions},
 };

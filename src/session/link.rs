@@ -8,7 +8,7 @@ use futures::{
 };
 
 use super::{BatchResult, ResultSet, Session, SessionError};
-use crate::model::server::{Flavor, Version};
+use quorate_model::server::{Flavor, Version};
 
 /// A function that drops a connection, even while another task uses it.
 pub type Disconnect = Box<dyn FnOnce() + Send>;
@@ -48,7 +48,7 @@ pub trait Link: Send + Sync {
 
 impl dyn Link {
     /// Runs `;`-separated statements in one round trip. Returns their result sets, or the first error.
-    pub(crate) async fn run(&mut self, sql: &str, timeout: Duration) -> Result<Vec<ResultSet>, SessionError> {
+    pub async fn run(&mut self, sql: &str, timeout: Duration) -> Result<Vec<ResultSet>, SessionError> {
         let BatchResult { sets, error } = self.run_all(sql, timeout).await?;
         error.map_or(Ok(sets), Err)
     }

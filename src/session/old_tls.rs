@@ -2,7 +2,7 @@
 //! not implement.
 
 use super::{SessionError, greeting::Greeting};
-use crate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 /// How rustls reports a server that selects an older protocol version, or rejects the offered ones.
 const VERSION_ERRORS: [&str; 2] = ["ServerDoesNotSupportTls12Or13", "ProtocolVersion"];

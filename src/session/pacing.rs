@@ -8,13 +8,13 @@ use std::{
 use tokio::time::Instant;
 
 /// Returns the first tick at or after `at`. Timers that fire on the same tick share one wakeup of the thread.
-pub(crate) fn next_tick(at: Instant, tick: Duration) -> Instant {
+pub fn next_tick(at: Instant, tick: Duration) -> Instant {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
     next_tick_since(*ORIGIN, at, tick)
 }
 
 /// Like [`next_tick`], for ticks that are counted from `origin`.
-pub(crate) fn next_tick_since(origin: Instant, at: Instant, tick: Duration) -> Instant {
+pub fn next_tick_since(origin: Instant, at: Instant, tick: Duration) -> Instant {
     let (since_ns, tick_ns) =
         (at.saturating_duration_since(origin).as_nanos() as u64, tick.as_nanos() as u64);
     at + Duration::from_nanos(since_ns.next_multiple_of(tick_ns) - since_ns)
@@ -22,7 +22,7 @@ pub(crate) fn next_tick_since(origin: Instant, at: Instant, tick: Duration) -> I
 
 /// A rate limit that allows a burst, and then hands out evenly spaced times.
 #[derive(Debug)]
-pub(crate) struct Pacer {
+pub struct Pacer {
     spacing: Duration,
     burst: u32,
     /// When all reservations so far would be done, if none were part of a burst.
@@ -30,12 +30,12 @@ pub(crate) struct Pacer {
 }
 
 impl Pacer {
-    pub(crate) fn new(per_second: u32, burst: u32) -> Self {
+    pub fn new(per_second: u32, burst: u32) -> Self {
         Self { spacing: Duration::from_secs(1) / per_second, burst, booked_until: Mutex::new(None) }
     }
 
     /// Reserves a turn, and returns when it begins.
-    pub(crate) fn reserve(&self, now: Instant) -> Instant {
+    pub fn reserve(&self, now: Instant) -> Instant {
         let mut booked_until = self.booked_until.lock().unwrap_or_else(PoisonError::into_inner);
         let end = booked_until.map_or(now, |until| until.max(now)) + self.spacing;
         *booked_until = Some(end);

@@ -49,13 +49,13 @@ impl Resource {
     }
 
     /// Records that this resource has run out, and returns the error that says so.
-    pub(crate) fn ran_out(self) -> SessionError {
+    pub fn ran_out(self) -> SessionError {
         *LAST_SHORTAGE.lock().unwrap_or_else(PoisonError::into_inner) = Some((self, Instant::now()));
         SessionError::Exhausted(self)
     }
 
     /// Returns the resource that ran out within the last seconds, if any.
-    pub(crate) fn recently_exhausted() -> Option<Self> {
+    pub fn recently_exhausted() -> Option<Self> {
         let (resource, at) = (*LAST_SHORTAGE.lock().unwrap_or_else(PoisonError::into_inner))?;
         (at.elapsed() < REPORTED_FOR).then_some(resource)
     }
@@ -82,15 +82,15 @@ impl fmt::Display for Resource {
 
 /// The use of files by sessions, at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FileUsage {
+pub struct FileUsage {
     /// The files that sessions hold.
-    pub(crate) used: usize,
+    pub used: usize,
     /// The process's limit on open files.
-    pub(crate) limit: usize,
+    pub limit: usize,
 }
 
 impl FileUsage {
-    pub(crate) fn now() -> Self {
+    pub fn now() -> Self {
         let limit = process::getrlimit(process::Resource::Nofile).current;
         Self {
             used: SESSION_FILES.load(Ordering::Relaxed),
@@ -99,23 +99,23 @@ impl FileUsage {
     }
 
     /// Returns the number of files that background work leaves to Raft, clients and recoveries.
-    pub(crate) fn reserve(self) -> usize {
+    pub fn reserve(self) -> usize {
         (self.limit / 8).clamp(96, 4_096).min(self.limit / 2)
     }
 
     /// Returns whether background work may open another session.
-    pub(crate) fn has_room(self) -> bool {
+    pub fn has_room(self) -> bool {
         self.used + self.reserve() < self.limit
     }
 
     /// Returns whether sessions that are no longer needed can stay open for a while.
-    pub(crate) fn is_ample(self) -> bool {
+    pub fn is_ample(self) -> bool {
         self.used + self.reserve() * 2 < self.limit
     }
 
     /// Returns whether a probe on which a failover may depend can open another session. Such probes may use a
     /// quarter of the reserve.
-    pub(crate) fn has_room_for_failover(self) -> bool {
+    pub fn has_room_for_failover(self) -> bool {
         self.used + self.reserve() * 3 / 4 < self.limit
     }
 }

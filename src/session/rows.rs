@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mysql_async::{Column, Value};
 
-use crate::model::{
+use quorate_model::{
     server::Identity,
     text::{redact_passwords, sanitize_text},
 };
@@ -137,7 +137,7 @@ pub(super) fn switch(text: &str) -> Option<bool> {
 }
 
 /// Quotes a text as an SQL literal. Sessions run with an empty `sql_mode`, so backslash escapes work.
-pub(crate) fn literal(text: &str) -> String {
+pub fn literal(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('\'');
     for c in text.chars() {
@@ -153,7 +153,7 @@ pub(crate) fn literal(text: &str) -> String {
 }
 
 /// Returns an SQL condition that is true only on the server with this identity.
-pub(crate) fn identity_condition(identity: &Identity) -> String {
+pub fn identity_condition(identity: &Identity) -> String {
     let mut condition = format!("@@server_id={}", identity.server_id);
     if let Some(uuid) = &identity.server_uuid {
         condition += &format!(" AND @@server_uuid={}", literal(uuid));

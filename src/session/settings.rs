@@ -1,7 +1,7 @@
 //! Session settings that keep server-wide defaults from changing the meaning of Quorate's statements.
 
 use super::SessionOptions;
-use crate::model::server::{Flavor, Version};
+use quorate_model::server::{Flavor, Version};
 
 /// Returns the `SET SESSION` statement that is sent with a session's first query. `init_connect` has already
 /// run by then, so it cannot override these settings.

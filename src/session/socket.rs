@@ -20,7 +20,7 @@ use tokio::{
 use super::resources::CountedFiles;
 
 /// The reason that stands for a FIN from the server, as opposed to a reset. The released errors have no other place for it.
-pub(crate) const END_OF_STREAM: &str = "end of stream";
+pub const END_OF_STREAM: &str = "end of stream";
 
 /// A connected socket. Dropping it closes the connection.
 pub(super) struct Socket {

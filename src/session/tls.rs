@@ -10,13 +10,11 @@ use rustls_pki_types::ServerName;
 use tokio_rustls::{TlsConnector, client::TlsStream, rustls::ClientConfig};
 
 use super::{Resource, SessionError, Tls, socket::Socket, transport::stream_error};
-use crate::{
-    model::address::Address,
-    wire::{
-        certificates::earliest_expiry,
-        client_tls::{ANY_NAME, Material, Verification},
-        pem, server_certificates,
-    },
+use quorate_model::address::Address;
+use quorate_wire::{
+    certificates::earliest_expiry,
+    client_tls::{ANY_NAME, Material, Verification},
+    pem, server_certificates,
 };
 
 /// The number of configurations that are cached. A node uses one for each CA, and new ones after a renewal.

@@ -8,7 +8,7 @@ use rustls_pki_types::{PrivateKeyDer, pem::PemObject};
 use tokio::task::spawn_blocking;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto::ring, server::WebPkiClientVerifier};
 
-use crate::wire::{CertificateFiles, Pems, ReloadableTls, accept::RELOAD_INTERVAL, certificates::chain};
+use quorate_wire::{CertificateFiles, Pems, ReloadableTls, accept::RELOAD_INTERVAL, certificates::chain};
 
 /// The ALPN identifiers of HTTP/2 and HTTP/1.1.
 const ALPN_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];

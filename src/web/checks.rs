@@ -15,18 +15,16 @@ use axum::{
 };
 
 use super::{HttpState, error::HttpError};
-use crate::{
-    api::backend::{Backend, SharedLiveServer, read_state},
-    core::{
-        analysis::observation::ProbeResult,
-        replicated::State,
-        structure::{Cluster, Member, MemberState},
-    },
-    model::{
-        address::Address,
-        facts::Receiver,
-        server::{ClusterId, ServerId},
-    },
+use quorate_api::backend::{Backend, SharedLiveServer, read_state};
+use quorate_core::{
+    analysis::observation::ProbeResult,
+    replicated::State,
+    structure::{Cluster, Member, MemberState},
+};
+use quorate_model::{
+    address::Address,
+    facts::Receiver,
+    server::{ClusterId, ServerId},
 };
 
 /// How long the probe results of a cluster are cached.
@@ -66,7 +64,7 @@ pub async fn replica(
     let max_lag = match (pairs.len(), pairs.get("max_lag")) {
         (0, _) => None,
         (1, Some(text)) => Some(
-            crate::model::duration::parse_seconds(text)
+            quorate_model::duration::parse_seconds(text)
                 .map_err(|_| HttpError::invalid("`max_lag` must be a duration such as 5s or 2m"))?,
         ),
         _ => return Err(HttpError::invalid("the replica check takes only the parameter `max_lag`")),

@@ -12,7 +12,7 @@ use axum::{
 use serde::Serialize;
 use tonic::{Code, Status};
 
-use crate::api::error_info;
+use quorate_api::error_info;
 
 /// An error response. All fields except the status code are serialized as the body.
 #[derive(Debug, Serialize)]

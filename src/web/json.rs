@@ -6,10 +6,8 @@ use prost_reflect::{
 };
 use serde_json::{Map, Value};
 
-use crate::{
-    model::suggest::similar_names,
-    proto::{Effect, POOL},
-};
+use quorate_model::suggest::similar_names;
+use quorate_proto::{Effect, POOL};
 
 /// The protobuf package of the client API.
 const PACKAGE: &str = "quorate.v1";

@@ -24,7 +24,7 @@ use tonic::{
 };
 
 use super::{HttpState, csrf, error::HttpError, json};
-use crate::api::{Admitted, AuthenticationRequired, DeferredBudget, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
+use quorate_api::{Admitted, AuthenticationRequired, DeferredBudget, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 
 /// Handles one API request.
 pub async fn handle(

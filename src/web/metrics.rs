@@ -17,17 +17,17 @@ use tokio::time::Instant;
 
 pub use self::phases::{Phases, follow};
 use super::HttpState;
-use crate::{
-    api::backend::{Backend, ProblemView, SharedLiveServer, read_state},
-    core::{
-        analysis::{Code, Severity, observation::ProbeResult},
-        plan::readiness::Readiness,
-        replicated::{State, drill::Drill},
-        structure::Cluster,
-    },
-    model::server::ClusterId,
-    wire::metrics::{CONTENT_TYPE, Scrape, unix_seconds},
-    wire::server_certificates,
+use quorate_api::backend::{Backend, ProblemView, SharedLiveServer, read_state};
+use quorate_core::{
+    analysis::{Code, Severity, observation::ProbeResult},
+    plan::readiness::Readiness,
+    replicated::{State, drill::Drill},
+    structure::Cluster,
+};
+use quorate_model::server::ClusterId;
+use quorate_wire::{
+    metrics::{CONTENT_TYPE, Scrape, unix_seconds},
+    server_certificates,
 };
 
 /// Maximum number of clusters that have their own series.
@@ -87,7 +87,7 @@ pub(super) async fn handle(
 }
 
 /// Returns the current values of the node and its clusters, without the histograms of recoveries.
-pub(crate) async fn collect(node: &dyn Backend, gauge: Gauge) -> Scrape {
+pub async fn collect(node: &dyn Backend, gauge: Gauge) -> Scrape {
     let mut text = Scrape::default();
     if let Ok(gauges) = tokio::task::spawn_blocking(move || gauge()).await {
         write_node_metrics(&mut text, node, &gauges);
@@ -207,7 +207,7 @@ fn write_cluster_metrics(
     state: &State,
     cluster: &Cluster,
     name: &str,
-    live: &std::collections::BTreeMap<crate::model::server::ServerId, SharedLiveServer>,
+    live: &std::collections::BTreeMap<quorate_model::server::ServerId, SharedLiveServer>,
 ) {
     let flag = |is: bool| f64::from(u8::from(is));
     let is_reachable = |live: &SharedLiveServer| {
@@ -300,8 +300,3 @@ fn write_problem_metrics(text: &mut Scrape, cluster: &str, problems: &[ProblemVi
         text.gauge("quorate_cluster_problems", help, &labels, f64::from(count));
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::ScrapeCache as Last;

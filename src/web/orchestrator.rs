@@ -15,10 +15,8 @@ use axum::{
 use tonic::Status;
 
 use super::{HttpState, csrf, json_api};
-use crate::{
-    api::error_info,
-    orchestrator::{self, ApiError, ApiRequest, ApiResponse, Group, RawCodec},
-};
+use quorate_api::error_info;
+use quorate_orchestrator::{self as orchestrator, ApiError, ApiRequest, ApiResponse, Group, RawCodec};
 
 /// Headers that reveal a browser. Every browser sends one of them or identifies itself in `User-Agent`.
 const BROWSER_HEADERS: [&str; 4] = ["sec-fetch-site", "sec-fetch-mode", "origin", "referer"];

@@ -12,7 +12,7 @@ use axum::{
 };
 use flate2::{Compression, write::GzEncoder};
 
-use crate::model::guide;
+use quorate_model::guide;
 
 /// The Content-Security-Policy. The web UI loads code and data only from this node, and cannot turn text into
 /// markup.
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn every_module_in_the_folder_is_served_and_the_first_ones_are_preloaded() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src/web/page");
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/page");
         let on_disk: BTreeSet<String> = std::fs::read_dir(folder)
             .unwrap()
             .map(|entry| format!("page/{}", entry.unwrap().file_name().display()))

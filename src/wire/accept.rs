@@ -128,11 +128,3 @@ where
         }
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    RELOAD_INTERVAL as LOOK_EVERY, ReloadableTls as Current, TlsIncoming as Secured,
-    reload_on_change as follow,
-};

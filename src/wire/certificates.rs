@@ -46,7 +46,7 @@ pub struct Pems {
 
 /// Failure to build a listener's TLS configuration.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ServerConfigError {
+pub enum ServerConfigError {
     #[error("{0}")]
     Chain(String),
     #[error(transparent)]
@@ -59,7 +59,7 @@ pub(crate) enum ServerConfigError {
 
 impl ServerConfigError {
     /// Returns whether the private key belongs to a different certificate.
-    pub(crate) fn is_key_mismatch(&self) -> bool {
+    pub fn is_key_mismatch(&self) -> bool {
         matches!(self, Self::Tls(rustls::Error::InconsistentKeys(_)))
     }
 }
@@ -84,7 +84,7 @@ impl Pems {
     }
 
     /// Builds the listener's TLS configuration, with an error that callers can match on.
-    pub(crate) fn server_config(&self) -> Result<Arc<ServerConfig>, ServerConfigError> {
+    pub fn server_config(&self) -> Result<Arc<ServerConfig>, ServerConfigError> {
         let provider = Arc::new(ring::default_provider());
         let builder =
             ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
@@ -153,7 +153,7 @@ fn in_order(saved: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>>
 }
 
 /// Returns the earliest expiry in a PEM file, or `None` if the file cannot be read.
-pub(crate) fn expiry_of_file(file: &Path) -> Option<SystemTime> {
+pub fn expiry_of_file(file: &Path) -> Option<SystemTime> {
     earliest_expiry(&chain(&pem::read(file).ok()?).ok()?)
 }
 
@@ -189,11 +189,6 @@ impl<'a> CertificateFields<'a> {
         Some(Time::from_der(&times.get(1)?.to_der().ok()?).ok()?.to_system_time())
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{CertificateFiles as Files, earliest_expiry as first_end};
 
 #[cfg(test)]
 mod tests {

@@ -105,17 +105,12 @@ async fn connect_to_any(host: &str, addresses: Vec<SocketAddr>, limit: Duration)
     Err(last_error)
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{ConnectTimeouts as Bounds, lazy_channel as lazily};
-
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::wire::resolver::testing::{NameServer, Reply};
+    use crate::resolver::testing::{NameServer, Reply};
 
     #[tokio::test]
     async fn a_node_is_reached_while_the_name_server_is_silent() {

@@ -277,13 +277,6 @@ fn parse_retry_after(value: &str, now: SystemTime) -> Option<Duration> {
     value.trim().parse().ok().map(Duration::from_secs).or_else(date)
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    HttpRequest as Ask, HttpResponse as Answer, RESPONSE_BYTES_MAX as ANSWER_MAX, send_once as ask,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -29,7 +29,7 @@ struct Series {
 }
 
 /// Returns the value of a timestamp metric.
-pub(crate) fn unix_seconds(time: std::time::SystemTime) -> f64 {
+pub fn unix_seconds(time: std::time::SystemTime) -> f64 {
     time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs() as f64
 }
 

@@ -57,11 +57,6 @@ fn restore_line_breaks(text: &str) -> String {
     lines
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::normalize as plain;
-
 #[cfg(test)]
 mod tests {
     use super::*;

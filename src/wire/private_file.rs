@@ -8,7 +8,7 @@ use std::{
 };
 
 /// A file that is being written under a temporary name. Dropping it deletes the unfinished file.
-pub(crate) struct PrivateFile {
+pub struct PrivateFile {
     file: File,
     temporary: PathBuf,
     path: PathBuf,
@@ -16,18 +16,18 @@ pub(crate) struct PrivateFile {
 
 impl PrivateFile {
     /// Starts a file that will be named `path`.
-    pub(crate) fn create(path: &Path) -> io::Result<Self> {
+    pub fn create(path: &Path) -> io::Result<Self> {
         let temporary = path.with_file_name(format!(".quorate-{:016x}.partial", rand::random::<u64>()));
         let file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
         Ok(Self { file, temporary, path: path.to_owned() })
     }
 
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)
     }
 
     /// Makes the file durable under its name, and replaces any file of that name.
-    pub(crate) fn replace(self) -> io::Result<()> {
+    pub fn replace(self) -> io::Result<()> {
         self.file.sync_all()?;
         fs::rename(&self.temporary, &self.path)?;
         let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
@@ -35,7 +35,7 @@ impl PrivateFile {
     }
 
     /// Makes the file durable under its name. Fails if a file of that name exists.
-    pub(crate) fn finish_new(self) -> io::Result<()> {
+    pub fn finish_new(self) -> io::Result<()> {
         self.file.sync_all()?;
         // Creating the name first is atomic on every file system, unlike a check before the rename.
         File::options().write(true).create_new(true).mode(0o600).open(&self.path)?;

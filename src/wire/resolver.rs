@@ -5,8 +5,8 @@
 //! addresses. A failed lookup never erases them: the system's resolver reports a deleted name and a dead name
 //! server with the same kind of error.
 
-#[cfg(test)]
-pub(crate) mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 
@@ -49,7 +49,7 @@ type LookupFn = dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>
 
 /// A cache of host names. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Resolver {
+pub struct Resolver {
     look_up: Arc<LookupFn>,
     names: Arc<Mutex<HashMap<String, Entry>>>,
 }
@@ -82,18 +82,14 @@ impl Resolver {
     }
 
     /// Returns the resolver that the whole process shares.
-    pub(crate) fn system() -> &'static Self {
+    pub fn system() -> &'static Self {
         static SYSTEM: LazyLock<Resolver> =
             LazyLock::new(|| Resolver::new(Arc::new(|host| query_system(host).boxed())));
         &SYSTEM
     }
 
     /// Returns the addresses to try. Only a name that has never been resolved waits for its lookup, or fails.
-    pub(crate) async fn resolve<'a>(
-        &'a self,
-        host: &'a str,
-        port: u16,
-    ) -> Result<Destination<'a>, Arc<io::Error>> {
+    pub async fn resolve<'a>(&'a self, host: &'a str, port: u16) -> Result<Destination<'a>, Arc<io::Error>> {
         let destination = |addresses, origin| Destination { resolver: self, host, port, addresses, origin };
         if let Ok(ip) = host.parse() {
             return Ok(destination(vec![SocketAddr::new(ip, 0)], Origin::Literal));
@@ -113,7 +109,7 @@ impl Resolver {
     }
 
     /// Looks a name up in the background, so that its addresses are known before the first connection.
-    pub(crate) fn prefetch(&self, host: &str) {
+    pub fn prefetch(&self, host: &str) {
         let is_name = host.parse::<std::net::IpAddr>().is_err();
         let names = u32::try_from(self.lock().len()).unwrap_or(u32::MAX);
         let age_max = RENEW_AFTER.max(RENEW_AFTER_PER_NAME * names);
@@ -123,7 +119,7 @@ impl Resolver {
     }
 
     /// Returns whether a name that was resolved earlier no longer is. Regular calls keep that answer current.
-    pub(crate) fn has_stopped_resolving(&self, host: &str) -> bool {
+    pub fn has_stopped_resolving(&self, host: &str) -> bool {
         if self.known(host).is_none() {
             return false;
         }
@@ -180,7 +176,7 @@ async fn query_system(host: String) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// The addresses to which one connection may go.
-pub(crate) struct Destination<'a> {
+pub struct Destination<'a> {
     resolver: &'a Resolver,
     host: &'a str,
     port: u16,
@@ -199,21 +195,21 @@ enum Origin {
 
 /// A failed connection attempt.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ConnectFailure<E> {
-    pub(crate) error: E,
+pub struct ConnectFailure<E> {
+    pub error: E,
     /// Whether the name is known to have the addresses that were tried. Otherwise the host may be running
     /// elsewhere.
-    pub(crate) is_confirmed: bool,
+    pub is_confirmed: bool,
 }
 
 impl Destination<'_> {
-    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
+    pub fn addresses(&self) -> Vec<SocketAddr> {
         self.with_port(self.addresses.clone())
     }
 
     /// Runs `attempt` on the addresses. If the name turns out to have moved, while the attempt runs or after it
     /// has failed, runs it on the new addresses instead. No lookup is awaited beyond `deadline`.
-    pub(crate) async fn connect<T, E, F: Future<Output = Result<T, E>>>(
+    pub async fn connect<T, E, F: Future<Output = Result<T, E>>>(
         self,
         deadline: Option<Instant>,
         attempt: impl Fn(Vec<SocketAddr>) -> F,

@@ -21,7 +21,7 @@ use test_support::certificates;
 use test_support::node;
 
 use node::{Group, until};
-use quorate::core::replicated::state::FEATURE_LEVEL;
+use quorate_core::replicated::state::FEATURE_LEVEL;
 
 #[test]
 fn a_group_is_made_once_and_any_node_answers() {

@@ -1,10 +1,8 @@
 //! Tests holding the feature level and finishing an upgrade. The scenario `upgrade-rollback` does so with the
 //! binaries of earlier releases.
 
-use quorate::{
-    core::replicated::state::FEATURE_LEVEL,
-    raft::{Options, rebuild_unsafe},
-};
+use quorate_core::replicated::state::FEATURE_LEVEL;
+use quorate_raft::{Options, rebuild_unsafe};
 
 use crate::node::{Group, until};
 

@@ -4,22 +4,20 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use proptest::prelude::*;
-use quorate::{
-    core::{
-        analysis::{Finding, Verdict},
-        replicated::Change,
-        step::{Action, Step, StepEnd},
-        structure::Target,
-    },
-    daemon::base::ports::{
-        Delegation, Peers as _,
-        peers::{GrpcPeers, encode},
-    },
-    model::{address::Address, server::ClusterId},
-    proto::node::v1::{
-        ConfirmRequest, DelegateRequest, HelloRequest, MarksRequest, Report, ReportRequest, Stamp,
-        SubmitRequest, UrgentRequest,
-    },
+use quorate_core::{
+    analysis::{Finding, Verdict},
+    replicated::Change,
+    step::{Action, Step, StepEnd},
+    structure::Target,
+};
+use quorate_daemon::base::ports::{
+    Delegation, Peers as _,
+    peers::{GrpcPeers, encode},
+};
+use quorate_model::{address::Address, server::ClusterId};
+use quorate_proto::node::v1::{
+    ConfirmRequest, DelegateRequest, HelloRequest, MarksRequest, Report, ReportRequest, Stamp, SubmitRequest,
+    UrgentRequest,
 };
 use tonic::{Code as Grpc, Response, Status};
 

@@ -2,20 +2,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate::{
-    core::analysis::observation::{Observation, ProbeResult},
-    daemon::observe::{
-        discovery::{DiscoverError, Discovery},
-        observer::watch::Watch,
-    },
-    model::{
-        address::Address,
-        facts::{ListedReplica, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
-    session::parse_recorded,
+use quorate_core::analysis::observation::{Observation, ProbeResult};
+use quorate_daemon::observe::{
+    discovery::{DiscoverError, Discovery},
+    observer::watch::Watch,
 };
+use quorate_model::{
+    address::Address,
+    facts::{ListedReplica, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
+};
+use quorate_session::parse_recorded;
 
 use crate::{
     group::{FakeServers, identity, open, ports, server},

@@ -11,37 +11,35 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate::{
-    core::{
-        analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
-        replicated::{Change, Outcome},
-        step::{Step, StepEnd},
-        structure::{Durability, Member, MemberState, Target},
-    },
-    daemon::{
-        actors::{self, Actors},
-        base::ports::{
-            Ports, Probe, Servers,
-            host::SystemHost,
-            peers::{GrpcPeers, encode},
-        },
-        exchange::peer::service::PeerApi,
-    },
-    executor::Permit,
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        server::{ClusterId, Flavor, Identity, ServerId},
-    },
-    probe::{ProbeEvent, ProbeSettings, ProbeTarget},
-    proto::node::v1::{
-        self as pb, DelegateRequest, HelloRequest, MarksRequest, ReportRequest, SubmitRequest, UrgentRequest,
-        peer_client::PeerClient,
-        peer_server::{Peer, PeerServer},
-    },
-    raft::{Options, PeerChannel, Raft},
-    session::{ReadError, SessionError},
+use quorate_core::{
+    analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
+    replicated::{Change, Outcome},
+    step::{Step, StepEnd},
+    structure::{Durability, Member, MemberState, Target},
 };
+use quorate_daemon::{
+    actors::{self, Actors},
+    base::ports::{
+        Ports, Probe, Servers,
+        host::SystemHost,
+        peers::{GrpcPeers, encode},
+    },
+    exchange::peer::service::PeerApi,
+};
+use quorate_executor::Permit;
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    server::{ClusterId, Flavor, Identity, ServerId},
+};
+use quorate_probe::{ProbeEvent, ProbeSettings, ProbeTarget};
+use quorate_proto::node::v1::{
+    self as pb, DelegateRequest, HelloRequest, MarksRequest, ReportRequest, SubmitRequest, UrgentRequest,
+    peer_client::PeerClient,
+    peer_server::{Peer, PeerServer},
+};
+use quorate_raft::{Options, PeerChannel, Raft};
+use quorate_session::{ReadError, SessionError};
 use tempfile::TempDir;
 use tokio::{
     net::TcpListener,

@@ -2,7 +2,7 @@
 //! decodable command or state makes `apply` panic.
 
 use proptest::prelude::*;
-use quorate::core::{
+use quorate_core::{
     analysis::Class,
     replicated::{Command, RecoveryKind, State},
 };
@@ -35,7 +35,7 @@ fn split_at_command(log: &[Entry], which: usize) -> (State, u64, Command, &[Entr
                 term: 1,
                 by: "b".into(),
                 request_id: None,
-                change: quorate::core::replicated::Change::Tick,
+                change: quorate_core::replicated::Change::Tick,
             };
             (state, log.len() as u64 + 1, command, &[])
         }

@@ -5,20 +5,18 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use prost::Message;
-use quorate::{
-    core::{
-        analysis::Verdict,
-        refusal::Refusal,
-        replicated::{Change, Outcome},
-        step::{Action, Step, StepEnd, StepReport},
-    },
-    daemon::base::ports::peers::{decode, encode},
-    model::{
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
-    },
-    proto::{node::v1 as node, raft::v1 as raft},
+use quorate_core::{
+    analysis::Verdict,
+    refusal::Refusal,
+    replicated::{Change, Outcome},
+    step::{Action, Step, StepEnd, StepReport},
 };
+use quorate_daemon::base::ports::peers::{decode, encode};
+use quorate_model::{
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
+};
+use quorate_proto::{node::v1 as node, raft::v1 as raft};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use mysql_common::constants::{CapabilityFlags, StatusFlags};
 use proptest::prelude::*;
-use quorate::proxy::protocol::{
+use quorate_proxy::protocol::{
     effects::Analyzer,
     handshake::{Greeting, Login},
     put_packet,

@@ -6,22 +6,20 @@ use std::time::Duration;
 use futures::future::join_all;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
-use quorate::{
-    core::{
-        step::{Action, SourceOptions, Step, StepEnd},
-        structure::Target,
-    },
-    executor::{ChannelConfig, Executor, ExecutorOptions, Permit},
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        gtid::GtidSet,
-        server::{Flavor, Identity, ServerId},
-        text::is_printable,
-    },
-    probe::{self, Outcome, ProbeSettings, ProbeTarget},
-    session::{Account, Reading},
+use quorate_core::{
+    step::{Action, SourceOptions, Step, StepEnd},
+    structure::Target,
 };
+use quorate_executor::{ChannelConfig, Executor, ExecutorOptions, Permit};
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::{Flavor, Identity, ServerId},
+    text::is_printable,
+};
+use quorate_probe::{self as probe, Outcome, ProbeSettings, ProbeTarget};
+use quorate_session::{Account, Reading};
 use tokio::{runtime::Runtime, sync::mpsc, time::timeout};
 
 use crate::{

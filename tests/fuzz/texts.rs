@@ -5,20 +5,18 @@ use std::path::Path;
 
 use clap::Parser;
 use proptest::prelude::*;
-use quorate::{
-    cli::Cli,
-    config::Config,
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        gtid::GtidSet,
-        policy::Policy,
-        server::{Flavor, Version},
-        suggest::similar_names,
-        text::{is_printable, sanitize_text},
-    },
-    session::parse_recorded,
+use quorate_cli::Cli;
+use quorate_config::Config;
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    gtid::GtidSet,
+    policy::Policy,
+    server::{Flavor, Version},
+    suggest::similar_names,
+    text::{is_printable, sanitize_text},
 };
+use quorate_session::parse_recorded;
 
 use crate::{
     corrupt::{Corruption, cases, corruptions, edge_case_text},

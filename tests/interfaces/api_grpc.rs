@@ -14,7 +14,7 @@ pub mod tls;
 mod wire;
 pub mod world;
 
-use quorate::api::error_info;
+use quorate_api::error_info;
 use tonic::Status;
 
 /// Returns the reason of an error.

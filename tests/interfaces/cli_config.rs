@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 
-use quorate::config::{Config, Secret, ServerTls};
+use quorate_config::{Config, Secret, ServerTls};
 use tempfile::TempDir;
 
 const CANARY: &str = "canary-7f3a";

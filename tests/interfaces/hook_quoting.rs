@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use quorate::model::shell::bind;
+use quorate_model::shell::bind;
 
 const VALUE: &str = "a  'b' \"c\" $((6*7)) $(echo 42) `echo 42`; * \\ $HOME\nEND\nx[$(echo 42)]";
 

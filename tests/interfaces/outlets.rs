@@ -13,14 +13,12 @@ use test_support::ports;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use hyper::Method;
-use quorate::{
-    model::sinks::Primary,
-    publish::{
-        store::{Kind, Store},
-        webhook::{Message, post},
-    },
-    wire::http::{HttpRequest, RESPONSE_BYTES_MAX, send_once},
+use quorate_model::sinks::Primary;
+use quorate_publish::{
+    store::{Kind, Store},
+    webhook::{Message, post},
 };
+use quorate_wire::http::{HttpRequest, RESPONSE_BYTES_MAX, send_once};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -19,7 +19,7 @@ use test_support::node;
 
 use live::{Install, PASSWORD, REPL_PASSWORD, Server, one_at_a_time};
 use node::{Group, until};
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 use serde_json::Value;
 
 /// A group of three nodes and three servers: s1 is the primary, s2 and s3 are its replicas.

@@ -6,14 +6,12 @@ use std::time::Duration;
 use test_support::certificates;
 
 use live::{Install, Server, WAIT_TIMEOUT, account, one_at_a_time, replication};
-use quorate::{
-    core::{
-        step::{Action, Step, StepEnd, StepReport},
-        structure::Target,
-    },
-    executor::{ChannelConfig, Executor, ExecutorOptions, Permit},
-    model::{facts::Receiver, gtid::GtidSet, server::Flavor},
+use quorate_core::{
+    step::{Action, Step, StepEnd, StepReport},
+    structure::Target,
 };
+use quorate_executor::{ChannelConfig, Executor, ExecutorOptions, Permit};
+use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
 use tokio::time::Instant;
 
 /// Generates a MySQL test and a MariaDB test for each listed function.

@@ -19,10 +19,8 @@ use std::collections::BTreeMap;
 
 use line::{Condition, Script, ScriptAction};
 use live::Install;
-use quorate::{
-    core::step::{Action, SourceOptions},
-    model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
-};
+use quorate_core::step::{Action, SourceOptions};
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
 
 /// Returns whether a server's facts satisfy a condition. `other` is the executed set of the server that the
 /// condition refers to.

@@ -7,10 +7,8 @@ use std::{
 };
 
 use live::{Install, Server, WAIT_TIMEOUT, account, one_at_a_time};
-use quorate::{
-    model::{facts::ServerFacts, server::Flavor},
-    probe::{self, Mode, Outcome, ProbeEvent, ProbeHandle, ProbeSettings, ProbeTarget},
-};
+use quorate_model::{facts::ServerFacts, server::Flavor};
+use quorate_probe::{self as probe, Mode, Outcome, ProbeEvent, ProbeHandle, ProbeSettings, ProbeTarget};
 use tokio::{sync::mpsc, time::timeout};
 
 /// Generates a MySQL test and a MariaDB test for each listed function.

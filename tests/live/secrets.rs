@@ -24,10 +24,8 @@ use certificates::{authority, client_tls_args, leaf, node_tls_config};
 use live::{Install, PASSWORD, REPL_PASSWORD, Server, one_at_a_time};
 use mysql_async::prelude::Queryable as _;
 use node::{CommandOutput, Group, quorate, until};
-use quorate::{
-    model::server::Flavor,
-    proto::v1::{self as pb, events_client::EventsClient},
-};
+use quorate_model::server::Flavor;
+use quorate_proto::v1::{self as pb, events_client::EventsClient};
 use search::Search;
 use serde_json::Value;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};

@@ -18,15 +18,13 @@ pub use install::Install;
 use my_cnf::ExtraOption;
 use mysql_async::{Conn, OptsBuilder, Row, Value, prelude::Queryable};
 use ports::free_port;
-use quorate::{
-    core::{step::SourceOptions, structure::Target},
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        server::{Flavor, ServerId},
-    },
-    session::{Account, Reading, Secret, Tls},
+use quorate_core::{step::SourceOptions, structure::Target};
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    server::{Flavor, ServerId},
 };
+use quorate_session::{Account, Reading, Secret, Tls};
 pub use server_setup::my_cnf;
 use server_setup::{release, scratch};
 pub use test_support::ports;
@@ -290,7 +288,7 @@ impl Server {
     }
 
     pub async fn reading(&self) -> Reading {
-        quorate::probe::read_once(&self.address(), &account(), 9, true, WAIT_TIMEOUT).await.unwrap()
+        quorate_probe::read_once(&self.address(), &account(), 9, true, WAIT_TIMEOUT).await.unwrap()
     }
 
     pub async fn target(&self) -> Target {
@@ -323,7 +321,7 @@ impl Server {
             .await
             .channels
             .first()
-            .is_none_or(|c| c.receiver != quorate::model::facts::Receiver::Running)
+            .is_none_or(|c| c.receiver != quorate_model::facts::Receiver::Running)
         {
             assert!(began.elapsed() < WAIT_TIMEOUT, "DEADLINE MISSED: the replica does not connect");
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -1,15 +1,13 @@
 //! Tests the parsing of probe responses. The responses were recorded on real servers or, for versions that
 //! are not available, written from the manual. Each file states which.
 
-use quorate::{
-    model::{
-        address::Address,
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
-    session::parse_recorded,
+use quorate_model::{
+    address::Address,
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
 };
+use quorate_session::parse_recorded;
 
 fn read(file: &str) -> ServerFacts {
     let path = format!("{}/tests/answers/{file}.txt", env!("CARGO_MANIFEST_DIR"));
@@ -109,7 +107,7 @@ fn mysql_8_0_36_with_two_channels() {
     );
     assert!(west.filtered && !east.filtered && !west.by_gtid && !west.applier_running);
     assert_eq!((west.delay_s, west.applier_error.as_ref().map(|(code, _)| *code)), (3600, Some(1062)));
-    assert_eq!(facts.semi_sync, quorate::model::facts::SemiSync::default());
+    assert_eq!(facts.semi_sync, quorate_model::facts::SemiSync::default());
     assert_eq!(facts.reports_as, Some(Address::new("db2.example.com", 3306)));
 }
 

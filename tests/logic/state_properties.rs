@@ -13,16 +13,14 @@ use proptest::{
     prelude::*,
     test_runner::{Config, RngSeed},
 };
-use quorate::{
-    core::{
-        analysis::Class,
-        plan::outage::reported_lost,
-        replicated::{Change, Changed, Outcome, State, state::FEATURE_LEVEL},
-        samples,
-    },
-    model::server::ClusterId,
-    raft::SnapshotImage,
+use quorate_core::{
+    analysis::Class,
+    plan::outage::reported_lost,
+    replicated::{Change, Changed, Outcome, State, state::FEATURE_LEVEL},
+    samples,
 };
+use quorate_model::server::ClusterId;
+use quorate_raft::SnapshotImage;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -170,7 +168,7 @@ proptest! {
         for entry in log(&draws) {
             let Entry::Command(command) = entry else { continue };
             let bytes = rmp_serde::to_vec_named(&command).expect("a command serialises");
-            let read: quorate::core::replicated::Command = rmp_serde::from_slice(&bytes).expect("the command deserializes");
+            let read: quorate_core::replicated::Command = rmp_serde::from_slice(&bytes).expect("the command deserializes");
             prop_assert_eq!(read, command);
         }
     }

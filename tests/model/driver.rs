@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use quorate::core::{
+use quorate_core::{
     operation::promotion::PromotionMachine,
     replicated::{Change, Outcome, Recovery},
     step::{Action, Step},

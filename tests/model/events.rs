@@ -1,12 +1,10 @@
 //! The model's transitions: which events are enabled in a world, and what each does.
 
-use quorate::{
-    core::{
-        replicated::{Phase, RecoveryKind},
-        structure::rejoin_tasks::RejoinTaskStage,
-    },
-    model::server::Flavor,
+use quorate_core::{
+    replicated::{Phase, RecoveryKind},
+    structure::rejoin_tasks::RejoinTaskStage,
 };
+use quorate_model::server::Flavor;
 
 use crate::{
     flights::StepOutcome,

@@ -8,7 +8,7 @@ use std::{
     hash::Hasher as _,
 };
 
-use quorate::core::replicated::State;
+use quorate_core::replicated::State;
 
 use crate::{hasher::QuickHasher, world::BASE_MS};
 

@@ -1,6 +1,6 @@
 //! In-flight steps: how a step is sent to its server and takes effect, and which faults can happen to it.
 
-use quorate::core::{replicated::State, step::Action};
+use quorate_core::{replicated::State, step::Action};
 
 use crate::{
     memo::Input,

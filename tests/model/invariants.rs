@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::core::{
+use quorate_core::{
     replicated::{
         Change, Command, Ending, Outcome, Phase, Recovery, RecoveryKind, State, command::StartRecovery,
     },

@@ -1,7 +1,7 @@
 //! A model of the Raft log (commits, lost entries, elections) and of how the leader starts and takes over
 //! recoveries (`daemon::leader::recoveries`).
 
-use quorate::core::{
+use quorate_core::{
     analysis::Class,
     replicated::{
         Change, Outcome, Phase, Recovery, RecoveryKind,

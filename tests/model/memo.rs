@@ -10,7 +10,7 @@ use std::{
     rc::Rc,
 };
 
-use quorate::core::{
+use quorate_core::{
     operation::promotion::{Context, Effect, Event, PromotionMachine, StepId},
     plan::choose::DecisionInputs,
     refusal::Refusal,

@@ -1,7 +1,7 @@
 //! The parts of a recovery that an exploration has reached. A scenario fails if it misses one that it exists for,
 //! because its invariants would then hold vacuously.
 
-use quorate::core::replicated::{Change, Ending, State};
+use quorate_core::replicated::{Change, Ending, State};
 
 use crate::world::{FenceCheck, World};
 

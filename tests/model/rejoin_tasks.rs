@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use quorate::core::{
+use quorate_core::{
     plan::rejoin::{self, Comparison},
     replicated::Change,
     step::{Action, SourceOptions, Step},

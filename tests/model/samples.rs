@@ -2,22 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use quorate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
-        plan::watermarks::{Watermark, Watermarks},
-        replicated::State,
-        samples,
-        structure::{Cluster, Durability, Member, MemberState},
-    },
-    model::{
-        address::Address,
-        facts::{Channel, Receiver, SemiSync, ServerFacts},
-        gtid::GtidSet,
-        policy::Policy,
-        server::{ClusterId, Flavor, Identity, ServerId, Version},
-    },
+use quorate_core::{
+    agreement::DatedVerdict,
+    analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
+    plan::watermarks::{Watermark, Watermarks},
+    replicated::State,
+    samples,
+    structure::{Cluster, Durability, Member, MemberState},
+};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver, SemiSync, ServerFacts},
+    gtid::GtidSet,
+    policy::Policy,
+    server::{ClusterId, Flavor, Identity, ServerId, Version},
 };
 
 use crate::servers::{GtidCounts, SERVERS, Server};

@@ -2,18 +2,16 @@
 
 use std::rc::Rc;
 
-use quorate::{
-    core::{
-        replicated::{
-            RecoveryKind, State,
-            state::{FEATURE_LEVEL, Rule},
-        },
-        structure::{Durability, desired::StoppedThreads},
+use quorate_core::{
+    replicated::{
+        RecoveryKind, State,
+        state::{FEATURE_LEVEL, Rule},
     },
-    model::{
-        policy::{DrainPolicy, Policy, PromotionRule},
-        server::Flavor,
-    },
+    structure::{Durability, desired::StoppedThreads},
+};
+use quorate_model::{
+    policy::{DrainPolicy, Policy, PromotionRule},
+    server::Flavor,
 };
 
 use crate::{

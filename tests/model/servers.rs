@@ -1,10 +1,8 @@
 //! A minimal model of three servers: their transactions, their replication sources, and whether they are
 //! writable.
 
-use quorate::{
-    core::step::{Action, Step, StepEnd, StepReport},
-    model::server::Flavor,
-};
+use quorate_core::step::{Action, Step, StepEnd, StepReport};
+use quorate_model::server::Flavor;
 
 use crate::samples;
 

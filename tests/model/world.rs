@@ -7,14 +7,12 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
-    core::{
-        operation::promotion::{PromotionMachine, StepId},
-        replicated::{Change, State},
-        step::Step,
-    },
-    executor::Permit,
+use quorate_core::{
+    operation::promotion::{PromotionMachine, StepId},
+    replicated::{Change, State},
+    step::Step,
 };
+use quorate_executor::Permit;
 use tokio::time::Instant;
 
 use crate::{

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate::proto::raft::v1::raft_client::RaftClient;
-use quorate::proto::raft::v1::{IdentifyRequest, ReadIndexRequest};
-use quorate::raft::{InitError, NodeTls, OpenError, Options, Raft};
+use quorate_proto::raft::v1::raft_client::RaftClient;
+use quorate_proto::raft::v1::{IdentifyRequest, ReadIndexRequest};
+use quorate_raft::{InitError, NodeTls, OpenError, Options, Raft};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Request, Status};

@@ -1,6 +1,6 @@
 //! Tests elections, commits, restarts, partitions and snapshots with real nodes on loopback.
 
-use quorate::raft::{ChangeError, InitError, ProposeError};
+use quorate_raft::{ChangeError, InitError, ProposeError};
 
 use crate::support::{Group, command, eventually};
 

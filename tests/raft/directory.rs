@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate::raft::{OpenError, Options, Raft};
+use quorate_raft::{OpenError, Options, Raft};
 
 use crate::support::{Group, eventually};
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate::raft::{DisasterRecoveryError, rebuild_unsafe, restore_into};
+use quorate_raft::{DisasterRecoveryError, rebuild_unsafe, restore_into};
 
 use crate::support::{Group, command, eventually};
 

@@ -1,16 +1,14 @@
 //! Tests the large commands that very large topologies produce.
 
-use quorate::{
-    core::{
-        replicated::{Change, Command, Outcome},
-        structure::{Durability, Member, MemberState},
-    },
-    model::{
-        address::Address,
-        server::{ClusterId, Flavor, Identity, ServerId},
-    },
-    raft::{COMMAND_BYTES_MAX, Committed, ProposeError},
+use quorate_core::{
+    replicated::{Change, Command, Outcome},
+    structure::{Durability, Member, MemberState},
 };
+use quorate_model::{
+    address::Address,
+    server::{ClusterId, Flavor, Identity, ServerId},
+};
+use quorate_raft::{COMMAND_BYTES_MAX, Committed, ProposeError};
 
 use crate::support::{Group, command, eventually};
 
@@ -89,7 +87,7 @@ async fn a_thousand_servers_are_adopted_in_one_command_and_outlive_restarts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_command_is_purged_behind_a_snapshot() {
-    let tune = |options: &mut quorate::raft::Options| {
+    let tune = |options: &mut quorate_raft::Options| {
         options.snapshot_every = 20;
         options.keep_behind_snapshot = 1;
     };

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate::raft::GrpcService;
+use quorate_raft::GrpcService;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use quorate::raft::{ChangeError, InitError, ProposeError};
+use quorate_raft::{ChangeError, InitError, ProposeError};
 
 use crate::support::{Group, command, eventually};
 

@@ -1,6 +1,6 @@
 //! Tests pipelined appends, the fallback for earlier releases, and read barriers.
 
-use quorate::raft::ReadError;
+use quorate_raft::ReadError;
 
 use crate::links::Links;
 use crate::support::{Group, command, eventually};

@@ -10,8 +10,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process;
 
-use quorate::core::replicated::{Change, Command, EventKind, state::FEATURE_LEVEL};
-use quorate::raft::{DisasterRecoveryError, rebuild_unsafe, restore_into};
+use quorate_core::replicated::{Change, Command, EventKind, state::FEATURE_LEVEL};
+use quorate_raft::{DisasterRecoveryError, rebuild_unsafe, restore_into};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;

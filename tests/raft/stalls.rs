@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use quorate::raft::DurableSync;
+use quorate_raft::DurableSync;
 
 use crate::support::{Group, eventually};
 

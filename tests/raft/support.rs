@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use quorate::core::replicated::{Change, Command};
-use quorate::raft::{Committed, NodeInfo, Options, Profile, ProposeError, Raft};
-use quorate::wire::TlsIncoming;
+use quorate_core::replicated::{Change, Command};
+use quorate_raft::{Committed, NodeInfo, Options, Profile, ProposeError, Raft};
+use quorate_wire::TlsIncoming;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;

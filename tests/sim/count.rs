@@ -3,7 +3,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
-use quorate::core::{
+use quorate_core::{
     analysis::{Code, observation::ProbeResult},
     replicated::{
         Change, Command, Ending, Outcome, RecoveryKind,
@@ -186,7 +186,7 @@ impl World {
             Event::OperatorResponse { request, .. } if !self.answered.insert(request.clone()) => {
                 "operator's request sent twice"
             }
-            Event::StepEnded { end: quorate::core::step::StepEnd::Unknown { .. }, .. } => {
+            Event::StepEnded { end: quorate_core::step::StepEnd::Unknown { .. }, .. } => {
                 "step with unknown outcome"
             }
             _ => return,
@@ -257,7 +257,7 @@ impl World {
     }
 
     fn count_change(&mut self, event: &Event, change: &Change) {
-        use quorate::core::{replicated::Phase, structure::rejoin_tasks::RejoinTaskStage};
+        use quorate_core::{replicated::Phase, structure::rejoin_tasks::RejoinTaskStage};
         let recovery = |id: &u64| self.group.state.recoveries.get(id);
         let reached: Vec<&'static str> = match change {
             Change::StartRecovery(start) => {
@@ -274,7 +274,7 @@ impl World {
                 if start.kind == RecoveryKind::Forced {
                     reached.push("forced failover");
                 }
-                let blind = |t: &quorate::core::agreement::DatedVerdict| t.verdict.label() == "blind";
+                let blind = |t: &quorate_core::agreement::DatedVerdict| t.verdict.label() == "blind";
                 if start.evidence.iter().any(blind) {
                     reached.push("recovery while a node had no probe results");
                 }
@@ -299,7 +299,7 @@ impl World {
                 if decision.considered.iter().any(|c| c.why.starts_with("it has received as much;")) {
                     reached.push("two candidates tied");
                 }
-                if decision.must_hold.flavor() == quorate::model::server::Flavor::MariaDb {
+                if decision.must_hold.flavor() == quorate_model::server::Flavor::MariaDb {
                     reached.push("promotion on MariaDB");
                 }
                 reached

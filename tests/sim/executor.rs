@@ -7,25 +7,23 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, ready},
 };
-use quorate::{
-    core::{
-        step::{Step, StepEnd},
-        structure::Target,
-    },
-    daemon::base::ports::{
-        Host, Probe, Servers,
-        copier::{Copier, CopySettings},
-    },
-    executor::{ChannelConfig, Environment, Executor, ExecutorOptions, Permit},
-    model::{
-        address::Address,
-        binlog_export::{ExportSelection, ExportSummary},
-        facts::ServerFacts,
-        server::ServerId,
-    },
-    probe::{ProbeEvent, ProbeSettings, ProbeTarget},
-    session::{self, Link, Purpose, ReadError, SessionError, SessionOptions},
+use quorate_core::{
+    step::{Step, StepEnd},
+    structure::Target,
 };
+use quorate_daemon::base::ports::{
+    Host, Probe, Servers,
+    copier::{Copier, CopySettings},
+};
+use quorate_executor::{ChannelConfig, Environment, Executor, ExecutorOptions, Permit};
+use quorate_model::{
+    address::Address,
+    binlog_export::{ExportSelection, ExportSummary},
+    facts::ServerFacts,
+    server::ServerId,
+};
+use quorate_probe::{ProbeEvent, ProbeSettings, ProbeTarget};
+use quorate_session::{self as session, Link, Purpose, ReadError, SessionError, SessionOptions};
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
@@ -155,7 +153,7 @@ impl Servers for SimServers {
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
         async move {
             self.environment.query(address, Statement::Ping).await.map_err(|error| error.to_string())?;
-            if sql == quorate::core::reconcile::LIST_BINLOGS {
+            if sql == quorate_core::reconcile::LIST_BINLOGS {
                 let sizes = self.environment.sim.with(|world| {
                     let log =
                         &world.fleet.server(world.server_at(address).expect("it has just responded")).log;

@@ -364,7 +364,7 @@ impl World {
                 }
                 // A server that has been compared, and is about to get its channel, counts as a replica.
                 let is_rejoining = self.group.state.orders.values().any(|task| {
-                    task.stage == quorate::core::structure::rejoin_tasks::RejoinTaskStage::Rejoining
+                    task.stage == quorate_core::structure::rejoin_tasks::RejoinTaskStage::Rejoining
                         && self.server_at(&task.target.address) == Some(no)
                 });
                 let is_local = is_rejoining || !self.fleet.server(no).channels.is_empty();

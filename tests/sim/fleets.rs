@@ -1,6 +1,6 @@
 //! Scenarios with several clusters that fail at once. Their primaries are in datacenter 0, which has no node.
 
-use quorate::model::policy::Policy;
+use quorate_model::policy::Policy;
 
 use super::{
     fault::{Fault, NodeSelector, PlannedFault, ServerSelector, When},

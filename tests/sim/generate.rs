@@ -2,7 +2,7 @@
 //! faults.
 
 use super::regressions;
-use quorate::model::{
+use quorate_model::{
     policy::{DrainPolicy, Policy, TooFewAckers},
     server::Flavor,
 };

@@ -1,7 +1,7 @@
 //! Groups whose nodes run this build at an earlier feature level, because they are configured with `hold_upgrade`.
 //! The choice has a random generator of its own, which keeps the rest of a seed unchanged.
 
-use quorate::core::replicated::state::FEATURE_LEVEL;
+use quorate_core::replicated::state::FEATURE_LEVEL;
 
 use super::{
     generate::WARM_UP_MS,

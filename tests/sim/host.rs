@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use quorate::daemon::base::ports::{FIRST_CLOCK_ID, Host};
+use quorate_daemon::base::ports::{FIRST_CLOCK_ID, Host};
 use tokio::{
     sync::{oneshot, watch},
     time::Instant,

@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use quorate::mutant;
+use quorate_core::mutant;
 
 use super::{args::Hunt, batch, check, check::Violation, run, scenario::Kind, world::POISON};
 

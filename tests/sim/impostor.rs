@@ -1,7 +1,7 @@
 //! Faults that temporarily change server identities (P11): an impostor (a different server) takes over an
 //! address, or two servers swap addresses. An impostor is read-only, so it acknowledges no client writes.
 
-use quorate::model::server::{Flavor, Identity};
+use quorate_model::server::{Flavor, Identity};
 
 use super::{
     fault::{ServerSelector, Undo},

@@ -1,6 +1,6 @@
 //! What the probers have really observed.
 
-use quorate::probe::Outcome;
+use quorate_probe::Outcome;
 
 /// What a node has really observed of a server, in simulated milliseconds. Checkers compare verdicts with it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

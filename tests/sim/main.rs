@@ -52,7 +52,7 @@ mod world;
 use std::process::ExitCode;
 use test_support::fleet;
 
-use quorate::mutant;
+use quorate_core::mutant;
 
 /// A faster allocator, because a run allocates about a hundred thousand small objects.
 #[global_allocator]

@@ -13,11 +13,11 @@ use super::{
     watched::Watched,
     world::{Action, Sim, World},
 };
-use quorate::daemon::{
+use quorate_daemon::{
     actors::{self, Actors},
     base::ports::{Host, Ports},
 };
-use quorate::executor::StallDetector;
+use quorate_executor::StallDetector;
 
 /// One node.
 pub struct Node {

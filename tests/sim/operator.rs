@@ -3,20 +3,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate::{
-    core::{
-        plan::revoked,
-        replicated::{
-            Change, Outcome, RecoveryKind,
-            command::{AckScope, StartRecovery},
-            recovery::Waiver,
-            state::FEATURE_LEVEL,
-        },
+use quorate_core::{
+    plan::revoked,
+    replicated::{
+        Change, Outcome, RecoveryKind,
+        command::{AckScope, StartRecovery},
+        recovery::Waiver,
+        state::FEATURE_LEVEL,
     },
-    daemon::{
-        actors::Actors,
-        lead::leader::{Message, StartError, start},
-    },
+};
+use quorate_daemon::{
+    actors::Actors,
+    lead::leader::{Message, StartError, start},
 };
 use tokio::{sync::oneshot, time::Instant};
 
@@ -153,7 +151,7 @@ async fn role_change(
         Some(StartRecovery {
             kind,
             cluster: cluster.id.clone(),
-            class: quorate::core::analysis::Class::Primary,
+            class: quorate_core::analysis::Class::Primary,
             code: None,
             epoch: cluster.epoch,
             generation: cluster.generation,
@@ -180,7 +178,7 @@ async fn role_change(
 
 impl World {
     /// Returns the id of the run's cluster, once it is adopted.
-    pub fn cluster_id(&mut self) -> Option<quorate::model::server::ClusterId> {
+    pub fn cluster_id(&mut self) -> Option<quorate_model::server::ClusterId> {
         self.group.state.clusters.keys().next().cloned()
     }
 

@@ -4,19 +4,17 @@
 use std::{future::ready, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate::{
-    core::{
-        analysis::{Verdict, repairable::RepairableProblems},
-        plan::watermarks::Watermarks,
-        replicated::{Change, Outcome},
-        step::StepEnd,
-    },
-    daemon::{
-        base::ports::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, VerdictTime},
-        exchange::peer::PeerHandler,
-    },
-    model::server::ClusterId,
+use quorate_core::{
+    analysis::{Verdict, repairable::RepairableProblems},
+    plan::watermarks::Watermarks,
+    replicated::{Change, Outcome},
+    step::StepEnd,
 };
+use quorate_daemon::{
+    base::ports::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, VerdictTime},
+    exchange::peer::PeerHandler,
+};
+use quorate_model::server::ClusterId;
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{

@@ -9,11 +9,10 @@ use std::{
 };
 
 use super::last_seen::LastSeen;
-use quorate::{
-    daemon::base::ports::Probe,
-    probe::{Outcome, ProbeEvent, ProbeSchedule, ProbeSettings, ProbeTarget, Silence},
-};
-use quorate::{probe::CommitSampler, session::Reading};
+use quorate_daemon::base::ports::Probe;
+use quorate_probe::CommitSampler;
+use quorate_probe::{Outcome, ProbeEvent, ProbeSchedule, ProbeSettings, ProbeTarget, Silence};
+use quorate_session::Reading;
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,

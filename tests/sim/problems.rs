@@ -1,6 +1,6 @@
 //! What `quorate problems` would show. The simulated operator acts only on this, and checkers compare it with the truth.
 
-use quorate::core::analysis::{
+use quorate_core::analysis::{
     Severity, members,
     problem::{Problem, View},
 };

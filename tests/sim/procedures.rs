@@ -1,28 +1,26 @@
 //! The drains, returns, drills, reseeds and deliberate states that operators request while faults are active. The
 //! operator only commits the start, as the API does. The product's own loop does the rest.
 
-use quorate::{
-    core::{
-        operation::reseed::ReadScope,
-        plan::{
-            arrange::{
-                ServerRequest,
-                change_request::{self, ChangeRequest, ClusterReading},
-            },
-            drill,
-            reseed::{self, ReseedRequest},
+use quorate_core::{
+    operation::reseed::ReadScope,
+    plan::{
+        arrange::{
+            ServerRequest,
+            change_request::{self, ChangeRequest, ClusterReading},
         },
-        refusal::Refusal,
-        replicated::{
-            Change,
-            drain::{DrainGoal, StartDrain},
-            drill::{DrillChange, DrillStart},
-        },
-        structure::{Cluster, Member, MemberState},
+        drill,
+        reseed::{self, ReseedRequest},
     },
-    daemon::{actors::Actors, lead::procedure::reseed::readings},
-    model::server::{ClusterId, Flavor},
+    refusal::Refusal,
+    replicated::{
+        Change,
+        drain::{DrainGoal, StartDrain},
+        drill::{DrillChange, DrillStart},
+    },
+    structure::{Cluster, Member, MemberState},
 };
+use quorate_daemon::{actors::Actors, lead::procedure::reseed::readings};
+use quorate_model::server::{ClusterId, Flavor};
 
 use super::{
     fault::{Fault, NodeSelector, PlannedFault, ServerSelector, When},

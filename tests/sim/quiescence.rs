@@ -5,7 +5,7 @@
 //! canary restart is pending, and the strict convergence check passes. Otherwise it runs to its scheduled
 //! end.
 
-use quorate::core::{
+use quorate_core::{
     step::{Action, ServerCommand},
     structure::rejoin_tasks::RejoinTaskStage,
 };

@@ -14,10 +14,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quorate::{
-    core::replicated::{Outcome, State},
-    raft::{Committed, Leadership, ProposeError, SnapshotImage},
-};
+use quorate_core::replicated::{Outcome, State};
+use quorate_raft::{Committed, Leadership, ProposeError, SnapshotImage};
 use tokio::sync::oneshot;
 
 pub use self::{

@@ -1,5 +1,5 @@
 //! Tier B: the product's own Raft. openraft and all of `src/raft`, from the storage trait to the gRPC
-//! service, run over a simulated disk, network and process (`quorate::raft::ports`). Only sled, TCP and
+//! service, run over a simulated disk, network and process (`quorate_raft::ports`). Only sled, TCP and
 //! threads are replaced.
 //!
 //! | file | role |
@@ -28,10 +28,8 @@ mod wire;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate::{
-    core::replicated::State,
-    raft::{GrpcService, Raft, ports::Tree},
-};
+use quorate_core::replicated::State;
+use quorate_raft::{GrpcService, Raft, ports::Tree};
 
 pub use self::{
     boot::begin,
@@ -79,7 +77,7 @@ pub struct Member {
     pub raft: Raft,
     service: GrpcService,
     /// The process in which the gRPC service runs.
-    process: Option<Arc<dyn quorate::raft::ports::Process>>,
+    process: Option<Arc<dyn quorate_raft::ports::Process>>,
     /// The highest applied index that the inspector has processed for this process.
     inspected_index: Option<u64>,
     /// The latest term in which the node was seen as the leader.

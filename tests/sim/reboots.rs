@@ -1,7 +1,7 @@
 //! Scenarios in which hosts of the recommended setup reboot or lose power. The policy is the default one, no operator
 //! acts, and clients that time out and reconnect fill a primary whose commits wait.
 
-use quorate::model::policy::Policy;
+use quorate_model::policy::Policy;
 
 use super::{
     config_files::SemiSyncLines,

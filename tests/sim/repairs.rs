@@ -1,7 +1,7 @@
 //! What an operator does after the faults. Each repair is a decision that Quorate must leave to a person, and is listed
 //! in docs/testing.md.
 
-use quorate::core::{
+use quorate_core::{
     replicated::{Recovery, RecoveryKind, recovery::StepResult},
     structure::MemberState,
 };

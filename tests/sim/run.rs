@@ -2,21 +2,19 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use quorate::{
-    core::{
-        plan::durability,
-        refusal::Refusal,
-        replicated::{Change, Outcome, extension::AddedChange},
-        structure::{
-            Durability, Member, MemberState,
-            desired::Desired,
-            starts::{PrimaryRun, ServerStart, WriteMode},
-        },
+use quorate_core::{
+    plan::durability,
+    refusal::Refusal,
+    replicated::{Change, Outcome, extension::AddedChange},
+    structure::{
+        Durability, Member, MemberState,
+        desired::Desired,
+        starts::{PrimaryRun, ServerStart, WriteMode},
     },
-    model::{
-        policy::{AddedPolicy, WholePolicy},
-        server::{ClusterId, Flavor, ServerId},
-    },
+};
+use quorate_model::{
+    policy::{AddedPolicy, WholePolicy},
+    server::{ClusterId, Flavor, ServerId},
 };
 
 use serde::{Deserialize, Serialize};

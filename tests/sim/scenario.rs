@@ -1,7 +1,7 @@
 //! The description of a run: topology, policy, faults and operator requests. `generate` derives these plain
 //! values from a seed.
 
-use quorate::model::{policy::Policy, server::Flavor};
+use quorate_model::{policy::Policy, server::Flavor};
 use std::ops::Range;
 
 use super::{

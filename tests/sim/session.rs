@@ -18,12 +18,10 @@ use super::{
     world::{POISON, Sim},
 };
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate::{
-    core::step::Step,
-    executor::Permit,
-    model::server::{Flavor, Version},
-    session::{BatchResult, Disconnect, Link, SessionError, SessionOptions},
-};
+use quorate_core::step::Step;
+use quorate_executor::Permit;
+use quorate_model::server::{Flavor, Version};
+use quorate_session::{BatchResult, Disconnect, Link, SessionError, SessionOptions};
 
 tokio::task_local! {
     /// The step that the current task runs, with its permit.

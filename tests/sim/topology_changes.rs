@@ -4,19 +4,17 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate::{
-    core::{
-        plan::arrange::{
-            MoveRequest,
-            change_request::{self, ClusterReading},
-        },
-        refusal::Refusal,
-        replicated::Change,
-        structure::Cluster,
+use quorate_core::{
+    plan::arrange::{
+        MoveRequest,
+        change_request::{self, ClusterReading},
     },
-    daemon::actors::Actors,
-    model::server::{ClusterId, ServerId},
+    refusal::Refusal,
+    replicated::Change,
+    structure::Cluster,
 };
+use quorate_daemon::actors::Actors;
+use quorate_model::server::{ClusterId, ServerId};
 
 use super::{
     operator::Operation,

@@ -3,14 +3,12 @@
 
 use std::{fmt, sync::Arc};
 
-use quorate::executor::Permit;
-use quorate::{
-    core::{
-        replicated::{Change, Command, Outcome, recovery::Decision},
-        step::{Step, StepEnd},
-    },
-    model::server::ServerId,
+use quorate_core::{
+    replicated::{Change, Command, Outcome, recovery::Decision},
+    step::{Step, StepEnd},
 };
+use quorate_executor::Permit;
+use quorate_model::server::ServerId;
 
 use super::{
     fleet::{ServerNo, SessionNo, Statement},

@@ -9,11 +9,9 @@ use std::{
 use tokio::{sync::Notify, task::yield_now, time::Instant};
 
 use super::fleet::log::TxnId;
-use quorate::model::binlog_export::{ExportSelection, ExportSummary};
-use quorate::{
-    core::replicated::{Change, Command},
-    model::address::Address,
-};
+use quorate_core::replicated::{Change, Command};
+use quorate_model::address::Address;
+use quorate_model::binlog_export::{ExportSelection, ExportSummary};
 
 use super::{
     check::{Check, Violation, account::applied_change},

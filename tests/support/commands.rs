@@ -7,23 +7,21 @@ use std::collections::BTreeMap;
 pub use variants::{VARIANTS, variant};
 
 use proptest::prelude::*;
-use quorate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, Verdict},
-        replicated::{
-            Change, Command, Decision, Ending, EventKind, Outcome, Phase, Recovery, RecoveryKind, State,
-            command::{AckScope, StartCanaryCheck, StartRecovery},
-            recovery::{Revoked, Waiver},
-            state::FEATURE_LEVEL,
-        },
-        structure::{Cluster, Durability, Member, MemberState, rejoin_tasks::RejoinTaskStage},
+use quorate_core::{
+    agreement::DatedVerdict,
+    analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, Verdict},
+    replicated::{
+        Change, Command, Decision, Ending, EventKind, Outcome, Phase, Recovery, RecoveryKind, State,
+        command::{AckScope, StartCanaryCheck, StartRecovery},
+        recovery::{Revoked, Waiver},
+        state::FEATURE_LEVEL,
     },
-    model::{
-        gtid::GtidSet,
-        policy::{Policy, PromotionRule},
-        server::{ClusterId, Flavor, ServerId},
-    },
+    structure::{Cluster, Durability, Member, MemberState, rejoin_tasks::RejoinTaskStage},
+};
+use quorate_model::{
+    gtid::GtidSet,
+    policy::{Policy, PromotionRule},
+    server::{ClusterId, Flavor, ServerId},
 };
 
 use crate::states::{incarnation, member, non_member, server, step};

@@ -55,7 +55,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate::model::{address::Address, facts::ServerFacts};
+use quorate_model::{address::Address, facts::ServerFacts};
 
 pub use self::{
     faults::Kill,
@@ -133,7 +133,7 @@ impl Fleet {
         server.change_source("", &change);
         server.start_replica("", Thread::Both, now);
         server.switches.read_only = true;
-        server.switches.super_read_only = server.spec.flavor == quorate::model::server::Flavor::MySql;
+        server.switches.super_read_only = server.spec.flavor == quorate_model::server::Flavor::MySql;
         server.facts_stale = true;
         self.due(Item::Server(replica));
     }

@@ -1,14 +1,12 @@
 //! Sample nodes, servers and values for the generated commands.
 
-use quorate::{
-    core::{
-        replicated::{StepRecord, recovery::StepResult},
-        structure::{Member, MemberState, Target},
-    },
-    model::{
-        address::Address,
-        server::{Flavor, Identity, ServerId},
-    },
+use quorate_core::{
+    replicated::{StepRecord, recovery::StepResult},
+    structure::{Member, MemberState, Target},
+};
+use quorate_model::{
+    address::Address,
+    server::{Flavor, Identity, ServerId},
 };
 
 pub fn incarnation(node: u64, wiped: bool) -> String {

@@ -1,6 +1,6 @@
 //! A node's view of the Raft group, and the changes that can be made to the group.
 
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 /// The role of a node in the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

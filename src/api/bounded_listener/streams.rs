@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use tonic::{Status, codegen::http::Extensions};
 
 use super::{Connections, remote};
-use crate::api::limit::overloaded;
+use crate::limit::overloaded;
 
 /// One in this many connections is kept for other requests.
 const RESERVED_ONE_IN: usize = 4;

@@ -18,10 +18,8 @@ use tonic::{
 use webpki::EndEntityCert;
 
 use super::NAME_MAX;
-use crate::{
-    api::status::status,
-    authorization::{ActiveRules, Grant, Port, Principal, Role, SharedRules, accounts},
-};
+use crate::status::status;
+use quorate_authorization::{ActiveRules, Grant, Port, Principal, Role, SharedRules, accounts};
 
 /// The maximum number of concurrent password checks. Each takes milliseconds of CPU time.
 const MAX_PASSWORD_CHECKS: usize = 2;
@@ -43,7 +41,7 @@ pub struct Admitted {
     /// The caller's identity and permissions.
     pub grant: Grant,
     /// Whether a password could give the caller another identity.
-    pub(crate) can_log_in: bool,
+    pub can_log_in: bool,
 }
 
 /// A request extension that requires an authenticated caller, whatever role the rules give to anonymous

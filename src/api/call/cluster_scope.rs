@@ -10,14 +10,12 @@ use tonic::Status;
 
 use super::denied;
 use crate::{
-    api::{
-        backend::Failure,
-        dispatcher::{find_target, or_status},
-    },
-    authorization::{ClusterNames, Grant, Role},
-    core::{refusal::Refusal, replicated::State, structure::Cluster},
-    proto::{self, Rpc},
+    backend::Failure,
+    dispatcher::{find_target, or_status},
 };
+use quorate_authorization::{ClusterNames, Grant, Role};
+use quorate_core::{refusal::Refusal, replicated::State, structure::Cluster};
+use quorate_proto::{self as proto, Rpc};
 
 /// The field that limits a request for a whole datacenter to certain clusters.
 const ALLOWED_CLUSTERS: &str = "allowed_clusters";
@@ -141,10 +139,8 @@ mod tests {
     use prost_reflect::Kind;
 
     use super::*;
-    use crate::{
-        core::samples,
-        model::server::{ClusterId, Flavor},
-    };
+    use quorate_core::samples;
+    use quorate_model::server::{ClusterId, Flavor};
 
     #[test]
     fn an_operator_of_some_clusters_can_evacuate_only_those() {

@@ -1,10 +1,8 @@
 //! Converts operations to protobuf messages.
 
 use super::{Addresses, alias_of};
-use crate::{
-    core::replicated::{Job, JobKind, Operation, OperationStatus, State, command::StartOperation},
-    proto::v1::{self as pb, operation as parts},
-};
+use quorate_core::replicated::{Job, JobKind, Operation, OperationStatus, State, command::StartOperation};
+use quorate_proto::v1::{self as pb, operation as parts};
 
 pub fn operation(state: &State, operation: &Operation, now_ms: u64) -> pb::Operation {
     let addresses = Addresses::from_cluster(state.clusters.get(&operation.cluster));

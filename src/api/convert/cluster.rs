@@ -7,25 +7,23 @@ use std::{
 
 use super::{Addresses, alias_of, counted_down, health::MemberHealth, severity_name};
 use crate::{
-    api::{
-        backend::{ProblemView, SharedLiveServer},
-        status::as_message,
-    },
-    core::{
-        analysis::{Class, heartbeats, observation::ProbeResult},
-        replicated::{State, state::Cooldown},
-        structure::{
-            Cluster, Durability, Member, MemberState, Suspension, Switch,
-            rejoin_tasks::{RejoinTaskStage, quarantine_text},
-        },
-    },
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::{PRIMARY_IN_DOUBT, ServerId},
-    },
-    proto::v1 as pb,
+    backend::{ProblemView, SharedLiveServer},
+    status::as_message,
 };
+use quorate_core::{
+    analysis::{Class, heartbeats, observation::ProbeResult},
+    replicated::{State, state::Cooldown},
+    structure::{
+        Cluster, Durability, Member, MemberState, Suspension, Switch,
+        rejoin_tasks::{RejoinTaskStage, quarantine_text},
+    },
+};
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::{PRIMARY_IN_DOUBT, ServerId},
+};
+use quorate_proto::v1 as pb;
 
 /// Converts the setting for automatic recoveries, with its author and reason.
 pub fn switch(switch: &Switch) -> pb::Switch {
@@ -513,7 +511,9 @@ fn attempt_text(end: &ProbeResult) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{api::backend::LiveServer, core::samples, model::server::Flavor};
+    use crate::backend::LiveServer;
+    use quorate_core::samples;
+    use quorate_model::server::Flavor;
 
     #[test]
     fn errant_transactions_show_regardless_of_probe_order() {

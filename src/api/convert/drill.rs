@@ -1,17 +1,15 @@
 //! Converts the records of drills to protobuf messages.
 
 use super::alias_of;
-use crate::{
-    core::{
-        plan::drill::DrillView,
-        replicated::{
-            State,
-            drill::{Drill, PhaseResult},
-        },
+use quorate_core::{
+    plan::drill::DrillView,
+    replicated::{
+        State,
+        drill::{Drill, PhaseResult},
     },
-    model::server::ClusterId,
-    proto::v1 as pb,
 };
+use quorate_model::server::ClusterId;
+use quorate_proto::v1 as pb;
 
 pub fn drill(state: &State, cluster: &ClusterId, drill: &Drill, now_ms: u64) -> pb::Drill {
     let end = drill.end.as_ref();

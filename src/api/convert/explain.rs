@@ -3,17 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::Addresses;
-use crate::{
-    api::backend::UNKNOWN_AGE,
-    core::{
-        agreement::{self, DatedVerdict, VoteContext, majority},
-        analysis::{Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
-        refusal::Refusal,
-        replicated::State,
-        structure::Cluster,
-    },
-    proto::v1 as pb,
+use crate::backend::UNKNOWN_AGE;
+use quorate_core::{
+    agreement::{self, DatedVerdict, VoteContext, majority},
+    analysis::{Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
+    refusal::Refusal,
+    replicated::State,
+    structure::Cluster,
 };
+use quorate_proto::v1 as pb;
 
 /// The reason why a verdict that is known only from the log is not counted.
 const AGE_AT_LEADER: &str = "only the leader knows the verdict's age";

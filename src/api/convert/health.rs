@@ -2,20 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    api::backend::SharedLiveServer,
-    core::{
-        analysis::observation::ProbeResult,
-        replicated::State,
-        structure::{Cluster, Durability, Member},
-    },
-    model::{
-        facts::{Channel, Receiver},
-        policy::Policy,
-        server::ServerId,
-    },
-    proto::v1 as pb,
+use crate::backend::SharedLiveServer;
+use quorate_core::{
+    analysis::observation::ProbeResult,
+    replicated::State,
+    structure::{Cluster, Durability, Member},
 };
+use quorate_model::{
+    facts::{Channel, Receiver},
+    policy::Policy,
+    server::ServerId,
+};
+use quorate_proto::v1 as pb;
 
 /// A probe result is fresh for this many probe intervals.
 const FRESH_INTERVALS: u64 = 3;
@@ -92,7 +90,9 @@ pub fn cluster_figures(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{api::backend::LiveServer, core::samples, model::server::Flavor};
+    use crate::backend::LiveServer;
+    use quorate_core::samples;
+    use quorate_model::server::Flavor;
 
     fn replica(number: u32, age_ms: u64, lag_s: u64, delay_s: u64) -> (ServerId, SharedLiveServer) {
         let mut facts = samples::facts(Flavor::MySql, number);

@@ -4,16 +4,14 @@ use super::{
     Addresses,
     recovery::{considered, kind},
 };
-use crate::{
-    api::{backend::PlanView, status::as_message},
-    core::{
-        replicated::RecoveryKind,
-        step::{Action, Step},
-        structure::Cluster,
-    },
-    model::text::count,
-    proto::v1 as pb,
+use crate::{backend::PlanView, status::as_message};
+use quorate_core::{
+    replicated::RecoveryKind,
+    step::{Action, Step},
+    structure::Cluster,
 };
+use quorate_model::text::count;
+use quorate_proto::v1 as pb;
 
 pub fn plan(cluster: &Cluster, change_kind: RecoveryKind, view: &PlanView, log_index: u64) -> pb::Plan {
     let addresses = Addresses::from_cluster(Some(cluster));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 
 /// Returns one row for each server. `local` is this node's id and its view of the members; `remote` holds the
 /// views of the other nodes that responded.

@@ -1,21 +1,19 @@
 //! Converts the records of failovers and switchovers to protobuf messages.
 
 use super::{Addresses, alias_of, explain::node_verdict};
-use crate::{
-    api::backend::ProblemView,
-    core::{
-        analysis::Severity,
-        refusal::Considered,
-        replicated::{
-            Ending, Phase, Recovery, RecoveryKind, State,
-            observation::Observation,
-            problems::RecordedProblem,
-            recovery::{StepRecord, StepResult, Waiver},
-        },
+use crate::backend::ProblemView;
+use quorate_core::{
+    analysis::Severity,
+    refusal::Considered,
+    replicated::{
+        Ending, Phase, Recovery, RecoveryKind, State,
+        observation::Observation,
+        problems::RecordedProblem,
+        recovery::{StepRecord, StepResult, Waiver},
     },
-    model::text::sanitize_text,
-    proto::v1 as pb,
 };
+use quorate_model::text::sanitize_text;
+use quorate_proto::v1 as pb;
 
 /// Returns what was wrong before a recovery and what is wrong now. `shown` holds the current problems of its cluster.
 pub(crate) fn context(state: &State, recovery: &Recovery, shown: &[ProblemView]) -> pb::RecoveryContext {
@@ -82,7 +80,7 @@ pub fn record(state: &State, recovery: &Recovery, now_ms: u64) -> pb::RecoveryRe
         steps: recovery
             .steps
             .iter()
-            .filter(|step| !crate::core::plan::events::found_none(step))
+            .filter(|step| !quorate_core::plan::events::found_none(step))
             .chain(&recovery.pending_comparison())
             .map(step)
             .collect(),
@@ -215,14 +213,12 @@ fn step(step: &StepRecord) -> pb::StepRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::{
-            agreement::DatedVerdict,
-            analysis::{Finding, Verdict},
-            samples,
-        },
-        model::server::Flavor,
+    use quorate_core::{
+        agreement::DatedVerdict,
+        analysis::{Finding, Verdict},
+        samples,
     };
+    use quorate_model::server::Flavor;
     use std::collections::BTreeMap;
 
     #[test]

@@ -1,14 +1,12 @@
 //! Converts reseeds and their plans to API messages.
 
 use super::alias_of;
-use crate::{
-    core::{
-        plan::reseed::ReseedPlan,
-        replicated::{State, reseed::Reseed},
-    },
-    model::server::Flavor,
-    proto::v1::{self as pb, reseed as parts},
+use quorate_core::{
+    plan::reseed::ReseedPlan,
+    replicated::{State, reseed::Reseed},
 };
+use quorate_model::server::Flavor;
+use quorate_proto::v1::{self as pb, reseed as parts};
 
 fn method(flavor: Flavor) -> String {
     match flavor {

@@ -7,7 +7,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-use crate::core::replicated::{Outcome, State};
+use quorate_core::replicated::{Outcome, State};
 
 /// The longest id that appears unhashed in a key. A key may have at most 64 characters.
 const UNHASHED_ID_MAX: usize = 40;
@@ -53,10 +53,10 @@ fn hex(data: &[u8], bytes: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::refusal::Refusal;
+    use quorate_core::refusal::Refusal;
 
     fn state(level: u32, known: &[(&str, Outcome)]) -> State {
-        let mut state = State { feature_level: level, ..crate::core::samples::state() };
+        let mut state = State { feature_level: level, ..quorate_core::samples::state() };
         state.requests.extend(known.iter().map(|(key, outcome)| ((*key).to_owned(), outcome.clone())));
         state
     }

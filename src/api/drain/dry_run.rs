@@ -8,23 +8,21 @@ use tonic::Status;
 
 use super::{Request, Target, fail, failure_status};
 use crate::{
-    api::{
-        arrange::read_servers,
-        backend::RoleChange,
-        convert::{arrange::planned, counted_down, plan::plan},
-        dispatcher::{Dispatcher, Mutation, or_status},
-        readiness,
-        status::{refused, status_as_message},
-    },
-    core::{
-        plan::{
-            arrange::change_request,
-            drain::{Rehearsal, check_ackers, rehearse},
-        },
-        replicated::{Change, RecoveryKind, State, drain::DrainGoal},
-    },
-    proto::v1 as pb,
+    arrange::read_servers,
+    backend::RoleChange,
+    convert::{arrange::planned, counted_down, plan::plan},
+    dispatcher::{Dispatcher, Mutation, or_status},
+    readiness,
+    status::{refused, status_as_message},
 };
+use quorate_core::{
+    plan::{
+        arrange::change_request,
+        drain::{Rehearsal, check_ackers, rehearse},
+    },
+    replicated::{Change, RecoveryKind, State, drain::DrainGoal},
+};
+use quorate_proto::v1 as pb;
 
 /// How many clusters are planned at a time.
 const CLUSTERS_AT_ONCE: usize = 32;

@@ -4,23 +4,21 @@ use tonic::Status;
 
 use super::{Request, Selection, fail, failure_status};
 use crate::{
-    api::{
-        convert::{alias_of, arrange::operation, recovery::record},
-        dispatcher::{Dispatcher, Mutation, request_id::fingerprint},
-        lists,
-        status::refused,
-    },
-    core::{
-        plan::drain::DrainView,
-        refusal::Refusal,
-        replicated::{
-            Change, Outcome, State,
-            drain::{Drain, DrainStage, DrainUpdate, StartDrain},
-            state::READINESS_LEVEL,
-        },
-    },
-    proto::v1 as pb,
+    convert::{alias_of, arrange::operation, recovery::record},
+    dispatcher::{Dispatcher, Mutation, request_id::fingerprint},
+    lists,
+    status::refused,
 };
+use quorate_core::{
+    plan::drain::DrainView,
+    refusal::Refusal,
+    replicated::{
+        Change, Outcome, State,
+        drain::{Drain, DrainStage, DrainUpdate, StartDrain},
+        state::READINESS_LEVEL,
+    },
+};
+use quorate_proto::v1 as pb;
 
 /// How long a call waits for the drain to end before it returns the progress so far.
 const POLL_WAIT_MS: u32 = 200;

@@ -6,24 +6,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::coop::consume_budget;
 
 use crate::{
-    api::{
-        convert::{
-            cluster::{node_problem, problem},
-            severity_name,
-        },
-        dispatcher::Dispatcher,
+    convert::{
+        cluster::{node_problem, problem},
+        severity_name,
     },
-    core::{
-        analysis::{Class, node::AddedCode},
-        plan::{
-            channels::{Channels, WriteObstacle},
-            outage,
-        },
-        replicated::State,
-    },
-    model::server::ClusterId,
-    proto::v1 as pb,
+    dispatcher::Dispatcher,
 };
+use quorate_core::{
+    analysis::{Class, node::AddedCode},
+    plan::{
+        channels::{Channels, WriteObstacle},
+        outage,
+    },
+    replicated::State,
+};
+use quorate_model::server::ClusterId;
+use quorate_proto::v1 as pb;
 
 /// The problem that a node reports until it has probed a server. It describes the node, so it is not taken
 /// from other nodes.

@@ -9,19 +9,17 @@ use super::{
     stalled,
 };
 use crate::{
-    api::{
-        convert::{
-            cluster::{cluster_details, summary},
-            health::cluster_figures,
-        },
-        dispatcher::{Dispatcher, or_status},
-        lists::cluster_filter,
-        pages::PageRequest,
-        readiness,
+    convert::{
+        cluster::{cluster_details, summary},
+        health::cluster_figures,
     },
-    model::server::ClusterId,
-    proto::v1 as pb,
+    dispatcher::{Dispatcher, or_status},
+    lists::cluster_filter,
+    pages::PageRequest,
+    readiness,
 };
+use quorate_model::server::ClusterId;
+use quorate_proto::v1 as pb;
 
 pub async fn list_clusters(
     dispatcher: Dispatcher,

@@ -1,12 +1,10 @@
 //! Corrects the status of replicas that report running replication but receive nothing.
 
-use crate::{
-    core::{
-        analysis::Code,
-        structure::{Cluster, Member},
-    },
-    proto::v1 as pb,
+use quorate_core::{
+    analysis::Code,
+    structure::{Cluster, Member},
 };
+use quorate_proto::v1 as pb;
 
 /// Shows such replicas as not replicating, with unknown lag. They report a lag of zero themselves, because
 /// they have applied everything that they received. Proxies and health checks route readers by this status.

@@ -3,7 +3,7 @@
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::PageArgs;
-use crate::cli::duration::{DurationArg, parse_duration, parse_duration_or_zero};
+use crate::duration::{DurationArg, parse_duration, parse_duration_or_zero};
 
 /// Subcommands that change the replication topology or a server's settings.
 #[derive(Debug, Subcommand)]

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::PageArgs;
-use crate::cli::duration::{DurationArg, parse_duration};
+use crate::duration::{DurationArg, parse_duration};
 
 pub(super) const DRILL_HELP: &str = "\
 Runs `check`, switches over to a replica and back, and verifies every replica

@@ -16,7 +16,7 @@ pub struct PageArgs {
 
 impl PageArgs {
     /// Returns the value of a request's `page_token`.
-    pub(in crate::cli) fn token(&self) -> String {
+    pub(crate) fn token(&self) -> String {
         self.page_token.clone().unwrap_or_default()
     }
 }

@@ -4,10 +4,8 @@ use std::{num::NonZeroUsize, path::PathBuf};
 
 use clap::Args;
 
-use crate::{
-    cli::duration::{DurationArg, parse_duration},
-    model::address::Address,
-};
+use crate::duration::{DurationArg, parse_duration};
+use quorate_model::address::Address;
 
 const LISTENER_HELP: &str = "\
 A listener is written ADDRESS=CLUSTER[:replicas][,OPTION...]

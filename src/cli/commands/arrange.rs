@@ -14,20 +14,18 @@ use tonic::transport::Channel;
 
 use super::{ask, pages::Listing, topology};
 use crate::{
-    cli::{
-        Printer,
-        args::{ArrangeCommand, PageArgs, ReplicaAction, RunFlags, Switch},
-        confirm::confirm,
-        connect::Session,
-        error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
-        json,
-        show::style::Style,
-    },
-    proto::v1::{
-        self as pb,
-        arrange_client::ArrangeClient,
-        arrange_request::{Below, Replicas, SemiSync, Servers, Tend, Tree, Wish, tend::Want},
-    },
+    Printer,
+    args::{ArrangeCommand, PageArgs, ReplicaAction, RunFlags, Switch},
+    confirm::confirm,
+    connect::Session,
+    error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
+    json,
+    show::style::Style,
+};
+use quorate_proto::v1::{
+    self as pb,
+    arrange_client::ArrangeClient,
+    arrange_request::{Below, Replicas, SemiSync, Servers, Tend, Tree, Wish, tend::Want},
 };
 
 /// The timeout of one long poll.

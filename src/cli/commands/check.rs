@@ -2,15 +2,13 @@
 
 use super::{ask, topology};
 use crate::{
-    cli::{
-        Printer,
-        connect::Session,
-        error::{CliError, EXIT_FOUND},
-        json,
-        show::style::Style,
-    },
-    proto::v1 as pb,
+    Printer,
+    connect::Session,
+    error::{CliError, EXIT_FOUND},
+    json,
+    show::style::Style,
 };
+use quorate_proto::v1 as pb;
 
 /// Runs the checks and prints the findings. Returns an error with exit code 5 if there are any.
 pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result<(), CliError> {

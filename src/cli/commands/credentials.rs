@@ -3,10 +3,8 @@
 use tonic::transport::Channel;
 
 use super::{RESPONSE_BYTES_MAX, ask};
-use crate::{
-    cli::{Printer, connect::Session, error::CliError, json, show},
-    proto::v1::{self as pb, credentials_client::CredentialsClient},
-};
+use crate::{Printer, connect::Session, error::CliError, json, show};
+use quorate_proto::v1::{self as pb, credentials_client::CredentialsClient};
 
 pub fn client(channel: Channel) -> CredentialsClient<Channel> {
     CredentialsClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)

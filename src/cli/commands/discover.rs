@@ -11,15 +11,13 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use self::{file::ListedServer, report::Report};
 use super::{ask, topology};
 use crate::{
-    cli::{
-        Printer,
-        connect::Session,
-        error::{CliError, EXIT_FAILED},
-        json, show,
-    },
-    model::text::count,
-    proto::v1 as pb,
+    Printer,
+    connect::Session,
+    error::{CliError, EXIT_FAILED},
+    json, show,
 };
+use quorate_model::text::count;
+use quorate_proto::v1 as pb;
 
 /// The interval between two progress lines on a terminal, where each replaces the last, and elsewhere.
 const TERMINAL_PROGRESS_INTERVAL: Duration = Duration::from_millis(200);

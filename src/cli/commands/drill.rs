@@ -10,17 +10,15 @@ use super::{
     recovery,
 };
 use crate::{
-    cli::{
-        Printer,
-        args::{DrillArgs, DrillsArgs},
-        confirm::{confirm, declined},
-        connect::Session,
-        error::{CliError, EXIT_FAILED, EXIT_FOUND},
-        json,
-        show::{self, cluster_name, layout, style::sanitize},
-    },
-    proto::v1 as pb,
+    Printer,
+    args::{DrillArgs, DrillsArgs},
+    confirm::{confirm, declined},
+    connect::Session,
+    error::{CliError, EXIT_FAILED, EXIT_FOUND},
+    json,
+    show::{self, cluster_name, layout, style::sanitize},
 };
+use quorate_proto::v1 as pb;
 
 /// Runs a drill, or prints its plan.
 pub async fn run(session: &mut Session, out: &Printer, args: DrillArgs) -> Result<(), CliError> {

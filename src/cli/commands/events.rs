@@ -7,15 +7,13 @@ use tonic::transport::Channel;
 
 use super::{RESPONSE_BYTES_MAX, ask};
 use crate::{
-    cli::{
-        Printer,
-        args::EventArgs,
-        connect::{Session, none_reachable},
-        error::{CliError, is_transport, transport_text},
-        json, show,
-    },
-    proto::v1::{self as pb, events_client::EventsClient},
+    Printer,
+    args::EventArgs,
+    connect::{Session, none_reachable},
+    error::{CliError, is_transport, transport_text},
+    json, show,
 };
+use quorate_proto::v1::{self as pb, events_client::EventsClient};
 
 /// Delay before the stream is reopened on the next node.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::cli::error::{CliError, EXIT_NO_LEADER, EXIT_UNREACHABLE};
+use crate::error::{CliError, EXIT_NO_LEADER, EXIT_UNREACHABLE};
 
 /// The timeout of one long poll.
 pub const POLL_MS: u32 = 2_000;

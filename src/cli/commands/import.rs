@@ -8,18 +8,16 @@ use tonic::transport::Channel;
 
 use super::{ask, topology};
 use crate::{
-    cli::{
-        Printer,
-        args::ImportArgs,
-        connect::Session,
-        error::{CliError, EXIT_FAILED},
-        show::{layout::render, style::sanitize, table},
-        write_out,
-    },
-    import::{self, Cluster, Migration, Source, State, config::Config},
-    model::{filters::to_alias, text::is_printable},
-    proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient},
+    Printer,
+    args::ImportArgs,
+    connect::Session,
+    error::{CliError, EXIT_FAILED},
+    show::{layout::render, style::sanitize, table},
+    write_out,
 };
+use quorate_import::{self as import, Cluster, Migration, Source, State, config::Config};
+use quorate_model::{filters::to_alias, text::is_printable};
+use quorate_proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient};
 
 /// The reason that is recorded when the import switches to observe mode.
 const OBSERVE_REASON: &str =

@@ -23,13 +23,11 @@ use self::{
     setup::{ServerTrust, Setup},
 };
 use crate::{
-    cli::{
-        Printer,
-        args::{CertificateCommand, InitArgs},
-        error::CliError,
-    },
-    wire::{certificates, pem},
+    Printer,
+    args::{CertificateCommand, InitArgs},
+    error::CliError,
 };
+use quorate_wire::{certificates, pem};
 
 /// Runs `quorate init`.
 pub fn run(out: &Printer, args: &InitArgs) -> Result<(), CliError> {

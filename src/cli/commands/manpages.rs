@@ -7,7 +7,7 @@ use clap_mangen::{
     roff::{Roff, roman},
 };
 
-use crate::cli::{Printer, args, error::CliError};
+use crate::{Printer, args, error::CliError};
 
 /// Writes the pages into `dir`.
 pub fn run(out: &Printer, dir: &Path) -> Result<(), CliError> {

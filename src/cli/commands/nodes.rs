@@ -7,16 +7,14 @@ use tonic::{Code, transport::Channel};
 
 use super::ask;
 use crate::{
-    cli::{
-        Printer,
-        args::NodesCommand,
-        connect::Session,
-        error::{CliError, EXIT_FAILED, EXIT_NO_LEADER},
-        json, show,
-    },
-    model::upgrade::{self, NodeRelease, Release, Upgrade},
-    proto::v1::{self as pb, nodes_client::NodesClient},
+    Printer,
+    args::NodesCommand,
+    connect::Session,
+    error::{CliError, EXIT_FAILED, EXIT_NO_LEADER},
+    json, show,
 };
+use quorate_model::upgrade::{self, NodeRelease, Release, Upgrade};
+use quorate_proto::v1::{self as pb, nodes_client::NodesClient};
 
 /// Only the owner may read a backup.
 const BACKUP_MODE: u32 = 0o600;
@@ -65,7 +63,7 @@ fn parse_node(text: &str) -> Result<pb::NodeAddress, CliError> {
     };
     let (id, address) = text.split_once('=').ok_or_else(|| bad("the `=` is missing".into()))?;
     let id: u64 = id.parse().map_err(|_| bad(format!("`{id}` is not a number")))?;
-    let address: crate::model::address::Address = address.parse().map_err(|e| bad(format!("{e}")))?;
+    let address: quorate_model::address::Address = address.parse().map_err(|e| bad(format!("{e}")))?;
     Ok(pb::NodeAddress { id, address: address.to_string() })
 }
 

@@ -6,15 +6,13 @@ use tokio::time::{Instant, sleep};
 
 use super::{ask, recovery};
 use crate::{
-    cli::{
-        Printer,
-        args::{SwitchoverWaive, Waive},
-        connect::Session,
-        error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
-        json, show,
-    },
-    proto::v1::{self as pb, acknowledge_request::Scope},
+    Printer,
+    args::{SwitchoverWaive, Waive},
+    connect::Session,
+    error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
+    json, show,
 };
+use quorate_proto::v1::{self as pb, acknowledge_request::Scope};
 
 /// Timeout of one `WaitRecovery` call.
 const WAIT_MS: u32 = 10_000;

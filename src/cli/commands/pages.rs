@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::cli::{
+use crate::{
     Printer,
     args::PageArgs,
     error::{CliError, EXIT_FAILED},

@@ -17,19 +17,17 @@ use super::{
     topology,
 };
 use crate::{
-    cli::{
-        Printer,
-        connect::Session,
-        error::{CliError, EXIT_FAILED},
-        show, write_out,
-    },
-    model::{
-        policy::{GROUP_WIDE_KEYS, WholePolicy},
-        suggest::similar_names,
-    },
-    proto::v1 as pb,
-    wire::pem,
+    Printer,
+    connect::Session,
+    error::{CliError, EXIT_FAILED},
+    show, write_out,
 };
+use quorate_model::{
+    policy::{GROUP_WIDE_KEYS, WholePolicy},
+    suggest::similar_names,
+};
+use quorate_proto::v1 as pb;
+use quorate_wire::pem;
 
 /// The policy that a group has now.
 struct Current {

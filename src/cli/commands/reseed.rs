@@ -11,18 +11,16 @@ use super::{
     pages::Listing,
 };
 use crate::{
-    cli::{
-        Printer,
-        args::{ReseedArgs, ReseedsArgs},
-        confirm::{confirm, declined},
-        connect::Session,
-        error::{CliError, EXIT_FAILED},
-        json,
-        show::{self, reseed::Progress, style::sanitize},
-    },
-    model::address::Address,
-    proto::v1::{self as pb, reseeds_client::ReseedsClient},
+    Printer,
+    args::{ReseedArgs, ReseedsArgs},
+    confirm::{confirm, declined},
+    connect::Session,
+    error::{CliError, EXIT_FAILED},
+    json,
+    show::{self, reseed::Progress, style::sanitize},
 };
+use quorate_model::address::Address;
+use quorate_proto::v1::{self as pb, reseeds_client::ReseedsClient};
 
 /// The largest page of `ListReseeds`.
 const PAGE_MAX: u32 = 1_000;

@@ -5,17 +5,15 @@ use tonic::transport::Channel;
 
 use super::{ask, topology};
 use crate::{
-    cli::{
-        Printer,
-        args::{Command, PolicyCommand, RecoveryMode, Rule, SuspensionArgs},
-        connect::Session,
-        duration::parse_duration,
-        error::{CliError, EXIT_FAILED},
-        json, show,
-    },
-    model::suggest::similar_names,
-    proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient},
+    Printer,
+    args::{Command, PolicyCommand, RecoveryMode, Rule, SuspensionArgs},
+    connect::Session,
+    duration::parse_duration,
+    error::{CliError, EXIT_FAILED},
+    json, show,
 };
+use quorate_model::suggest::similar_names;
+use quorate_proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient};
 
 /// The policy keys that refer to commands, webhooks or stores in the nodes' files.
 pub const HOOK_KEYS: [&str; 3] = ["sinks", "pre_hooks", "ask_first"];

@@ -6,14 +6,12 @@ use serde_json::{Value, json};
 
 use super::{ask, nodes, settings, topology};
 use crate::{
-    cli::{
-        Printer,
-        connect::Session,
-        error::{CliError, EXIT_NO_LEADER},
-        json, show,
-    },
-    proto::v1 as pb,
+    Printer,
+    connect::Session,
+    error::{CliError, EXIT_NO_LEADER},
+    json, show,
 };
+use quorate_proto::v1 as pb;
 
 /// The number of clusters that one call returns, which keeps its response below the size limit.
 const PAGE_SIZE: u32 = 500;

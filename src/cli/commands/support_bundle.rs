@@ -12,15 +12,13 @@ use serde_json::{Value, json};
 
 use super::{arrange, ask, credentials, events::events, nodes::nodes, recovery, reseed, settings, topology};
 use crate::{
-    cli::{
-        Connect, Printer,
-        connect::Session,
-        error::{CliError, EXIT_UNREACHABLE},
-        json::{self, derive, derive_all},
-    },
-    proto::v1 as pb,
-    wire::private_file::PrivateFile,
+    Connect, Printer,
+    connect::Session,
+    error::{CliError, EXIT_UNREACHABLE},
+    json::{self, derive, derive_all},
 };
+use quorate_proto::v1 as pb;
+use quorate_wire::private_file::PrivateFile;
 
 /// The number of recent events, and of each other kind of record.
 const EVENTS: u32 = 1_000;

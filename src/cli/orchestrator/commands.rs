@@ -5,7 +5,8 @@ use super::{
     options::Options,
     show::OutputFormat::{self, *},
 };
-use crate::{model::suggest::similar_names, orchestrator};
+use quorate_model::suggest::similar_names;
+use quorate_orchestrator as orchestrator;
 
 /// One of orchestrator's commands.
 #[derive(Debug)]
@@ -309,7 +310,7 @@ fn expand(part: &str, options: &Options) -> Result<Option<String>, String> {
         "text" => options.get("pattern").or_else(|| options.get("instance")).map(str::to_owned),
         "command" => Some(options.command()),
         "promotion-rule" => Some(options.get(name).unwrap_or("prefer").to_owned()),
-        "owner" => Some(options.get(name).map_or_else(crate::cli::connect::whoami, str::to_owned)),
+        "owner" => Some(options.get(name).map_or_else(crate::connect::whoami, str::to_owned)),
         name => options.get(name).map(str::to_owned),
     };
     match given {

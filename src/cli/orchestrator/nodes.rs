@@ -7,13 +7,11 @@ use tokio::sync::Mutex;
 use tonic::{client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 
 use crate::{
-    cli::{
-        connect::Session,
-        retry::{ApiRequest, RetrySafety},
-    },
-    orchestrator::{self, ApiError, Group, RawCodec},
-    proto::{self, Rpc as _, v1 as pb},
+    connect::Session,
+    retry::{ApiRequest, RetrySafety},
 };
+use quorate_orchestrator::{self as orchestrator, ApiError, Group, RawCodec};
+use quorate_proto::{self as proto, Rpc as _, v1 as pb};
 
 /// The error reason with which a dry run stops at its first change. The error's text says what would have
 /// been done.

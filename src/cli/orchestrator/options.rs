@@ -184,7 +184,7 @@ impl Options {
 
     /// Returns the command's name, with deprecated spellings replaced by the current one.
     pub fn command(&self) -> String {
-        crate::orchestrator::canonical_endpoint(self.get("command").unwrap_or_default())
+        quorate_orchestrator::canonical_endpoint(self.get("command").unwrap_or_default())
     }
 
     /// Returns whether the user asked for help.

@@ -6,7 +6,8 @@ use super::{
     style::Style,
     table,
 };
-use crate::{cli::duration::format_duration, proto::v1 as pb};
+use crate::duration::format_duration;
+use quorate_proto::v1 as pb;
 
 /// The number of earlier drills beside which a drill is shown. More would not fit 80 columns.
 const EARLIER_SHOWN: usize = 4;

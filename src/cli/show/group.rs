@@ -1,7 +1,8 @@
 //! Formats the state of the Raft group.
 
 use super::{or_dash, style::Style, table};
-use crate::{cli::json::enum_name, proto::v1 as pb};
+use crate::json::enum_name;
+use quorate_proto::v1 as pb;
 
 /// Formats the leader, a table of the nodes, and the progress of an upgrade.
 pub fn status(group: &pb::GroupStatus, paint: Style) -> String {

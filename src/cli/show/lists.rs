@@ -1,10 +1,8 @@
 //! Formats clusters, problems, events, the policy, settings and discovery results.
 
 use super::{cluster_name, format_utc, is_observed, or_dash, style::Style, table, tree};
-use crate::{
-    cli::{args::PolicyCommand, duration::format_duration},
-    proto::v1 as pb,
-};
+use crate::{args::PolicyCommand, duration::format_duration};
+use quorate_proto::v1 as pb;
 
 /// Formats a table of clusters.
 pub fn clusters(list: &[pb::ClusterSummary], settings: &pb::Settings, paint: Style) -> String {

@@ -10,13 +10,11 @@ use super::{
     table,
 };
 use crate::{
-    cli::{
-        duration::format_duration,
-        json::{kind_name, state_name},
-    },
-    model::{gtid::GtidSet, server::Flavor},
-    proto::v1 as pb,
+    duration::format_duration,
+    json::{kind_name, state_name},
 };
+use quorate_model::{gtid::GtidSet, server::Flavor};
+use quorate_proto::v1 as pb;
 
 fn state(record: &pb::RecoveryRecord, paint: Style) -> String {
     let name = state_name(record.state());

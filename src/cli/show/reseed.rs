@@ -6,7 +6,8 @@ use super::{
     style::{Style, sanitize},
     table,
 };
-use crate::{cli::duration::format_duration, proto::v1 as pb};
+use crate::duration::format_duration;
+use quorate_proto::v1 as pb;
 
 /// Moves the cursor to the start of the line, and erases the line.
 const ERASE_LINE: &str = "\r\x1b[K";

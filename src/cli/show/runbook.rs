@@ -47,7 +47,7 @@ pub fn text(code: &str, markdown: &str, columns: Option<usize>, paint: Style) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::guide;
+    use quorate_model::guide;
 
     #[test]
     fn markup_is_removed_and_a_command_is_not_broken() {

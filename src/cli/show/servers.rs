@@ -1,7 +1,7 @@
 //! Formats a cluster's servers as a table with column headings.
 
 use super::{or_dash, style::Style, tree};
-use crate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 
 /// Formats one row per server. As in the tree, a replica is indented below its source.
 pub fn table(members: &[pb::Member], paint: Style) -> String {

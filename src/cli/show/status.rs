@@ -1,10 +1,8 @@
 //! Formats the overview of `quorate status`.
 
 use super::{cluster_name, is_observed, or_dash, servers, style::Style, table};
-use crate::{
-    cli::{duration::format_duration, json::enum_name},
-    proto::v1 as pb,
-};
+use crate::{duration::format_duration, json::enum_name};
+use quorate_proto::v1 as pb;
 
 /// The most rows of one section, so that a large fleet still fits on about one screen.
 const ROWS_MAX: usize = 10;
@@ -275,7 +273,7 @@ fn omitted(total: usize, command: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::show::layout::render;
+    use crate::show::layout::render;
 
     #[test]
     fn a_cluster_that_cannot_fail_over_says_why_within_80_columns() {

@@ -2,7 +2,7 @@
 
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::model::text::is_printable;
+use quorate_model::text::is_printable;
 
 /// The SGR codes that [`Style`] emits.
 const CODES: [&str; 6] = ["0", "1", "2", "31", "32", "33"];

@@ -8,7 +8,9 @@
 //! ```
 
 use super::{cluster_name, layout, servers, style::Style};
-use crate::{cli::duration::format_duration, orchestrator::pseudo_gtid, proto::v1 as pb};
+use crate::duration::format_duration;
+use quorate_orchestrator::pseudo_gtid;
+use quorate_proto::v1 as pb;
 
 /// The deepest level that is still indented further.
 pub const DEPTH_MAX: u32 = 100;

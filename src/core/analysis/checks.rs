@@ -4,7 +4,6 @@
 
 mod account_hosts;
 mod advice;
-#[doc(hidden)]
 pub mod features;
 pub mod grants;
 mod innodb_binlog;
@@ -13,7 +12,6 @@ mod markers;
 mod replication;
 mod restarts;
 mod settings;
-#[doc(hidden)]
 pub mod versions;
 
 use std::fmt;
@@ -196,8 +194,3 @@ pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
         .chain(account_hosts::uncovered(server).into_iter().map(|issue| (Check::ReplicationAccount, issue)));
     found.map(|(check, (what, fix))| Finding { check, what, mend: fix }).collect()
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::run_all as of_server;

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use super::{derive::PrimaryView, members::server::format_duration};
 use quorate_model::commits::{CommitQueue, CommittingSession};
 
-#[doc(hidden)]
 pub use crate::legacy::FENCE_WAS_BLOCKED;
 
 /// How long a small transaction may take to commit before it counts as stalled, milliseconds.
@@ -84,7 +83,6 @@ impl PendingCommits {
     }
 
     /// Records the server's count of the commits that have ended without an acknowledgement. `None` starts over.
-    #[doc(hidden)]
     pub fn record_unacknowledged(&mut self, total: Option<u64>, at_ms: u64) {
         match (std::mem::replace(&mut self.unacknowledged_total, total), total) {
             (Some(before), Some(now)) if now > before => self.unacknowledged = Some((now - before, at_ms)),

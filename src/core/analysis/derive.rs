@@ -427,8 +427,3 @@ fn in_service(view: &View<'_>, replica: &ReplicaView<'_>) -> bool {
         && replica.unheard_ms.is_some_and(|ms| ms > limit);
     !is_out_of_service && !vanished
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{PrimaryView as Derived, Reachability as Reach};

@@ -125,7 +125,6 @@ pub struct Discontinuity {
 impl Discontinuity {
     /// Notes what a replica has received from the restarted `primary`. A replica that has restarted too is ignored,
     /// because it may show an outdated binlog name.
-    #[doc(hidden)]
     pub fn note_received(&mut self, primary: &ServerFacts, address: &Address, replica: &ServerFacts) {
         let channels = replica.channels.iter().filter(|channel| channel.is_from(&primary.identity, address));
         for channel in channels.filter(|_| replica.uptime_s > primary.uptime_s) {
@@ -158,7 +157,6 @@ pub(crate) fn is_earlier_binlog(name: &str, than: &str) -> bool {
 impl Observation {
     /// Compares this node's first reading of the primary with its recorded start. After a restart, only the replicas can
     /// tell what it had before.
-    #[doc(hidden)]
     pub fn note_unseen_restart(&mut self, recorded_start_s: u64, (epoch, confirmed): (u64, Option<u64>)) {
         let (Some(now), sent) = (&self.facts, self.sent_before_outage.take()) else { return };
         if now.started_at_s.is_some_and(|start_s| !is_same_start(start_s, recorded_start_s)) {
@@ -228,11 +226,6 @@ pub struct Advance {
     /// The transactions that were added. On MariaDB, the last one of each domain.
     pub added: GtidSet,
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::ProbeResult as AttemptEnd;
 
 #[cfg(test)]
 mod tests {

@@ -90,11 +90,6 @@ pub fn name(code: Code, summary: &ReplicaSummary) -> Option<&'static str> {
     })
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{ReplicaSummary as Below, UNMAPPED_NAMES as ELSEWHERE};
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

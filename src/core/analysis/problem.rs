@@ -174,8 +174,3 @@ fn unprobed_members_text(view: &View<'_>, derived: &PrimaryView<'_>) -> String {
         .collect();
     format!("no recent probe result for {}", names.join(", "))
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{NO_SERVERS as NOBODY, primary_problems as of_primary};

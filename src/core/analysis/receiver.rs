@@ -31,7 +31,6 @@ pub struct ReceiverIdle {
 }
 
 /// Returns the time within which a connected IO thread gets an event or a heartbeat, if its heartbeats can be seen.
-#[doc(hidden)]
 pub fn heartbeat_due_ms(channel: &Channel) -> Option<u64> {
     let is_counted = channel.receiver == Receiver::Running && channel.heartbeats.is_some();
     let period_ms = channel.heartbeat_period_ms.filter(|period| *period > 0 && is_counted)?;

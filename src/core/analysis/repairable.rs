@@ -97,8 +97,3 @@ pub fn is_unreachable(result: &ProbeResult) -> bool {
             | ProbeResult::Failed { .. }
     )
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{RepairableProblems as Ailing, find as seen, makes_primary_writable as opens};

@@ -210,8 +210,3 @@ pub(crate) const TOO_MANY_CONNECTIONS: u32 = 1040;
 pub(crate) fn is_source_unavailable(number: u32) -> bool {
     is_connection_error(number) || number == TOO_MANY_CONNECTIONS
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::ReplicaView as Replica;

@@ -296,14 +296,6 @@ fn paused(d: &PrimaryView<'_>) -> bool {
     short_silence || (d.reach == Reachability::Answering && was_paused(d))
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::code_info as row;
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{CodeInfo as Meaning, all_code_info as meanings, code_info as meaning};
-
 #[cfg(test)]
 mod tests {
     use super::*;

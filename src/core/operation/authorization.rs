@@ -130,11 +130,6 @@ impl fmt::Display for Authorization {
     }
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::Authorization as Warrant;
-
 #[cfg(test)]
 mod tests {
     use super::*;

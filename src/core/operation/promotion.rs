@@ -405,8 +405,3 @@ impl PromotionMachine {
 
 #[cfg(test)]
 mod tests;
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::PromotionMachine as Machine;

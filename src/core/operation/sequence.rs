@@ -8,10 +8,8 @@ mod by_gtid;
 mod by_position;
 pub mod canary;
 pub mod job;
-#[doc(hidden)]
 pub mod reconnect;
 pub mod rejoin;
-#[doc(hidden)]
 pub mod run_end;
 #[cfg(test)]
 mod tests;
@@ -115,11 +113,3 @@ impl Sequence for FixedSequence {
         Ok(self.actions.next().unwrap_or(NextAction::Done(report.note)))
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    ActionFailure as NotDone, ActionResult as Ended, NextAction as Turn, SequenceContext as Now,
-    canary as witness,
-};

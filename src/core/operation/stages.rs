@@ -60,8 +60,3 @@ fn rollback_job(state: &State, operation: &Operation, job: &Job) -> Option<Job> 
     let can_move = job.server != *primary && job.server != *to && state.rejoin_task_of(&job.server).is_none();
     can_move.then_some(reverse)
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::NextWork as Next;

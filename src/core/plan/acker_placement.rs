@@ -22,7 +22,6 @@ pub(crate) fn is_allowed(state: &State, cluster: &Cluster, primary: &Member, rep
 
 /// Returns whether a drain takes this server out of the record of ackers. That is safe only if the server
 /// cannot acknowledge after the restart that usually follows.
-#[doc(hidden)]
 pub fn leaves_when_drained(state: &State, cluster: &Cluster, server: &ServerId) -> bool {
     state.feature_level >= READINESS_LEVEL
         && state.policy_of(&cluster.id).semi_sync_ackers != Ackers::AsTheyAre
@@ -60,7 +59,6 @@ pub(crate) fn advice(state: &State, cluster: &Cluster, acks: u32) -> Option<(Str
 }
 
 /// Returns the [`advice`] for a cluster as it is, unless an operator has chosen that mode or switched semi-sync off.
-#[doc(hidden)]
 pub fn standing_advice(state: &State, cluster: &Cluster) -> Option<(String, String)> {
     let desired = &cluster.desired;
     let is_decided = desired.across_datacenters || desired.semi_sync == SemiSyncGoal::Off;

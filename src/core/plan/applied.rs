@@ -22,7 +22,6 @@ pub fn is_applied(facts: &ServerFacts, channel: &Channel) -> bool {
 
 /// Returns whether a restart of the receiver changes nothing. By position it continues where it was. GTIDs do not show a
 /// partly received transaction, which a restart fetches again, and so would apply twice to a non-transactional table.
-#[doc(hidden)]
 pub fn has_nothing_to_lose(channel: &Channel) -> bool {
     let is_applied = channel.read_position == channel.executed_position;
     channel.replicates() && !channel.has_until_condition && (is_applied || !channel.by_gtid)
@@ -53,11 +52,9 @@ pub fn is_drained(facts: &ServerFacts) -> bool {
 
 /// The source port of a channel that a promotion could not remove. No database listens there, so the channel fetches
 /// nothing if a crash starts it again.
-#[doc(hidden)]
 pub const CLOSED_PORT: u16 = 1;
 
 /// Returns whether a promotion has closed the channel in place of removing it.
-#[doc(hidden)]
 pub fn is_closed(channel: &Channel) -> bool {
     channel.source.port == CLOSED_PORT
 }

@@ -133,12 +133,3 @@ fn move_job(topology: &ClusterTopology<'_>, server: &ServerId, to: &ServerId) ->
     let deed = JobKind::Follow { channel: replica.member.channel.clone(), from, to: to.clone() };
     Ok(Job { server: server.clone(), deed })
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    ClusterTopology as Fleet, MoveRequest as Ask, ServerRequest as Want, TopologyEntry as Seat,
-    change_request as wish, detach as apart, move_request as ask, orphans as rescue,
-    server_request as chores, topology as fleet,
-};

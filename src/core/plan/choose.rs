@@ -556,8 +556,3 @@ fn revoked(member: &Member, recovery: &Recovery) -> Revoked {
     let channel = listed.map(|r| r.channel.clone()).unwrap_or_else(|| member.channel.clone());
     Revoked { target: member.target(), channel }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::DecisionInputs as Sets;

@@ -43,7 +43,6 @@ pub struct Declaration {
 }
 
 /// What the nodes have seen earlier, which stands for the members that do not respond.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct LastSeen {
     pub facts: BTreeMap<ServerId, ServerFacts>,
@@ -74,7 +73,6 @@ pub fn plan_recovery(
 }
 
 /// Like [`plan_recovery`], and also counts what the members that do not respond are known to have.
-#[doc(hidden)]
 pub fn plan_with_history(
     state: &State,
     cluster: &Cluster,

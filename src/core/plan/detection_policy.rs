@@ -13,7 +13,6 @@ impl State {
     /// Returns the policy by which a cluster's failures are detected. The primary's silence must last longer if a
     /// wrong guess is expensive: without semi-sync it can lose confirmed writes, and with too few replicas it leaves a
     /// new primary without semi-sync until the old one is rebuilt.
-    #[doc(hidden)]
     pub fn detection_policy_of(&self, cluster: &Cluster) -> Cow<'_, Policy> {
         let mut policy = Cow::Borrowed(self.policy_of(&cluster.id));
         // A failover by position cannot prove that it loses nothing, so such a cluster is shown as unprotected.

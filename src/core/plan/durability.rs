@@ -134,7 +134,6 @@ pub fn all_caught_up(primary: &ServerFacts, ackers: &[ServerFacts]) -> bool {
 }
 
 /// How far a primary had got at one moment.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct Progress<'a> {
     pub facts: &'a ServerFacts,
@@ -153,11 +152,6 @@ pub(crate) fn can_stand_in(acker: &ServerFacts, primary: &Member, progress: Prog
     let channel = channel.filter(|channel| channel.receiver == Receiver::Running);
     channel.zip(progress.binlog_end).is_some_and(|(channel, end)| order(&channel.read_position) >= order(end))
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::all_caught_up as hold_all;
 
 #[cfg(test)]
 mod tests {

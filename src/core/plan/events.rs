@@ -23,7 +23,6 @@ use quorate_model::{
 pub const STEP: &str = "enable_events";
 
 /// Returns whether a record is of that step, and has nothing to report.
-#[doc(hidden)]
 pub fn found_none(record: &StepRecord) -> bool {
     record.step == STEP
         && record.result.is_some()
@@ -213,11 +212,6 @@ fn last_change<'a>(state: &'a State, cluster: &Cluster) -> Option<&'a Recovery> 
         last.decision.as_ref().map(|decision| &decision.candidate.server) == cluster.primary.as_ref();
     (last.ending == Some(Ending::Succeeded) && promoted_current).then_some(last)
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::EventMove as Move;
 
 #[cfg(test)]
 mod tests {

@@ -127,7 +127,6 @@ pub(crate) fn replacement<'a>(
 }
 
 /// Returns whether a former replica looks as if an operator has promoted it.
-#[doc(hidden)]
 pub fn is_promoted_by_hand(cluster: &Cluster, member: &Member, facts: &ServerFacts) -> bool {
     cluster.primary.as_ref() != Some(&member.server)
         && member.state == MemberState::Normal
@@ -169,11 +168,3 @@ fn follows(
 
 #[cfg(test)]
 mod tests;
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::detect as judge;
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{ExternalChange as Outside, detect as changed_by_others};

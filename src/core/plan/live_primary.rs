@@ -17,7 +17,6 @@ use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
 
 /// Returns why the primary must stay: the failover would be refused, would give up semi-sync, or would lose a
 /// transaction that the primary has committed and can still send.
-#[doc(hidden)]
 pub fn refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
     if is_injected(Mutant::FencedBeforeDecision) {
         return None;
@@ -63,7 +62,6 @@ pub fn refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refu
 
 /// Returns why an operator's failover must not fence a primary that takes writes: they would stop until the candidate
 /// is no longer blocked.
-#[doc(hidden)]
 pub fn blocked_successor(decision: &Decision, inputs: &DecisionInputs, probes: &Probes) -> Option<Refusal> {
     let candidate = &decision.candidate;
     let lock = inputs.held_off.get(&candidate.server).map(|why| format!("on {}, {why}", candidate.address));

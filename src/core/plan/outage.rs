@@ -51,7 +51,6 @@ pub fn datacenter_of(state: &State, member: &Member) -> Option<String> {
 /// Returns whether more replicas outside a datacenter have lost their primary in it than still receive from one.
 /// The evidence comes from the probes of some clusters and from the latest failovers. A replica that is stopped or
 /// unreachable is no evidence.
-#[doc(hidden)]
 pub fn is_confirmed_by_replicas(
     state: &State,
     datacenter: &str,
@@ -138,11 +137,6 @@ pub fn reported_lost(state: &State) -> BTreeSet<String> {
     }
     lost
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{back_alert as back, lost_alert as lost, reported_lost as told, unreachable_text as silent};
 
 #[cfg(test)]
 mod tests {

@@ -114,7 +114,6 @@ pub(crate) fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
 
 /// Returns the channel that a promotion has left on a MySQL server whose fence has got no further than
 /// `offline_mode`. Its applier may be inside an incomplete transaction, which blocks read-only until it is removed.
-#[doc(hidden)]
 pub fn channel_blocking_fence(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<String> {
     let (cluster, [channel]) = (state.cluster_of(server)?, &facts.channels[..]) else { return None };
     let may_block = cluster.members.get(server)?.state == MemberState::Replaced
@@ -135,7 +134,6 @@ impl WritableReplica {
     }
 
     /// Like [`Self::order`], and also if the primary only waits for this fence.
-    #[doc(hidden)]
     pub fn order_in(
         &self,
         state: &State,
@@ -233,11 +231,6 @@ pub(crate) fn why_left_behind(state: &State, cluster: &Cluster, member: &Member)
             .then(|| format!("its source {} is not the primary", source.address))
     })
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{WritableReplica as Beside, writable_replica as beside};
 
 #[cfg(test)]
 mod tests {

@@ -305,11 +305,3 @@ pub(crate) fn channel_from_co_primary(cluster: &Cluster, requested: Option<&Serv
 pub(crate) fn removes_channel_late(kind: RecoveryKind, candidate: &Target) -> bool {
     kind == RecoveryKind::Switchover && candidate.identity.flavor == Flavor::MySql
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::PreviewRequest as Previewed;
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::PreviewRequest as Wish;

@@ -6,10 +6,8 @@
 
 mod aftermath;
 #[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
 pub mod fixture;
 mod obstacle;
-#[doc(hidden)]
 pub mod outlook;
 #[cfg(test)]
 mod tests;
@@ -106,7 +104,6 @@ impl Answer {
 
 impl Readiness {
     /// Records that the group has no leader, without which no failover starts.
-    #[doc(hidden)]
     pub fn note_no_leader(&mut self) {
         let of_datacenter = self.datacenter_loss.iter_mut().map(|(_, answer)| answer);
         for answer in of_datacenter.chain([&mut self.primary_loss]) {
@@ -116,7 +113,6 @@ impl Readiness {
     }
 
     /// Records the obstacle of [`unresolved_refusal`], if there is one.
-    #[doc(hidden)]
     pub fn note_unresolved(&mut self, cluster: &Cluster, is_unresolved: impl Fn(&Address) -> bool) {
         let Some(refusal) = unresolved_refusal(cluster, is_unresolved) else { return };
         let fix = "Repair the name servers, which the replicas need to change their source".into();
@@ -151,14 +147,12 @@ pub fn evaluate(state: &State, cluster: &Cluster, probes: &Probes) -> Readiness 
 }
 
 /// Returns why a failover that started now would find no replica that it may promote.
-#[doc(hidden)]
 pub fn promotion_refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
     predicted_decision(state, cluster, probes)?.err()
 }
 
 /// Returns a refusal if no replica's host name resolves any more. The nodes remember the addresses, but the servers do
 /// not, so no replica could connect to a new primary.
-#[doc(hidden)]
 pub fn unresolved_refusal(cluster: &Cluster, is_unresolved: impl Fn(&Address) -> bool) -> Option<Refusal> {
     let replicas = cluster.members.values().filter(|member| {
         super::guard::in_service(member).is_ok() && cluster.primary.as_ref() != Some(&member.server)
@@ -177,7 +171,6 @@ pub fn unresolved_refusal(cluster: &Cluster, is_unresolved: impl Fn(&Address) ->
 
 /// Returns whether a failover would stop a receiver that cannot be started again without deleting its relay log. Even
 /// a failover that is refused would then do harm.
-#[doc(hidden)]
 pub fn would_strand_a_replica(state: &State, cluster: &Cluster, probes: &Probes) -> bool {
     let present = aftermath::Present { cluster, policy: state.policy_of(&cluster.id), probes };
     let in_service = cluster.members.values().filter(|member| member.state == MemberState::Normal);
@@ -260,7 +253,6 @@ fn stays_read_only(state: &State, cluster: &Cluster, primary: &Member, probes: &
 }
 
 /// Returns what a plan says about a primary that is back and read-only.
-#[doc(hidden)]
 pub fn describe_return(state: &State, cluster: &Cluster, probes: &Probes) -> Option<String> {
     let primary = cluster.primary_member()?;
     let outcome = match decide_return(state, cluster, primary, probes)? {

@@ -210,18 +210,6 @@ fn errant(returned: &ServerFacts, primary: &ServerFacts) -> GtidSet {
     errant
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::compare as judge;
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    Comparison as Return, FATAL_SOURCE_ERRORS as SOURCE_REFUSES,
-    channel_from_other_source as follows_another, permanent_refusal as refused_for_good,
-    reason_to_wait as not_yet,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

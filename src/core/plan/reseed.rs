@@ -1,6 +1,5 @@
 //! Plans a reseed: checks that a server's data may be overwritten, chooses the donor, and describes the steps.
 
-#[doc(hidden)]
 pub mod automatic;
 pub mod donor;
 mod settings;

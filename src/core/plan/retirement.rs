@@ -13,7 +13,6 @@ use quorate_model::facts::ServerFacts;
 
 /// Returns the change that retires `member`. `primary` was read after the member had become unreachable, and
 /// `read` returns the facts of another member from after that.
-#[doc(hidden)]
 pub fn plan<'a>(
     state: &State,
     cluster: &Cluster,

@@ -68,11 +68,6 @@ pub fn by_verdicts(cluster: &Cluster, verdicts: &[DatedVerdict]) -> Vec<Revoked>
     select(cluster, |server| gone.contains(server))
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::select as of;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -147,11 +147,6 @@ pub fn preceding_failover<'a>(state: &'a State, cluster: &Cluster, own_name: &st
     (recent && chosen_freely && last.epoch + 1 == cluster.epoch).then_some(last)
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{preceding_failover as after, preferred_replica as better};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,7 +17,6 @@ const PATIENCE_MS: u64 = 60_000;
 
 /// The sessions of applications that a request ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Selection {
     /// Those of these connections that are idle. With none, the sessions are only listed.
     Idle(BTreeSet<u64>),
@@ -27,7 +26,6 @@ pub enum Selection {
 
 /// The result of a request.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Listing {
     /// The server's facts afterwards.
     pub facts: ServerFacts,

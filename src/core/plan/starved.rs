@@ -51,11 +51,6 @@ impl StarvationTracker {
     }
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::StarvationTracker as Waiting;
-
 #[cfg(test)]
 mod tests {
     use super::*;

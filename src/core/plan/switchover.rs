@@ -41,7 +41,6 @@ pub fn refusals(
 }
 
 /// Returns whether a replica has applied all that it has received, and still lacks transactions that the primary has added.
-#[doc(hidden)]
 pub fn waits_for(added: &GtidSet, replica: &ServerFacts, channel: &str) -> bool {
     let is_idle = |channel: &Channel| {
         channel.receiver == Receiver::Running && !channel.filtered && is_applied(replica, channel)
@@ -50,7 +49,6 @@ pub fn waits_for(added: &GtidSet, replica: &ServerFacts, channel: &str) -> bool 
 }
 
 /// Like [`waits_for`], for a replica that replicates by position from a primary whose binlogs have reached `end`.
-#[doc(hidden)]
 pub fn waits_for_position(end: &Coordinates, replica: &ServerFacts, channel: &str) -> bool {
     replica
         .channel(channel)
@@ -58,7 +56,6 @@ pub fn waits_for_position(end: &Coordinates, replica: &ServerFacts, channel: &st
 }
 
 /// Returns whether a replica has got an event or a heartbeat between two readings.
-#[doc(hidden)]
 pub fn has_received(before: &ServerFacts, after: &ServerFacts, channel: &str) -> bool {
     let progress =
         |facts: &ServerFacts| facts.channel(channel).map(|it| (it.read_position.clone(), it.heartbeats));
@@ -76,7 +73,6 @@ fn excess_lag_s(server: &ServerId, channel: &str, inputs: &DecisionInputs, polic
 
 /// Describes an acker that the promotion needs and would wait for. A MariaDB replica must apply its relay log before it
 /// can connect to the candidate.
-#[doc(hidden)]
 pub fn lagging_ackers(decision: &Decision, inputs: &DecisionInputs, policy: &Policy) -> Option<String> {
     let ackers = decision.ackers.iter().filter(|acker| acker.target.identity.flavor == Flavor::MariaDb);
     let lagging: Vec<_> = ackers
@@ -91,7 +87,6 @@ pub fn lagging_ackers(decision: &Decision, inputs: &DecisionInputs, policy: &Pol
 }
 
 /// Returns a warning for each replica that the promotion must repoint, and on which writes are blocked.
-#[doc(hidden)]
 pub fn blocked_replicas(decision: &Decision, inputs: &DecisionInputs) -> Vec<String> {
     let meanwhile = if decision.unprotected.is_some() { " while semi-sync is off" } else { "" };
     let warnings = decision.siblings.iter().filter_map(|sibling| {

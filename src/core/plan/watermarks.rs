@@ -99,14 +99,3 @@ pub fn possible_loss(
             .into()
     })
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::Watermark as Mark;
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    Watermark as Remembered, Watermarks as Marks, lost_transactions as shrunk, merge as raise,
-    possible_loss as doubt, reason_to_stay_read_only as unfit_to_open,
-};

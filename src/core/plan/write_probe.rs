@@ -33,7 +33,6 @@ pub fn is_wanted(view: &View<'_>) -> bool {
 
 /// Returns whether a primary's position has stood still for half of `interval_ms`. A whole interval would be too
 /// long, because the previous probe write moved the position as well.
-#[doc(hidden)]
 pub fn is_idle(primary: &Observation, interval_ms: u64, now_ms: u64) -> bool {
     let moved_ms = primary.last_advance.as_ref().map(|advance| advance.at_ms).or(primary.watched_since_ms);
     moved_ms.is_some_and(|at| now_ms.saturating_sub(at) >= interval_ms / 2)

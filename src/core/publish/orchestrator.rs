@@ -284,8 +284,3 @@ fn command(kind: ChangeKind) -> &'static str {
         ChangeKind::Failover | ChangeKind::IntermediateSource | ChangeKind::Detection => "",
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::HookVariables as Names;

@@ -32,11 +32,6 @@ pub fn after_failure(sink: &Sink, attempts: u32, for_ms: u64) -> RetryDecision {
     RetryDecision::Again { pause_ms, problem: for_ms >= PROBLEM_MS }
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{RetryDecision as Verdict, after_failure as after};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -144,5 +144,4 @@ impl From<Refusal> for Outcome {
 }
 
 /// The one statement of a [`Task::Query`] that is answered from all rows: with the name and the size of each binlog.
-#[doc(hidden)]
 pub const LIST_BINLOGS: &str = "SHOW BINARY LOGS";

@@ -59,7 +59,6 @@ impl Memory {
     }
 
     /// Notes which members of a cluster have closed their connection in order, and have not responded since.
-    #[doc(hidden)]
     pub fn note_hung_up(&mut self, id: &ClusterId, servers: Vec<ServerId>) {
         self.of_cluster(id).history.hung_up = servers;
     }

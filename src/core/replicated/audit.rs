@@ -142,13 +142,11 @@ pub struct AuditEntry {
     /// A human-readable description.
     pub text: String,
     /// Absent in the events of earlier releases. Read it through [`Self::subject`].
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<EventSubject>,
 }
 
 /// What an event is about, where a later decision needs to know that.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventSubject {
@@ -166,7 +164,6 @@ pub enum EventSubject {
 }
 
 impl AuditEntry {
-    #[doc(hidden)]
     pub fn subject(&self) -> Option<EventSubject> {
         self.subject.clone().or_else(|| crate::legacy::event_subject(self))
     }

@@ -20,7 +20,6 @@ use quorate_model::{
 /// The part of the cluster's history that a member has applied without logging it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum BinlogGap {
     /// The member was last seen replicating without logging.
     Open,
@@ -30,7 +29,6 @@ pub enum BinlogGap {
 
 /// The record of a cluster's outside channel.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct OutsideChannel {
     pub setup: ChannelSetup,
     pub by_gtid: bool,
@@ -59,7 +57,6 @@ pub struct OutsideChannel {
 /// The outside source's transactions on a MariaDB primary. Its replicas know nothing of those that came with a dump, or that
 /// it has filtered or skipped.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct OutsideProgress {
     /// The outside transactions that are in the primary's binlog.
     pub logged: GtidSet,
@@ -159,41 +156,34 @@ impl OutsideChannel {
 
 impl State {
     /// Returns the options of the last channel that a member had within its cluster.
-    #[doc(hidden)]
     pub fn channel_setup(&self, server: &ServerId) -> Option<&ChannelSetup> {
         self.indexes.extension().channels.get(server)
     }
 
-    #[doc(hidden)]
     pub fn binlog_gap(&self, server: &ServerId) -> Option<&BinlogGap> {
         self.indexes.extension().gaps.get(server)
     }
 
     /// Returns the channel that feeds a cluster.
-    #[doc(hidden)]
     pub fn outside_channel(&self, cluster: &ClusterId) -> Option<&OutsideChannel> {
         self.outside_record(cluster).filter(|record| !record.is_ended)
     }
 
     /// Returns the record of an outside channel, even if only former primaries still have it.
-    #[doc(hidden)]
     pub fn outside_record(&self, cluster: &ClusterId) -> Option<&OutsideChannel> {
         self.indexes.extension().outside.get(cluster)
     }
 
     /// Returns the clusters that have an outside channel.
-    #[doc(hidden)]
     pub fn fed_clusters(&self) -> impl Iterator<Item = &ClusterId> {
         self.indexes.extension().outside.keys()
     }
 
-    #[doc(hidden)]
     pub fn last_recovery_id(&self, cluster: &ClusterId) -> Option<u64> {
         self.recoveries_of(cluster).next_back().map(|recovery| recovery.id)
     }
 
     /// Removes the outside channel from the facts of the server at `address`, and returns it.
-    #[doc(hidden)]
     pub fn take_outside_channel(&self, address: &Address, facts: &mut ServerFacts) -> Option<Channel> {
         self.fed_clusters().next()?;
         let (cluster, member) = self.member_at(address)?;
@@ -202,7 +192,6 @@ impl State {
 
     /// Returns those of the transactions that have come through the outside channel. Like the primary's own, they may be
     /// on a replica and missing from an older reading of the primary.
-    #[doc(hidden)]
     pub fn from_outside(&self, cluster: &Cluster, primary: &ServerFacts, set: &GtidSet) -> GtidSet {
         match self.outside_channel(&cluster.id) {
             Some(_) => cluster.written_elsewhere(set).of_origins_in(&primary.executed),

@@ -399,17 +399,14 @@ pub enum Change {
     /// Records that the replaced primary of a rejoin task was found writable without semi-sync.
     RecordUnprotectedWrites { order: u64 },
     /// Records that no client saw the errant transactions of a replaced primary commit.
-    #[doc(hidden)]
     RecordUnconfirmed(Box<crate::structure::rejoin_tasks::Unconfirmed>),
     /// Announces a reseed that the policy asks for. It waits for the announced time.
-    #[doc(hidden)]
     StartAutomaticReseed(Box<StartReseed>),
     /// Records that the primary has lost transactions, or updates the members that may hold them.
     RecordRewind { cluster: ClusterId, generation: u64, server: ServerId, rewind: Box<Rewind> },
     /// Records transactions that the old primary of a switchover accepted behind its fence.
     RecordLateWrites { recovery: u64, late: GtidSet },
     /// Completes the decision of a promotion by position with what is known once a relay log is applied.
-    #[doc(hidden)]
     RecordJunction {
         recovery: u64,
         found: Box<super::recovery::ByPosition>,
@@ -431,7 +428,6 @@ pub enum Change {
     /// Like `FollowPrimary`, for an old primary that does not follow the new one. It gets a rejoin task.
     ReplacePrimary { cluster: ClusterId, epoch: u64, primary: ServerId, why: String },
     /// Like `Note`, for an event that later decisions refer to.
-    #[doc(hidden)]
     NoteAbout {
         kind: EventKind,
         subject: EventSubject,
@@ -440,10 +436,8 @@ pub enum Change {
         text: String,
     },
     /// Starts draining servers, or returning them to service.
-    #[doc(hidden)]
     StartDrain(Box<StartDrain>),
     /// Records the progress of a drain or a return.
-    #[doc(hidden)]
     UpdateDrain { drain: u64, update: Box<DrainUpdate> },
 }
 
@@ -500,11 +494,3 @@ impl fmt::Display for Command {
         write!(f, "{} by {} via node {}", self.change.name(), self.by, self.node)
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{DeliveryStatus as Told, REPAIR_LEVEL as MENDING_LEVEL, StartCanaryCheck as CallWitness};
-#[doc(hidden)]
-#[deprecated = "moved"]
-pub use crate::structure::Switch;

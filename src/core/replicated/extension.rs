@@ -83,7 +83,6 @@ pub(super) struct RecoveryNotes {
 /// An added command. Its stored names never change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum AddedChange {
     /// Replaces the group's policy, including the added keys.
     SetPolicy { version: u64, policy: Box<WholePolicy> },
@@ -179,7 +178,6 @@ impl From<AddedChange> for Change {
 
 impl Change {
     /// Returns the added command that this one carries.
-    #[doc(hidden)]
     pub fn added(&self) -> Option<AddedChange> {
         match self {
             Self::SetAlias { cluster, alias: Some(json) } if cluster.0.is_empty() => {
@@ -192,7 +190,6 @@ impl Change {
 
 impl State {
     /// Returns all keys of the group's policy.
-    #[doc(hidden)]
     pub fn whole_policy(&self) -> WholePolicy {
         WholePolicy::new(self.policy.clone(), self.added_policy())
     }
@@ -202,14 +199,12 @@ impl State {
     }
 
     /// Returns the added keys as they are in force for a cluster.
-    #[doc(hidden)]
     pub fn added_policy_of(&self, cluster: &ClusterId) -> AddedPolicy {
         let (group, own) = (self.added_policy(), self.cluster_policies.get(cluster));
         own.and_then(|own| group.with_overrides(&own.overrides).ok()).unwrap_or(group)
     }
 
     /// Returns the former primaries whose sessions are still to be ended, each with the log time of its demotion.
-    #[doc(hidden)]
     pub fn demoted(&self) -> &BTreeMap<ServerId, u64> {
         &self.indexes.extension().demoted
     }

@@ -342,7 +342,6 @@ impl State {
     }
 
     /// Returns whether the indexes equal newly built ones. Tests call this after each entry.
-    #[doc(hidden)]
     pub fn has_current_indexes(&self) -> bool {
         self.indexes.tables().is_some_and(|tables| *tables == Tables::of(self))
     }

@@ -24,7 +24,6 @@ pub enum TableDoubt {
 
 impl State {
     /// Returns why a member's tables may be behind its binlog. Only `facts` show a restart that is not on record.
-    #[doc(hidden)]
     pub fn table_doubt(&self, server: &ServerId, facts: Option<&ServerFacts>) -> Option<TableDoubt> {
         let record = self.replica_record(server);
         let runs = record.lazy_redo_in.zip(facts.and_then(|facts| facts.started_at_s));

@@ -106,7 +106,6 @@ impl Recovery {
     }
 
     /// Returns the step that stands for the comparison while nothing but its result is missing.
-    #[doc(hidden)]
     pub fn pending_comparison(&self) -> Option<StepRecord> {
         let special = &self.decision.as_ref().filter(|_| self.awaits_comparison())?.special;
         if special.is_history_rewritten || special.by_position.is_some() {

@@ -79,11 +79,6 @@ pub fn successor<'a>(cluster: &'a Cluster, facts: &BTreeMap<ServerId, ServerFact
     (others.peek().is_none() || others.any(|(_, facts)| follows(facts))).then_some(root)
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::ObservedFailure as Observed;
-
 #[cfg(test)]
 mod tests {
     use super::*;

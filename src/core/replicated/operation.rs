@@ -228,8 +228,3 @@ impl Operation {
         self.stages.iter().take(self.stage + 1).rev()
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{JobKind as Deed, OperationStatus as Course};

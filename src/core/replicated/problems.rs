@@ -48,7 +48,6 @@ pub struct RecordedProblem {
 
 /// The beginning or the end of a problem, as the leader proposes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ProblemChange {
     pub cluster: ClusterId,
     pub server: ServerId,
@@ -60,7 +59,6 @@ pub struct ProblemChange {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Transition {
     Began {
         text: String,

@@ -106,7 +106,6 @@ impl State {
 
     /// Returns a cluster's latest recovery if that is an automatic failover of the current primary which has not
     /// chosen a candidate.
-    #[doc(hidden)]
     pub fn undecided_failover(&self, cluster: &Cluster) -> Option<&Recovery> {
         self.recoveries_of(&cluster.id).next_back().filter(|recovery| {
             recovery.kind == RecoveryKind::Failover

@@ -174,13 +174,11 @@ pub struct StepRecord {
     pub at_ms: u64,
     pub took_ms: u64,
     /// Absent in the records of earlier releases. Read it through [`Self::result`].
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<StepResult>,
 }
 
 /// How a recorded step ended.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepResult {
@@ -201,7 +199,6 @@ impl From<&StepEnd> for StepResult {
 }
 
 impl StepRecord {
-    #[doc(hidden)]
     pub fn result(&self) -> StepResult {
         self.result.unwrap_or_else(|| crate::legacy::step_result(&self.outcome))
     }
@@ -347,7 +344,6 @@ impl Recovery {
     }
 
     /// Returns whether a leader has been in charge. The recovery of `set-primary` starts without one, in term 0.
-    #[doc(hidden)]
     pub fn has_had_owner(&self) -> bool {
         self.owner.1 > 0 || !self.is_declared()
     }
@@ -445,15 +441,6 @@ impl Recovery {
         }
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::RecoveryKind as Kind;
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use crate::agreement::DatedVerdict as Testimony;
-#[doc(hidden)]
 pub use crate::refusal::Considered;
 
 #[cfg(test)]

@@ -9,7 +9,6 @@
 //! *incomplete*, and only a successful reseed returns it to service, unless every attempt is shown to have left
 //! the data *untouched*.
 
-#[doc(hidden)]
 pub mod automatic;
 
 use std::collections::BTreeMap;
@@ -226,7 +225,6 @@ pub struct Reseed {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prior_role: Option<PriorRole>,
     /// Present if the policy started the reseed, and no operator.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic: Option<automatic::Automatic>,
     /// The operator who asked to cancel the reseed.
@@ -254,7 +252,6 @@ const FIRST_COPY_WITHIN_MS: u64 = 1_800_000;
 
 impl Reseed {
     /// Checks that a copy may still begin at the Unix time `wall_ms`.
-    #[doc(hidden)]
     pub fn check_not_expired(&self, wall_ms: u64) -> Result<(), Refusal> {
         // The policy is a standing request, and is checked again before the copy.
         if self.attempts.is_empty()
@@ -303,7 +300,6 @@ impl State {
     }
 
     /// Returns a server's settings from before the first CLONE since a reseed last restored them.
-    #[doc(hidden)]
     pub fn settings_before_clone(&self, server: &ServerId) -> Option<&CloneSettings> {
         let of_server = self.reseeds.values().rev().filter(|reseed| reseed.server == *server);
         let has_restored = |reseed: &Reseed| {

@@ -9,7 +9,6 @@ pub const SYSTEM_USER: &str = "quorate";
 
 impl State {
     /// Returns why a cluster's recorded primary must not be published to proxies, stores and health checks.
-    #[doc(hidden)]
     pub fn primary_in_doubt(&self, cluster: &Cluster) -> Option<String> {
         let is_restored = !self.recoveries_switch.enabled && self.recoveries_switch.by == SYSTEM_USER;
         let primary = cluster.primary_member().filter(|_| is_restored)?;

@@ -80,7 +80,6 @@ pub(crate) fn is_started(channel: &Channel) -> bool {
 }
 
 impl State {
-    #[doc(hidden)]
     pub fn replica_record(&self, server: &ServerId) -> ReplicaRecord {
         self.indexes.extension().replicas.get(server).copied().unwrap_or_default()
     }
@@ -110,7 +109,6 @@ impl State {
         self.indexes.extension_mut().replicas.entry(server.clone()).or_default()
     }
 
-    #[doc(hidden)]
     pub fn raised_limit(&self, server: &ServerId) -> Option<RaisedLimit> {
         self.indexes.extension().raised_limits.get(server).copied()
     }

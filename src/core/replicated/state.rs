@@ -69,11 +69,9 @@ pub const READINESS_LEVEL: u32 = 11;
 
 /// From this level on a failover can choose its ackers again, a promotion that has failed can be resumed, and the
 /// commands and the state of [`super::extension`] exist.
-#[doc(hidden)]
 pub const RESUME_LEVEL: u32 = 12;
 
 /// From this level on the log has the records of [`super::returns`], and a forgotten acker stays retired.
-#[doc(hidden)]
 pub const RETURN_LEVEL: u32 = 13;
 
 /// Tag names with their values. A tag without a value has an empty string.
@@ -192,11 +190,9 @@ pub struct State {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reseeds: BTreeMap<u64, Reseed>,
     /// Drains and returns, by id.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drains: BTreeMap<u64, Drain>,
     /// Derived data that speeds up lookups, and the state that was added after this type was released.
-    #[doc(hidden)]
     #[serde(rename = "extension", default, skip_serializing_if = "Indexes::has_empty_extension")]
     pub indexes: Indexes,
 }
@@ -305,14 +301,6 @@ impl State {
         self.voters = voters;
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{Cooldown as Block, OWNERSHIP_MARKER_LEVEL as MARKS_LEVEL};
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use crate::structure::Suspension as Pause;
 
 #[cfg(test)]
 mod tests {

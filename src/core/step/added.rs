@@ -12,7 +12,6 @@ pub const SESSIONLESS_TRANSACTIONS: &str =
     "SELECT trx_id AS id FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id=0";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AddedAction {
     /// Fetch the transactions that a crashed MariaDB primary has trimmed from its binlog. The report is `unmatched` if the
     /// server may have lost them in another way.
@@ -76,7 +75,6 @@ impl From<AddedAction> for Action {
 
 impl Action {
     /// Returns the added action that this one carries.
-    #[doc(hidden)]
     pub fn added(&self) -> Option<AddedAction> {
         match self {
             Self::VerifyWrite { recovery, epoch: 0 } => serde_json::from_str(recovery).ok(),

@@ -16,7 +16,6 @@ pub struct Junction {
 }
 
 /// The coordinates of a junction that is not known. Everything lies beyond them.
-#[doc(hidden)]
 pub const UNKNOWN: Coordinates = (String::new(), 0);
 
 impl Junction {
@@ -40,7 +39,6 @@ impl Junction {
     }
 
     /// Returns the server's coordinates if it is the origin. The new primary lacks whatever it has written after them.
-    #[doc(hidden)]
     pub fn on_origin(&self, address: &Address) -> Option<&Coordinates> {
         self.coordinates.first().filter(|(origin, _)| origin.address == *address).map(|(_, at)| at)
     }
@@ -66,14 +64,12 @@ pub fn order(at: &Coordinates) -> (usize, &Coordinates) {
 }
 
 /// Returns the number at the end of a binlog's name.
-#[doc(hidden)]
 pub fn binlog_number(file: &str) -> Option<u32> {
     file.rsplit_once('.')?.1.parse().ok()
 }
 
 /// Returns how far a channel has got in its source's binlogs. After a crash, MariaDB's read position can be older than
 /// its executed position.
-#[doc(hidden)]
 pub fn received(channel: &Channel) -> &Coordinates {
     std::cmp::max_by_key(&channel.executed_position, &channel.read_position, |at| order(at))
 }

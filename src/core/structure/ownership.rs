@@ -45,11 +45,6 @@ pub fn replication_group_reason(replication_group: &ReplicationGroup, primary: &
     )
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{Ownership as Care, foreign_claims as others, from_markers as of};
-
 #[cfg(test)]
 mod tests {
     use super::*;

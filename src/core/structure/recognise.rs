@@ -114,11 +114,6 @@ fn compare_identity(
     }
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{IdentityHistory as Known, IdentityMatch as Answerer, identify_by_marker as of_cluster};
-
 #[cfg(test)]
 mod tests {
     use super::*;

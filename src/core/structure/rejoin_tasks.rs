@@ -122,7 +122,6 @@ impl RejoinTask {
 
 /// The evidence that semi-sync kept a quarantined old primary from confirming what the new primary lacks. Without a
 /// `last_binlog` it proves nothing, and only records what the server had when it was compared.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Unconfirmed {
     /// The rejoin task in which the servers were compared. The evidence ends with it.
@@ -146,8 +145,3 @@ impl Unconfirmed {
         executed.subtract(&self.shared).subtract(&self.errant)
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{RejoinCause as Cause, RejoinTask as StandingOrder, RejoinTaskStage as OrderStage};

@@ -19,7 +19,6 @@ pub enum RetirementCause {
 
 impl Cluster {
     /// Returns the retired replicas that may still acknowledge commits of the primary.
-    #[doc(hidden)]
     pub fn silent_retired(&self) -> impl Iterator<Item = &Member> {
         let silent = self.retired.iter().filter(|(_, cause)| **cause == RetirementCause::Silent);
         silent

@@ -112,7 +112,6 @@ impl Cluster {
     }
 
     /// Returns whether an operator has run `quorate read-only on` for the primary. Its successors inherit that.
-    #[doc(hidden)]
     pub fn is_read_only_by_request(&self) -> bool {
         self.desired.read_only_in_epoch == Some(self.epoch)
     }

@@ -12,10 +12,8 @@ pub use self::{
     promotion::{RecoveryHandle, drive},
     sequence::{Driver, StepError},
 };
-use crate::{
-    core::replicated::Change,
-    daemon::base::{context::NodeContext, group::SYSTEM_USER},
-};
+use crate::base::{context::NodeContext, group::SYSTEM_USER};
+use quorate_core::replicated::Change;
 
 /// Commits what a fence has measured on an old primary. Without it, the data loss stays unknown.
 pub(super) async fn record_reading(context: &NodeContext, change: Change) {
@@ -23,8 +21,3 @@ pub(super) async fn record_reading(context: &NodeContext, change: Change) {
         tracing::warn!(%error, "could not record which commits of the old primary were still waiting");
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{RecoveryHandle as Driven, StepError as Hindered};

@@ -10,23 +10,21 @@ use std::{
 };
 
 use crate::{
-    core::{
-        operation::{authorization::Authorization, failure_streaks::Activity},
-        plan::{
-            durability,
-            placement::{self, WritableReplica},
-        },
-        replicated::{Change, StepRecord},
-        step::{Action, Step, StepEnd},
-        structure::rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
-    },
-    daemon::{
-        act::driver::{Driver, record_reading},
-        base::{context::NodeContext, group::SYSTEM_USER},
-    },
-    model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
-    mutant::{Mutant, is_injected},
+    act::driver::{Driver, record_reading},
+    base::{context::NodeContext, group::SYSTEM_USER},
 };
+use quorate_core::{
+    mutant::{Mutant, is_injected},
+    operation::{authorization::Authorization, failure_streaks::Activity},
+    plan::{
+        durability,
+        placement::{self, WritableReplica},
+    },
+    replicated::{Change, StepRecord},
+    step::{Action, Step, StepEnd},
+    structure::rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
+};
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::ServerId};
 
 /// Timeout of one fence attempt.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -158,7 +156,7 @@ impl Fencer {
         };
         match self.context.group.submit(change, SYSTEM_USER, None).await {
             Ok((_, outcome)) => {
-                let is_refused = matches!(outcome, crate::core::replicated::Outcome::Refused(_));
+                let is_refused = matches!(outcome, quorate_core::replicated::Outcome::Refused(_));
                 tracing::warn!(cluster = self.context.cluster_of(server), %server, is_refused, "a second server is writable besides the primary; requested its fence")
             }
             Err(error) => {

@@ -16,18 +16,16 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use crate::{
-    core::{
-        analysis::observation::{Observation, ProbeResult},
-        replicated::{Changed, State},
-        structure::{Cluster, Target},
-    },
-    daemon::{
-        act::driver,
-        base::context::NodeContext,
-        observe::observer::{ObserverHandle, ProbeSnapshot},
-    },
-    model::server::{ClusterId, ServerId},
+    act::driver,
+    base::context::NodeContext,
+    observe::observer::{ObserverHandle, ProbeSnapshot},
 };
+use quorate_core::{
+    analysis::observation::{Observation, ProbeResult},
+    replicated::{Changed, State},
+    structure::{Cluster, Target},
+};
+use quorate_model::server::{ClusterId, ServerId};
 
 /// Interval between two checks for a quorum.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);

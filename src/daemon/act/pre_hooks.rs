@@ -5,18 +5,16 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
 
-use crate::daemon::base::{context::NodeContext, group::SYSTEM_USER, ports::HookResult};
-use crate::{
-    core::{
-        publish::pre_hooks::{self, HookTrigger},
-        refusal::Refusal,
-        replicated::{Change, Command, EventKind, Outcome, State, state::DESIRED_STATE_LEVEL},
-        structure::Cluster,
-    },
-    model::{
-        server::ClusterId,
-        sinks::{ChangeKind, PreHook, Unanswered},
-    },
+use crate::base::{context::NodeContext, group::SYSTEM_USER, ports::HookResult};
+use quorate_core::{
+    publish::pre_hooks::{self, HookTrigger},
+    refusal::Refusal,
+    replicated::{Change, Command, EventKind, Outcome, State, state::DESIRED_STATE_LEVEL},
+    structure::Cluster,
+};
+use quorate_model::{
+    server::ClusterId,
+    sinks::{ChangeKind, PreHook, Unanswered},
 };
 
 /// Runs the pre-hooks of a change that is about to be proposed, in order, and returns the first veto.

@@ -11,14 +11,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 
 use self::{deliveries::Deliveries, store_sync::StoreWriter};
-pub use crate::daemon::base::ports::sinks::{SinkEndpoints, SinkTransport};
-use crate::daemon::base::{context::NodeContext, group::SYSTEM_USER};
-use crate::{
-    core::replicated::{Change, command::DeliveryStatus},
-    model::{
-        server::ClusterId,
-        sinks::{Destination, EventId, Sink},
-    },
+pub use crate::base::ports::sinks::{SinkEndpoints, SinkTransport};
+use crate::base::{context::NodeContext, group::SYSTEM_USER};
+use quorate_core::replicated::{Change, command::DeliveryStatus};
+use quorate_model::{
+    server::ClusterId,
+    sinks::{Destination, EventId, Sink},
 };
 
 /// Delay before a failed commit or read barrier is retried.
@@ -137,8 +135,3 @@ impl SinkSender {
         }
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{SinkEndpoints as Outlets, SinkTransport as Tell};

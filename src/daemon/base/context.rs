@@ -10,15 +10,13 @@ use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
 use super::{group::Group, ports::Ports, proxies::Proxies};
-use crate::{
-    api::backend::RequestState,
-    core::{
-        operation::failure_streaks::FailureStreaks,
-        replicated::{State, state::FEATURE_LEVEL},
-    },
-    model::server::ClusterId,
-    raft::Leadership,
+use quorate_api::backend::RequestState;
+use quorate_core::{
+    operation::failure_streaks::FailureStreaks,
+    replicated::{State, state::FEATURE_LEVEL},
 };
+use quorate_model::server::ClusterId;
+use quorate_raft::Leadership;
 
 /// A node's ports and its interface to the Raft group, with shortcuts for the most common calls.
 #[derive(Clone)]
@@ -48,7 +46,7 @@ impl Drop for AbortOnDrop {
 
 impl NodeContext {
     /// Returns the id of a server's cluster, for a log line.
-    pub(crate) fn cluster_of(&self, server: &crate::model::server::ServerId) -> Option<String> {
+    pub(crate) fn cluster_of(&self, server: &quorate_model::server::ServerId) -> Option<String> {
         self.read(|state| Some(state.cluster_of(server)?.id.0.clone()))
     }
 
@@ -150,8 +148,3 @@ impl NodeContext {
         self.ports.start_on_control_thread(work)
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::NodeContext as Tools;

@@ -13,18 +13,16 @@ use tokio::time::Instant;
 
 pub(crate) use self::log_clock::Reading;
 use self::{confirmation::Confirmations, log_clock::LogClock};
-use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{Change, Command, Outcome},
-    },
-    daemon::base::ports::Ports,
+use crate::base::ports::Ports;
+use quorate_core::{
     mutant::{Mutant, is_injected},
-    raft::{Committed, ProposeError},
+    refusal::Refusal,
+    replicated::{Change, Command, Outcome},
 };
+use quorate_raft::{Committed, ProposeError};
 
 /// The user name recorded for changes that Quorate makes automatically.
-pub const SYSTEM_USER: &str = crate::core::replicated::SYSTEM_USER;
+pub const SYSTEM_USER: &str = quorate_core::replicated::SYSTEM_USER;
 
 /// How long a leader that has just started waits for the other nodes' log times, and how often it looks.
 const LOG_TIME_WAIT: Duration = Duration::from_millis(2_500);
@@ -211,8 +209,3 @@ impl Group {
         self.clock().now_ms(term, self.ports.host.boottime_ms())
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::SYSTEM_USER as SELF;

@@ -27,36 +27,34 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{
-    config::Config,
-    core::{
-        analysis::{Verdict, repairable::RepairableProblems},
-        plan::{
-            sessions::{Listing, Selection},
-            watermarks::Watermarks,
-        },
-        publish::Notification,
-        replicated::{Change, Command, Outcome, State},
-        step::{Step, StepEnd},
-        structure::Target,
+use quorate_config::Config;
+use quorate_core::{
+    analysis::{Verdict, repairable::RepairableProblems},
+    plan::{
+        sessions::{Listing, Selection},
+        watermarks::Watermarks,
     },
-    executor::Permit,
-    model::{
-        access::Access,
-        address::Address,
-        binlog_export::{ExportPart, ExportSelection, ExportSummary},
-        binlog_transaction::BinlogTransaction,
-        facts::ServerFacts,
-        gtid::GtidSet,
-        lag::LagSource,
-        server::{ClusterId, ServerId},
-        sinks::Destination,
-    },
-    probe::{Priority, ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget},
-    raft::{Committed, Leadership, Membership, ProposeError, ReadError},
-    session,
-    web::metrics::Gauge,
+    publish::Notification,
+    replicated::{Change, Command, Outcome, State},
+    step::{Step, StepEnd},
+    structure::Target,
 };
+use quorate_executor::Permit;
+use quorate_model::{
+    access::Access,
+    address::Address,
+    binlog_export::{ExportPart, ExportSelection, ExportSummary},
+    binlog_transaction::BinlogTransaction,
+    facts::ServerFacts,
+    gtid::GtidSet,
+    lag::LagSource,
+    server::{ClusterId, ServerId},
+    sinks::Destination,
+};
+use quorate_probe::{Priority, ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
+use quorate_raft::{Committed, Leadership, Membership, ProposeError, ReadError};
+use quorate_session as session;
+use quorate_web::metrics::Gauge;
 
 /// One node's view of the replicated log and its state machine.
 pub trait Log: Send + Sync + 'static {
@@ -247,7 +245,6 @@ pub trait Probe: Send + Sync + 'static {
         self.inventory_now();
     }
     /// Inspects grants, logins and the options of channels now.
-    #[doc(hidden)]
     fn inspect_now(&self) {}
     /// Changes the probe intervals and mode.
     fn set(&self, settings: ProbeSettings);
@@ -256,15 +253,12 @@ pub trait Probe: Send + Sync + 'static {
     /// Discards the probes in progress.
     fn discard(&self);
     /// Replaces the connection, so that the probes use the current account.
-    #[doc(hidden)]
     fn log_in_again(&self) {}
     /// Returns MariaDB's count of the commits that have ended without an acknowledgement, as of the last response.
-    #[doc(hidden)]
     fn unacknowledged_commits(&self) -> Option<u64> {
         None
     }
     /// Returns how long ago the server closed this node's idle executor session in order.
-    #[doc(hidden)]
     fn hung_up_ago(&self) -> Option<Duration> {
         None
     }
@@ -288,17 +282,14 @@ pub trait Servers: Send + Sync + 'static {
     /// Reads all facts of a server over a new connection.
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>>;
     /// Reads a server without an inventory. Unlike all other readings, this one includes the outside channel.
-    #[doc(hidden)]
     fn read_all_channels(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>> {
         self.read(address)
     }
     /// Returns whether this node has the set of credentials `name`.
-    #[doc(hidden)]
     fn has_credentials(&self, name: &str) -> bool {
         name == session::keyring::DEFAULT_SET
     }
     /// Tests whether a server can be read with that set. Returns `None` if this node lacks it.
-    #[doc(hidden)]
     fn read_as<'a>(
         &'a self,
         _address: &'a Address,
@@ -364,7 +355,6 @@ pub trait Servers: Send + Sync + 'static {
     /// Closes the executor sessions that are running a step. Called when this node becomes the leader.
     fn drop_busy(&self);
     /// Reports that a primary, or a server that has restarted, has answered a probe.
-    #[doc(hidden)]
     fn note_response(&self, _server: &ServerId, _has_restarted: bool) {}
     /// Sets the nodes that may have sessions on the servers.
     fn set_nodes(&self, nodes: Vec<u64>);
@@ -379,7 +369,6 @@ pub trait Servers: Send + Sync + 'static {
         false
     }
     /// Returns whether this node could resolve the server's host name earlier, and no longer can.
-    #[doc(hidden)]
     fn has_stopped_resolving(&self, _address: &Address) -> bool {
         false
     }
@@ -387,7 +376,6 @@ pub trait Servers: Send + Sync + 'static {
     fn run(&self, permit: Permit, step: Step, deadline: Duration) -> BoxFuture<'static, StepEnd>;
     /// Lists the sessions of applications on a former primary, and ends the selected ones. `spared` are patterns of
     /// user names. Returns `None` if the implementation has no such sessions.
-    #[doc(hidden)]
     fn end_sessions<'a>(
         &'a self,
         _on: (&'a Permit, &'a Target),
@@ -421,7 +409,6 @@ pub trait Host: Send + Sync + 'static {
     /// Returns Unix time in milliseconds. It may jump, so no timeout or age depends on it.
     fn wall_ms(&self) -> u64;
     /// Returns the configuration in force and the node's own metrics, for a support bundle.
-    #[doc(hidden)]
     fn report_sources(&self) -> Option<(Config, Gauge)> {
         None
     }
@@ -529,8 +516,3 @@ impl Ports {
         self.host.spawn_on_control_thread(self.task(work))
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{HookResult as Said, LeaderTimestamp as Stamp, VerdictTime as Judged};

@@ -8,7 +8,7 @@ use std::{
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::model::server::ClusterId;
+use quorate_model::server::ClusterId;
 
 /// Maximum number of requests queued for one proxy.
 const QUEUE_CAPACITY: usize = 64;

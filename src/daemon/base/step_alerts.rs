@@ -4,7 +4,7 @@
 use std::sync::{MutexGuard, PoisonError};
 
 use super::{context::NodeContext, group::SYSTEM_USER};
-use crate::core::{
+use quorate_core::{
     operation::failure_streaks::{ALERT_AFTER_MS, Activity, FailureStreaks},
     replicated::{Change, EventKind},
 };

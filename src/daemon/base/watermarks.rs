@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use super::context::NodeContext;
-use crate::{core::plan::watermarks::Watermarks, model::server::ClusterId};
+use quorate_core::plan::watermarks::Watermarks;
+use quorate_model::server::ClusterId;
 
 /// Timeout of the requests. Callers usually run them concurrently with work that takes as long.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);

@@ -7,25 +7,23 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::{
-    core::{
-        analysis::{Verdict, repairable::RepairableProblems},
-        plan::watermarks::Watermarks,
-        replicated::{Change, Outcome, State},
-        step::{Action, StepEnd},
+    base::{
+        context::NodeContext,
+        group::SubmitError,
+        ports::{BatchReceipt, Delegation, LeaderTimestamp, VerdictBatch, VerdictTime},
     },
-    daemon::{
-        base::{
-            context::NodeContext,
-            group::SubmitError,
-            ports::{BatchReceipt, Delegation, LeaderTimestamp, VerdictBatch, VerdictTime},
-        },
-        lead::leader::{LeaderHandle, Message, verdicts::Renewal},
-        observe::observer::ObserverHandle,
-    },
-    executor::Permit,
-    model::server::ClusterId,
-    mutant::{AddedMutant, Mutant, is_injected},
+    lead::leader::{LeaderHandle, Message, verdicts::Renewal},
+    observe::observer::ObserverHandle,
 };
+use quorate_core::{
+    analysis::{Verdict, repairable::RepairableProblems},
+    mutant::{AddedMutant, Mutant, is_injected},
+    plan::watermarks::Watermarks,
+    replicated::{Change, Outcome, State},
+    step::{Action, StepEnd},
+};
+use quorate_executor::Permit;
+use quorate_model::server::ClusterId;
 
 /// Maximum timeout that a leader may request for an urgent probe.
 const URGENT_MAX_MS: u64 = 5_000;
@@ -186,8 +184,3 @@ fn check_delegation(state: &State, delegation: &Delegation) -> Result<(), String
         }
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::PeerHandler as Answers;

@@ -22,18 +22,16 @@ use self::{
     outbox::{Outbox, Parcel},
 };
 use crate::{
-    daemon::{
-        act::fencer::Fencer,
-        base::{
-            context::NodeContext,
-            ports::{BatchReceipt, LeaderTimestamp, VerdictBatch},
-        },
-        lead::leader::{LeaderHandle, Message, verdicts::Renewal},
-        observe::observer::ObserverEvent,
+    act::fencer::Fencer,
+    base::{
+        context::NodeContext,
+        ports::{BatchReceipt, LeaderTimestamp, VerdictBatch},
     },
-    model::server::ClusterId,
-    raft::Leadership,
+    lead::leader::{LeaderHandle, Message, verdicts::Renewal},
+    observe::observer::ObserverEvent,
 };
+use quorate_model::server::ClusterId;
+use quorate_raft::Leadership;
 
 /// Timeout of one message.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);

@@ -18,7 +18,7 @@ pub mod start;
 mod verdict_log;
 pub mod verdicts;
 
-pub use crate::core::structure::ownership::replication_group_reason;
+pub use quorate_core::structure::ownership::replication_group_reason;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,23 +40,21 @@ use self::{
     verdicts::{Renewal, VerdictTable},
 };
 use crate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::Verdict,
-        plan::admission::Admission,
-        reconcile,
-        refusal::Refusal,
-        replicated::{Change, Changed, Outcome, State, command::StartRecovery},
-    },
-    daemon::{
-        act::driver::RecoveryHandle,
-        base::{context::NodeContext, group::SYSTEM_USER, ports::HookResult},
-        lead::reconciler,
-        observe::{discovery::Discovery, observer::ObserverHandle},
-    },
-    model::server::ClusterId,
-    raft::{Committed, Leadership, ProposeError},
+    act::driver::RecoveryHandle,
+    base::{context::NodeContext, group::SYSTEM_USER, ports::HookResult},
+    lead::reconciler,
+    observe::{discovery::Discovery, observer::ObserverHandle},
 };
+use quorate_core::{
+    agreement::DatedVerdict,
+    analysis::Verdict,
+    plan::admission::Admission,
+    reconcile,
+    refusal::Refusal,
+    replicated::{Change, Changed, Outcome, State, command::StartRecovery},
+};
+use quorate_model::server::ClusterId;
+use quorate_raft::{Committed, Leadership, ProposeError};
 
 /// Capacity of the leader task's mailbox.
 const INBOX_CAPACITY: usize = 1_024;
@@ -156,13 +154,10 @@ pub enum Message {
     /// The check whether this datacenter is lost has ended.
     OutageChecked(String),
     /// Ignored; kept for programs that were written against an earlier release.
-    #[doc(hidden)]
     OrderDone(u64),
     /// Ignored, like `OrderDone`.
-    #[doc(hidden)]
     UpkeepDone,
     /// Ignored, like `OrderDone`.
-    #[doc(hidden)]
     RescuesDone,
 }
 
@@ -289,7 +284,7 @@ struct Leader {
     refusals: Refusals,
     undecided: UndecidedFailovers,
     /// The other voters' watermarks for the clusters whose failover is decided from the probes first.
-    peer_watermarks: BTreeMap<ClusterId, crate::daemon::observe::observer::readiness::PeerWatermarks>,
+    peer_watermarks: BTreeMap<ClusterId, crate::observe::observer::readiness::PeerWatermarks>,
     hook_runs: hooks::HookRuns,
     verdict_log: VerdictLog,
     admission: Admission,
@@ -495,12 +490,3 @@ fn is_active(state: &State, id: &ClusterId) -> bool {
             || state.active_operations(id).next().is_some()
     })
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{ProposalTime as Proposed, StartReply as Asked, ownership as care, verdicts as gather};
-
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use crate::core::structure::ownership::replication_group_reason as left_to;

@@ -15,16 +15,14 @@ mod sessions;
 use std::{collections::BTreeMap, time::Duration};
 
 use super::role_changes::RoleChanges;
-use crate::daemon::base::context::{AbortOnDrop, NodeContext};
-use crate::mutant::{Mutant, is_injected};
-use crate::{
-    api::backend::Failure,
-    core::{
-        plan::sessions::{Duty, duty},
-        replicated::{Change, Outcome, State},
-    },
-    model::server::{ClusterId, ServerId},
+use crate::base::context::{AbortOnDrop, NodeContext};
+use quorate_api::backend::Failure;
+use quorate_core::mutant::{Mutant, is_injected};
+use quorate_core::{
+    plan::sessions::{Duty, duty},
+    replicated::{Change, Outcome, State},
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The first interval between two turns that make no progress. It doubles up to [`Procedure::MAX_INTERVAL`].
 const MIN_INTERVAL: Duration = Duration::from_millis(25);

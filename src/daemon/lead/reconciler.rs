@@ -15,23 +15,19 @@ use std::{
 use tokio::{sync::mpsc, task::JoinSet};
 
 use self::{runner::Work, tasks::Worker};
-use crate::daemon::{
+use crate::{
     base::{
         context::{AbortOnDrop, NodeContext},
         group::SYSTEM_USER,
     },
     observe::observer::{ObserverHandle, ProbeSnapshot},
 };
-use crate::{
-    core::{
-        operation::failure_streaks::Activity,
-        reconcile::{
-            self, ClusterView, Failure, GroupView, Intent, Key, Memory, Outcome, Task, rules::Report,
-        },
-        replicated::{Change, Changed, EventKind, command::StartRecovery},
-    },
-    model::server::ClusterId,
+use quorate_core::{
+    operation::failure_streaks::Activity,
+    reconcile::{self, ClusterView, Failure, GroupView, Intent, Key, Memory, Outcome, Task, rules::Report},
+    replicated::{Change, Changed, EventKind, command::StartRecovery},
 };
+use quorate_model::server::ClusterId;
 
 /// The interval between two passes over the group's rules.
 const GROUP_INTERVAL_MS: u64 = 500;

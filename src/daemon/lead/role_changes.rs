@@ -7,19 +7,16 @@ mod starting;
 use std::time::Duration;
 
 use super::leader::LeaderHandle;
-use crate::daemon::{
+use crate::{
     base::{context::NodeContext, group::SubmitError},
     observe::observer::ObserverHandle,
 };
-use crate::{
-    api::backend::Failure,
-    core::{
-        plan::arrange::change_request::ClusterReading, refusal::Refusal, replicated::State,
-        structure::Cluster,
-    },
-    model::server::ClusterId,
-    raft::ProposeError,
+use quorate_api::backend::Failure;
+use quorate_core::{
+    plan::arrange::change_request::ClusterReading, refusal::Refusal, replicated::State, structure::Cluster,
 };
+use quorate_model::server::ClusterId;
+use quorate_raft::ProposeError;
 
 /// How long a request waits for a running automatic repair of its cluster, which might refuse it.
 const REPAIR_WAIT: Duration = Duration::from_secs(1);
@@ -27,7 +24,6 @@ const REPAIR_WAIT: Duration = Duration::from_secs(1);
 const READ_ATTEMPTS: u32 = 2;
 
 /// The tasks of a node that a requested change of the primary needs.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct RoleChanges {
     pub node: NodeContext,

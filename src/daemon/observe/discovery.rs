@@ -14,22 +14,20 @@ use std::{
 use futures::future::join_all;
 use tokio::sync::Semaphore;
 
-use crate::{
-    api::WorkerThread,
-    core::{
-        replicated::State,
-        structure::{Durability, Member, ownership},
-    },
-    daemon::base::ports::Ports,
-    model::{
-        access::Access,
-        address::Address,
-        facts::{Channel, ListedReplica, Receiver, ServerFacts},
-        ownership::OwnershipMarker,
-        server::{ClusterId, Flavor, ReplicationGroup, ServerId},
-    },
-    session::{FileUsage, ReadError},
+use crate::base::ports::Ports;
+use quorate_api::WorkerThread;
+use quorate_core::{
+    replicated::State,
+    structure::{Durability, Member, ownership},
 };
+use quorate_model::{
+    access::Access,
+    address::Address,
+    facts::{Channel, ListedReplica, Receiver, ServerFacts},
+    ownership::OwnershipMarker,
+    server::{ClusterId, Flavor, ReplicationGroup, ServerId},
+};
+use quorate_session::{FileUsage, ReadError};
 
 pub use history::add_inherited_gtids;
 pub use name::externally_reachable;
@@ -550,8 +548,3 @@ pub fn is_listed(listed: &ListedReplica, facts: &ServerFacts) -> bool {
 fn preferred_channel(facts: &ServerFacts) -> Option<&Channel> {
     facts.channels.iter().min_by_key(|channel| !channel.name.is_empty())
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{DiscoveredTopology as Found, NotAdoptable as Unfit, externally_reachable as as_others_dial};

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use crate::daemon::base::context::NodeContext;
-use crate::{
-    api::backend::ProblemView,
-    core::analysis::{Code, rows},
-    probe::ProbeHealth,
-};
+use crate::base::context::NodeContext;
+use quorate_api::backend::ProblemView;
+use quorate_core::analysis::{Code, rows};
+use quorate_probe::ProbeHealth;
 
 /// Interval at which the log is brought up to date.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -64,13 +62,16 @@ pub async fn log_changes(context: NodeContext) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{probe::Exhaustion, session::Resource};
+    use quorate_probe::Exhaustion;
+    use quorate_session::Resource;
 
     #[test]
     fn shedding_and_a_shortage_are_problems_of_the_node() {
         assert_eq!(describe(2, ProbeHealth::default()), []);
         let shortage = Exhaustion { resource: Resource::Files, session_files: 990, file_limit: 1_024 };
-        let problems = describe(2, ProbeHealth { replica_interval_factor: 3, exhausted: Some(shortage) });
+        let mut health = ProbeHealth::default();
+        (health.replica_interval_factor, health.exhausted) = (3, Some(shortage));
+        let problems = describe(2, health);
         let [(Code::NodeOutOfResources, files), (Code::NodeOverloaded, load)] = &problems[..] else {
             panic!("unexpected problems: {problems:?}");
         };

@@ -48,15 +48,13 @@ use self::{
     cluster_watch::{ClusterWatch, SharedWatch},
     stall::StallHistory,
 };
-use crate::{
-    core::analysis::repairable,
-    daemon::base::{context::NodeContext, lookup::LookupTable},
-    model::{
-        policy::Policy,
-        server::{ClusterId, ServerId},
-    },
-    probe::ProbeEvent,
+use crate::base::{context::NodeContext, lookup::LookupTable};
+use quorate_core::analysis::repairable;
+use quorate_model::{
+    policy::Policy,
+    server::{ClusterId, ServerId},
 };
+use quorate_probe::ProbeEvent;
 
 /// The amount that a restarted node adds to its highest logged sequence number, to exceed every number it may
 /// have used before.
@@ -279,10 +277,3 @@ impl Observer {
         }
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    ObserverEvent as Sighting, ProbeSnapshot as Seen, PublishedSnapshot as Shown, Snapshots as Views,
-};

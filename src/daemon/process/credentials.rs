@@ -4,16 +4,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::{sync::watch, task::spawn_blocking};
 
-use crate::{
-    config::{self, Config},
-    core::{replicated::State, structure::Cluster},
-    daemon::actors::Actors,
-    model::{address::Address, server::ClusterId},
-    raft::Raft,
-    session::{
-        Account, Secret, Tls,
-        keyring::{Credentials, DEFAULT_SET, Keyring},
-    },
+use crate::actors::Actors;
+use quorate_config::{self as config, Config};
+use quorate_core::{replicated::State, structure::Cluster};
+use quorate_model::{address::Address, server::ClusterId};
+use quorate_raft::Raft;
+use quorate_session::{
+    Account, Secret, Tls,
+    keyring::{Credentials, DEFAULT_SET, Keyring},
 };
 
 /// It is short because an operator who has changed a password is waiting.

@@ -8,15 +8,13 @@ use std::{
 
 use anyhow::Context as _;
 
-use crate::{
-    config::Config,
-    core::{
-        replicated::{Ending, Phase, State, state::READINESS_LEVEL},
-        structure::Switch,
-    },
-    daemon::{base::group::SYSTEM_USER, process::settings::raft_options},
-    raft::{self, RebuiltGroup},
+use crate::{base::group::SYSTEM_USER, process::settings::raft_options};
+use quorate_config::Config;
+use quorate_core::{
+    replicated::{Ending, Phase, State, state::READINESS_LEVEL},
+    structure::Switch,
 };
+use quorate_raft::{self as raft, RebuiltGroup};
 
 /// The new single-node group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,8 +111,3 @@ fn suspend_automation(state: &mut State, origin: &str) {
         recovery.ended_ms = Some(at_ms);
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::RecoveredGroup as Rescued;

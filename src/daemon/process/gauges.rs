@@ -11,11 +11,9 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    config,
-    raft::Raft,
-    web::metrics::{Gauge, Gauges},
-};
+use quorate_config as config;
+use quorate_raft::Raft;
+use quorate_web::metrics::{Gauge, Gauges};
 
 /// Interval at which the event loop's delay is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use crate::daemon::base::context::NodeContext;
+use crate::base::context::NodeContext;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// A quote inside a JSON string is escaped, so no message can contain this.
@@ -23,7 +23,7 @@ pub(super) async fn follow(context: NodeContext) {
             let changed = seen.replace(state.last_change_index()).map(|index| state.changed_since(index));
             let mut aliases = ALIASES.write().unwrap_or_else(PoisonError::into_inner);
             let ids = match &changed {
-                Some(crate::core::replicated::Changed::Clusters(ids)) => ids.iter().collect::<Vec<_>>(),
+                Some(quorate_core::replicated::Changed::Clusters(ids)) => ids.iter().collect::<Vec<_>>(),
                 _ => state.clusters.keys().collect(),
             };
             for id in ids {

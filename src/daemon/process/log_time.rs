@@ -11,11 +11,9 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use crate::{
-    daemon::base::{context::NodeContext, group::Reading},
-    proto::node::v1::{LogTimeRequest, LogTimeResponse, peer_client::PeerClient},
-    raft::Raft,
-};
+use crate::base::{context::NodeContext, group::Reading};
+use quorate_proto::node::v1::{LogTimeRequest, LogTimeResponse, peer_client::PeerClient};
+use quorate_raft::Raft;
 
 const FILE: &str = "log-time.json";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";

@@ -90,11 +90,6 @@ fn write(messages: &Receiver<Message>, lost: &AtomicU64, mut to: impl Write) {
     }
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::LogWriter as Journal;
-
 #[cfg(test)]
 mod tests {
     use std::sync::{Condvar, Mutex};

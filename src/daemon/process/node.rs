@@ -18,7 +18,7 @@ use super::{
     },
     systemd,
 };
-use crate::daemon::{
+use crate::{
     act::publisher,
     actors,
     base::ports::{
@@ -29,16 +29,15 @@ use crate::daemon::{
     observe::node_health,
     serve::{backend::NodeBackend, formation, listed_servers, observe_mode},
 };
-use crate::{
-    api, authorization,
-    config::{self, Config},
-    executor::{Executor, ExecutorOptions},
-    proto::node::v1::peer_server::PeerServer,
-    raft::Raft,
-    session::keyring::{DEFAULT_SET, Keyring},
-    web,
-    wire::TlsIncoming,
-};
+use quorate_api as api;
+use quorate_authorization as authorization;
+use quorate_config::{self as config, Config};
+use quorate_executor::{Executor, ExecutorOptions};
+use quorate_proto::node::v1::peer_server::PeerServer;
+use quorate_raft::Raft;
+use quorate_session::keyring::{DEFAULT_SET, Keyring};
+use quorate_web as web;
+use quorate_wire::TlsIncoming;
 
 /// Connection limit of the node port: three from each other node, plus headroom for short-lived connections.
 const NODE_CONNECTIONS: usize = 512;

@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use tokio::{signal::unix::Signal, sync::watch, task::spawn_blocking};
 
-use crate::daemon::act::publisher::SinkEndpoints;
-use crate::{
-    authorization::SharedRules,
-    config::{Config, CredentialSet},
-};
+use crate::act::publisher::SinkEndpoints;
+use quorate_authorization::SharedRules;
+use quorate_config::{Config, CredentialSet};
 
 /// Reloads at each signal. A file with an error changes nothing.
 pub async fn on_hangup(
@@ -54,12 +52,7 @@ pub async fn on_hangup(
 fn with_earlier_accounts(config: &Config, earlier: &Config) -> Config {
     let mut config = config.clone();
     config.credentials.extend(earlier.accounts().map(|(name, servers, replication)| {
-        let set = CredentialSet {
-            servers: servers.clone(),
-            replication: replication.clone(),
-            discover: Vec::new(),
-        };
-        (format!("earlier {name}"), set)
+        (format!("earlier {name}"), CredentialSet::new(servers.clone(), replication.clone()))
     }));
     config
 }

@@ -7,7 +7,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use crate::{config, raft::Raft, wire::accept::RELOAD_INTERVAL};
+use quorate_config as config;
+use quorate_raft::Raft;
+use quorate_wire::accept::RELOAD_INTERVAL;
 
 /// How long before a certificate expires the warnings begin.
 const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use super::file_limit;
-use crate::daemon::serve::formation;
-use crate::{
-    api, authorization,
-    config::{self, Config},
-    core::analysis::checks::grants,
-    executor::{ChannelConfig, HeartbeatTableLookup, MarkerPolicyLookup},
-    model::{lag::LagSource, server::ServerId},
-    raft::{NodeTls, Options, Profile, Raft},
-};
+use crate::serve::formation;
+use quorate_api as api;
+use quorate_authorization as authorization;
+use quorate_config::{self as config, Config};
+use quorate_core::analysis::checks::grants;
+use quorate_executor::{ChannelConfig, HeartbeatTableLookup, MarkerPolicyLookup};
+use quorate_model::{lag::LagSource, server::ServerId};
+use quorate_raft::{NodeTls, Options, Profile, Raft};
 
 /// Returns the TLS settings for replication channels, from the per-cluster `replication_tls` policy.
 pub(super) fn channels(raft: &Raft) -> ChannelConfig {

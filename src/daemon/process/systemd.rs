@@ -14,8 +14,9 @@ use std::{
 
 use tokio::time::{sleep, timeout};
 
-use crate::daemon::actors::Actors;
-use crate::{model::server::ClusterId, raft::Raft};
+use crate::actors::Actors;
+use quorate_model::server::ClusterId;
+use quorate_raft::Raft;
 
 /// Interval between two checks whether this node has caught up.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);

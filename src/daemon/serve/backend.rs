@@ -21,52 +21,49 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Interceptor;
 
 use crate::{
-    api::backend::{
-        Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
-        GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, LogHealth, NodeRole,
-        NodeView, PlanView, ProblemView, Program, RequestState, RoleChange, SharedLiveServer, StateHash,
-        UNKNOWN_AGE,
+    act::{driver::proxies::Hold, publisher::store_health},
+    base::context::NodeContext,
+    lead::{
+        leader::LeaderHandle,
+        procedure::reseed::readings,
+        role_changes::{RoleChanges, submit_failure},
     },
-    core::{
-        agreement::DatedVerdict,
-        plan::{
-            declared_primary::LastSeen,
-            readiness::{Probes, Readiness, outlook::Outlook},
-            reseed::Readings,
-            watermarks,
-        },
-        refusal::Refusal,
-        replicated::{Change, Outcome, RecoveryKind, State},
-        structure::Cluster,
+    observe::{
+        discovery::Discovery,
+        observer::{ObserverHandle, Snapshots},
     },
-    daemon::{
-        act::{driver::proxies::Hold, publisher::store_health},
-        base::context::NodeContext,
-        lead::{
-            leader::LeaderHandle,
-            procedure::reseed::readings,
-            role_changes::{RoleChanges, submit_failure},
-        },
-        observe::{
-            discovery::Discovery,
-            observer::{ObserverHandle, Snapshots},
-        },
-    },
-    model::{
-        address::Address,
-        binlog_export::{ExportPart, ExportSelection},
-        binlog_transaction::BinlogTransaction,
-        facts::ServerFacts,
-        gtid::GtidSet,
-        server::{ClusterId, ServerId},
-        upgrade::Release,
-    },
-    proto::{
-        node::v1::{HelloRequest, HelloResponse, peer_client::PeerClient},
-        v1 as pb,
-    },
-    raft::{InitError, PeerStatus, Raft, ReadError},
 };
+use quorate_api::backend::{
+    Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
+    GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, LogHealth, NodeRole, NodeView,
+    PlanView, ProblemView, Program, RequestState, RoleChange, SharedLiveServer, StateHash, UNKNOWN_AGE,
+};
+use quorate_core::{
+    agreement::DatedVerdict,
+    plan::{
+        declared_primary::LastSeen,
+        readiness::{Probes, Readiness, outlook::Outlook},
+        reseed::Readings,
+        watermarks,
+    },
+    refusal::Refusal,
+    replicated::{Change, Outcome, RecoveryKind, State},
+    structure::Cluster,
+};
+use quorate_model::{
+    address::Address,
+    binlog_export::{ExportPart, ExportSelection},
+    binlog_transaction::BinlogTransaction,
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::{ClusterId, ServerId},
+    upgrade::Release,
+};
+use quorate_proto::{
+    node::v1::{HelloRequest, HelloResponse, peer_client::PeerClient},
+    v1 as pb,
+};
+use quorate_raft::{InitError, PeerStatus, Raft, ReadError};
 
 /// Timeout for asking another node for its version.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(300);
@@ -298,12 +295,7 @@ impl Backend for NodeBackend {
     fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
         let now = self.tools.now_ms();
         let replica_interval_factor = self.tools.ports.servers.probe_health().replica_interval_factor.into();
-        let live = |observation: &crate::core::analysis::observation::Observation| SharedLiveServer {
-            facts: observation.facts.clone().zip(observation.answered_ms.map(|at| now.saturating_sub(at))),
-            last_attempt: observation.last_attempt.clone().map(|(at, end)| (end, now.saturating_sub(at))),
-            replica_interval_factor,
-            access: observation.access.clone(),
-        };
+        let live = |observation: &_| SharedLiveServer::new(observation, now, replica_interval_factor);
         let servers = self.views.with_observations(cluster, |observations| {
             observations.iter().map(|(server, observation)| (server.clone(), live(observation))).collect()
         });
@@ -380,7 +372,7 @@ impl Backend for NodeBackend {
     }
 
     async fn last_seen(&self, cluster: &ClusterId) -> LastSeen {
-        let of_peers = crate::daemon::base::watermarks::fetch_from_peers(&self.tools, cluster).await;
+        let of_peers = crate::base::watermarks::fetch_from_peers(&self.tools, cluster).await;
         let snapshot = self.observer.snapshot(cluster.clone()).await.unwrap_or_default();
         let mut watermarks = snapshot.sets.marks.clone();
         of_peers.into_iter().for_each(|others| watermarks::merge(&mut watermarks, others));
@@ -402,7 +394,7 @@ impl Backend for NodeBackend {
     }
 
     fn node_problems(&self) -> Vec<ProblemView> {
-        let mut problems = crate::daemon::observe::node_health::problems(&self.tools);
+        let mut problems = crate::observe::node_health::problems(&self.tools);
         problems.extend(store_health::problems(&self.tools, &self.cut_off_nodes()));
         problems
     }
@@ -445,7 +437,7 @@ impl Backend for NodeBackend {
         pb::NodeReport {
             credentials: config.accounts().map(|(name, ..)| name.to_owned()).collect(),
             configuration: config.without_secrets(),
-            metrics: crate::web::metrics::collect(self, gauge).await.into_text(),
+            metrics: quorate_web::metrics::collect(self, gauge).await.into_text(),
         }
     }
 
@@ -504,7 +496,7 @@ impl Backend for NodeBackend {
                 true => raft.own_info(),
                 false => raft.identify(id, &address.to_string()).await.map_err(init_failure)?.info,
             };
-            members.insert(id, crate::raft::NodeInfo { node_addr: address.to_string(), ..info });
+            members.insert(id, quorate_raft::NodeInfo { node_addr: address.to_string(), ..info });
         }
         raft.init(members).await.map_err(init_failure)?;
         self.raise_level_of_new_group();

@@ -10,13 +10,11 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::daemon::base::group::SYSTEM_USER;
-use crate::{
-    api::backend::Backend,
-    config::PeerAddress,
-    core::replicated::{Change, EventKind},
-    raft::{IdentifiedNode, Raft},
-};
+use crate::base::group::SYSTEM_USER;
+use quorate_api::backend::Backend;
+use quorate_config::PeerAddress;
+use quorate_core::replicated::{Change, EventKind};
+use quorate_raft::{IdentifiedNode, Raft};
 
 /// Interval between two rounds of calls to the peers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -163,7 +161,7 @@ fn warn_of_unlisted_voters(raft: &Raft, peers: &[PeerAddress]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::{NodeInfo, Wiped};
+    use quorate_raft::{NodeInfo, Wiped};
 
     /// Returns the action of node `me` in a group of three fresh nodes, after `change` to node 3's response.
     fn action(me: u64, change: impl Fn(&mut Result<IdentifiedNode, String>)) -> Action {

@@ -14,14 +14,12 @@ use tokio::{
 };
 
 use super::backend::NodeBackend;
-use crate::daemon::base::group::SYSTEM_USER;
-use crate::{
-    api::backend::{Backend, DiscoveryRequest},
-    config::{Config, ListedServer},
-    core::replicated::{State, state::FIRST_FEATURE_LEVEL},
-    model::server::ClusterId,
-    session::keyring,
-};
+use crate::base::group::SYSTEM_USER;
+use quorate_api::backend::{Backend, DiscoveryRequest};
+use quorate_config::{Config, ListedServer};
+use quorate_core::replicated::{State, state::FIRST_FEATURE_LEVEL};
+use quorate_model::server::ClusterId;
+use quorate_session::keyring;
 
 /// Interval at which the leader compares the list with the recorded clusters.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

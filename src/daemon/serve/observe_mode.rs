@@ -9,23 +9,21 @@ use std::{
 
 use tokio::time::timeout;
 
-use crate::daemon::base::group::SYSTEM_USER;
-use crate::{
-    api::backend::{Backend, Failure, PlanView, RoleChange, read_state},
-    core::{
-        agreement,
-        analysis::{Code, observation::ProbeResult},
-        refusal::Refusal,
-        replicated::{
-            Change, Changed, RecoveryKind, State,
-            observation::{ObservedFailure, successor},
-        },
-        structure::Cluster,
+use crate::base::group::SYSTEM_USER;
+use quorate_api::backend::{Backend, Failure, PlanView, RoleChange, read_state};
+use quorate_core::{
+    agreement,
+    analysis::{Code, observation::ProbeResult},
+    refusal::Refusal,
+    replicated::{
+        Change, Changed, RecoveryKind, State,
+        observation::{ObservedFailure, successor},
     },
-    model::{
-        facts::ServerFacts,
-        server::{ClusterId, ServerId},
-    },
+    structure::Cluster,
+};
+use quorate_model::{
+    facts::ServerFacts,
+    server::{ClusterId, ServerId},
 };
 
 /// Polling interval while a failure is being observed.

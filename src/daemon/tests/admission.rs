@@ -3,17 +3,15 @@
 use tokio::time::{Duration, sleep};
 
 use super::test_leader::TestLeader;
-use crate::{
-    core::{
-        analysis::Verdict,
-        replicated::{Change, EventKind, Outcome, RecoveryKind, State},
-        samples,
-        structure::Durability,
-    },
-    model::{
-        policy::Policy,
-        server::{ClusterId, Flavor},
-    },
+use quorate_core::{
+    analysis::Verdict,
+    replicated::{Change, EventKind, Outcome, RecoveryKind, State},
+    samples,
+    structure::Durability,
+};
+use quorate_model::{
+    policy::Policy,
+    server::{ClusterId, Flavor},
 };
 
 /// The servers that are the only member of a cluster of the same number, each with the cluster's priority.

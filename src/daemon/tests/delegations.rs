@@ -5,15 +5,13 @@ use std::sync::Arc;
 use tokio::time::Duration;
 
 use super::fake_ports::{FakePorts, start};
-use crate::{
-    core::{
-        replicated::{Change, Ending, Outcome, RecoveryKind},
-        samples,
-        step::{Action, Step, StepEnd},
-    },
-    daemon::{actors, base::ports::Delegation, exchange::peer::PeerHandler},
-    model::{gtid::GtidSet, server::Flavor},
+use crate::{actors, base::ports::Delegation, exchange::peer::PeerHandler};
+use quorate_core::{
+    replicated::{Change, Ending, Outcome, RecoveryKind},
+    samples,
+    step::{Action, Step, StepEnd},
 };
+use quorate_model::{gtid::GtidSet, server::Flavor};
 
 /// Returns node 1 as a follower of node 2 in term 2, and the id of a failover that node 2 has started.
 fn follower() -> (Arc<FakePorts>, PeerHandler, u64) {

@@ -17,32 +17,30 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::{
-    core::{
-        analysis::{Verdict, repairable::RepairableProblems},
-        plan::watermarks::Watermarks,
-        publish::Notification,
-        replicated::{
-            Change, Command, EventKind, OperationStatus, Outcome, Recovery, RecoveryKind, State,
-            command::StartRecovery,
-        },
-        samples,
-        step::{Action, ServerCommand, Step, StepEnd, StepReport},
-        structure::Target,
-    },
-    daemon::base::ports::{
-        Delegation, HookResult, Host, LeaderTimestamp, Log, Peers, Ports, Probe, Servers, VerdictTime,
-    },
-    executor::Permit,
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        server::{ClusterId, Flavor, ServerId},
-    },
-    probe::{ProbeEvent, ProbeSettings, ProbeTarget},
-    raft::{Committed, Leadership, Membership, NodeInfo, ProposeError, ReadError},
-    session,
+use crate::base::ports::{
+    Delegation, HookResult, Host, LeaderTimestamp, Log, Peers, Ports, Probe, Servers, VerdictTime,
 };
+use quorate_core::{
+    analysis::{Verdict, repairable::RepairableProblems},
+    plan::watermarks::Watermarks,
+    publish::Notification,
+    replicated::{
+        Change, Command, EventKind, OperationStatus, Outcome, Recovery, RecoveryKind, State,
+        command::StartRecovery,
+    },
+    samples,
+    step::{Action, ServerCommand, Step, StepEnd, StepReport},
+    structure::Target,
+};
+use quorate_executor::Permit;
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    server::{ClusterId, Flavor, ServerId},
+};
+use quorate_probe::{ProbeEvent, ProbeSettings, ProbeTarget};
+use quorate_raft::{Committed, Leadership, Membership, NodeInfo, ProposeError, ReadError};
+use quorate_session as session;
 
 /// The id of the node under test.
 pub const ME: u64 = 1;
@@ -271,13 +269,13 @@ pub fn start(kind: RecoveryKind) -> StartRecovery {
     StartRecovery {
         kind,
         cluster: cluster.id.clone(),
-        class: crate::core::analysis::Class::Primary,
+        class: quorate_core::analysis::Class::Primary,
         code: None,
         epoch: cluster.epoch,
         generation: cluster.generation,
         subject: samples::id(1),
         evidence,
-        revoked: crate::core::plan::revoked::select(&cluster, |_| false),
+        revoked: quorate_core::plan::revoked::select(&cluster, |_| false),
         semi_sync: None,
         waived: vec![],
         to: None,
@@ -486,7 +484,7 @@ pub const REFUSED_COMMAND: ServerCommand = ServerCommand::FlushLogs;
 
 /// Returns the result of a successful `stop_receiver` step.
 fn revoked(step: &Step) -> StepEnd {
-    use crate::model::facts::Receiver;
+    use quorate_model::facts::Receiver;
     let replica = (2..=4).find(|n| samples::id(*n) == step.target.server).expect("a replica");
     let mut facts = samples::facts(Flavor::MySql, replica);
     facts.channels.iter_mut().for_each(|channel| channel.receiver = Receiver::Stopped);

@@ -1,15 +1,13 @@
 //! Tests of the leader's execution of operations.
 
 use super::fake_ports::{FakePorts, REFUSED_COMMAND};
-use crate::{
-    core::{
-        replicated::{Change, Job, JobKind, OperationStatus, Outcome, command::StartOperation},
-        samples,
-        step::ServerCommand,
-    },
-    daemon::actors,
-    model::server::{ClusterId, Flavor},
+use crate::actors;
+use quorate_core::{
+    replicated::{Change, Job, JobKind, OperationStatus, Outcome, command::StartOperation},
+    samples,
+    step::ServerCommand,
 };
+use quorate_model::server::{ClusterId, Flavor};
 
 /// A stall of this node is not a failure of the server, so the step is retried.
 #[tokio::test(start_paused = true)]

@@ -13,21 +13,19 @@ use tokio::time::{Duration, sleep};
 
 use super::fake_ports::{FakePorts, ME};
 use crate::{
-    core::{
-        publish::Notification,
-        replicated::{Change, EventKind, command::DeliveryStatus},
-    },
-    daemon::{
-        act::publisher::{SinkTransport, publish, store_health},
-        base::context::NodeContext,
-    },
-    model::{
-        policy::Policy,
-        server::ClusterId,
-        sinks::{EventId, Primary, Sink},
-    },
-    publish::DeliveryError,
+    act::publisher::{SinkTransport, publish, store_health},
+    base::context::NodeContext,
 };
+use quorate_core::{
+    publish::Notification,
+    replicated::{Change, EventKind, command::DeliveryStatus},
+};
+use quorate_model::{
+    policy::Policy,
+    server::ClusterId,
+    sinks::{EventId, Primary, Sink},
+};
+use quorate_publish::DeliveryError;
 
 /// Records each delivery attempt. The sink `hangs` never completes, and `fails` always returns an error.
 #[derive(Default)]
@@ -85,7 +83,7 @@ fn publish_event(fakes: &FakePorts) -> u64 {
     let cluster = Some(ClusterId("c".into()));
     let text = "db2 is the primary".to_owned();
     fakes.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text });
-    *crate::daemon::base::ports::Log::applied(fakes).borrow()
+    *crate::base::ports::Log::applied(fakes).borrow()
 }
 
 fn start_with_commands(names: &[&str]) -> (Arc<FakePorts>, Arc<RecordingTransport>) {
@@ -98,10 +96,10 @@ fn start_with_commands(names: &[&str]) -> (Arc<FakePorts>, Arc<RecordingTranspor
 
 fn failing_sinks(fakes: &FakePorts) -> Vec<String> {
     let mut names = Vec::new();
-    let reader = &mut |state: &crate::core::replicated::State| {
+    let reader = &mut |state: &quorate_core::replicated::State| {
         names = state.clusters.values().flat_map(|cluster| cluster.untold.keys().cloned()).collect();
     };
-    crate::daemon::base::ports::Log::look(fakes, reader);
+    crate::base::ports::Log::look(fakes, reader);
     names
 }
 

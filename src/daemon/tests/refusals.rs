@@ -4,15 +4,13 @@
 use tokio::time::{Duration, sleep};
 
 use super::test_leader::TestLeader;
-use crate::{
-    core::{
-        analysis::{Finding, Verdict},
-        replicated::{Change, Ending, Outcome},
-        samples,
-    },
-    daemon::base::ports::HookResult,
-    model::{policy::Policy, server::Flavor},
+use crate::base::ports::HookResult;
+use quorate_core::{
+    analysis::{Finding, Verdict},
+    replicated::{Change, Ending, Outcome},
+    samples,
 };
+use quorate_model::{policy::Policy, server::Flavor};
 
 /// A leader to which nodes 2 and 3 repeatedly report a dead primary.
 struct Fixture {

@@ -4,12 +4,10 @@ use std::sync::Arc;
 
 use super::fake_ports::FakePorts;
 use crate::{
-    core::{analysis::Verdict, samples},
-    daemon::{
-        actors,
-        lead::leader::{LeaderHandle, Message},
-    },
+    actors,
+    lead::leader::{LeaderHandle, Message},
 };
+use quorate_core::{analysis::Verdict, samples};
 
 /// Node 1 as the leader of a group with one cluster.
 pub struct TestLeader {

@@ -3,12 +3,12 @@
 use tokio::time::{Duration, sleep};
 
 use super::test_leader::TestLeader;
-use crate::core::{
+use quorate_core::{
     analysis::{Finding, PrimaryEvidence, Verdict},
     replicated::Change,
     samples,
 };
-use crate::model::policy::Policy;
+use quorate_model::policy::Policy;
 
 /// Reports the primary dead from `node`, and lets half a second pass.
 async fn report_and_wait(leader: &TestLeader, node: u64, sequence: u64) {

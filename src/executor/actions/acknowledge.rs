@@ -6,11 +6,9 @@ use super::{
     receiver::{self, channel},
     sessions, silent_source,
 };
-use crate::{
-    core::{plan::applied::stop_would_strand, step::StepEnd, structure::desired::StoppedThreads},
-    executor::batch::{StepRun, done},
-    model::{facts::Receiver, server::Flavor},
-};
+use crate::batch::{StepRun, done};
+use quorate_core::{plan::applied::stop_would_strand, step::StepEnd, structure::desired::StoppedThreads};
+use quorate_model::{facts::Receiver, server::Flavor};
 
 /// Interval between two reads of a receiver that is connecting.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

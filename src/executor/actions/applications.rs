@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::sessions::{self, KILL_POLL_INTERVAL};
-use crate::{
-    core::{
-        plan::sessions::{Listing, Selection},
-        step::StepEnd,
-    },
-    executor::batch::StepRun,
-    model::{gtid::GtidSet, server::Flavor},
-    session::literal,
+use crate::batch::StepRun;
+use quorate_core::{
+    plan::sessions::{Listing, Selection},
+    step::StepEnd,
 };
+use quorate_model::{gtid::GtidSet, server::Flavor};
+use quorate_session::literal;
 
 /// The global privileges of administrators and backups. Quorate sees other accounts' only if it may read `mysql.*`.
 const PRIVILEGES: &str =
@@ -23,7 +21,7 @@ const MYSQL_LOGS_TEMPORARY_TABLES: &str =
     "(@@global.binlog_format='STATEMENT' OR @@global.binlog_format='MIXED' AND VERSION() LIKE '5.%')";
 
 /// Returns a query whose result is 0 if the binlog of a primary cannot have a temporary table that is still open.
-pub(crate) fn may_log_temporary_tables(flavor: Flavor) -> String {
+pub fn may_log_temporary_tables(flavor: Flavor) -> String {
     match flavor {
         Flavor::MySql => format!("SELECT {MYSQL_LOGS_TEMPORARY_TABLES}"),
         Flavor::MariaDb => "SELECT VARIABLE_VALUE>0 FROM information_schema.GLOBAL_STATUS \
@@ -34,7 +32,7 @@ pub(crate) fn may_log_temporary_tables(flavor: Flavor) -> String {
 
 /// Returns a query that counts the temporary tables which a replica keeps for its source's sessions. It first waits
 /// for the replica to reach `position`, and yields NULL if that takes longer than a second.
-pub(crate) fn replicated_temporary_tables(position: &GtidSet) -> String {
+pub fn replicated_temporary_tables(position: &GtidSet) -> String {
     let (function, schema) = match position {
         GtidSet::MySql(_) => ("WAIT_FOR_EXECUTED_GTID_SET", "performance_schema"),
         GtidSet::MariaDb(_) => ("MASTER_GTID_WAIT", "information_schema"),
@@ -51,7 +49,7 @@ pub(crate) fn replicated_temporary_tables(position: &GtidSet) -> String {
 
 /// Ends the selected sessions of applications, provided that the server is read-only. `spared` are patterns of user
 /// names.
-pub(in crate::executor) async fn end(
+pub(crate) async fn end(
     run: &mut StepRun<'_>,
     spared: &[String],
     selection: &Selection,

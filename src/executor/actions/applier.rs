@@ -10,14 +10,12 @@
 use std::time::Duration;
 
 use super::{receiver::channel, sessions};
-use crate::{
-    core::step::StepEnd,
-    executor::batch::{BatchError, StepRun},
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
+use crate::batch::{BatchError, StepRun};
+use quorate_core::step::StepEnd;
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
 };
 
 /// The first interval between polls of the applier. It doubles up to the maximum.
@@ -36,11 +34,7 @@ const RESERVE: Duration = Duration::from_millis(200);
 
 /// Returns the GTID of the transaction that a MySQL channel has received only in part, according to the last
 /// reading. The set is empty if there is none.
-pub(in crate::executor) fn incomplete_gtid(
-    run: &StepRun<'_>,
-    facts: &ServerFacts,
-    found: &Channel,
-) -> GtidSet {
+pub(crate) fn incomplete_gtid(run: &StepRun<'_>, facts: &ServerFacts, found: &Channel) -> GtidSet {
     let Some(open) = run.open_transactions() else { return GtidSet::empty(run.flavor()) };
     let mut begun = open.queueing(&found.name);
     // The server does not say which channel owns a GTID.
@@ -51,11 +45,7 @@ pub(in crate::executor) fn incomplete_gtid(
 }
 
 /// Returns whether the running applier has only an incomplete transaction left, whose rest is not arriving.
-pub(in crate::executor) fn is_in_incomplete_transaction(
-    run: &StepRun<'_>,
-    facts: &ServerFacts,
-    found: &Channel,
-) -> bool {
+pub(crate) fn is_in_incomplete_transaction(run: &StepRun<'_>, facts: &ServerFacts, found: &Channel) -> bool {
     found.applier_running
         && found.receiver != Receiver::Running
         && facts.executed.contains(&found.received)

@@ -5,20 +5,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{applier, point::change, receiver::channel, semi_sync};
-use crate::{
-    core::{
-        plan::applied::{CLOSED_PORT, is_applied, is_closed, start_would_lose},
-        step::StepEnd,
-    },
-    executor::batch::{BatchError, StepRun, done},
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
+use crate::batch::{BatchError, StepRun, done};
+use quorate_core::{
     mutant::{Mutant, is_injected},
-    session::literal,
+    plan::applied::{CLOSED_PORT, is_applied, is_closed, start_would_lose},
+    step::StepEnd,
 };
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
+};
+use quorate_session::literal;
 
 /// The longest single wait on the server. An applier that stops with an error is noticed within this time.
 const MAX_SERVER_WAIT: Duration = Duration::from_millis(250);

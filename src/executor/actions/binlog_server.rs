@@ -3,18 +3,16 @@
 
 use std::time::Duration;
 
-use crate::{
-    core::{
-        plan::rejoin::FATAL_SOURCE_ERRORS,
-        step::{Action, ServerCommand, SourceOptions, StepEnd},
-    },
-    executor::batch::{StepRun, done},
-    model::{
-        facts::{Receiver, ServerFacts},
-        replication_tls::ReplicationTls,
-    },
-    session::literal,
+use crate::batch::{StepRun, done};
+use quorate_core::{
+    plan::rejoin::FATAL_SOURCE_ERRORS,
+    step::{Action, ServerCommand, SourceOptions, StepEnd},
 };
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    replication_tls::ReplicationTls,
+};
+use quorate_session::literal;
 
 /// Polling interval for a receiver that is connecting.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

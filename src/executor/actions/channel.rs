@@ -8,17 +8,15 @@ use super::{
     receiver::{self, channel},
     relay_log, sessions, source,
 };
-use crate::{
-    core::{
-        plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
-        step::StepEnd,
-    },
-    executor::batch::{StepRun, done},
-    model::{
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
+use crate::batch::{StepRun, done};
+use quorate_core::{
+    plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
+    step::StepEnd,
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
 };
 
 /// Interval between two reads of threads that are starting.

@@ -7,13 +7,11 @@ use std::time::Duration;
 
 use super::relay_log;
 use crate::{
-    core::step::{Coordinates, StepEnd, position::order},
-    executor::{
-        batch::StepRun,
-        binlog::{LogError, reader::Reader},
-    },
-    model::address::Address,
+    batch::StepRun,
+    binlog::{LogError, reader::Reader},
 };
+use quorate_core::step::{Coordinates, StepEnd, position::order};
+use quorate_model::address::Address;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time that is kept for creating the channel.

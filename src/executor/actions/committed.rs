@@ -5,11 +5,9 @@
 //! notes that position first. Without the measurement a fence still succeeds, and the data loss is unknown.
 
 use super::sessions;
-use crate::{
-    core::step::StepEnd,
-    executor::batch::{BatchError, StepRun},
-    model::{gtid::GtidSet, server::Flavor},
-};
+use crate::batch::{BatchError, StepRun};
+use quorate_core::step::StepEnd;
+use quorate_model::{gtid::GtidSet, server::Flavor};
 
 const FORGET: &str = "SELECT NULL INTO @quorate_file";
 const NOTE: &str = "SELECT MAX(IF(VARIABLE_NAME='BINLOG_SNAPSHOT_FILE',VARIABLE_VALUE,NULL)), \

@@ -1,9 +1,7 @@
 //! Raises `max_connections` so that an acker can connect, and restores it.
 
-use crate::{
-    core::step::StepEnd,
-    executor::batch::{StepRun, done},
-};
+use crate::batch::{StepRun, done};
+use quorate_core::step::StepEnd;
 
 /// Sets the limit to `to` if it is `from`. Half of the server's files stay free for its tables and logs, because a
 /// server that cannot open a binlog aborts.

@@ -8,13 +8,10 @@ use super::{
     receiver::{ReplicationSyntax, channel},
     sessions,
 };
-use crate::{
-    core::step::position::order,
-    core::step::{CoordinatePair, StepEnd},
-    executor::batch::{StepRun, done},
-    model::{facts::ServerFacts, server::Flavor},
-    session::{Profile, ResultSet, Row, literal},
-};
+use crate::batch::{StepRun, done};
+use quorate_core::step::{CoordinatePair, StepEnd, position::order};
+use quorate_model::{facts::ServerFacts, server::Flavor};
+use quorate_session::{Profile, ResultSet, Row, literal};
 
 /// Polling interval for a replica that is applying.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -14,20 +14,18 @@ use super::{
     receiver::channel,
     sessions, source,
 };
-use crate::{
-    core::{
-        plan::applied::{can_resend, start_would_lose},
-        step::StepEnd,
-    },
-    executor::batch::{StepRun, done},
-    model::{
-        address::Address,
-        facts::{Channel, Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
-    session::literal,
+use crate::batch::{StepRun, done};
+use quorate_core::{
+    plan::applied::{can_resend, start_would_lose},
+    step::StepEnd,
 };
+use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
+};
+use quorate_session::literal;
 
 /// How long one step waits on the server for the applier.
 const WAIT: Duration = Duration::from_millis(500);

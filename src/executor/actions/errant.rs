@@ -2,15 +2,13 @@
 //! otherwise refuse it.
 
 use super::{applier, apply, fence::admin_lockout, receiver::channel, sessions, skip, source};
-use crate::{
-    core::{
-        plan::applied::{is_applied, position_after_errant},
-        step::StepEnd,
-    },
-    executor::batch::{StepRun, done},
-    model::{address::Address, gtid::GtidSet, server::Flavor},
-    session::literal,
+use crate::batch::{StepRun, done};
+use quorate_core::{
+    plan::applied::{is_applied, position_after_errant},
+    step::StepEnd,
 };
+use quorate_model::{address::Address, gtid::GtidSet, server::Flavor};
+use quorate_session::literal;
 
 /// Skips the `errant` transactions that `from` has purged and this server lacks. On MySQL the caller
 /// guarantees that all of them are purged. A MariaDB channel is left stopped for the following `Point` step.

@@ -12,18 +12,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::sessions::{self, Client, KILL_POLL_INTERVAL};
-use crate::{
-    core::{plan::events::status_changes, step::StepEnd},
-    executor::batch::{BatchError, StepRun, done},
-    model::{
-        facts::ServerFacts,
-        inventory::{EventStatus, ScheduledEvent},
-        server::Flavor,
-    },
-    session::{
-        ResultSet, literal,
-        scheduled_events::{self, events as listed},
-    },
+use crate::batch::{BatchError, StepRun, done};
+use quorate_core::{plan::events::status_changes, step::StepEnd};
+use quorate_model::{
+    facts::ServerFacts,
+    inventory::{EventStatus, ScheduledEvent},
+    server::Flavor,
+};
+use quorate_session::{
+    ResultSet, literal,
+    scheduled_events::{self, events as listed},
 };
 
 /// Lists the events that are enabled, if the scheduler is on.

@@ -13,21 +13,19 @@ use super::{
     sessions::{self, Client},
     write_barrier, write_probe,
 };
-use crate::{
-    core::{
-        legacy::FENCE_WAS_BLOCKED,
-        plan::watermarks,
-        step::{StepEnd, StepReport},
-    },
-    executor::batch::{BatchError, GUARD_ERROR, StepRun, done},
-    model::{
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
+use crate::batch::{BatchError, GUARD_ERROR, StepRun, done};
+use quorate_core::{
+    legacy::FENCE_WAS_BLOCKED,
     mutant::{Mutant, is_injected},
-    session::{Profile, ResultSet},
+    plan::watermarks,
+    step::{StepEnd, StepReport},
 };
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
+};
+use quorate_session::{Profile, ResultSet};
 
 /// The `lock_wait_timeout` of each attempt to set read-only. One second is the minimum.
 const LOCK_WAIT_S: u64 = 1;

@@ -1,9 +1,7 @@
 //! Restores the replication filters of a MySQL channel.
 
-use crate::{
-    model::channel_setup::ChannelSetup,
-    session::{channel_setups::FILTER_MAX, literal},
-};
+use quorate_model::channel_setup::ChannelSetup;
+use quorate_session::{channel_setups::FILTER_MAX, literal};
 
 /// Returns the statement that gives a MySQL channel its filters. The server ignores those in its configuration for a channel
 /// that does not exist at its start. A list that was too long to be recorded whole is left out.

@@ -11,17 +11,15 @@ use super::{
     relay_log::{self, Exactness},
     sessions, silent_source, source,
 };
-use crate::{
-    core::step::{
-        Coordinates, StepEnd, StepReport,
-        position::{self, Follow, order},
-    },
-    executor::batch::{StepRun, done},
-    model::{
-        address::Address,
-        facts::{Channel, Receiver, ServerFacts},
-        server::Flavor,
-    },
+use crate::batch::{StepRun, done};
+use quorate_core::step::{
+    Coordinates, StepEnd, StepReport,
+    position::{self, Follow, order},
+};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver, ServerFacts},
+    server::Flavor,
 };
 
 /// The coordinates on the new source, or why there are none.

@@ -6,17 +6,15 @@ use super::{
     point::change::{option_prefix, read_setup, setup_options, statement, tls_options},
     semi_sync, sessions,
 };
-use crate::{
-    core::step::StepEnd,
-    executor::batch::{BatchError, StepRun, done},
-    model::{
-        channel_setup::ChannelSetup,
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
-    session::{Account, literal},
+use crate::batch::{BatchError, StepRun, done};
+use quorate_core::step::StepEnd;
+use quorate_model::{
+    channel_setup::ChannelSetup,
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
 };
+use quorate_session::{Account, literal};
 
 /// The name of the credentials for outside channels whose own name no set has.
 const OUTSIDE_SET: &str = "outside";

@@ -2,18 +2,16 @@
 
 use super::verify;
 use crate::{
-    core::{plan::channels::WriteObstacle, step::StepEnd},
-    executor::{
-        batch::{StepRun, done},
-        write_probe,
-    },
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        ownership::OwnershipMarker,
-        server::Flavor,
-    },
-    session::literal,
+    batch::{StepRun, done},
+    write_probe,
 };
+use quorate_core::{plan::channels::WriteObstacle, step::StepEnd};
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    ownership::OwnershipMarker,
+    server::Flavor,
+};
+use quorate_session::literal;
 
 /// Creates `marker` and drops the markers in `instead_of`. Every statement also succeeds on a replica
 /// that lacks the schema or already has the table.
@@ -92,7 +90,7 @@ fn statements(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::server::ClusterId;
+    use quorate_model::server::ClusterId;
 
     #[test]
     fn new_marker_is_created_before_old_ones_are_dropped() {

@@ -1,10 +1,8 @@
 //! Persists the settings that a MySQL server must start with.
 
-use crate::{
-    core::{step::StepEnd, structure::boot_settings::BootSettings},
-    executor::batch::{StepRun, done},
-    session::SemiSyncNames,
-};
+use crate::batch::{StepRun, done};
+use quorate_core::{step::StepEnd, structure::boot_settings::BootSettings};
+use quorate_session::SemiSyncNames;
 
 /// Writes the settings to `mysqld-auto.cnf`. `PERSIST_ONLY` leaves the running server as it is.
 pub(super) async fn persist(run: &mut StepRun<'_>, settings: &BootSettings) -> Result<StepEnd, StepEnd> {

@@ -11,20 +11,18 @@ use super::{
     receiver::{ReplicationSyntax, channel},
     sessions, silent_source,
 };
-use crate::{
-    core::{
-        analysis::replica_evidence::is_connection_error,
-        plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
-        step::{SourceOptions, StepEnd},
-    },
-    executor::batch::{BatchError, StepRun, done},
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
-    session::{Profile, literal},
+use crate::batch::{BatchError, StepRun, done};
+use quorate_core::{
+    analysis::replica_evidence::is_connection_error,
+    plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
+    step::{SourceOptions, StepEnd},
 };
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
+};
+use quorate_session::{Profile, literal};
 
 /// The first interval between polls of a connecting receiver. It doubles up to the maximum.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

@@ -1,11 +1,9 @@
 //! Detaches the candidate, makes it writable and writes the test row, in one round trip where that is safe.
 
 use super::{apply, fence, verify};
-use crate::{
-    core::step::StepEnd,
-    executor::batch::{BatchError, StepRun},
-    model::gtid::GtidSet,
-};
+use crate::batch::{BatchError, StepRun};
+use quorate_core::step::StepEnd;
+use quorate_model::gtid::GtidSet;
 
 /// Sends all statements in one batch if this session has just read the server as drained. An error stops the
 /// batch, so the server never becomes writable with its channel still running.

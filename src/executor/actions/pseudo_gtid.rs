@@ -16,25 +16,23 @@ use super::{
     source,
 };
 use crate::{
-    core::{
-        analysis::applier::ApplierSettings,
-        plan::binlog_match::{Found, GtidStates, Mismatch, Search, Tail, Writers},
-        step::{
-            Coordinates, MarkerPosition, StepEnd, StepReport,
-            position::{Junction, UNKNOWN},
-        },
-        structure::Target,
+    ExecutorContext,
+    batch::{StepRun, done},
+    binlog::{Log, LogError, LogKind, checkpoints::Checkpoint, marker, reader::Reader},
+};
+use quorate_core::{
+    analysis::applier::ApplierSettings,
+    plan::binlog_match::{Found, GtidStates, Mismatch, Search, Tail, Writers},
+    step::{
+        Coordinates, MarkerPosition, StepEnd, StepReport,
+        position::{Junction, UNKNOWN},
     },
-    executor::{
-        ExecutorContext,
-        batch::{StepRun, done},
-        binlog::{Log, LogError, LogKind, checkpoints::Checkpoint, marker, reader::Reader},
-    },
-    model::{
-        address::Address,
-        facts::{Channel, Receiver, ServerFacts},
-        server::{Flavor, Identity},
-    },
+    structure::Target,
+};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver, ServerFacts},
+    server::{Flavor, Identity},
 };
 
 /// The interval at which a source that is behind is searched again.

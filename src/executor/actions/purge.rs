@@ -1,11 +1,9 @@
 //! Deletes old binlogs.
 
-use crate::{
-    core::step::StepEnd,
-    executor::batch::{StepRun, done},
-    model::gtid::GtidSet,
-    session::literal,
-};
+use crate::batch::{StepRun, done};
+use quorate_core::step::StepEnd;
+use quorate_model::gtid::GtidSet;
+use quorate_session::literal;
 
 /// Deletes the binlogs before the file `before`, unless they contain a transaction that a delayed replica has
 /// not executed. `delayed` lists the address and the executed set of each.

@@ -1,12 +1,10 @@
 //! Removes GTIDs from a MySQL replica by resetting its binlogs and setting `gtid_purged`.
 
 use super::{applier, apply, channel::may_have_temporary_tables, receiver, sessions};
-use crate::{
-    core::step::{StepEnd, StepReport},
-    executor::batch::StepRun,
-    model::gtid::GtidSet,
-    session::literal,
-};
+use crate::batch::StepRun;
+use quorate_core::step::{StepEnd, StepReport};
+use quorate_model::gtid::GtidSet;
+use quorate_session::literal;
 
 /// Removes `set` from the executed GTID set. On success the caller may start replication.
 pub(super) async fn remove_gtids(run: &mut StepRun<'_>, name: &str, set: &GtidSet) -> Result<(), StepEnd> {

@@ -4,18 +4,16 @@ use super::{
     sessions::{self, OtherNodeSessions},
     silent_source,
 };
-use crate::{
-    core::{
-        plan::applied::{is_applied, start_would_lose},
-        step::StepEnd,
-    },
-    executor::batch::{BatchError, StepRun, done},
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        server::{Flavor, Version},
-    },
-    session::literal,
+use crate::batch::{BatchError, StepRun, done};
+use quorate_core::{
+    plan::applied::{is_applied, start_would_lose},
+    step::StepEnd,
 };
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    server::{Flavor, Version},
+};
+use quorate_session::literal;
 
 /// The channel does not exist (MySQL).
 const NO_SUCH_CHANNEL: u16 = 3074;
@@ -23,7 +21,7 @@ const NO_SUCH_CHANNEL: u16 = 3074;
 const NO_CONNECTION: [u16; 2] = [1617, 1200];
 
 /// Builds replication statements for one flavor and version. Every statement names its channel.
-pub(in crate::executor) struct ReplicationSyntax {
+pub(crate) struct ReplicationSyntax {
     flavor: Flavor,
     /// `REPLICA` since MySQL 8.0.22, otherwise `SLAVE`. MySQL 8.4 removed `START SLAVE` and the related
     /// statements.
@@ -31,7 +29,7 @@ pub(in crate::executor) struct ReplicationSyntax {
 }
 
 impl ReplicationSyntax {
-    pub(in crate::executor) fn new(flavor: Flavor, version: &Version) -> Self {
+    pub(crate) fn new(flavor: Flavor, version: &Version) -> Self {
         let new = flavor == Flavor::MySql && version.at_least((8, 0, 22));
         Self { flavor, noun: if new { "REPLICA" } else { "SLAVE" } }
     }
@@ -46,7 +44,7 @@ impl ReplicationSyntax {
     }
 
     /// Returns the statement that shows the channel's status.
-    pub(in crate::executor) fn status(&self, channel: &str) -> String {
+    pub(crate) fn status(&self, channel: &str) -> String {
         let (noun, name) = (self.noun, literal(channel));
         match self.flavor {
             Flavor::MySql => format!("SHOW {noun} STATUS FOR CHANNEL {name}"),

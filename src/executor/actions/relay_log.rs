@@ -12,20 +12,18 @@ use super::{
     receiver::{self, channel},
 };
 use crate::{
-    core::{
-        plan::applied::{is_applied, start_would_lose},
-        step::{
-            CoordinatePair, Coordinates, StepEnd, StepReport,
-            position::{next_binlog_name, order, received},
-        },
-    },
-    executor::{
-        batch::StepRun,
-        binlog::{LogError, LogKind, listing, reader::Reader},
-    },
-    model::facts::{Channel, Receiver, ServerFacts},
-    session::literal,
+    batch::StepRun,
+    binlog::{LogError, LogKind, listing, reader::Reader},
 };
+use quorate_core::{
+    plan::applied::{is_applied, start_would_lose},
+    step::{
+        CoordinatePair, Coordinates, StepEnd, StepReport,
+        position::{next_binlog_name, order, received},
+    },
+};
+use quorate_model::facts::{Channel, Receiver, ServerFacts};
+use quorate_session::literal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of polls without progress after which the relay log is read.

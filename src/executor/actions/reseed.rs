@@ -5,16 +5,14 @@ use super::{
     sessions::{self, KILL_POLL_INTERVAL, NO_SUCH_THREAD},
 };
 use crate::{
-    core::{operation::reseed::ReseedStep, step::StepEnd},
-    executor::{
-        batch::{BatchError, StepRun, done},
-        copy::{CLONE_LOCK, set_donor_list},
-    },
-    model::copy::CloneSettings,
-    session::literal,
+    batch::{BatchError, StepRun, done},
+    copy::{CLONE_LOCK, set_donor_list},
 };
+use quorate_core::{operation::reseed::ReseedStep, step::StepEnd};
+use quorate_model::copy::CloneSettings;
+use quorate_session::literal;
 
-pub(in crate::executor) async fn run(
+pub(crate) async fn run(
     run: &mut StepRun<'_>,
     step: ReseedStep,
     before: Option<&CloneSettings>,

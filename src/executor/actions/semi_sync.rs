@@ -1,12 +1,10 @@
 //! Configures the source side of semi-sync.
 
 use super::{point::admit_readers, sessions::KILL_POLL_INTERVAL};
-use crate::{
-    core::{step::StepEnd, structure::boot_settings::TIMEOUT_MAX_MS},
-    executor::batch::{BatchError, GUARD_ERROR, StepRun, done},
-    model::{facts::SemiSync, gtid::GtidSet, server::Flavor},
-    session::{Profile, READ_ONLY_IS_OFF, SemiSyncNames},
-};
+use crate::batch::{BatchError, GUARD_ERROR, StepRun, done};
+use quorate_core::{step::StepEnd, structure::boot_settings::TIMEOUT_MAX_MS};
+use quorate_model::{facts::SemiSync, gtid::GtidSet, server::Flavor};
+use quorate_session::{Profile, READ_ONLY_IS_OFF, SemiSyncNames};
 
 /// The state in the process list of a thread whose commit waits for an acknowledgement.
 pub(super) const WAITS_FOR_ACK: &str = "STATE LIKE 'Waiting for semi-sync ACK%'";

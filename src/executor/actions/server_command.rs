@@ -5,11 +5,9 @@ use super::{
     channel::{delay, discard_relay_log, start, start_applier, stop, unpair},
     coordinates, fence, persist, point, pseudo_gtid, purge, rebuild, semi_sync, skip, write_probe,
 };
-use crate::{
-    core::step::{ServerCommand, StepEnd},
-    executor::batch::{StepRun, done},
-    model::gtid::GtidSet,
-};
+use crate::batch::{StepRun, done};
+use quorate_core::step::{ServerCommand, StepEnd};
+use quorate_model::gtid::GtidSet;
 
 /// How long `ReadOnly` waits for running statements.
 const LOCK_WAIT_S: u64 = 2;

@@ -9,22 +9,22 @@ use tokio::time::Instant;
 
 use super::{events, semi_sync::WAITS_FOR_ACK, write_barrier};
 use crate::{
-    core::step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS, added::SESSIONLESS_TRANSACTIONS},
-    executor::{
-        batch::{BatchError, StepRun},
-        start_lock,
-    },
-    model::{facts::ServerFacts, server::Flavor},
-    mutant::{AddedMutant, Mutant, is_injected},
-    session::{ResultSet, Row},
+    batch::{BatchError, StepRun},
+    start_lock,
 };
+use quorate_core::{
+    mutant::{AddedMutant, Mutant, is_injected},
+    step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS, added::SESSIONLESS_TRANSACTIONS},
+};
+use quorate_model::{facts::ServerFacts, server::Flavor};
+use quorate_session::{ResultSet, Row};
 
 /// Polling interval for sessions that are being killed.
-pub(in crate::executor) const KILL_POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub(crate) const KILL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// InnoDB refreshes its transaction list only after it has not been read for 100 ms.
 const TRX_LIST_REFRESH: Duration = Duration::from_millis(110);
 /// Unknown thread id: the session has already ended.
-pub(in crate::executor) const NO_SUCH_THREAD: u16 = 1094;
+pub(crate) const NO_SUCH_THREAD: u16 = 1094;
 /// Not the owner of the thread: its account has SYSTEM_USER and Quorate's does not (MySQL 8.4 manual,
 /// 8.2.11).
 const NOT_OWNER: u16 = 1095;
@@ -261,13 +261,13 @@ pub(super) async fn kill(run: &mut StepRun<'_>, ids: &[u64]) -> Result<Killed, S
     Ok(killed)
 }
 
-pub(in crate::executor) fn kill_connection(id: u64) -> String {
+pub(crate) fn kill_connection(id: u64) -> String {
     format!("KILL CONNECTION {id}")
 }
 
 /// Returns the statements that kill a session of Quorate's own. On MariaDB that session may be waiting on behalf of a
 /// commit group, so they fail while commits wait and any client is busy. A fence disconnects the clients first.
-pub(in crate::executor) fn kill_own(flavor: Flavor, id: u64) -> Vec<String> {
+pub(crate) fn kill_own(flavor: Flavor, id: u64) -> Vec<String> {
     let guard = format!(
         "SELECT ~0 + IF(SUM(ID={id} AND COMMAND<>'Sleep')>0 AND SUM({WAITS_FOR_ACK})>0 AND SUM(COMMAND IN \
          ('Query','Execute','Bulk_execute','Killed') AND USER<>SUBSTRING_INDEX(CURRENT_USER(),'@',1))>0,1,0) \

@@ -4,14 +4,12 @@
 //! crash with a lazy redo log leaves the tables behind the binlog.
 
 use crate::{
-    core::step::{Coordinates, StepEnd, StepReport, position::binlog_number},
-    executor::{
-        batch::StepRun,
-        binlog::{LogError, reader::Reader},
-    },
-    model::{gtid::GtidSet, server::Flavor},
-    session::{ResultSet, literal},
+    batch::StepRun,
+    binlog::{LogError, reader::Reader},
 };
+use quorate_core::step::{Coordinates, StepEnd, StepReport, position::binlog_number};
+use quorate_model::{gtid::GtidSet, server::Flavor};
+use quorate_session::{ResultSet, literal};
 
 /// The size of a `Stop` event, with and without a checksum.
 const STOP_EVENT_BYTES: [u64; 2] = [23, 19];

@@ -3,11 +3,9 @@
 //! `STOP` waits for any connection attempt of the receiver. MariaDB 10 interrupts the attempt after 2 s. MariaDB 11
 //! waits for its timeout, and meanwhile blocks every other change of the channel.
 
-use crate::{
-    core::step::StepEnd,
-    executor::batch::{BatchError, StepRun},
-    model::{facts::ServerFacts, server::Flavor},
-};
+use crate::batch::{BatchError, StepRun};
+use quorate_core::step::StepEnd;
+use quorate_model::{facts::ServerFacts, server::Flavor};
 
 /// The timeout of the connection attempts of a receiver that is started towards a source that may be silent.
 const CONNECT_TIMEOUT_S: u64 = 2;

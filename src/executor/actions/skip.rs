@@ -2,12 +2,10 @@
 //! `gtid_slave_pos` or with the skip counter.
 
 use super::{fence::admin_lockout, receiver::channel, sessions};
-use crate::{
-    core::step::StepEnd,
-    executor::batch::{BatchError, StepRun, done},
-    model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
-    session::literal,
-};
+use crate::batch::{BatchError, StepRun, done};
+use quorate_core::step::StepEnd;
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
+use quorate_session::literal;
 
 /// The number of empty transactions per round trip.
 const BATCH_SIZE: usize = 100;

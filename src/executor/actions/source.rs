@@ -2,15 +2,13 @@
 
 use tokio::time::Instant;
 
-use crate::{
-    core::{plan::binlog_gap, replicated::channels::BinlogGap, step::StepEnd},
-    executor::batch::StepRun,
-    model::{
-        address::Address,
-        facts::{Channel, ServerFacts},
-    },
-    session::{FactsReader, Purpose, Scope, literal},
+use crate::batch::StepRun;
+use quorate_core::{plan::binlog_gap, replicated::channels::BinlogGap, step::StepEnd};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, ServerFacts},
 };
+use quorate_session::{FactsReader, Purpose, Scope, literal};
 
 /// Returns the facts of the server at `address`, including its purged set. The error text is meant to follow
 /// that address in a sentence.

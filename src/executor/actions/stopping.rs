@@ -11,11 +11,9 @@
 //!
 //! Neither setting outlasts the process.
 
-use crate::{
-    core::step::{StepEnd, StepReport},
-    executor::batch::StepRun,
-    session::{identity_condition, literal},
-};
+use crate::batch::StepRun;
+use quorate_core::step::{StepEnd, StepReport};
+use quorate_session::{identity_condition, literal};
 
 pub(super) async fn fence(run: &mut StepRun<'_>, held: &str) -> Result<StepEnd, StepEnd> {
     if !run.flavor().can_fence_while_stopping(&run.profile()?.version) {

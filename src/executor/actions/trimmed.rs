@@ -7,15 +7,13 @@
 use std::time::Duration;
 
 use super::{fence::admin_lockout, point::change::ChannelSettings, receiver::channel, semi_sync, sessions};
-use crate::{
-    core::{
-        plan::rejoin::FATAL_SOURCE_ERRORS,
-        step::{SourceOptions, StepEnd, StepReport},
-    },
-    executor::batch::{StepRun, done},
-    model::{facts::Receiver, gtid::GtidSet, server::Flavor},
-    session::{ResultSet, literal},
+use crate::batch::{StepRun, done};
+use quorate_core::{
+    plan::rejoin::FATAL_SOURCE_ERRORS,
+    step::{SourceOptions, StepEnd, StepReport},
 };
+use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
+use quorate_session::{ResultSet, literal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The time that is kept for restoring the settings.

@@ -1,10 +1,8 @@
 //! The test write that verifies a new primary.
 
-use crate::{
-    core::step::StepEnd,
-    executor::batch::{BatchError, GUARD_ERROR, StepRun, done},
-    session::{READ_ONLY_IS_OFF, literal},
-};
+use crate::batch::{BatchError, GUARD_ERROR, StepRun, done};
+use quorate_core::step::StepEnd;
+use quorate_session::{READ_ONLY_IS_OFF, literal};
 
 /// Unknown database; no such table.
 const NO_TABLE: [u16; 2] = [1049, 1146];

@@ -13,11 +13,9 @@ use std::{
 use tokio::time::Instant;
 
 use super::sessions::KILL_POLL_INTERVAL;
-use crate::{
-    core::step::StepEnd,
-    executor::batch::StepRun,
-    session::{Link, Purpose, SessionError, identity_condition},
-};
+use crate::batch::StepRun;
+use quorate_core::step::StepEnd;
+use quorate_session::{Link, Purpose, SessionError, identity_condition};
 
 /// The longest wait for the login, and then for the request to arrive.
 const PATIENCE: Duration = Duration::from_secs(1);

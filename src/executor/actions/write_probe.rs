@@ -1,10 +1,8 @@
 //! The main session's part in probe writes. The write itself is in `executor::write_probe`.
 
 use super::sessions;
-use crate::{
-    core::step::StepEnd,
-    executor::{batch::StepRun, write_probe::writers_query},
-};
+use crate::{batch::StepRun, write_probe::writers_query};
+use quorate_core::step::StepEnd;
 
 /// Refuses to write in the executor's main session, where a write that hangs would block every other step.
 pub(super) async fn write(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {

@@ -15,11 +15,9 @@ use super::{
     FIRST_EVENT, LogError, LogKind,
     reader::{Reader, previous_name},
 };
-use crate::{
-    core::step::{Coordinates, position::order},
-    executor::{Executor, ExecutorContext, NOT_POISONED},
-    model::{address::Address, gtid::GtidSet, server::ServerId},
-};
+use crate::{Executor, ExecutorContext, NOT_POISONED};
+use quorate_core::step::{Coordinates, position::order};
+use quorate_model::{address::Address, gtid::GtidSet, server::ServerId};
 
 /// The number of newest checkpoints that are all kept. Of older ones, two are kept for each doubling of the age.
 const RECENT: u64 = 4;
@@ -27,11 +25,11 @@ const RECENT: u64 = 4;
 const SEARCHED_MAX: usize = 5_000;
 
 /// Returns whether a server's cluster uses Pseudo-GTID markers.
-pub(crate) type MarkerPolicyLookup = Arc<dyn Fn(&ServerId) -> bool + Send + Sync>;
+pub type MarkerPolicyLookup = Arc<dyn Fn(&ServerId) -> bool + Send + Sync>;
 
 /// A position between two transactions.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::executor) struct Checkpoint {
+pub(crate) struct Checkpoint {
     pub at: Coordinates,
     /// MariaDB's binlog state, read just after the position.
     pub state: Option<GtidSet>,
@@ -82,7 +80,7 @@ struct ServerCheckpoints {
 
 /// The checkpoints of all servers.
 #[derive(Clone, Default)]
-pub(in crate::executor) struct Checkpoints {
+pub(crate) struct Checkpoints {
     by_server: Arc<Mutex<BTreeMap<Address, ServerCheckpoints>>>,
     is_wanted: Option<MarkerPolicyLookup>,
 }
@@ -115,23 +113,23 @@ impl Checkpoints {
 
 impl Executor {
     /// Lets the executor take checkpoints on the servers for which `is_wanted` is true.
-    pub(crate) fn with_marker_policy(self, is_wanted: MarkerPolicyLookup) -> Self {
+    pub fn with_marker_policy(self, is_wanted: MarkerPolicyLookup) -> Self {
         let checkpoints = Checkpoints { is_wanted: Some(is_wanted), ..Checkpoints::default() };
         let options = ExecutorContext { checkpoints, ..ExecutorContext::clone(&self.options()) };
         Self { options: Mutex::new(Arc::new(options)), ..self }
     }
 
-    pub(crate) fn wants_checkpoints(&self, server: &ServerId) -> bool {
+    pub fn wants_checkpoints(&self, server: &ServerId) -> bool {
         self.options().checkpoints.is_wanted.as_ref().is_some_and(|is_wanted| is_wanted(server))
     }
 
-    pub(crate) fn forget_checkpoints(&self, address: &Address) {
+    pub fn forget_checkpoints(&self, address: &Address) {
         self.options().checkpoints.forget(address);
     }
 
     /// Takes a checkpoint on a server and searches it for a marker. Returns whether that changes the result of an
     /// inspection.
-    pub(crate) async fn take_checkpoint(&self, address: &Address, within: Duration) -> bool {
+    pub async fn take_checkpoint(&self, address: &Address, within: Duration) -> bool {
         let context = self.options();
         let had_marker = context.checkpoints.has_marker(address);
         if let Err(error) = sample(&context, address, Instant::now() + within).await {

@@ -8,13 +8,11 @@ use std::{
 };
 
 use super::{LogError, Visit, marker, reader::Reader};
-use crate::{
-    core::{
-        plan::binlog_match::{Fingerprint, Transaction, TransactionId},
-        step::{Coordinates, position::order},
-    },
-    session::{BinlogDump, EventPiece, binlog_event::*},
+use quorate_core::{
+    plan::binlog_match::{Fingerprint, Transaction, TransactionId},
+    step::{Coordinates, position::order},
 };
+use quorate_session::{BinlogDump, EventPiece, binlog_event::*};
 
 /// The longest statement that may be a marker.
 const MARKER_BYTES_MAX: usize = 1_024;

@@ -14,18 +14,16 @@ use super::{
     listing::{self, Event},
     reader::Reader,
 };
-use crate::{
-    core::step::{
-        Coordinates,
-        position::{next_binlog_name, order},
-    },
-    executor::{Executor, ExecutorContext},
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
-    },
+use crate::{Executor, ExecutorContext};
+use quorate_core::step::{
+    Coordinates,
+    position::{next_binlog_name, order},
+};
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
 };
 
 /// How much of the older binlogs is examined, so that a restarted node finds an earlier write again.
@@ -34,11 +32,11 @@ const LOOKBACK_BYTES: u64 = 2 << 30;
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the heartbeat table of a replica's cluster, as `DATABASE.TABLE`.
-pub(crate) type HeartbeatTableLookup = Arc<dyn Fn(&ServerId) -> Option<String> + Send + Sync>;
+pub type HeartbeatTableLookup = Arc<dyn Fn(&ServerId) -> Option<String> + Send + Sync>;
 
 /// What has been learnt about the transactions that one replica has written itself.
 #[derive(Debug, Default)]
-pub(crate) struct OwnWrites {
+pub struct OwnWrites {
     /// Its own GTIDs and the end of its binlogs at the last sample.
     last_sample: Option<(GtidSet, Coordinates)>,
     /// The position from which the binlog has not been examined.
@@ -191,18 +189,18 @@ fn changed_table(info: &str) -> Option<String> {
 
 impl Executor {
     /// Lets the executor examine the own writes of the servers for which `table_of` names a heartbeat table.
-    pub(crate) fn with_heartbeat_tables(self, table_of: HeartbeatTableLookup) -> Self {
+    pub fn with_heartbeat_tables(self, table_of: HeartbeatTableLookup) -> Self {
         let options =
             ExecutorContext { heartbeat_tables: Some(table_of), ..ExecutorContext::clone(&self.options()) };
         Self { options: Mutex::new(Arc::new(options)), ..self }
     }
 
-    pub(crate) fn heartbeat_table(&self, server: &ServerId) -> Option<String> {
+    pub fn heartbeat_table(&self, server: &ServerId) -> Option<String> {
         self.options().heartbeat_tables.as_ref().and_then(|table_of| table_of(server))
     }
 
     /// Brings `known` up to date, and returns whether the replica should be examined again soon.
-    pub(crate) async fn examine_own_writes(
+    pub async fn examine_own_writes(
         &self,
         address: &Address,
         table: &str,

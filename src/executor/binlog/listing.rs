@@ -7,17 +7,15 @@ use std::{
 };
 
 use super::{FIRST_EVENT, LogError, LogKind, Visit, marker, reader::Reader};
-use crate::{
-    core::{
-        plan::binlog_match::{Fingerprint, Transaction, TransactionId},
-        step::{
-            Coordinates,
-            position::{next_binlog_name, order},
-        },
+use quorate_core::{
+    plan::binlog_match::{Fingerprint, Transaction, TransactionId},
+    step::{
+        Coordinates,
+        position::{next_binlog_name, order},
     },
-    model::server::Flavor,
-    session::{ResultSet, Row, SessionError, literal},
 };
+use quorate_model::server::Flavor;
+use quorate_session::{ResultSet, Row, SessionError, literal};
 
 const FIRST_PAGE_EVENTS: usize = 64;
 const PAGE_EVENTS_MAX: usize = 4_096;
@@ -28,7 +26,7 @@ const PAGE_FACTOR: usize = 8;
 
 /// A row of `SHOW BINLOG EVENTS` or `SHOW RELAYLOG EVENTS`.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::executor) struct Event<'a> {
+pub(crate) struct Event<'a> {
     pub position: u64,
     /// The end position in the binlog from which the event came.
     pub end: Option<u64>,
@@ -92,7 +90,7 @@ pub(super) fn statement(
 
 /// Visits the events of one file from a position on. A statement that is too large for a response is shown without
 /// its text.
-pub(in crate::executor) async fn read_file(
+pub(crate) async fn read_file(
     reader: &mut Reader<'_>,
     kind: &LogKind,
     (file, from): (&str, u64),

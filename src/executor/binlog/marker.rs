@@ -8,7 +8,7 @@ const PATTERNS: [(&str, &str); 3] =
     [("quorate.", "mark_"), ("_pseudo_gtid_.", "_asc:"), (".", "_pseudo_gtid_hint__")];
 
 /// Returns the statement for a marker with a valid name. It changes nothing and is logged verbatim in every binlog format.
-pub(in crate::executor) fn statement(name: &str) -> Option<String> {
+pub(crate) fn statement(name: &str) -> Option<String> {
     let is_valid = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     is_valid.then(|| format!("DROP VIEW IF EXISTS quorate.`mark_{name}`"))
 }
@@ -25,7 +25,7 @@ pub(super) fn name(statement: &str) -> Option<String> {
 }
 
 /// Returns whether both are markers of one Quorate group, and `name` has the later term or time.
-pub(in crate::executor) fn is_later(name: &str, than: &str) -> bool {
+pub(crate) fn is_later(name: &str, than: &str) -> bool {
     let both = origin(name).zip(origin(than));
     both.is_some_and(|((group, at), (other_group, other_at))| group == other_group && at > other_at)
 }

@@ -5,18 +5,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{LogError, LogKind, checkpoints::Checkpoint, listing};
-use crate::{
-    core::analysis::applier::{ApplierSettings, relay_log_reason},
-    executor::{ExecutorContext, actions::ReplicationSyntax},
-    model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::Flavor},
-    session::{
-        FactsReader, Link, Profile, Purpose, ReadError, ResultSet, Scope, SessionError, access,
-        identity_condition,
-    },
+use crate::{ExecutorContext, actions::ReplicationSyntax};
+use quorate_core::analysis::applier::{ApplierSettings, relay_log_reason};
+use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::Flavor};
+use quorate_session::{
+    FactsReader, Link, Profile, Purpose, ReadError, ResultSet, Scope, SessionError, access,
+    identity_condition,
 };
 
 /// Access to one server until a deadline. It logs in again whenever a read has ended its session.
-pub(in crate::executor) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     context: &'a ExecutorContext,
     address: Address,
     until: Instant,

@@ -6,14 +6,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use crate::{
-    core::structure::Target,
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        gtid::{GtidSet, history},
-        server::ServerId,
-    },
+use quorate_core::structure::Target;
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    gtid::{GtidSet, history},
+    server::ServerId,
 };
 
 /// Inherited GTIDs by server address. Clones share their content.

@@ -12,7 +12,6 @@ const PATTERNS_MAX: usize = 100;
 /// The added keys. As in [`Policy`], the field comments are user documentation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct AddedPolicy {
     /// A regular expression whose first group captures the datacenter in a server's host name: `-(dc[0-9]+)[.]`.
     /// It takes precedence over `datacenter_query`, and `datacenters` over both. Default null.
@@ -119,7 +118,6 @@ impl AddedPolicy {
 
 /// All policy keys, as users see them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WholePolicy {
     pub released: Policy,
     pub added: AddedPolicy,

@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn frames_are_decoded_in_pieces_and_corrupt_ones_do_not_grow() {
         let (mut frames, mut plain, mut encoded) = (Frames::default(), Vec::new(), Vec::new());
-        crate::proxy::protocol::put_packet(&mut plain, 0, &[&b"abc".repeat(FRAME_MAX / 2)]);
+        crate::protocol::put_packet(&mut plain, 0, &[&b"abc".repeat(FRAME_MAX / 2)]);
         plain.chunks(999).for_each(|piece| frames.encode(piece, &mut encoded));
         assert_eq!(frames.next_sequence, 1, "a packet stays in one frame");
         assert!(encoded.len() < plain.len() / 10);

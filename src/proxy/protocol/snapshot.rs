@@ -12,12 +12,8 @@ pub use super::dialect::Dialect;
 
 /// The largest `FOUND_ROWS()` that is recreated, by selecting that many rows.
 pub const FOUND_ROWS_MAX: u64 = 1_000;
-#[deprecated = "the proxy does not use the state tracker"]
-pub const ENABLE_TRACKER: &str = "SET SESSION session_track_state_change=ON";
 /// Counts the session's named locks. No account-level query counts them without releasing them.
 pub const RELEASE_LOCKS: &str = "SELECT CAST(CONVERT(RELEASE_ALL_LOCKS() USING utf8mb4) AS BINARY) LIMIT 1";
-#[deprecated = "it does not keep `FOUND_ROWS()`"]
-pub const AFFECT_ONE_ROW: &str = "SELECT NULL INTO @quorate_proxy FROM DUAL LIMIT 1";
 /// Makes the results of the proxy's queries independent of the settings of a session that it is about to close.
 pub(crate) const PLAIN_RESULTS: &str =
     "SET NAMES utf8mb4, sql_mode='', sql_select_limit=18446744073709551615, sql_big_selects=ON";

@@ -20,14 +20,12 @@ use super::{
     login::{self, WrongPassword},
     queries::exchange,
 };
-use crate::{
-    model::address::Address,
-    proxy::protocol::{
-        catalog::Catalog,
-        response::Format,
-        snapshot::{Dialect, Request},
-    },
+use crate::protocol::{
+    catalog::Catalog,
+    response::Format,
+    snapshot::{Dialect, Request},
 };
+use quorate_model::address::Address;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 /// The proxy's ids. A server reaches this range only after a billion connections, and drivers can store the ids
 /// in a signed integer. They are drawn at random, so that two proxies are unlikely to share one.
@@ -170,7 +170,7 @@ impl Drop for SessionId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxy::fixtures::db;
+    use crate::fixtures::db;
 
     #[test]
     fn a_kill_never_reaches_the_session_that_has_an_old_id_now() {

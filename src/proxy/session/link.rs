@@ -16,7 +16,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::proxy::protocol::{
+use crate::protocol::{
     HEADER, Malformed, command,
     compression::Frames,
     header, put_packet,

@@ -12,20 +12,18 @@ use super::{
     settings::Settings,
 };
 use crate::{
-    model::address::Address,
-    proxy::{
-        dial::{Dial, ServerConnection},
-        handshake,
-        packet::ERROR,
-        protocol::{
-            HEADER, Malformed, Reason,
-            handshake::{Greeting, Login, asks_for_tls, tls_request},
-            put_error,
-            relay::Relay,
-            response::{Format, OkPacket, error_text},
-        },
+    dial::{Dial, ServerConnection},
+    handshake,
+    packet::ERROR,
+    protocol::{
+        HEADER, Malformed, Reason,
+        handshake::{Greeting, Login, asks_for_tls, tls_request},
+        put_error,
+        relay::Relay,
+        response::{Format, OkPacket, error_text},
     },
 };
+use quorate_model::address::Address;
 
 /// The longest time for a client's login. It is above the servers' own default of 10 s.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);

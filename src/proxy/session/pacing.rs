@@ -9,7 +9,7 @@ use tokio::{
 };
 
 use super::link::Link;
-use crate::proxy::route::Route;
+use crate::route::Route;
 
 /// How many idle sessions of a listener move at a time.
 const IDLE_MOVES_MAX: usize = 2;

@@ -10,7 +10,7 @@ use std::{
 use tokio::time::{Sleep, sleep};
 
 use super::{BOUNDARY_DEADLINE, Departure, Server, Session};
-use crate::proxy::protocol::{
+use crate::protocol::{
     Reason,
     relay::{Admission, Relay, Step},
 };

@@ -6,7 +6,7 @@ use std::{future::poll_fn, io, task::Poll};
 use bytes::Buf as _;
 
 use super::{Server, Session, link::Link};
-use crate::proxy::protocol::{
+use crate::protocol::{
     HEADER, Malformed,
     catalog::Catalog,
     command,

@@ -15,15 +15,13 @@ use super::{
     restore::{Failure, Findings},
 };
 use crate::{
-    model::address::Address,
-    proxy::{
-        connection::{RETRY_INTERVAL, RETRY_INTERVAL_MAX, wait_until_unrouted},
-        dial::{Dial, ServerConnection},
-        handshake,
-        protocol::{Reason, catalog::Catalog, command, snapshot::Request, state::Checks},
-        route::Route,
-    },
+    connection::{RETRY_INTERVAL, RETRY_INTERVAL_MAX, wait_until_unrouted},
+    dial::{Dial, ServerConnection},
+    handshake,
+    protocol::{Reason, catalog::Catalog, command, snapshot::Request, state::Checks},
+    route::Route,
 };
+use quorate_model::address::Address;
 
 /// How long after its server has closed the connection a session first checks whether that server still runs.
 /// A failover's fence may close sessions just before the proxy learns of it.

@@ -3,12 +3,10 @@
 use std::{io, sync::Arc, time::Instant};
 
 use super::{Registration, Server, Session, link::Link, login, queries::exchange};
-use crate::{
-    model::address::Address,
-    proxy::protocol::{
-        Reason, catalog::Catalog, effects::Results, relay::Plan, snapshot::Request, state::Checks,
-    },
+use crate::protocol::{
+    Reason, catalog::Catalog, effects::Results, relay::Plan, snapshot::Request, state::Checks,
 };
+use quorate_model::address::Address;
 
 /// What is known about a session that has left its server.
 pub struct Findings {

@@ -19,16 +19,14 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{findings::SharedFindings, ids::Ids, pacing::Pacing};
 use crate::{
-    model::address::Address,
-    proxy::{
-        protocol::{Reason, snapshot::Dialect},
-        spec::{ServerVerification, SessionSpec, TlsSpec},
-    },
-    wire::{
-        certificates::{self, CertificateFiles, Pems},
-        client_tls::{ANY_NAME, Material, Verification},
-        pem,
-    },
+    protocol::{Reason, snapshot::Dialect},
+    spec::{ServerVerification, SessionSpec, TlsSpec},
+};
+use quorate_model::address::Address;
+use quorate_wire::{
+    certificates::{self, CertificateFiles, Pems},
+    client_tls::{ANY_NAME, Material, Verification},
+    pem,
 };
 
 /// The size of the largest passwords file.

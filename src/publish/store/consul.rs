@@ -6,7 +6,8 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::{Endpoint, Fault, Pairs, StoreClient, StoredKeys};
-use crate::{publish::read_first_line, wire::http::HttpResponse};
+use crate::read_first_line;
+use quorate_wire::http::HttpResponse;
 
 /// Reads all keys with the prefix `root`.
 pub async fn read(client: &StoreClient, endpoint: &Endpoint, root: &str) -> Result<StoredKeys, Fault> {

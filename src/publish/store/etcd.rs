@@ -6,7 +6,8 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::{Endpoint, Fault, Pairs, StoreClient, StoredKeys};
-use crate::{publish::read_login, wire::http::HttpResponse};
+use crate::read_login;
+use quorate_wire::http::HttpResponse;
 
 /// A token and the login that it was issued for. It is reused, because each login costs etcd a bcrypt hash
 /// and a Raft entry.

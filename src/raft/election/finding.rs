@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::rank::Standing;
-use crate::raft::types::{LogId, Vote};
+use crate::types::{LogId, Vote};
 
 /// Time after the first refusal in which a message from the leader may have been sent before its process ended.
 const IN_TRANSIT: Duration = Duration::from_millis(25);

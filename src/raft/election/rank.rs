@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::proto::raft::v1::PollLeaderResponse;
-use crate::raft::quorum::is_quorum;
+use crate::quorum::is_quorum;
+use quorate_proto::raft::v1::PollLeaderResponse;
 
 /// A follower's claim to the leadership, fixed when the leader first refused it, so that every poll sees the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::Client;
 use super::pipeline::Outcome;
-use crate::raft::messages::AppendResponse;
-use crate::raft::runtime;
-use crate::raft::types::Types;
+use crate::messages::AppendResponse;
+use crate::runtime;
+use crate::types::Types;
 
 type Request = AppendEntriesRequest<Types>;
 

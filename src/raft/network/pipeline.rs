@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::raft::messages::AppendResponse;
+use crate::messages::AppendResponse;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesOrdered};
 use futures::{FutureExt as _, Stream, StreamExt as _};
@@ -18,11 +18,11 @@ use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tonic::metadata::AsciiMetadataValue;
 
 use super::Client;
-use crate::proto::raft::v1::Frame;
-use crate::proto::raft::v1::raft_client::RaftClient;
-use crate::raft::peers::PeerChannel;
-use crate::raft::types::{Entry, LogId, Types};
-use crate::raft::validate;
+use crate::peers::PeerChannel;
+use crate::types::{Entry, LogId, Types};
+use crate::validate;
+use quorate_proto::raft::v1::Frame;
+use quorate_proto::raft::v1::raft_client::RaftClient;
 
 /// Metadata key of an append that was sent before the previous one was acknowledged.
 pub const PIPELINED: &str = "quorate-pipelined";

@@ -12,16 +12,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::{Leadership, change, handover, moves, pacing, warm};
-use crate::raft::election::{LeaderFinding, LeaderWatcher};
-use crate::raft::error::ChangeError;
-use crate::raft::machine::StateMachine;
-use crate::raft::options::Options;
-use crate::raft::pace::Pace;
-use crate::raft::peers::Peers;
-use crate::raft::ports::Disk;
-use crate::raft::runtime;
-use crate::raft::store::Store;
-use crate::raft::types::Types;
+use crate::election::{LeaderFinding, LeaderWatcher};
+use crate::error::ChangeError;
+use crate::machine::StateMachine;
+use crate::options::Options;
+use crate::pace::Pace;
+use crate::peers::Peers;
+use crate::ports::Disk;
+use crate::runtime;
+use crate::store::Store;
+use crate::types::Types;
 
 /// Interval between checks of the free disk space.
 const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(5);

@@ -15,8 +15,8 @@ use serde::Serialize;
 use tonic::{Code, Response, Status};
 
 use super::test_env::{DEADLINE, TestEnv, eventually, unknown_entry};
-use crate::proto::raft::v1::raft_server::Raft as _;
-use crate::raft::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
+use crate::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
+use quorate_proto::raft::v1::raft_server::Raft as _;
 use test_support::corrupt::{cases, corruptions};
 
 type Append = AppendEntriesRequest<Types>;
@@ -200,7 +200,7 @@ async fn invalid_vote_and_transfer_requests_are_rejected_with_a_reason() {
     ];
     for (name, mut rpc, expected) in cases {
         rpc.leadership_transfer_from = Some(Vote::new_committed(1, 2));
-        let rpc = crate::raft::messages::VoteMessage::new(&rpc);
+        let rpc = crate::messages::VoteMessage::new(&rpc);
         assert_rejected(name, env.service.vote(env.request(&rpc)).await, expected);
         assert_rejected(name, env.service.pre_vote(env.request(&rpc)).await, expected);
     }

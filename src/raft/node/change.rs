@@ -14,10 +14,10 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 
 use super::{Raft, StateMachine, Types, handover};
-use crate::raft::error::ChangeError;
-use crate::raft::pace::Call;
-use crate::raft::types::NodeInfo;
-use crate::raft::{addresses, runtime};
+use crate::error::ChangeError;
+use crate::pace::Call;
+use crate::types::NodeInfo;
+use crate::{addresses, runtime};
 
 /// How long a replacement node may take to catch up with the log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -146,7 +146,7 @@ impl Raft {
     }
 
     /// Returns another voter that is alive: the first to respond.
-    pub(crate) async fn successor(&self) -> Result<u64, ChangeError> {
+    pub async fn successor(&self) -> Result<u64, ChangeError> {
         let others = self.membership().voters.into_iter().filter(|id| *id != self.node_id());
         let mut checks = self.check_each(others);
         while let Some((id, is_alive)) = checks.next().await.transpose()? {

@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use crate::raft::messages::AppendResponse;
+use crate::messages::AppendResponse;
 use openraft::raft::VoteResponse;
 use serde::de::DeserializeOwned;
 use tonic::{Response, Status};
 
 use super::test_env::{self, DEADLINE, TestEnv};
-use crate::proto::raft::v1::Frame;
-use crate::raft::store::Store;
-use crate::raft::store::sync::{DurableSync, SyncedByFlush};
-use crate::raft::types::{LogId, Types, Vote};
+use crate::store::Store;
+use crate::store::sync::{DurableSync, SyncedByFlush};
+use crate::types::{LogId, Types, Vote};
+use quorate_proto::raft::v1::Frame;
 
 #[derive(Default)]
 struct HeldDisk {

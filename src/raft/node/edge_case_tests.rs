@@ -20,11 +20,11 @@ use tonic::transport::server::TcpIncoming;
 
 use super::Raft;
 use super::test_env::{DEADLINE, TestEnv, eventually, node_two, unknown_entry};
-use crate::raft::GrpcService;
-use crate::raft::error::OpenError;
-use crate::raft::gate::LocalIdentity;
-use crate::raft::options::Options;
-use crate::raft::types::{LogId, Vote};
+use crate::GrpcService;
+use crate::error::OpenError;
+use crate::gate::LocalIdentity;
+use crate::options::Options;
+use crate::types::{LogId, Vote};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_stops_before_a_command_it_does_not_understand() {

@@ -13,7 +13,7 @@ use openraft::errors::Fatal;
 use openraft::raft::VoteRequest;
 
 use super::background::Openraft;
-use crate::raft::types::{LogId, Types, Vote};
+use crate::types::{LogId, Types, Vote};
 
 /// Asks voter `to` to become the leader. The caller must run the returned future to completion: it makes this
 /// node step down if it still leads after `step_down_after`.

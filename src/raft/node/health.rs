@@ -5,12 +5,12 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use super::Raft;
-use crate::raft::catch_up::{BEHIND_MAX, CatchUp};
-use crate::raft::gate::RESTORED_TEXT;
+use crate::catch_up::{BEHIND_MAX, CatchUp};
+use crate::gate::RESTORED_TEXT;
 
 impl Raft {
     /// Returns the leader if it is known to have a quorum: this node, or the one whose heartbeats arrive.
-    pub(crate) fn heard_leader(&self) -> Option<u64> {
+    pub fn heard_leader(&self) -> Option<u64> {
         let pace = &self.inner.peers.pace;
         let is_leader = self.leadership().borrow().is_leader;
         match is_leader {
@@ -20,14 +20,14 @@ impl Raft {
     }
 
     /// Returns whether this node is an older copy, or hears a leader and has long lacked an entry that is committed.
-    pub(crate) fn is_behind(&self) -> bool {
+    pub fn is_behind(&self) -> bool {
         self.inner.me.check_not_restored().is_err()
             || self.inner.peers.pace.heard_leader().is_some()
                 && self.catch_up().overdue(self.behind_max()).is_some()
     }
 
     /// Returns why this node is not known to hold the log.
-    pub(crate) fn doubt_about_log(&self) -> Option<&'static str> {
+    pub fn doubt_about_log(&self) -> Option<&'static str> {
         if self.inner.me.check_not_restored().is_err() {
             return Some("this node's data directory was restored from an older copy");
         }
@@ -42,7 +42,7 @@ impl Raft {
     }
 
     /// Returns the members that respond to this node as their leader but do not hold the log, each with the evidence.
-    pub(crate) fn followers_without_log(&self) -> BTreeMap<u64, String> {
+    pub fn followers_without_log(&self) -> BTreeMap<u64, String> {
         let leadership = *self.leadership().borrow();
         let evidence = |id: u64| {
             if self.has_lost_entries(id) {

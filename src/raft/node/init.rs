@@ -10,13 +10,13 @@ use tokio::time::Instant;
 use tonic::Request;
 
 use super::Raft;
-use crate::proto::raft::v1::raft_client::RaftClient;
-use crate::proto::raft::v1::{IdentifyRequest, IdentifyResponse};
-use crate::raft::error::InitError;
-use crate::raft::gate::Wiped;
-use crate::raft::network;
-use crate::raft::peers::Peers;
-use crate::raft::types::NodeInfo;
+use crate::error::InitError;
+use crate::gate::Wiped;
+use crate::network;
+use crate::peers::Peers;
+use crate::types::NodeInfo;
+use quorate_proto::raft::v1::raft_client::RaftClient;
+use quorate_proto::raft::v1::{IdentifyRequest, IdentifyResponse};
 
 /// Generation of a group that has had no disaster recovery.
 const FIRST_GENERATION: u64 = 1;
@@ -33,7 +33,7 @@ pub struct IdentifiedNode {
     pub wiped: Option<Wiped>,
     /// The node's Quorate version.
     pub version: String,
-    /// The node's [`Options::peers`](crate::raft::Options::peers).
+    /// The node's [`Options::peers`](crate::Options::peers).
     pub peers: Vec<String>,
 }
 
@@ -143,7 +143,7 @@ impl Raft {
     pub async fn init(&self, members: BTreeMap<u64, NodeInfo>) -> Result<(), InitError> {
         let failed = |what: String| InitError::Failed { what };
         let node = self.node_id();
-        if crate::raft::service::is_initialized(self.openraft()).await.map_err(failed)? {
+        if crate::service::is_initialized(self.openraft()).await.map_err(failed)? {
             return Err(InitError::AlreadyInitialised { node });
         }
         if members.get(&node).is_none_or(|info| info.incarnation != self.incarnation()) {

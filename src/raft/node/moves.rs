@@ -10,10 +10,10 @@ use tokio::time::{sleep, timeout};
 
 use super::background::Openraft;
 use super::{Raft, change};
-use crate::raft::addresses;
-use crate::raft::error::ChangeError;
-use crate::raft::peers::Peers;
-use crate::raft::types::{NodeInfo, StoredMembership};
+use crate::addresses;
+use crate::error::ChangeError;
+use crate::peers::Peers;
+use crate::types::{NodeInfo, StoredMembership};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The time in which nodes that have found each other elect a leader and record the addresses.
@@ -22,7 +22,7 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(8);
 impl Raft {
     /// Changes a member's addresses, with or without a leader. Returns whether they are in the membership. If not, the nodes that
     /// this one can reach use them until a majority can elect a leader.
-    pub(crate) async fn move_member(&self, id: u64, info: NodeInfo) -> Result<bool, ChangeError> {
+    pub async fn move_member(&self, id: u64, info: NodeInfo) -> Result<bool, ChangeError> {
         let recorded = self.check_same_node(id, &info)?.node_addr;
         // Two addresses of one process give the same response.
         if let (Ok(old), Ok(new)) =
@@ -53,7 +53,7 @@ impl Raft {
     }
 
     /// Returns the address by which the group knows this node, if the node is configured with another and does not respond there.
-    pub(crate) async fn outdated_address(&self) -> Option<String> {
+    pub async fn outdated_address(&self) -> Option<String> {
         let (id, members) = (self.node_id(), self.stored_membership());
         let own = members.get_node(&id).filter(|own| own.node_addr != self.inner.options.node_addr)?;
         let found = addresses::member_at(&self.inner.peers, id, own, &own.node_addr).await;

@@ -8,8 +8,8 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep_until};
 
 use super::background::{LeaderEligibility, Openraft};
-use crate::raft::catch_up::CatchUp;
-use crate::raft::peers::Peers;
+use crate::catch_up::CatchUp;
+use crate::peers::Peers;
 
 /// A follower that has not responded for this long is down, and not behind.
 const SILENT_AFTER: Duration = Duration::from_secs(3);

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::raft::messages::AppendResponse;
+use crate::messages::AppendResponse;
 use openraft::raft::AppendEntriesRequest;
 use tonic::{Code, Response, Status};
 
 use super::test_env::{TestEnv, unknown_entry};
-use crate::proto::raft::v1::Frame;
-use crate::proto::raft::v1::raft_server::Raft as _;
-use crate::raft::network::{ORDERS_APPENDS, PIPELINED};
-use crate::raft::options::Profile;
-use crate::raft::types::{LogId, Types, Vote};
+use crate::network::{ORDERS_APPENDS, PIPELINED};
+use crate::options::Profile;
+use crate::types::{LogId, Types, Vote};
+use quorate_proto::raft::v1::Frame;
+use quorate_proto::raft::v1::raft_server::Raft as _;
 
 fn id(index: u64) -> LogId {
     LogId::new_term_index(1, index)

@@ -7,9 +7,9 @@ use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 
 use super::Raft;
-use crate::core::replicated::{Command, Outcome};
-use crate::raft::error::ProposeError;
-use crate::raft::types::{COMMAND_BYTES_MAX, EncodeError, Proposal, Types};
+use crate::error::ProposeError;
+use crate::types::{COMMAND_BYTES_MAX, EncodeError, Proposal, Types};
+use quorate_core::replicated::{Command, Outcome};
 
 /// A command that is committed and has been applied on this node.
 #[derive(Debug, Clone)]

@@ -3,11 +3,11 @@
 use tonic::Request;
 
 use super::Raft;
-use crate::proto::raft::v1::ReadIndexRequest;
-use crate::proto::raft::v1::raft_client::RaftClient;
-use crate::raft::error::ReadError;
-use crate::raft::network;
-use crate::raft::read_index::Unconfirmed;
+use crate::error::ReadError;
+use crate::network;
+use crate::read_index::Unconfirmed;
+use quorate_proto::raft::v1::ReadIndexRequest;
+use quorate_proto::raft::v1::raft_client::RaftClient;
 
 impl Raft {
     /// Waits until this node has applied every write that any node acknowledged before this call, and returns

@@ -9,8 +9,8 @@ use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 
 use super::{Leadership, Membership, Raft};
-use crate::core::replicated::State;
-use crate::raft::{runtime, service::is_initialized, store::sync::SyncStats};
+use crate::{runtime, service::is_initialized, store::sync::SyncStats};
+use quorate_core::replicated::State;
 
 /// A node's view of its own Raft state. Entries are given by log index, and are `None` if there is no such
 /// entry yet.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::raft::messages::VoteMessage;
+use crate::messages::VoteMessage;
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftEntry;
@@ -14,12 +14,12 @@ use tonic::service::Interceptor;
 use tonic::{Request, Response, Status};
 
 use super::Raft;
-use crate::proto::raft::v1::Frame;
-use crate::proto::raft::v1::raft_server::Raft as _;
-use crate::raft::gate::{IdentityInterceptor, LocalIdentity};
-use crate::raft::options::Options;
-use crate::raft::service::Service;
-use crate::raft::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
+use crate::gate::{IdentityInterceptor, LocalIdentity};
+use crate::options::Options;
+use crate::service::Service;
+use crate::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
+use quorate_proto::raft::v1::Frame;
+use quorate_proto::raft::v1::raft_server::Raft as _;
 
 /// Timeout after which any wait in these tests fails.
 pub const DEADLINE: Duration = Duration::from_secs(60);

@@ -10,10 +10,10 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 
 use super::background::Openraft;
-use crate::proto::raft::v1::IdentifyRequest;
-use crate::proto::raft::v1::raft_client::RaftClient;
-use crate::raft::peers::{Peers, TrafficClass};
-use crate::raft::types::{NodeInfo, StoredMembership};
+use crate::peers::{Peers, TrafficClass};
+use crate::types::{NodeInfo, StoredMembership};
+use quorate_proto::raft::v1::IdentifyRequest;
+use quorate_proto::raft::v1::raft_client::RaftClient;
 
 /// Interval between calls on a working connection. A call reopens the connection if the peer has restarted.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -14,7 +14,7 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use super::Store;
 use super::log::LogStore;
 use super::sync::SyncedByFlush;
-use crate::raft::types::{Entry, LogId, NodeInfo, Proposal, SnapshotMeta, StoredMembership};
+use crate::types::{Entry, LogId, NodeInfo, Proposal, SnapshotMeta, StoredMembership};
 
 fn open(folder: &Path) -> Arc<Store> {
     Store::open(folder, Arc::new(SyncedByFlush), Box::new(())).expect("open").0

@@ -15,8 +15,8 @@ use rand::{Rng, SeedableRng};
 use super::log::LogStore;
 use super::sync::SyncedByFlush;
 use super::{Store, StoreError};
-use crate::raft::machine::{AppliedState, SnapshotImage};
-use crate::raft::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership, Vote};
+use crate::machine::{AppliedState, SnapshotImage};
+use crate::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership, Vote};
 
 /// Environment variable that gives the child process its database directory.
 const VICTIM: &str = "QUORATE_TEST_CRASH_FOLDER";

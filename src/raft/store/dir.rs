@@ -19,9 +19,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::{Store, StoreError, sled_backend};
-use crate::raft::error::OpenError;
-use crate::raft::options::Options;
-use crate::raft::ports::{Directory, Disk};
+use crate::error::OpenError;
+use crate::options::Options;
+use crate::ports::{Directory, Disk};
 
 /// Newest format of a data directory that this program reads and writes.
 pub const FORMAT: u32 = 1;

@@ -7,7 +7,7 @@
 use std::io;
 
 use super::backend::{SlotFile, damaged};
-use crate::raft::types::{LogId, Vote};
+use crate::types::{LogId, Vote};
 
 const MAGIC: u32 = 0x5152_4d31;
 const SLOT_BYTES: usize = 64;

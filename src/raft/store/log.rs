@@ -11,8 +11,8 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use super::backend::{Batch, StorageBackend, Tree};
 use super::sync::Work;
 use super::{COMMITTED, Store, parts, record};
-use crate::raft::pace::Pace;
-use crate::raft::types::{Entry, LogId, Types, Vote};
+use crate::pace::Pace;
+use crate::types::{Entry, LogId, Types, Vote};
 
 /// Approximate limit of the entries in one message to a follower, in bytes.
 const REPLICATION_BYTES: usize = 1024 * 1024;

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use openraft::entry::RaftEntry;
 
 use super::Store;
-use crate::raft::runtime;
-use crate::raft::types::{Entry, LogId, Vote};
+use crate::runtime;
+use crate::types::{Entry, LogId, Vote};
 
 /// Size limit of the cache. Entries that are not in the database yet are kept even above it.
 const KEPT_BYTES: usize = if cfg!(test) { 100 * 1024 } else { 4 * 1024 * 1024 };
@@ -208,9 +208,9 @@ mod tests {
     use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 
     use super::*;
-    use crate::raft::store::log::LogStore;
-    use crate::raft::store::sync::SyncedByFlush;
-    use crate::raft::types::Proposal;
+    use crate::store::log::LogStore;
+    use crate::store::sync::SyncedByFlush;
+    use crate::types::Proposal;
 
     /// Number of entries that survive each truncation. The entries are large, so some are read from the
     /// database.

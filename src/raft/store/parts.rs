@@ -124,9 +124,9 @@ mod tests {
     use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 
     use super::*;
-    use crate::raft::store::log::LogStore;
-    use crate::raft::store::sync::SyncedByFlush;
-    use crate::raft::types::{Entry, LogId, Proposal};
+    use crate::store::log::LogStore;
+    use crate::store::sync::SyncedByFlush;
+    use crate::types::{Entry, LogId, Proposal};
 
     fn open(folder: &std::path::Path) -> Arc<Store> {
         Store::open(folder, Arc::new(SyncedByFlush), Box::new(())).expect("open").0

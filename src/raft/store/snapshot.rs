@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::backend::{Batch, Tree, damaged};
 use super::sync::Work;
 use super::{Store, record};
-use crate::raft::runtime;
-use crate::raft::types::SnapshotMeta;
+use crate::runtime;
+use crate::types::SnapshotMeta;
 
 const HEADER_KEY: &[u8] = b"h";
 const CHUNK_BYTES: usize = record::CONTENT_BYTES_MAX;

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 use super::Store;
 use super::log::LogStore;
 use super::sync::SyncedByFlush;
-use crate::raft::machine::{AppliedState, StateMachine};
-use crate::raft::types::Types;
+use crate::machine::{AppliedState, StateMachine};
+use crate::types::Types;
 
 struct OnDisk;
 

@@ -19,7 +19,7 @@ use super::backend::{Batch, StartQueue, StorageBackend, Tree};
 use super::high_water::{HighWater, HighWaterFile};
 use super::log_cache::LogCache;
 use super::{PURGED, log, record};
-use crate::raft::types::{LogId, Types, Vote};
+use crate::types::{LogId, Types, Vote};
 
 /// The last step of a sync, after sled's flush. Tests replace it to observe or delay syncs.
 pub trait DurableSync: Send + Sync {
@@ -175,7 +175,7 @@ impl Flusher {
     }
 
     /// Returns the median duration of the last syncs, in microseconds. One slow sync does not change it.
-    pub(crate) fn typical_us(&self) -> u64 {
+    pub fn typical_us(&self) -> u64 {
         let mut recent_us = self.counters.recent_us.each_ref().map(|us| us.load(Ordering::Relaxed));
         recent_us.sort_unstable();
         recent_us[recent_us.len() / 2]

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use super::backend::Tree;
 use super::high_water::HighWater;
 use super::{PURGED, Store, StoreError, parts};
-use crate::raft::types::{LogId, Vote};
+use crate::types::{LogId, Vote};
 
 use openraft::entry::RaftEntry;
 

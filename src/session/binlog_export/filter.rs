@@ -4,15 +4,13 @@ use bytes::{Bytes, BytesMut};
 use mysql_common::binlog::{EventStreamReader, consts::BinlogVersion};
 
 use crate::{
-    model::{
-        binlog_export::{ExportSelection, ExportSummary},
-        gtid::GtidSet,
-    },
-    session::{
-        binlog_dump::EventPiece,
-        binlog_event::*,
-        binlog_reader::{event_gtid, tagged_gtid},
-    },
+    binlog_dump::EventPiece,
+    binlog_event::*,
+    binlog_reader::{event_gtid, tagged_gtid},
+};
+use quorate_model::{
+    binlog_export::{ExportSelection, ExportSummary},
+    gtid::GtidSet,
 };
 
 /// The first bytes of every binlog file.
@@ -150,7 +148,7 @@ impl EventFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::server::Flavor;
+    use quorate_model::server::Flavor;
 
     const ROWS: u8 = 23;
     const UUID: &str = "3e3e3e3e-3e3e-3e3e-3e3e-3e3e3e3e3e3e";

@@ -6,13 +6,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{channels, parse::PartResults};
-use crate::{
-    model::{
-        facts::{Channel, Receiver, SemiSync, ServerFacts},
-        gtid::GtidSet,
-        server::{Flavor, Identity, Version},
-    },
-    session::{Link, ResultSet, SessionError, dialect::Part},
+use crate::{Link, ResultSet, SessionError, dialect::Part};
+use quorate_model::{
+    facts::{Channel, Receiver, SemiSync, ServerFacts},
+    gtid::GtidSet,
+    server::{Flavor, Identity, Version},
 };
 
 pub(super) async fn read(

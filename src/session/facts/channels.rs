@@ -1,13 +1,11 @@
 //! Parses the replication channels from `SHOW REPLICA STATUS` and its equivalents.
 
 use super::parse::{PartResults, uuid};
-use crate::{
-    model::{
-        address::Address,
-        facts::{Channel, Receiver},
-        text::{is_printable, sanitize_text},
-    },
-    session::{ResultSet, Row, SessionError, channel_setups, dialect::Part},
+use crate::{ResultSet, Row, SessionError, channel_setups, dialect::Part};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver},
+    text::{is_printable, sanitize_text},
 };
 
 /// Columns that hold a replication filter (MySQL 8.4 manual, 15.7.7.35; MariaDB manual, SHOW REPLICA STATUS).

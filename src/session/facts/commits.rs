@@ -5,14 +5,12 @@
 
 use super::parse::PartResults;
 use crate::{
-    model::{
-        commits::{CommitQueue, CommittingSession, TransactionSize},
-        server::Flavor,
-    },
-    session::{
-        Row,
-        dialect::{Part, Profile},
-    },
+    Row,
+    dialect::{Part, Profile},
+};
+use quorate_model::{
+    commits::{CommitQueue, CommittingSession, TransactionSize},
+    server::Flavor,
 };
 
 const WAITS_FOR_SPACE: &str = "Waiting for someone to free space";

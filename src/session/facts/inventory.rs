@@ -2,12 +2,10 @@
 //! inventory.
 
 use super::parse::PartResults;
-use crate::{
-    model::{
-        gtid::GtidSet,
-        inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
-    },
-    session::{ResultSet, Row, dialect::Part},
+use crate::{ResultSet, Row, dialect::Part};
+use quorate_model::{
+    gtid::GtidSet,
+    inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
 };
 
 /// The longest list of filtered databases that is kept.
@@ -16,7 +14,7 @@ const FILTER_MAX: usize = 255;
 /// The query for [`Part::Events`]. An account sees the events of databases in which it has the privilege
 /// EVENT. The join yields one row about the server even if there is no event. `EXECUTE_AT` is shown in the
 /// event's own time zone. Only an account with the privilege PROCESS sees the scheduler's thread.
-pub(crate) const EVENTS: &str = "SELECT UNIX_TIMESTAMP() AS now_s, @@read_only AS read_only, \
+pub const EVENTS: &str = "SELECT UNIX_TIMESTAMP() AS now_s, @@read_only AS read_only, \
     @@event_scheduler AS scheduler, EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
     ORIGINATOR=@@server_id AS is_own, CHARACTER_SET_CLIENT AS character_set, COLLATION_CONNECTION AS collation_name, \
     UNIX_TIMESTAMP(LAST_ALTERED) AS altered_at_s, \
@@ -52,14 +50,14 @@ pub(super) fn read(results: &PartResults<'_>) -> Option<FiltersAndEvents> {
 }
 
 /// Returns whether a result of [`EVENTS`] is from a writable server whose scheduler is on, but has no thread.
-pub(crate) fn has_dead_scheduler(result: &ResultSet) -> bool {
+pub fn has_dead_scheduler(result: &ResultSet) -> bool {
     result
         .first()
         .is_some_and(|row| row.switch("lacks_thread") == Some(true) && row.switch("read_only") == Some(false))
 }
 
 /// Returns the events in a result of [`EVENTS`].
-pub(crate) fn events(result: &ResultSet) -> Vec<ScheduledEvent> {
+pub fn events(result: &ResultSet) -> Vec<ScheduledEvent> {
     result.rows().filter_map(|row| event(&row)).collect()
 }
 

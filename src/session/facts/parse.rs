@@ -3,19 +3,17 @@
 
 use super::{channels, replication_group};
 use crate::{
-    model::{
-        address::Address,
-        facts::{DumpClient, ListedReplica, SemiSync, ServerFacts},
-        gtid::GtidSet,
-        ownership::OwnershipMarker,
-        server::{Flavor, Identity, Version},
-        text::{is_uuid, sanitize_text},
-    },
-    session::{
-        ResultSet, Row, SessionError,
-        dialect::{Part, Profile},
-        rows::switch,
-    },
+    ResultSet, Row, SessionError,
+    dialect::{Part, Profile},
+    rows::switch,
+};
+use quorate_model::{
+    address::Address,
+    facts::{DumpClient, ListedReplica, SemiSync, ServerFacts},
+    gtid::GtidSet,
+    ownership::OwnershipMarker,
+    server::{Flavor, Identity, Version},
+    text::{is_uuid, sanitize_text},
 };
 
 /// The longest name that is kept. User names have up to 32 characters on MySQL and 128 on MariaDB, and host
@@ -292,7 +290,7 @@ fn dump_client(row: &Row<'_>) -> Option<DumpClient> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::facts::parse_recorded;
+    use crate::facts::parse_recorded;
 
     const REPLICA: &str = include_str!("../../../tests/answers/mariadb-10.11.19-replica.txt");
 

@@ -2,19 +2,16 @@
 
 use super::parse;
 use crate::{
-    model::{
-        facts::ServerFacts,
-        server::{Flavor, Version},
-    },
-    session::{
-        ResultSet,
-        dialect::{Part, Profile},
-    },
+    ResultSet,
+    dialect::{Part, Profile},
+};
+use quorate_model::{
+    facts::ServerFacts,
+    server::{Flavor, Version},
 };
 
 /// Parses a recorded inventory. The text has sections such as `== profile` and `== variables`. Each holds
 /// rows of `Name: value` lines, and a line of `*` starts a row.
-#[doc(hidden)]
 pub fn parse_recorded(flavor: Flavor, version: &str, text: &str) -> Result<ServerFacts, String> {
     let section = |name: &str| {
         let from = text.split(&format!("\n== {name}\n")).nth(1)?;

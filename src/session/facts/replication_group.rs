@@ -1,12 +1,10 @@
 //! Reads a server's membership in Group Replication or Galera.
 
-use crate::{
-    model::{
-        address::Address,
-        server::{ReplicationGroup, ReplicationGroupKind},
-        text::sanitize_text,
-    },
-    session::{ResultSet, Row},
+use crate::{ResultSet, Row};
+use quorate_model::{
+    address::Address,
+    server::{ReplicationGroup, ReplicationGroupKind},
+    text::sanitize_text,
 };
 
 /// The longest name or state that is kept.

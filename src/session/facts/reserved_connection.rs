@@ -6,10 +6,8 @@
 use std::time::Duration;
 
 use super::{FactsReader, parse};
-use crate::{
-    model::facts::ServerFacts,
-    session::{Link, SessionError, dialect::Part},
-};
+use crate::{Link, SessionError, dialect::Part};
+use quorate_model::facts::ServerFacts;
 
 /// The parts of an inventory that wait for MariaDB's binlog lock, which a waiting commit holds. The events are
 /// reported together with the filters.
@@ -25,7 +23,7 @@ pub(super) fn commits_are_stuck(facts: &ServerFacts) -> bool {
 
 impl FactsReader {
     /// Returns whether the server has more sessions than its limit, so that this new one occupies the reserved connection.
-    pub(crate) async fn is_beyond_limit(
+    pub async fn is_beyond_limit(
         &mut self,
         session: &mut (dyn Link + 'static),
         timeout: Duration,

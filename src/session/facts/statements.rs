@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use super::{Scope, commits};
-use crate::session::dialect::{Part, Profile};
+use crate::dialect::{Part, Profile};
 
 /// The statements of one round trip.
 #[derive(Debug)]

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use super::channels;
-use crate::{
-    model::{facts::ServerFacts, server::Flavor},
-    session::{Link, ResultSet, SessionError},
-};
+use crate::{Link, ResultSet, SessionError};
+use quorate_model::{facts::ServerFacts, server::Flavor};
 
 const QUERY: &str = "SELECT CHANNEL_NAME AS channel_name, LAST_ERROR_NUMBER AS number, LAST_ERROR_MESSAGE AS message \
     FROM performance_schema.replication_applier_status_by_worker WHERE LAST_ERROR_NUMBER<>0 ORDER BY LAST_ERROR_TIMESTAMP";

@@ -6,11 +6,9 @@ use std::{
     sync::Arc,
 };
 
-use crate::{
-    api::backend::{Backend, read_state},
-    core::replicated::{AuditEntry, RecoveryKind, State, audit::EventKind, recovery::Ending},
-    wire::metrics::{Histogram, Scrape},
-};
+use quorate_api::backend::{Backend, read_state};
+use quorate_core::replicated::{AuditEntry, RecoveryKind, State, audit::EventKind, recovery::Ending};
+use quorate_wire::metrics::{Histogram, Scrape};
 
 /// Upper bounds of the histogram buckets, in seconds.
 const BOUNDS: [f64; 12] = [0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 120.0];

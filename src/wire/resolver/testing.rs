@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::{RENEW_AFTER, Resolver};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reply {
+pub enum Reply {
     /// The address 127.0.0.N.
     Loopback(u8),
     Error,
@@ -23,14 +23,14 @@ pub(crate) enum Reply {
     Silence,
 }
 
-pub(crate) struct NameServer {
-    pub(crate) resolver: Resolver,
+pub struct NameServer {
+    pub resolver: Resolver,
     reply: watch::Sender<Reply>,
     lookups: Arc<AtomicUsize>,
 }
 
 impl NameServer {
-    pub(crate) fn new(reply: Reply) -> Self {
+    pub fn new(reply: Reply) -> Self {
         let (reply, replies) = watch::channel(reply);
         let lookups = Arc::new(AtomicUsize::new(0));
         let count = lookups.clone();
@@ -49,22 +49,22 @@ impl NameServer {
     }
 
     /// Returns a name server whose resolver has just learned that `host` is 127.0.0.1.
-    pub(crate) async fn knowing(host: &str) -> Self {
+    pub async fn knowing(host: &str) -> Self {
         let server = Self::new(Reply::Loopback(1));
-        server.resolver.resolve(host, 0).await.unwrap();
+        server.resolver.resolve(host, 0).await.expect("the name server replies");
         server
     }
 
-    pub(crate) fn set(&self, reply: Reply) {
+    pub fn set(&self, reply: Reply) {
         self.reply.send_replace(reply);
     }
 
-    pub(crate) fn lookups(&self) -> usize {
+    pub fn lookups(&self) -> usize {
         self.lookups.load(Ordering::Relaxed)
     }
 
     /// Lets the running lookups end, and makes all results old.
-    pub(crate) async fn age(&self) {
+    pub async fn age(&self) {
         let running: Vec<_> =
             self.resolver.lock().values().filter_map(|entry| entry.running.clone()).collect();
         for lookup in running {

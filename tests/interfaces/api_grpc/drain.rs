@@ -1,10 +1,8 @@
 //! Tests the dry run of a drain, and the checks before a drain is recorded.
 
-use quorate::{
-    api::backend::Failure,
-    core::replicated::Change,
-    proto::v1::{self as pb, arrange_client::ArrangeClient},
-};
+use quorate_api::backend::Failure;
+use quorate_core::replicated::Change;
+use quorate_proto::v1::{self as pb, arrange_client::ArrangeClient};
 use tonic::transport::Channel;
 
 use crate::api_grpc::{

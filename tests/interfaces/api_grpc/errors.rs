@@ -2,15 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::{
-    api::backend::{Failure, GroupErrorKind, ServerErrorKind},
-    core::refusal::Refusal,
-    model::address::Address,
-    proto::v1::{
-        self as pb, acknowledge_request::Scope, nodes_client::NodesClient,
-        operations_client::OperationsClient, policy_client::PolicyClient, recovery_client::RecoveryClient,
-        topology_client::TopologyClient,
-    },
+use quorate_api::backend::{Failure, GroupErrorKind, ServerErrorKind};
+use quorate_core::refusal::Refusal;
+use quorate_model::address::Address;
+use quorate_proto::v1::{
+    self as pb, acknowledge_request::Scope, nodes_client::NodesClient, operations_client::OperationsClient,
+    policy_client::PolicyClient, recovery_client::RecoveryClient, topology_client::TopologyClient,
 };
 use tonic::Code;
 

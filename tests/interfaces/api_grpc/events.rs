@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::{
-    api::Limits,
-    core::replicated::{Change, EventKind, extension::AddedChange},
-    proto::v1::{self as pb, events_client::EventsClient},
-};
+use quorate_api::Limits;
+use quorate_core::replicated::{Change, EventKind, extension::AddedChange};
+use quorate_proto::v1::{self as pb, events_client::EventsClient};
 use serde_json::json;
 use tokio::time::timeout;
 use tonic::Streaming;

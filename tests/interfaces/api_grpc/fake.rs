@@ -7,25 +7,23 @@ use std::{
 };
 
 use futures::StreamExt;
-use quorate::{
-    api::{
-        self, ClientTls, Limits,
-        backend::{
-            Backend, Backup, DiscoveryRequest, DiscoveryResult, Failure, GroupChange, GroupErrorKind,
-            GroupView, IdentityInterceptor, LeaderChannel, LiveServer, NodeRole, NodeView, PlanView,
-            ProblemView, Program, RoleChange, StateHash, UNKNOWN_AGE,
-        },
+use quorate_api::{
+    self as api, ClientTls, Limits,
+    backend::{
+        Backend, Backup, DiscoveryRequest, DiscoveryResult, Failure, GroupChange, GroupErrorKind, GroupView,
+        IdentityInterceptor, LeaderChannel, LiveServer, NodeRole, NodeView, PlanView, ProblemView, Program,
+        RoleChange, StateHash, UNKNOWN_AGE,
     },
-    core::{
-        agreement::DatedVerdict,
-        refusal::Refusal,
-        replicated::{Change, Outcome, State},
-    },
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        server::{ClusterId, ServerId},
-    },
+};
+use quorate_core::{
+    agreement::DatedVerdict,
+    refusal::Refusal,
+    replicated::{Change, Outcome, State},
+};
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    server::{ClusterId, ServerId},
 };
 use tokio::{net::TcpListener, sync::watch};
 use tonic::{

@@ -8,12 +8,10 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
-    api::backend::Failure,
-    proto::v1::{
-        self as pb, nodes_client::NodesClient, operations_client::OperationsClient,
-        recovery_client::RecoveryClient, topology_client::TopologyClient,
-    },
+use quorate_api::backend::Failure;
+use quorate_proto::v1::{
+    self as pb, nodes_client::NodesClient, operations_client::OperationsClient,
+    recovery_client::RecoveryClient, topology_client::TopologyClient,
 };
 
 use crate::api_grpc::{

@@ -5,13 +5,10 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate::{
-    api::{Limits, error_info},
-    proto::v1::{
-        self as pb, events_client::EventsClient, nodes_client::NodesClient,
-        operations_client::OperationsClient, policy_client::PolicyClient, recovery_client::RecoveryClient,
-        topology_client::TopologyClient,
-    },
+use quorate_api::{Limits, error_info};
+use quorate_proto::v1::{
+    self as pb, events_client::EventsClient, nodes_client::NodesClient, operations_client::OperationsClient,
+    policy_client::PolicyClient, recovery_client::RecoveryClient, topology_client::TopologyClient,
 };
 use tokio::time::timeout;
 use tonic::{Code, Request, Status, client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
@@ -294,8 +291,8 @@ async fn a_watcher_that_does_not_read_lags() {
     let mut seen = 0;
     for n in 0..5_000 {
         let text = format!("note {n} {}", "x".repeat(900));
-        let note = quorate::core::replicated::Change::Note {
-            kind: quorate::core::replicated::EventKind::Alert,
+        let note = quorate_core::replicated::Change::Note {
+            kind: quorate_core::replicated::EventKind::Alert,
             cluster: None,
             server: None,
             text,

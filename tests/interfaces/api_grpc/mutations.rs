@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::{
-    core::replicated::{Change, Ending},
-    proto::v1::{
-        self as pb, acknowledge_request::Scope, nodes_client::NodesClient,
-        operations_client::OperationsClient, policy_client::PolicyClient, recovery_client::RecoveryClient,
-        topology_client::TopologyClient,
-    },
+use quorate_core::replicated::{Change, Ending};
+use quorate_proto::v1::{
+    self as pb, acknowledge_request::Scope, nodes_client::NodesClient, operations_client::OperationsClient,
+    policy_client::PolicyClient, recovery_client::RecoveryClient, topology_client::TopologyClient,
 };
 
 use crate::api_grpc::{

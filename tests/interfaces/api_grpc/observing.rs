@@ -3,11 +3,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate::{
-    api::backend::Backend,
-    core::replicated::{Change, observation::Observation},
-    daemon::serve::observe_mode::observe,
-};
+use quorate_api::backend::Backend;
+use quorate_core::replicated::{Change, observation::Observation};
+use quorate_daemon::serve::observe_mode::observe;
 use tokio::time::{sleep, timeout};
 
 use super::{

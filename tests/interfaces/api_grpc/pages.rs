@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate::{
-    core::replicated::Change,
-    model::server::ClusterId,
-    proto::v1::{self as pb, recovery_client::RecoveryClient, topology_client::TopologyClient},
-};
+use quorate_core::replicated::Change;
+use quorate_model::server::ClusterId;
+use quorate_proto::v1::{self as pb, recovery_client::RecoveryClient, topology_client::TopologyClient};
 use tonic::transport::Channel;
 
 use crate::api_grpc::{
@@ -78,7 +76,7 @@ async fn the_pages_of_problems_add_up_to_the_whole_list() {
 async fn recoveries_are_paged_from_the_newest() {
     let mut log = Log::after_failover();
     let (id, recovery) = log.state.recoveries.first_key_value().map(|(id, r)| (*id, r.clone())).unwrap();
-    log.state.recoveries.insert(id + 1, quorate::core::replicated::Recovery { id: id + 1, ..recovery });
+    log.state.recoveries.insert(id + 1, quorate_core::replicated::Recovery { id: id + 1, ..recovery });
     let mut client = RecoveryClient::new(serve(log).await.1);
     let mut request = pb::ListRecoveriesRequest { limit: 1, ..Default::default() };
     for expected in [id + 1, id] {

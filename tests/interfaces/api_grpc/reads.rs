@@ -1,11 +1,9 @@
 //! Tests the reads: clusters with probe results, recovery records, plans, explanations, health and
 //! reflection.
 
-use quorate::{
-    api::backend::Failure,
-    core::refusal::Refusal,
-    proto::v1::{self as pb, recovery_client::RecoveryClient, topology_client::TopologyClient},
-};
+use quorate_api::backend::Failure;
+use quorate_core::refusal::Refusal;
+use quorate_proto::v1::{self as pb, recovery_client::RecoveryClient, topology_client::TopologyClient};
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };

@@ -2,10 +2,8 @@
 
 use std::{fs, net::SocketAddr, path::Path};
 
-use quorate::{
-    api::{ClientTls, error_info},
-    proto::v1::{self as pb, topology_client::TopologyClient},
-};
+use quorate_api::{ClientTls, error_info};
+use quorate_proto::v1::{self as pb, topology_client::TopologyClient};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 use tonic::{
     Status,

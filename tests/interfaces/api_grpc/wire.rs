@@ -4,7 +4,7 @@ use futures::StreamExt as _;
 use proptest::prelude::*;
 use prost::Message as _;
 use prost_types::{DescriptorProto, FileDescriptorSet, field_descriptor_proto::Type};
-use quorate::proto::DESCRIPTORS;
+use quorate_proto::DESCRIPTORS;
 use tonic::{
     Request, Status,
     client::Grpc,

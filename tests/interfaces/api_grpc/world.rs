@@ -2,28 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{
-    api::backend::{LiveServer, PlanView, ProblemView},
-    core::{
-        agreement::DatedVerdict,
-        analysis::{
-            Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Severity, Verdict,
-            observation::ProbeResult,
-        },
-        refusal::Considered,
-        replicated::{
-            Change, Command, Decision, Ending, Outcome, RecoveryKind, State, StepRecord,
-            command::StartRecovery, recovery::Revoked,
-        },
-        step::{Action, Step},
-        structure::{Durability, Member, MemberState, Target},
+use quorate_api::backend::{LiveServer, PlanView, ProblemView};
+use quorate_core::{
+    agreement::DatedVerdict,
+    analysis::{
+        Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Severity, Verdict,
+        observation::ProbeResult,
     },
-    model::{
-        address::Address,
-        facts::{Channel, Receiver, SemiSync, ServerFacts},
-        gtid::GtidSet,
-        server::{ClusterId, Flavor, Identity, ServerId},
+    refusal::Considered,
+    replicated::{
+        Change, Command, Decision, Ending, Outcome, RecoveryKind, State, StepRecord, command::StartRecovery,
+        recovery::Revoked,
     },
+    step::{Action, Step},
+    structure::{Durability, Member, MemberState, Target},
+};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver, SemiSync, ServerFacts},
+    gtid::GtidSet,
+    server::{ClusterId, Flavor, Identity, ServerId},
 };
 
 pub const WALL_MS: u64 = 1_795_305_600_000;

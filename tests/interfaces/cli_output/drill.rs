@@ -1,6 +1,6 @@
 //! `quorate drill` and `quorate drills`.
 
-use quorate::core::replicated::{
+use quorate_core::replicated::{
     Change, Outcome,
     drill::{DrillChange, DrillPhase, DrillStart, DrillVerdict, PhaseResult},
     state::FEATURE_LEVEL,

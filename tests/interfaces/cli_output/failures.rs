@@ -1,10 +1,8 @@
 //! The error messages and exit codes of failed subcommands.
 
-use quorate::{
-    api::backend::{Failure, ServerErrorKind},
-    core::refusal::Refusal,
-    model::address::Address,
-};
+use quorate_api::backend::{Failure, ServerErrorKind};
+use quorate_core::refusal::Refusal;
+use quorate_model::address::Address;
 use tokio::net::TcpListener;
 
 use crate::{

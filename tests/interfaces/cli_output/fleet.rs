@@ -2,10 +2,8 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use quorate::{
-    api::backend::{Failure, ServerErrorKind},
-    model::address::Address,
-};
+use quorate_api::backend::{Failure, ServerErrorKind};
+use quorate_model::address::Address;
 use serde_json::{Value, json};
 
 use crate::{

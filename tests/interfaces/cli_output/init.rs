@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use quorate::config::Config;
+use quorate_config::Config;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _};
 use webpki::{EndEntityCert, KeyUsage};
 

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use quorate::core::replicated::Change;
+use quorate_core::replicated::Change;
 use serde_json::{Value, json};
 
 use super::{Output, fake::Fake, run, world::Log};

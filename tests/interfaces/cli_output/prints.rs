@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::core::replicated::{Change, Ending};
+use quorate_core::replicated::{Change, Ending};
 
 use crate::{
     api_grpc::{
@@ -171,7 +171,7 @@ async fn followed_events_are_one_json_object_per_line() {
     let first = lines_seen.recv().await.unwrap();
     assert_eq!(first, newest);
     for n in 0..3 {
-        let kind = quorate::core::replicated::EventKind::Alert;
+        let kind = quorate_core::replicated::EventKind::Alert;
         fake.apply(Change::Note { kind, cluster: None, server: None, text: format!("note {n}") });
         assert_eq!(lines_seen.recv().await.unwrap(), format!("note {n}"));
     }

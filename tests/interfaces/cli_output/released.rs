@@ -9,10 +9,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quorate::{
-    core::replicated::State,
-    raft::{Options, rebuild_unsafe, restore_into},
-};
+use quorate_core::replicated::State;
+use quorate_raft::{Options, rebuild_unsafe, restore_into};
 use serde_json::Value;
 
 use crate::{

@@ -1,6 +1,6 @@
 //! `quorate reseed` and `quorate reseeds`, for reseeds that the log already has.
 
-use quorate::core::replicated::{
+use quorate_core::replicated::{
     Change, Outcome,
     reseed::{CopyStart, ReseedEnding, ReseedOptions, ReseedUpdate, SavedFile, StartReseed},
     state::FEATURE_LEVEL,

@@ -2,17 +2,15 @@
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
-use quorate::{
-    config::Config,
-    core::{
-        publish::Notification,
-        replicated::{AuditEntry, EventKind, State},
-    },
-    daemon::act::publisher::{SinkEndpoints, SinkTransport},
-    model::sinks::{Primary, Sink},
-    publish::{DeliveryError, store::Confirm},
-    wire::Pems,
+use quorate_config::Config;
+use quorate_core::{
+    publish::Notification,
+    replicated::{AuditEntry, EventKind, State},
 };
+use quorate_daemon::act::publisher::{SinkEndpoints, SinkTransport};
+use quorate_model::sinks::{Primary, Sink};
+use quorate_publish::{DeliveryError, store::Confirm};
+use quorate_wire::Pems;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::{io::BufReader, net::TcpListener};

@@ -13,7 +13,7 @@ use std::{
 };
 
 use futures::{Stream, StreamExt as _, stream};
-use quorate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,

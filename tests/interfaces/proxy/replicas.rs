@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use quorate::proto::v1 as pb;
+use quorate_proto::v1 as pb;
 
 use crate::proxy::{
     Proxy, free_address,

@@ -4,17 +4,15 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use quorate::{
-    api::{self, Limits},
-    authorization::{Rules, SharedRules},
-    core::{
-        replicated::{Change, EventKind},
-        structure::Durability,
-    },
-    model::server::{ClusterId, Flavor},
-    proto::v1::{self as pb, events_client::EventsClient},
-    web,
+use quorate_api::{self as api, Limits};
+use quorate_authorization::{Rules, SharedRules};
+use quorate_core::{
+    replicated::{Change, EventKind},
+    structure::Durability,
 };
+use quorate_model::server::{ClusterId, Flavor};
+use quorate_proto::v1::{self as pb, events_client::EventsClient};
+use quorate_web as web;
 use serde_json::json;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeMap, fs, net::SocketAddr};
 
-use quorate::{
-    authorization::Rules,
-    proto::v1::{self as pb, operations_client::OperationsClient, topology_client::TopologyClient},
-};
+use quorate_authorization::Rules;
+use quorate_proto::v1::{self as pb, operations_client::OperationsClient, topology_client::TopologyClient};
 use serde_json::{Value, json};
 use tonic::Code;
 

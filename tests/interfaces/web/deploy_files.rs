@@ -8,7 +8,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use quorate::model::guide;
+use quorate_model::guide;
 use serde_json::Value;
 
 fn root() -> PathBuf {

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate::core::replicated::{Change, state::DESIRED_STATE_LEVEL};
+use quorate_core::replicated::{Change, state::DESIRED_STATE_LEVEL};
 use serde_json::{Value, json};
 
 use crate::{
@@ -214,7 +214,7 @@ async fn a_move_is_answered_when_it_is_done() {
 async fn browsers_and_anonymous_callers_cannot_make_changes() {
     let fake = Fake::leading(Log::with_orders());
     let (http, _) = serve(&fake, Default::default()).await;
-    let everybody = quorate::authorization::Rules { admins: vec!["*".into()], ..Default::default() };
+    let everybody = quorate_authorization::Rules { admins: vec!["*".into()], ..Default::default() };
     let (open, _) = serve(&fake, everybody).await;
     for (port, header, code, part) in [
         (http, "user-agent: Mozilla/5.0 (X11; Linux x86_64)", 403, "a browser may not make changes"),

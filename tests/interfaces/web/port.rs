@@ -4,11 +4,9 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use futures::FutureExt as _;
-use quorate::{
-    api::{self, Limits, backend::Backend},
-    authorization::Rules,
-    web::{self, metrics::Gauges},
-};
+use quorate_api::{self as api, Limits, backend::Backend};
+use quorate_authorization::Rules;
+use quorate_web::{self as web, metrics::Gauges};
 use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::servers::{Install, PASSWORD, REPL_PASSWORD, Server, one_at_a_time};
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 use test_support::node::{Group, until};
 
 /// Starts a group of one node that manages no cluster.

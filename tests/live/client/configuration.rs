@@ -1,7 +1,7 @@
 //! Quorate leaves each server as its shop has configured it.
 
 use mysql_async::prelude::Queryable;
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 use crate::{
     client::TestEnv,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use mysql_async::{Conn, prelude::Queryable};
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 use tempfile::TempDir;
 
 use crate::servers::{Install, Server, my_cnf::because, one_at_a_time};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 use serde_json::Value;
 
 use crate::servers::{Install, Server, grants, one_at_a_time};

@@ -4,7 +4,7 @@
 use std::{fs, process::Command};
 
 use mysql_async::prelude::Queryable;
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 use crate::{client::TestEnv, servers::one_at_a_time};
 use test_support::node::until;

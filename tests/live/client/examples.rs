@@ -8,7 +8,7 @@ use std::{
     process::{Child, Command},
 };
 
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 

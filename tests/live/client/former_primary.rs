@@ -1,7 +1,7 @@
 //! What a change of the primary means for the clients of the old one, and the dry run of a drain.
 
 use mysql_async::prelude::Queryable;
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 use crate::{client::TestEnv, servers::one_at_a_time};
 use test_support::node::until;

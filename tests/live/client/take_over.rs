@@ -1,6 +1,6 @@
 //! Taking a cluster over from a group that is gone.
 
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 use crate::servers::{Install, PASSWORD, REPL_PASSWORD, Server, one_at_a_time};
 use test_support::node::{Group, until};

@@ -1,13 +1,11 @@
 //! Matches replicas without GTIDs by a Pseudo-GTID marker. The table has no key that would reveal a repeated
 //! transaction, so its sum is compared.
 
-use quorate::{
-    core::step::{
-        ServerCommand,
-        position::{Follow, Junction},
-    },
-    model::facts::Channel,
+use quorate_core::step::{
+    ServerCommand,
+    position::{Follow, Junction},
 };
+use quorate_model::facts::Channel;
 
 use super::*;
 use live::my_cnf::because;

@@ -1,10 +1,8 @@
 //! Tests that CLONE's own checks can be tried beforehand, and that a CLONE which fails them is seen to have dropped
 //! nothing.
 
-use quorate::{
-    core::operation::reseed::ReseedStep,
-    model::copy::{CloneState, CopyAccess},
-};
+use quorate_core::operation::reseed::ReseedStep;
+use quorate_model::copy::{CloneState, CopyAccess};
 
 use super::*;
 use crate::servers::my_cnf::because;

@@ -1,9 +1,9 @@
 //! Tests how scheduled events are disabled and enabled when a server changes its role.
 
-use quorate::{
-    model::access::{Access, Login},
-    model::grants::Grants,
-    model::inventory::ScheduledEvent,
+use quorate_model::{
+    access::{Access, Login},
+    grants::Grants,
+    inventory::ScheduledEvent,
 };
 
 use super::*;

@@ -2,7 +2,7 @@
 //! acknowledgement.
 
 use mysql_async::prelude::Queryable;
-use quorate::core::step::ServerCommand;
+use quorate_core::step::ServerCommand;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Checks the steps that stop an applier which is inside a transaction that its source sent only in part.
 
-use quorate::core::step::ServerCommand;
+use quorate_core::step::ServerCommand;
 
 use super::*;
 

@@ -4,11 +4,9 @@
 use super::*;
 use crate::servers::my_cnf::because;
 use mysql_async::prelude::Queryable;
-use quorate::{
-    core::step::ServerCommand,
-    model::gtid::GtidSet,
-    session::{Account, Secret},
-};
+use quorate_core::step::ServerCommand;
+use quorate_model::gtid::GtidSet;
+use quorate_session::{Account, Secret};
 
 on_both! {
     a_named_channel_is_used_under_its_name,

@@ -3,7 +3,7 @@
 use mysql_async::prelude::Queryable;
 
 use super::*;
-use quorate::model::{facts::ServerFacts, gtid::GtidSet};
+use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 
 on_both! {
     gtid_sets_are_read_after_the_receiver_has_stopped,
@@ -325,7 +325,7 @@ async fn a_start_keeps_relay_log_whose_gtids_the_source_has_reused(install: Inst
         }
     }
     assert!(primary.facts().await.executed.contains(&held));
-    let start = Action::Tend(quorate::core::step::ServerCommand::Replicate { channel: channel(), on: true });
+    let start = Action::Tend(quorate_core::step::ServerCommand::Replicate { channel: channel(), on: true });
     let end = run(&executor(1), &replica.target().await, start).await;
     assert_eq!(matches!(end, StepEnd::Refused { .. }), install.flavor == Flavor::MariaDb, "{end}");
     assert!(replica.facts().await.executed_or_received().contains(&held));

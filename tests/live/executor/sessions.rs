@@ -1,7 +1,7 @@
 //! Tests listing blockers, killing writers, and killing the executor sessions of other nodes.
 
 use mysql_async::prelude::Queryable;
-use quorate::core::step::{Blocker, PREPARED_XA};
+use quorate_core::step::{Blocker, PREPARED_XA};
 
 use super::*;
 use crate::servers::my_cnf::because;

@@ -2,7 +2,7 @@
 
 use super::*;
 use mysql_async::prelude::Queryable;
-use quorate::core::step::added::AddedAction;
+use quorate_core::step::added::AddedAction;
 
 async fn may_have_shut_down(server: &Server, from: &str) -> bool {
     let find = AddedAction::FindShutdown { from: Some(from.to_owned()) };

@@ -1,10 +1,8 @@
 //! Tests which TLS settings and account a replication channel gets when a server is pointed at a source, and
 //! the check for missing grants.
 
-use quorate::{
-    model::replication_tls::ReplicationTls,
-    session::{Account, Secret},
-};
+use quorate_model::replication_tls::ReplicationTls;
+use quorate_session::{Account, Secret};
 
 use super::{
     certificates::{authority, leaf},
@@ -210,7 +208,8 @@ async fn a_replica_gets_the_configured_account_if_the_plugin_of_its_own_is_not_l
 }
 
 async fn missing_grants_are_found(install: Install) {
-    use quorate::{core::analysis::checks::grants::missing, model::access::Login};
+    use quorate_core::analysis::checks::grants::missing;
+    use quorate_model::access::Login;
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
     let inspect_server =

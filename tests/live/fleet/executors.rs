@@ -11,15 +11,13 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, pending, ready},
 };
-use quorate::{
-    core::step::{Step, StepEnd},
-    executor::{ChannelConfig, Environment, Executor, ExecutorOptions, Permit},
-    model::{
-        address::Address,
-        server::{Flavor, Version},
-    },
-    session::{self, BatchResult, Disconnect, Link, SessionError, SessionOptions},
+use quorate_core::step::{Step, StepEnd};
+use quorate_executor::{ChannelConfig, Environment, Executor, ExecutorOptions, Permit};
+use quorate_model::{
+    address::Address,
+    server::{Flavor, Version},
 };
+use quorate_session::{self as session, BatchResult, Disconnect, Link, SessionError, SessionOptions};
 use test_support::fleet::{
     Account, Answer, ConnectResult, Fleet, OpenNet, ServerOutput, SessionNo, Statement, Ticket, sql::Batch,
 };

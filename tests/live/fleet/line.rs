@@ -2,10 +2,8 @@
 
 use std::fmt;
 
-use quorate::{
-    core::step::ServerCommand,
-    model::{facts::Receiver, server::Flavor},
-};
+use quorate_core::step::ServerCommand;
+use quorate_model::{facts::Receiver, server::Flavor};
 
 use test_support::fleet::{Account, Statement, Thread};
 

@@ -1,15 +1,13 @@
 //! Tests the order in which the executor changes `read_only` on MariaDB 12, of which no real server is available.
 
-use quorate::{
-    core::{
-        step::{Action, SourceOptions, Step},
-        structure::Target,
-    },
-    model::{
-        address::Address,
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
-    },
+use quorate_core::{
+    step::{Action, SourceOptions, Step},
+    structure::Target,
+};
+use quorate_model::{
+    address::Address,
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
 };
 use test_support::fleet::{Fleet, ServerSpec};
 

@@ -1,12 +1,10 @@
 //! Formats observations so that they are equal on simulated and real servers: without addresses, UUIDs, times
 //! or messages.
 
-use quorate::{
-    core::step::StepEnd,
-    model::{
-        address::Address,
-        facts::{Receiver, ServerFacts},
-    },
+use quorate_core::step::StepEnd;
+use quorate_model::{
+    address::Address,
+    facts::{Receiver, ServerFacts},
 };
 
 /// Maps UUIDs and addresses to server numbers.

@@ -7,17 +7,15 @@ use std::{
 
 use futures::future::join_all;
 use mysql_async::{Conn, Error, prelude::Queryable};
-use quorate::{
-    core::{
-        step::{Action, Step, StepEnd},
-        structure::Target,
-    },
-    executor::{ChannelConfig, Executor, ExecutorOptions, Permit},
-    model::{
-        facts::ServerFacts,
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
-    },
+use quorate_core::{
+    step::{Action, Step, StepEnd},
+    structure::Target,
+};
+use quorate_executor::{ChannelConfig, Executor, ExecutorOptions, Permit};
+use quorate_model::{
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
 };
 use tokio::{task::JoinHandle, time::Instant};
 
@@ -45,7 +43,7 @@ enum Client {
 pub struct LiveServers {
     flavor: Flavor,
     pub servers: Vec<Server>,
-    identities: Vec<quorate::model::server::Identity>,
+    identities: Vec<quorate_model::server::Identity>,
     names: ServerNumbers,
     frozen: Vec<bool>,
     down: Vec<bool>,

@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::executors::Executors;
-use quorate::{
-    core::{
-        step::{Action, SourceOptions, Step},
-        structure::Target,
-    },
-    model::{
-        facts::ServerFacts,
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
-    },
+use quorate_core::{
+    step::{Action, SourceOptions, Step},
+    structure::Target,
+};
+use quorate_model::{
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
 };
 
 use crate::fleet::{

@@ -7,7 +7,7 @@ mod semi_sync;
 mod sessions;
 mod steps;
 
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 use crate::fleet::line::Script;
 

@@ -1,7 +1,7 @@
 //! Tests faults that cannot be compared with real servers: one-way partitions, a power failure and a hanging
 //! disk.
 
-use quorate::model::{facts::Receiver, server::Flavor};
+use quorate_model::{facts::Receiver, server::Flavor};
 
 use test_support::fleet::{
     Account, ConnectResult, Fleet, Kill, Net, OpenNet, Reply, ServerNo, ServerOutput, ServerSpec, SessionNo,
@@ -44,7 +44,7 @@ fn run_until(fleet: &mut Fleet, net: &mut dyn Net, until_ms: u64) -> Vec<ServerO
     fleet.take_outputs()
 }
 
-fn facts(fleet: &mut Fleet, server: ServerNo, now_ms: u64) -> quorate::model::facts::ServerFacts {
+fn facts(fleet: &mut Fleet, server: ServerNo, now_ms: u64) -> quorate_model::facts::ServerFacts {
     let ConnectResult::Greeted(session) = fleet.connect(server, "looker", Account::Probe, now_ms) else {
         panic!("no login");
     };

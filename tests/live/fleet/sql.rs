@@ -1,6 +1,6 @@
 //! Translates the simulation's statements into SQL.
 
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 use crate::servers::REPL_PASSWORD;
 use test_support::fleet::{BackupLock, Statement, Thread};

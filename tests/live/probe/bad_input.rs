@@ -1,10 +1,8 @@
 //! Checks that each kind of bad address, account or grant is reported as its own error.
 
-use quorate::{
-    model::address::Address,
-    probe::read_once,
-    session::{Account, ReadError, Secret, SessionError},
-};
+use quorate_model::address::Address;
+use quorate_probe::read_once;
+use quorate_session::{Account, ReadError, Secret, SessionError};
 
 use super::*;
 use crate::servers::my_cnf::because;
@@ -16,7 +14,7 @@ on_both! {
     names_and_ipv6_addresses_are_dialled,
 }
 
-async fn read(address: &Address, account: &Account) -> Result<quorate::session::Reading, ReadError> {
+async fn read(address: &Address, account: &Account) -> Result<quorate_session::Reading, ReadError> {
     let result = read_once(address, account, 9, true, WAIT_TIMEOUT).await;
     if let Err(error) = &result {
         let text = format!("{error} {error:?}");

@@ -53,7 +53,7 @@ async fn watching_four_servers(install: Install) {
 
 mod line {
     use mysql_async::prelude::Queryable;
-    use quorate::session::{Purpose, Session, SessionOptions};
+    use quorate_session::{Purpose, Session, SessionOptions};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Tests the results of probing a healthy, a frozen, a full and a stopping server.
 
 use mysql_async::prelude::Queryable;
-use quorate::model::facts::Receiver;
+use quorate_model::facts::Receiver;
 
 use super::*;
 use crate::servers::my_cnf::because;

@@ -2,10 +2,8 @@
 
 use std::{fs, path::PathBuf};
 
-use quorate::{
-    probe::read_once,
-    session::{Account, ReadError, SessionError, Tls},
-};
+use quorate_probe::read_once;
+use quorate_session::{Account, ReadError, SessionError, Tls};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType, date_time_ymd,
 };

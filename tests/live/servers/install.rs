@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 use super::{my_cnf::NO_OPTION_FILES, release::Release, target_dir};
 

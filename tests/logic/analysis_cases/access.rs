@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use quorate::model::{
+use quorate_model::{
     access::{Access, ExternalFailover, Login},
     grants::Grants,
     server::Flavor,

@@ -1,13 +1,11 @@
 //! Scenario keywords for the desired state: `wants_acks=N`, `unknown_acker` and `wants_pair=SERVER` on the
 //! primary; `wants_ack=on|off`, `ack=on|off`, `copied` and `server_id=N` on a replica.
 
-use quorate::{
-    core::structure::{
-        Durability,
-        desired::{FOREVER_MS, SemiSyncGoal},
-    },
-    model::server::ServerId,
+use quorate_core::structure::{
+    Durability,
+    desired::{FOREVER_MS, SemiSyncGoal},
 };
+use quorate_model::server::ServerId;
 
 use crate::analysis_cases::fixture::Fixture;
 

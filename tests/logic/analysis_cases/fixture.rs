@@ -2,26 +2,24 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate::{
-    core::{
-        analysis::{
-            Finding,
-            observation::{Observation, ProbeResult},
-            problem::{self, NO_SERVERS, Problem, View},
-        },
-        refusal::Refusal,
-        structure::{
-            Cluster, Member, MemberState, Suspension,
-            rejoin_tasks::{RejoinTask, RejoinTaskStage},
-        },
+use quorate_core::{
+    analysis::{
+        Finding,
+        observation::{Observation, ProbeResult},
+        problem::{self, NO_SERVERS, Problem, View},
     },
-    model::{
-        address::Address,
-        facts::{Channel, Receiver, SemiSync, ServerFacts},
-        gtid::GtidSet,
-        policy::Policy,
-        server::{ClusterId, Flavor, Identity, ServerId},
+    refusal::Refusal,
+    structure::{
+        Cluster, Member, MemberState, Suspension,
+        rejoin_tasks::{RejoinTask, RejoinTaskStage},
     },
+};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver, SemiSync, ServerFacts},
+    gtid::GtidSet,
+    policy::Policy,
+    server::{ClusterId, Flavor, Identity, ServerId},
 };
 
 /// The node's clock when the analysis runs. Tests give all other times as milliseconds before it.

@@ -7,22 +7,20 @@
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
-use quorate::{
-    core::{
-        analysis::{Severity, observation::ProbeResult},
-        plan::{
-            choose::DecisionInputs,
-            preview::{self, PreviewRequest},
-            second_step,
-        },
-        replicated::{RecoveryKind, State},
+use quorate_core::{
+    analysis::{Severity, observation::ProbeResult},
+    plan::{
+        choose::DecisionInputs,
+        preview::{self, PreviewRequest},
+        second_step,
     },
-    model::{
-        address::Address,
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
-    },
+    replicated::{RecoveryKind, State},
+};
+use quorate_model::{
+    address::Address,
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
 };
 use serde_json::Value;
 
@@ -120,7 +118,7 @@ fn compare_case(file: &PathBuf) -> Comparison {
 
 fn compare_analysis(case: &Value) -> Comparison {
     let fleet = fleet(case);
-    let as_reported = |problem: &quorate::core::analysis::problem::Problem| {
+    let as_reported = |problem: &quorate_core::analysis::problem::Problem| {
         // A server in downtime only gets informational problems, which are left out of the comparison.
         let is_reported =
             problem.severity != Severity::Info || !fleet.downtimes.contains_key(&problem.subject);
@@ -212,7 +210,7 @@ fn replacement(case: &Value) -> Option<String> {
 /// Converts a case to a fixture and the matching replicated state.
 fn state(case: &Value) -> (Fixture, State) {
     let fleet = fleet(case);
-    let mut state = quorate::core::samples::state();
+    let mut state = quorate_core::samples::state();
     state.clusters.insert(fleet.cluster.id.clone(), fleet.cluster.clone());
     for server in case["servers"].as_array().into_iter().flatten() {
         let name = name(server);

@@ -4,14 +4,12 @@ use proptest::{
     prelude::*,
     test_runner::{Config, RngSeed},
 };
-use quorate::{
-    core::analysis::{
-        Class, Finding, PrimaryEvidence, ReplicaEvidence,
-        observation::ProbeResult,
-        problem::{self, View},
-    },
-    model::{address::Address, facts::Receiver, server::ServerId},
+use quorate_core::analysis::{
+    Class, Finding, PrimaryEvidence, ReplicaEvidence,
+    observation::ProbeResult,
+    problem::{self, View},
 };
+use quorate_model::{address::Address, facts::Receiver, server::ServerId};
 
 use crate::analysis_cases::fixture::{Fixture, NOW_MS, ago};
 

@@ -31,22 +31,20 @@
 
 use std::fs;
 
-use quorate::{
-    core::{
-        analysis::{Code, Finding, observation::ProbeResult, receiver::ReceiverIdle},
-        refusal::Refusal,
-        structure::{MemberState, rewinds::Rewind},
-    },
-    model::{
-        address::Address,
-        commits::{CommitQueue, CommittingSession},
-        facts::Receiver,
-        gtid::GtidSet,
-        ownership::OwnershipMarker,
-        policy::{Ackers, OnWritableReplica},
-        server::{ClusterId, Flavor, ReplicationGroup, ReplicationGroupKind, ServerId},
-        sinks::{DeliveryFailure, EventId},
-    },
+use quorate_core::{
+    analysis::{Code, Finding, observation::ProbeResult, receiver::ReceiverIdle},
+    refusal::Refusal,
+    structure::{MemberState, rewinds::Rewind},
+};
+use quorate_model::{
+    address::Address,
+    commits::{CommitQueue, CommittingSession},
+    facts::Receiver,
+    gtid::GtidSet,
+    ownership::OwnershipMarker,
+    policy::{Ackers, OnWritableReplica},
+    server::{ClusterId, Flavor, ReplicationGroup, ReplicationGroupKind, ServerId},
+    sinks::{DeliveryFailure, EventId},
 };
 
 use crate::analysis_cases::{
@@ -58,7 +56,7 @@ use crate::analysis_cases::{
 #[test]
 fn every_scenario_table_matches() {
     // A node's own problems do not come from the analysis of a cluster, and neither does readiness.
-    let of_node = quorate::core::analysis::node::CODES.map(|info| info.code);
+    let of_node = quorate_core::analysis::node::CODES.map(|info| info.code);
     for code in Code::ALL.iter().filter(|code| !of_node.contains(code) && **code != Code::CannotFailOver) {
         check(*code);
     }

@@ -7,7 +7,7 @@
 //! - `stopped_here=EPOCH`: this MariaDB server itself disabled that event, and the cluster is in that primary epoch.
 //! - `dead_scheduler=SECONDS`: the server has been writable for that long and has no scheduler thread.
 
-use quorate::model::{
+use quorate_model::{
     inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
     server::{Flavor, ServerId},
 };

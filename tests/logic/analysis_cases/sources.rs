@@ -3,17 +3,15 @@
 
 use std::sync::Arc;
 
-use quorate::{
-    core::analysis::{
-        ReplicaEvidence,
-        observation::{Observation, ProbeResult},
-    },
-    daemon::observe::observer::watch::Watch,
-    model::{
-        address::Address,
-        facts::{Channel, Receiver, ServerFacts},
-        server::ServerId,
-    },
+use quorate_core::analysis::{
+    ReplicaEvidence,
+    observation::{Observation, ProbeResult},
+};
+use quorate_daemon::observe::observer::watch::Watch;
+use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver, ServerFacts},
+    server::ServerId,
 };
 
 use crate::analysis_cases::fixture::{Fixture, NOW_MS, ago};

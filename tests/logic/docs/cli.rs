@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fmt::Write, process};
 
 use clap::{Arg, ArgAction, Command, CommandFactory, builder::StyledStr};
-use quorate::cli::Cli;
+use quorate_cli::Cli;
 
 use crate::docs::generated::{self, wrap};
 

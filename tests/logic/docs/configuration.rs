@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use quorate::model::policy::{GROUP_WIDE_KEYS, WholePolicy};
+use quorate_model::policy::{GROUP_WIDE_KEYS, WholePolicy};
 use regex::Regex;
 use serde_json::Value;
 

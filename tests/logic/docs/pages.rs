@@ -3,11 +3,9 @@
 use std::{collections::BTreeSet, path::Path};
 
 use clap::{CommandFactory, Parser};
-use quorate::{
-    cli::Cli,
-    core::analysis::checks::versions::untested,
-    model::server::{Flavor, Version},
-};
+use quorate_cli::Cli;
+use quorate_core::analysis::checks::versions::untested;
+use quorate_model::server::{Flavor, Version};
 
 use crate::docs::{files, read, root};
 

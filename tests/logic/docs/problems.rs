@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use quorate::core::analysis::{Code, Repair, node::AddedCode, rows, unrepaired};
+use quorate_core::analysis::{Code, Repair, node::AddedCode, rows, unrepaired};
 
 use crate::docs::{generated, read};
 

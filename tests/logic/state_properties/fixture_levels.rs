@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate::core::{replicated::state::FEATURE_LEVEL, samples};
+use quorate_core::{replicated::state::FEATURE_LEVEL, samples};
 
 /// The files that may begin with the state before the first log entry, which has feature level 1.
 const BEGIN_AT_FIRST_LEVEL: &[&str] = &[

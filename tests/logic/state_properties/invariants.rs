@@ -3,20 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::{Class, Finding},
-        refusal::Refusal,
-        replicated::{
-            Change, Command, Ending, EventKind, Outcome, Phase, RecoveryKind, State,
-            command::{StartCanaryCheck, StartRecovery},
-            recovery::{Recovery, Waiver},
-        },
-        structure::MemberState,
+use quorate_core::{
+    agreement::DatedVerdict,
+    analysis::{Class, Finding},
+    refusal::Refusal,
+    replicated::{
+        Change, Command, Ending, EventKind, Outcome, Phase, RecoveryKind, State,
+        command::{StartCanaryCheck, StartRecovery},
+        recovery::{Recovery, Waiver},
     },
-    model::server::{ClusterId, ServerId},
+    structure::MemberState,
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 use test_support::commands::Entry;
 

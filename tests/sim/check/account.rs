@@ -1,6 +1,6 @@
 //! Helpers that extract successfully applied commands from commit events.
 
-use quorate::core::replicated::{Change, Command, Outcome};
+use quorate_core::replicated::{Change, Command, Outcome};
 
 use crate::{raft::EntryPayload, trace::Event};
 

@@ -2,15 +2,13 @@
 //! and no recovery is running. The cluster has exactly one writable server, its primary, and the repointed
 //! replicas replicate from it.
 
-use quorate::{
-    core::{
-        replicated::{
-            Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedStage, state::READINESS_LEVEL,
-        },
-        structure::{Durability, Member, MemberState},
+use quorate_core::{
+    replicated::{
+        Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedStage, state::READINESS_LEVEL,
     },
-    model::server::ServerId,
+    structure::{Durability, Member, MemberState},
 };
+use quorate_model::server::ServerId;
 
 use super::{Check, two_histories::awaits_choice_of_history};
 use crate::{

@@ -2,7 +2,7 @@
 //! as many acknowledgements as before and without a time limit, and no replica waits for acknowledgements
 //! that never come.
 
-use quorate::core::structure::{Member, MemberState};
+use quorate_core::structure::{Member, MemberState};
 
 use super::Check;
 use crate::{

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::core::replicated::{Change, RecoveryKind as Recovery};
+use quorate_core::replicated::{Change, RecoveryKind as Recovery};
 
 use super::{Check, account::applied_change};
 use crate::{scenario::Kind, trace::Event, world::World};

@@ -1,7 +1,7 @@
 //! A group that holds the upgrade stays at its feature level until an operator finishes the upgrade, and no group
 //! commits a change of a higher level than its own. A node of the previous release would stop at such a change.
 
-use quorate::core::replicated::Change;
+use quorate_core::replicated::Change;
 
 use super::Check;
 use crate::{held_upgrade::held_level, raft::EntryPayload, trace::Event, world::World};

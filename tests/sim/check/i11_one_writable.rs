@@ -1,7 +1,7 @@
 //! While semi-sync is in force, the old primary acknowledges no write that it accepted after its
 //! replicas were stopped and another server was chosen.
 
-use quorate::core::{
+use quorate_core::{
     replicated::{Phase, Recovery, RecoveryKind, recovery::Waiver},
     structure::MemberState,
 };

@@ -4,14 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::{
-    core::{
-        replicated::{Change, Ending, Recovery, RecoveryKind, recovery::Decision},
-        step::{Action, StepEnd},
-        structure::MemberState,
-    },
-    model::{address::Address, gtid::GtidSet, policy::PromotionRule, server::ServerId},
+use quorate_core::{
+    replicated::{Change, Ending, Recovery, RecoveryKind, recovery::Decision},
+    step::{Action, StepEnd},
+    structure::MemberState,
 };
+use quorate_model::{address::Address, gtid::GtidSet, policy::PromotionRule, server::ServerId};
 
 use super::{
     Check,

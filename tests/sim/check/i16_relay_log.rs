@@ -3,10 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::{
-    core::structure::MemberState,
-    model::{gtid::GtidSet, server::Flavor},
-};
+use quorate_core::structure::MemberState;
+use quorate_model::{gtid::GtidSet, server::Flavor};
 
 use super::Check;
 use crate::{

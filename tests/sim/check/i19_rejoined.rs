@@ -4,13 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{
-    core::{
-        replicated::Change,
-        structure::rejoin_tasks::{RejoinCause, RejoinTaskStage},
-    },
-    model::{address::Address, gtid::GtidSet},
+use quorate_core::{
+    replicated::Change,
+    structure::rejoin_tasks::{RejoinCause, RejoinTaskStage},
 };
+use quorate_model::{address::Address, gtid::GtidSet};
 
 use super::{Check, account::applied_command, p20_exact::local_by_position};
 use crate::{
@@ -104,7 +102,7 @@ impl Check for Rejoined {
             });
         // A binlog that was not closed looks the same after a crash as after a power failure.
         let has_unproven_binlog = server.spec.by_position.is_some()
-            && server.spec.flavor == quorate::model::server::Flavor::MySql
+            && server.spec.flavor == quorate_model::server::Flavor::MySql
             && server.spec.sync_binlog != 1
             && world.restarted.contains(&target)
             && server.channels.iter().any(|channel| channel.source_binlog.is_none());

@@ -1,7 +1,7 @@
 //! After a disable, a downtime or a maintenance is committed, no automatic recovery starts until it has
 //! ended.
 
-use quorate::core::replicated::{Change, RecoveryKind};
+use quorate_core::replicated::{Change, RecoveryKind};
 
 use super::{Check, account::applied_command};
 use crate::{trace::Event, world::World};
@@ -14,7 +14,7 @@ pub struct Switches {
     /// Whether recoveries are disabled for this cluster.
     disabled_for_cluster: bool,
     /// The log time at which each server's downtime expires.
-    downtimes: std::collections::BTreeMap<quorate::model::server::ServerId, u64>,
+    downtimes: std::collections::BTreeMap<quorate_model::server::ServerId, u64>,
     maintenance_until: u64,
     /// The latest log time, in milliseconds.
     log_ms: u64,

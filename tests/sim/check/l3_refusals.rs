@@ -4,7 +4,7 @@
 //! This is checked only while the group is stable: no network fault is active, every voter runs, and the
 //! leader is unchanged. A delay caused by a partition or a stalled node is not a refusal.
 
-use quorate::core::{
+use quorate_core::{
     analysis::{Class, Finding, PrimaryEvidence, Verdict},
     replicated::{Change, EventKind},
     structure::Cluster,

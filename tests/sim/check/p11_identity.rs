@@ -1,7 +1,7 @@
 //! P11: a server is identified by its recorded identity, not by its address. An impostor (a different server
 //! at that address) is never changed or promoted, and its responses are never used as evidence.
 
-use quorate::core::{analysis::ReplicaEvidence, replicated::Change};
+use quorate_core::{analysis::ReplicaEvidence, replicated::Change};
 
 use super::{Check, account::applied_command};
 use crate::{fleet::ServerNo, trace::Event, world::World};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::core::replicated::state::RESUME_LEVEL;
+use quorate_core::replicated::state::RESUME_LEVEL;
 
 use super::Check;
 use crate::{

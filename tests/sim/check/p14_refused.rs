@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::core::{
+use quorate_core::{
     analysis::Code,
     replicated::{Change, RecoveryKind, command::StartRecovery},
 };

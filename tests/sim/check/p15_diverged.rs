@@ -1,7 +1,7 @@
 //! P15: a server whose data has diverged from the primary's is never shown as healthy. Transactions are compared by
 //! their identity, so a reused GTID hides nothing.
 
-use quorate::core::{
+use quorate_core::{
     analysis::{Code, Severity},
     replicated::state::READINESS_LEVEL,
     structure::MemberState,

@@ -3,10 +3,8 @@
 //! This is tried on whatever the faults have left behind. Once a run is quiescent, its primary dies permanently. In some
 //! semi-sync runs a replica is frozen first, so that the failover is refused until that replica is back.
 
-use quorate::{
-    core::structure::{Durability, MemberState},
-    model::policy::TooFewAckers,
-};
+use quorate_core::structure::{Durability, MemberState};
+use quorate_model::policy::TooFewAckers;
 
 use super::{Violation, converges::is_held_below_readiness, p15_diverged::has_diverged};
 use crate::{

@@ -3,13 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{
-    core::{
-        replicated::{Change, JobKind, OperationStatus, state::READINESS_LEVEL},
-        step::ServerCommand,
-    },
-    model::server::ServerId,
+use quorate_core::{
+    replicated::{Change, JobKind, OperationStatus, state::READINESS_LEVEL},
+    step::ServerCommand,
 };
+use quorate_model::server::ServerId;
 
 use super::{Check, account::applied_change};
 use crate::{

@@ -1,7 +1,7 @@
 //! P18: when many clusters fail at once, the queue and the circuit breaker limit the failovers. Only a datacenter that
 //! is really lost is exempt from the breaker. In the end every cluster takes writes on exactly one server.
 
-use quorate::core::{
+use quorate_core::{
     plan::admission::PLACE_HELD_MS,
     replicated::{Change, Ending, Phase, RecoveryKind, State},
 };

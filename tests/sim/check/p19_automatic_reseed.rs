@@ -1,6 +1,6 @@
 //! P19: an automatic reseed erases no server that holds a confirmed write which the primary lacks.
 
-use quorate::core::replicated::reseed::Reseed;
+use quorate_core::replicated::reseed::Reseed;
 
 use super::Check;
 use crate::{fleet::log::Payload, trace::Event, world::World};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate::core::replicated::Change;
-use quorate::core::structure::desired::SemiSyncGoal;
+use quorate_core::replicated::Change;
+use quorate_core::structure::desired::SemiSyncGoal;
 
 use super::{Check, account::applied_command};
 use crate::{

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::{core::replicated::Change, model::gtid::GtidSet};
+use quorate_core::replicated::Change;
+use quorate_model::gtid::GtidSet;
 
 use super::{Check, account::applied_change};
 use crate::{fleet::SimServer, trace::Event, world::World};

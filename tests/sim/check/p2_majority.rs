@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate::core::analysis::{Code, PrimaryEvidence};
-use quorate::core::{
+use quorate_core::analysis::{Code, PrimaryEvidence};
+use quorate_core::{
     agreement::DatedVerdict,
     replicated::{Change, RecoveryKind},
 };

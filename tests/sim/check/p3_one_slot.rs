@@ -4,10 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{
-    core::replicated::{Change, Ending, RecoveryKind, command::AckScope},
-    model::server::ClusterId,
-};
+use quorate_core::replicated::{Change, Ending, RecoveryKind, command::AckScope};
+use quorate_model::server::ClusterId;
 
 use super::{Check, account::applied_command};
 use crate::{trace::Event, world::World};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::core::replicated::{Change, RecoveryKind};
+use quorate_core::replicated::{Change, RecoveryKind};
 
 use super::{Check, account::applied_command};
 use crate::{trace::Event, world::World};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::core::replicated::{Change, EventKind, Phase};
+use quorate_core::replicated::{Change, EventKind, Phase};
 
 use super::{Check, account::applied_command};
 use crate::{trace::Event, world::World};

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{core::step::Action, model::server::ServerId};
+use quorate_core::step::Action;
+use quorate_model::server::ServerId;
 
 use super::Check;
 use crate::{

@@ -2,7 +2,7 @@
 
 use super::Check;
 use crate::{trace::Event, world::World};
-use quorate::core::{
+use quorate_core::{
     refusal::Refusal,
     replicated::{
         JobKind,

@@ -5,14 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::model::facts::Receiver;
-use quorate::{
-    core::{
-        replicated::{Change, Phase, Recovery, RecoveryKind},
-        step::{Action, Step, StepEnd, StepReport},
-    },
-    model::{gtid::GtidSet, server::ServerId},
+use quorate_core::{
+    replicated::{Change, Phase, Recovery, RecoveryKind},
+    step::{Action, Step, StepEnd, StepReport},
 };
+use quorate_model::facts::Receiver;
+use quorate_model::{gtid::GtidSet, server::ServerId};
 
 use super::{Check, account::applied_command};
 use crate::{

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate::core::{
+use quorate_core::{
     replicated::{Change, Recovery, RecoveryKind, recovery::Waiver},
     step::StepEnd,
     structure::rejoin_tasks::RejoinTaskStage,

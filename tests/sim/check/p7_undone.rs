@@ -1,13 +1,11 @@
 //! P7: the receivers that an unsuccessful recovery has stopped are restarted, unless it reports that it could not.
 
-use quorate::{
-    core::{
-        replicated::{Ending, JobKind, OperationStatus, Recovery},
-        step::ServerCommand,
-        structure::{Cluster, MemberState},
-    },
-    model::server::{Flavor, ServerId},
+use quorate_core::{
+    replicated::{Ending, JobKind, OperationStatus, Recovery},
+    step::ServerCommand,
+    structure::{Cluster, MemberState},
 };
+use quorate_model::server::{Flavor, ServerId};
 
 use super::{
     Check,

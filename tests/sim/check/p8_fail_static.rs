@@ -2,7 +2,7 @@
 //! pending fence from another epoch. That recovery must be running, have failed after its point of no return,
 //! or have been superseded by a recovery that is running.
 
-use quorate::core::replicated::{Ending, Recovery};
+use quorate_core::replicated::{Ending, Recovery};
 
 use super::Check;
 use crate::{fleet::Statement, trace::Event, world::World};

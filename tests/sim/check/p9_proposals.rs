@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate::core::replicated::Command;
+use quorate_core::replicated::Command;
 
 use super::Check;
 use crate::{raft::EntryPayload, trace::Event, world::World};

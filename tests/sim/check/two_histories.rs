@@ -1,10 +1,8 @@
 //! The states after a failed recovery in which no server is a safe primary, so that an operator must choose one. They
 //! are taken from the servers' real contents, not from what Quorate says.
 
-use quorate::{
-    core::replicated::{Decision, Ending},
-    model::{gtid::GtidSet, policy::TooFewAckers},
-};
+use quorate_core::replicated::{Decision, Ending};
+use quorate_model::{gtid::GtidSet, policy::TooFewAckers};
 
 use super::i16_relay_log::executed_or_received;
 use crate::{fleet::ServerNo, world::World};

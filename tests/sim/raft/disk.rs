@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate::core::replicated::Command;
+use quorate_core::replicated::Command;
 
 /// Voters with the incarnation each is bound to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Elections in the model log, with a pre-vote phase.
 
-use quorate::raft::Leadership;
+use quorate_raft::Leadership;
 
 use super::{Entry, EntryPayload, Role};
 use crate::{

@@ -3,11 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate::{
-    core::replicated::{Change, Command, State},
-    daemon::base::ports::Log,
-    raft::{Committed, Leadership, Membership, NodeInfo, ProposeError, ReadError},
-};
+use quorate_core::replicated::{Change, Command, State};
+use quorate_daemon::base::ports::Log;
+use quorate_raft::{Committed, Leadership, Membership, NodeInfo, ProposeError, ReadError};
 use tokio::{
     sync::{oneshot, watch},
     time::Instant,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate::raft::Committed;
+use quorate_raft::Committed;
 
 use super::{Config, Entry, EntryPayload, ReadRequester, Snapshot, apply, decode, encode};
 use crate::{

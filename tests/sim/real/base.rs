@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quorate::raft::{
+use quorate_raft::{
     OpenError, Options,
     ports::{
         Batch, Directory, Disk, Job, Pairs, Queue, SlotFile, StorageBackend, Tree, UnverifiedDatabase, Worker,

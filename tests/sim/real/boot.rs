@@ -7,13 +7,11 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use quorate::{
-    daemon::{
-        actors,
-        base::ports::{Host, Ports},
-    },
-    raft::{OpenError, Options, Profile, Raft, ports},
+use quorate_daemon::{
+    actors,
+    base::ports::{Host, Ports},
 };
+use quorate_raft::{OpenError, Options, Profile, Raft, ports};
 
 use super::{Member, base::SimDisk, call::SimNet, port::SimRaft};
 use crate::{

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, future::pending, io, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use quorate::raft::{
+use quorate_raft::{
     ports::{Net, PeerConnection, PeerTransport, ResponseFuture},
     within,
 };

@@ -4,10 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
-use quorate::{
-    core::replicated::Command,
-    proto::raft::v1::{Frame, PollLeaderResponse},
-};
+use quorate_core::replicated::Command;
+use quorate_proto::raft::v1::{Frame, PollLeaderResponse};
 use serde::{Deserialize, de::IgnoredAny};
 
 use crate::raft::{Config, Entry, EntryPayload};

@@ -3,7 +3,7 @@
 
 use std::{ops::Bound, sync::Arc};
 
-use quorate::raft::{Leadership, ports::Tree};
+use quorate_raft::{Leadership, ports::Tree};
 
 use super::{
     body::Piece,

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use quorate::raft::{ChangeError, InitError, Membership, NodeInfo, Raft};
+use quorate_raft::{ChangeError, InitError, Membership, NodeInfo, Raft};
 
 use crate::{
     host::Tasks,

@@ -4,11 +4,9 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate::{
-    core::replicated::{Command, State},
-    daemon::base::ports::Log,
-    raft::{Committed, Leadership, Membership, ProposeError, Raft, ReadError},
-};
+use quorate_core::replicated::{Command, State};
+use quorate_daemon::base::ports::Log;
+use quorate_raft::{Committed, Leadership, Membership, ProposeError, Raft, ReadError};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{trace::Event, world::Sim};

@@ -13,7 +13,7 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-use quorate::raft::ports::{Batch, Pair, Tree, blank_mark};
+use quorate_raft::ports::{Batch, Pair, Tree, blank_mark};
 
 use crate::{rng::Rng, world::POISON};
 

@@ -2,35 +2,33 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{
-    core::{
-        analysis::Code,
-        replicated::{
-            Change, EventKind, Job, JobKind, State,
-            audit::EventSubject,
-            command::{DeliveryStatus, StartOperation},
-            drain::{DrainFailure, DrainGoal, DrainUpdate, MovePlan, StartDrain},
-            drill::{DrillChange, DrillPhase, DrillStart, DrillVerdict, PhaseResult},
-            observation::ObservedFailure,
-            reseed::{CopyStart, ReseedEnding, ReseedOptions, ReseedUpdate, StartReseed},
-            state::FEATURE_LEVEL,
-        },
-        step::ServerCommand,
-        structure::{
-            Cluster, Member,
-            desired::{Desired, SemiSyncGoal},
-            rejoin_tasks::RejoinCause,
-            retirement::RetirementCause,
-            rewinds::Rewind,
-            starts::{PrimaryRun, ServerStart, WriteMode},
-        },
+use quorate_core::{
+    analysis::Code,
+    replicated::{
+        Change, EventKind, Job, JobKind, State,
+        audit::EventSubject,
+        command::{DeliveryStatus, StartOperation},
+        drain::{DrainFailure, DrainGoal, DrainUpdate, MovePlan, StartDrain},
+        drill::{DrillChange, DrillPhase, DrillStart, DrillVerdict, PhaseResult},
+        observation::ObservedFailure,
+        reseed::{CopyStart, ReseedEnding, ReseedOptions, ReseedUpdate, StartReseed},
+        state::FEATURE_LEVEL,
     },
-    model::{
-        gtid::GtidSet,
-        server::{ClusterId, ServerId},
-        sinks::EventId,
-        site::Site,
+    step::ServerCommand,
+    structure::{
+        Cluster, Member,
+        desired::{Desired, SemiSyncGoal},
+        rejoin_tasks::RejoinCause,
+        retirement::RetirementCause,
+        rewinds::Rewind,
+        starts::{PrimaryRun, ServerStart, WriteMode},
     },
+};
+use quorate_model::{
+    gtid::GtidSet,
+    server::{ClusterId, ServerId},
+    sinks::EventId,
+    site::Site,
 };
 
 use super::{Draw, gtid_set};
@@ -106,7 +104,7 @@ generators! {
     EndRetirement => Change::EndRetirement { cluster: i.id(), server: i.server() },
     RecordDuplicate => Change::RecordDuplicate { cluster: i.id(), server: i.server(), duplicate: None },
     StartAutomaticReseed => Change::StartAutomaticReseed(Box::new(i.reseed())),
-    RecordUnconfirmed => Change::RecordUnconfirmed(Box::new(quorate::core::structure::rejoin_tasks::Unconfirmed {
+    RecordUnconfirmed => Change::RecordUnconfirmed(Box::new(quorate_core::structure::rejoin_tasks::Unconfirmed {
         task: last(&i.state.orders), errant: i.gtids(), shared: i.gtids(), last_binlog: "binlog.000001".into() })),
     RecordUnprotectedWrites => Change::RecordUnprotectedWrites { order: last(&i.state.orders) },
     RecordRewind => Change::RecordRewind { cluster: i.id(), generation: i.cluster.generation, server:
@@ -117,8 +115,8 @@ generators! {
     RecordLateWrites => Change::RecordLateWrites { recovery: i.recovery(), late: i.gtids() },
     SetCredentials => Change::SetCredentials { cluster: i.id(), credentials: i.flag().then(why) },
     AdoptWithCredentials => Change::AdoptWithCredentials { cluster: ClusterId("c2".into()), alias: None,
-        flavor: quorate::model::server::Flavor::MySql, primary: None, members: vec![member(2, 0, None)],
-        durability: quorate::core::structure::Durability::Async, credentials: i.flag().to_string() },
+        flavor: quorate_model::server::Flavor::MySql, primary: None, members: vec![member(2, 0, None)],
+        durability: quorate_core::structure::Durability::Async, credentials: i.flag().to_string() },
     ReplacePrimary => Change::ReplacePrimary { cluster: i.id(), epoch: i.cluster.epoch, primary: i.server(),
         why: why() },
     NoteAbout => Change::NoteAbout { kind: EventKind::Alert, subject: if i.flag() {

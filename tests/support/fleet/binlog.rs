@@ -1,6 +1,6 @@
 //! A server's binlog files, and the events that `SHOW BINLOG EVENTS` lists for them.
 
-use quorate::model::{gtid::GtidSet, server::Flavor};
+use quorate_model::{gtid::GtidSet, server::Flavor};
 
 use super::{
     log::{Entry, Payload, Txn},

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use quorate::model::gtid::GtidSet;
+use quorate_model::gtid::GtidSet;
 
 use super::{log::Txn, position::Positions, statement::ChangeSource};
 

@@ -1,6 +1,6 @@
 //! MySQL's `CLONE INSTANCE`: the recipient's data is erased at once, and replaced by the donor's at a restart.
 
-use quorate::model::{address::Address, gtid::GtidSet};
+use quorate_model::{address::Address, gtid::GtidSet};
 
 use super::{
     Fleet, Item, ServerNo, SimServer,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::queries::APPLIER_ID;
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 use super::{
     log::{Payload, Txn},
@@ -321,7 +321,7 @@ impl SimServer {
         ok()
     }
 
-    fn has_applied(&self, set: &quorate::model::gtid::GtidSet) -> bool {
+    fn has_applied(&self, set: &quorate_model::gtid::GtidSet) -> bool {
         self.log.executed_as_read().contains(set)
     }
 
@@ -527,7 +527,7 @@ impl SimServer {
         }) && self.flavor() == Flavor::MySql
     }
 
-    pub(super) fn fresh_facts(&mut self) -> Option<Arc<quorate::model::facts::ServerFacts>> {
+    pub(super) fn fresh_facts(&mut self) -> Option<Arc<quorate_model::facts::ServerFacts>> {
         if self.facts_stale {
             self.facts = None;
         }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use quorate::model::{
+use quorate_model::{
     facts::{self, DumpClient, ListedReplica, ServerFacts},
     gtid::GtidSet,
     server::Flavor,

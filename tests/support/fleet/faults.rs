@@ -227,7 +227,7 @@ impl Fleet {
     pub fn set_read_only(&mut self, no: ServerNo, on: bool, now_ms: u64) {
         self.alter(no, now_ms, |server| {
             server.switches.read_only = on;
-            server.switches.super_read_only = on && server.flavor() == quorate::model::server::Flavor::MySql;
+            server.switches.super_read_only = on && server.flavor() == quorate_model::server::Flavor::MySql;
         });
     }
 

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate::model::{gtid::GtidSet, server::Flavor};
+use quorate_model::{gtid::GtidSet, server::Flavor};
 
 use super::{
     binlog::{Binlogs, Position},

@@ -1,6 +1,6 @@
 //! MySQL's persisted variables, which override the configuration file at a start.
 
-use quorate::model::{
+use quorate_model::{
     access::{Access, Login, PERSISTED},
     grants::Grants,
 };

@@ -1,6 +1,6 @@
 //! The statements that change nothing on a server: guards, and queries of its state.
 
-use quorate::model::{
+use quorate_model::{
     commits::{CommitQueue, CommittingSession, TransactionSize},
     server::{Flavor, Identity},
 };

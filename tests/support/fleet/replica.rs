@@ -1,6 +1,6 @@
 //! Replication statements, and the applier.
 
-use quorate::model::{gtid::GtidSet, server::Flavor};
+use quorate_model::{gtid::GtidSet, server::Flavor};
 
 use super::{
     binlog::{FIRST_EVENT, Position},

@@ -1,7 +1,7 @@
 //! Semi-sync replication: acknowledgements, the timeout, and the release of waiting commits. A commit is in
 //! the binlog before it waits (AFTER_SYNC), so a crash in between leaves it on the old source.
 
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 use super::{
     server::SimServer,

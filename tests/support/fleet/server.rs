@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate::model::{
+use quorate_model::{
     facts::ServerFacts,
     gtid::GtidSet,
     server::{Flavor, Identity},
@@ -69,7 +69,7 @@ pub struct Dump {
     /// The replica, as it registered.
     pub replica: Identity,
     /// The address that the replica reports.
-    pub reports: quorate::model::address::Address,
+    pub reports: quorate_model::address::Address,
     /// Whether the replica connected with semi-sync.
     pub semi_sync: bool,
     /// Number of entries sent.

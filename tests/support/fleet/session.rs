@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quorate::model::{gtid::GtidSet, server::Flavor};
+use quorate_model::{gtid::GtidSet, server::Flavor};
 
 use super::{
     spec::Account,
@@ -41,7 +41,7 @@ pub struct Session {
     /// The backup lock that the session holds.
     pub backup: Option<super::statement::BackupLock>,
     /// The GTID position of the last commit, as of [`Statement::NoteCommitted`].
-    pub committed: Option<quorate::model::gtid::GtidSet>,
+    pub committed: Option<quorate_model::gtid::GtidSet>,
     /// The open transaction.
     pub transaction: Option<Transaction>,
     /// When it last became idle or busy.

@@ -1,6 +1,6 @@
 //! The setup of a simulated server: its software, its configuration file and its machine.
 
-use quorate::model::{
+use quorate_model::{
     address::Address,
     server::{Flavor, Identity, Version},
 };

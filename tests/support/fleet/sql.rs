@@ -6,7 +6,7 @@
 mod parse;
 mod results;
 
-use quorate::session::{BatchResult, ResultSet, SessionError};
+use quorate_session::{BatchResult, ResultSet, SessionError};
 
 use self::results::Shape;
 use super::{Answer, SqlError, Statement};

@@ -6,8 +6,8 @@ use super::binlog::{Event, Position};
 use super::clone::CloneReport;
 use super::listing::LogQuery;
 use super::log::ProofPart;
-use quorate::model::commits::CommitQueue;
-use quorate::model::{
+use quorate_model::commits::CommitQueue;
+use quorate_model::{
     address::Address,
     facts::ServerFacts,
     gtid::GtidSet,

@@ -4,7 +4,7 @@ mod heartbeats;
 
 use std::sync::Arc;
 
-use quorate::model::{
+use quorate_model::{
     address::Address,
     gtid::GtidSet,
     server::{Flavor, Identity},

@@ -1,7 +1,7 @@
 //! `SET GLOBAL` for the read-only, offline-mode and semi-sync variables.
 
 use super::channel::{Channel, Receiver};
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 
 use super::{
     execute::{Progress, fail, ok},

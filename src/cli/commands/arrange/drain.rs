@@ -8,18 +8,16 @@ use tonic::{Code, Status};
 
 use super::{UNREACHABLE_TIMEOUT, client, show};
 use crate::{
-    cli::{
-        Printer,
-        args::DrainArgs,
-        commands::operate,
-        connect::Session,
-        duration::format_duration,
-        error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
-        json,
-        show::{cluster_name, style::Style},
-    },
-    proto::v1 as pb,
+    Printer,
+    args::DrainArgs,
+    commands::operate,
+    connect::Session,
+    duration::format_duration,
+    error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
+    json,
+    show::{cluster_name, style::Style},
 };
+use quorate_proto::v1 as pb;
 
 /// The delay before a request is repeated after a transient error.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);

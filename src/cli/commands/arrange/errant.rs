@@ -5,16 +5,14 @@ use serde_json::json;
 
 use super::{ask, client};
 use crate::{
-    cli::{
-        CliError, Printer,
-        commands::topology,
-        connect::Session,
-        json,
-        show::{format_utc, or_dash, style::Style, table},
-    },
-    model::address::Address,
-    proto::v1 as pb,
+    CliError, Printer,
+    commands::topology,
+    connect::Session,
+    json,
+    show::{format_utc, or_dash, style::Style, table},
 };
+use quorate_model::address::Address;
+use quorate_proto::v1 as pb;
 
 /// Prints the errant transactions of one server, or of every server in a cluster.
 pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result<(), CliError> {

@@ -7,11 +7,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tonic::Streaming;
 
 use super::{ask, client};
-use crate::{
-    cli::{CliError, Printer, connect::Session, error::EXIT_FAILED},
-    proto::v1::{self as pb, errant_export_part::Summary},
-    wire::private_file::PrivateFile,
-};
+use crate::{CliError, Printer, connect::Session, error::EXIT_FAILED};
+use quorate_proto::v1::{self as pb, errant_export_part::Summary};
+use quorate_wire::private_file::PrivateFile;
 
 /// Saves the errant transactions of `server` in `path`. An export that lacks transactions is saved only with
 /// `allow_partial`.

@@ -2,16 +2,14 @@
 
 use super::client;
 use crate::{
-    cli::{
-        Printer,
-        commands::ask,
-        confirm::{confirm, declined},
-        connect::Session,
-        error::CliError,
-        json, show,
-    },
-    proto::v1 as pb,
+    Printer,
+    commands::ask,
+    confirm::{confirm, declined},
+    connect::Session,
+    error::CliError,
+    json, show,
 };
+use quorate_proto::v1 as pb;
 
 /// Sends the request. Unless `yes` is set, the operator first confirms the result of a dry run.
 pub async fn run(

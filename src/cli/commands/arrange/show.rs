@@ -1,12 +1,10 @@
 //! Formats operations as text.
 
 use crate::{
-    cli::{
-        duration::format_duration,
-        show::{cluster_name, format_utc, style::Style, table},
-    },
-    proto::v1 as pb,
+    duration::format_duration,
+    show::{cluster_name, format_utc, style::Style, table},
 };
+use quorate_proto::v1 as pb;
 
 fn state(operation: &pb::Operation, paint: Style) -> String {
     match operation.state.as_str() {

@@ -8,12 +8,10 @@ use std::{
     process::Command,
 };
 
-use crate::{
-    cli::{error::CliError, show},
-    model::address::Address,
-    proto::v1::{self as pb, arrange_request::Edge},
-    wire::pem,
-};
+use crate::{error::CliError, show};
+use quorate_model::address::Address;
+use quorate_proto::v1::{self as pb, arrange_request::Edge};
+use quorate_wire::pem;
 
 const HELP: &str = "\
 # Move and indent the lines: each server replicates from the nearest line above

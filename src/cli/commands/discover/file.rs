@@ -5,11 +5,9 @@ use std::{
     io::Read,
 };
 
-use crate::{
-    cli::error::CliError,
-    model::{address::Address, filters::to_alias, text::sanitize_text},
-    wire::pem,
-};
+use crate::error::CliError;
+use quorate_model::{address::Address, filters::to_alias, text::sanitize_text};
+use quorate_wire::pem;
 
 /// The maximum size of the file.
 const BYTES_MAX: u64 = 8 << 20;

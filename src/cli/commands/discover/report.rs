@@ -6,14 +6,12 @@ use serde_json::{Value, json};
 
 use super::file::ListedServer;
 use crate::{
-    cli::{
-        duration::format_duration,
-        error::CliError,
-        show::{cluster_name, style::Style},
-    },
-    model::text::count,
-    proto::v1 as pb,
+    duration::format_duration,
+    error::CliError,
+    show::{cluster_name, style::Style},
 };
+use quorate_model::text::count;
+use quorate_proto::v1 as pb;
 
 /// The results so far.
 #[derive(Default)]

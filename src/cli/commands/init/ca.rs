@@ -12,7 +12,7 @@ use rcgen::{
 };
 use x509_cert::{Certificate, der::Decode as _};
 
-use crate::wire::{certificates, pem};
+use quorate_wire::{certificates, pem};
 
 const DAY_S: u64 = 86_400;
 const CA_VALIDITY: Duration = Duration::from_secs(3_650 * DAY_S);

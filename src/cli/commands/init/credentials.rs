@@ -10,10 +10,8 @@ use super::{
     node_config, read_servers_ca,
     setup::{DEFAULT_DIR, ServerTrust, USER, USER_MAX, check_replication_user},
 };
-use crate::{
-    cli::{Printer, args::InitArgs, error::CliError},
-    model::access::DEFAULT_SET,
-};
+use crate::{Printer, args::InitArgs, error::CliError};
+use quorate_model::access::DEFAULT_SET;
 
 /// The longest name of a set with which Quorate's account still has a valid name.
 const NAME_MAX: usize = USER_MAX - USER.len() - 1;

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::cli::error::{CliError, EXIT_FAILED};
+use crate::error::{CliError, EXIT_FAILED};
 
 struct NewFile {
     /// The path below the directory.

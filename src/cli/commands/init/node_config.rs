@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::setup::{Node, ServerTrust, Setup, is_loopback};
-use crate::model::address::Address;
+use quorate_model::address::Address;
 
 /// Returns the text of a node's `quorate.toml`.
 pub fn render(setup: &Setup, node: &Node) -> String {

@@ -9,7 +9,7 @@ use super::{
     read_servers_ca,
     setup::{self, DEFAULT_DIR, DEFAULT_GROUP},
 };
-use crate::cli::args::{InitArgs, ServersTls};
+use crate::args::{InitArgs, ServersTls};
 
 /// Asks for the nodes, and for each main setting that no flag has given.
 pub fn complete(args: &mut InitArgs, input: &mut dyn BufRead, output: &mut dyn Write) -> io::Result<()> {
@@ -110,7 +110,7 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::cli::args::{Cli, Command};
+    use crate::args::{Cli, Command};
 
     /// Returns the completed arguments and the text that was shown.
     fn dialogue(flags: &[&str], answers: &str) -> io::Result<(InitArgs, String)> {

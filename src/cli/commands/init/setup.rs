@@ -4,10 +4,8 @@ use std::{collections::BTreeSet, net::IpAddr, path::PathBuf};
 
 use rustls_pki_types::DnsName;
 
-use crate::{
-    cli::args::{InitArgs, ServersTls},
-    model::{address::Address, text::is_printable},
-};
+use crate::args::{InitArgs, ServersTls};
+use quorate_model::{address::Address, text::is_printable};
 
 pub const DEFAULT_DIR: &str = "quorate-setup";
 pub const DEFAULT_GROUP: &str = "main";

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::plan::{FullPolicy, Keys};
-use crate::model::{duration, policy::WholePolicy, suggest::similar_names};
+use quorate_model::{duration, policy::WholePolicy, suggest::similar_names};
 
 /// The table that holds the overrides.
 const CLUSTERS: &str = "clusters";

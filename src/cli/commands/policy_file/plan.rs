@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::format::Declared;
-use crate::model::policy::{AddedPolicy, GROUP_WIDE_KEYS, WholePolicy};
+use quorate_model::policy::{AddedPolicy, GROUP_WIDE_KEYS, WholePolicy};
 
 /// The feature level that introduced per-cluster overrides.
 pub const OVERRIDES_LEVEL: u32 = 8;

@@ -18,7 +18,7 @@ fn states(current: &FullPolicy, plan: &Plan) -> Vec<FullPolicy> {
         match step {
             Step::Group(changes) => {
                 let keys = next.group.keys().into_iter().chain(changes.clone()).collect();
-                next.group = crate::model::policy::WholePolicy::from_keys(keys).unwrap();
+                next.group = quorate_model::policy::WholePolicy::from_keys(keys).unwrap();
             }
             Step::Cluster { name, set, unset } => {
                 let overrides = next.clusters.entry(name.clone()).or_default();

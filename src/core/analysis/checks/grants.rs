@@ -231,11 +231,6 @@ fn to_run_events(access: &Access, grants: &Grants, definers: &[&str]) -> Issues 
     found
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::missing_for_promotion as hinder;
-
 #[cfg(test)]
 mod tests {
     use super::*;

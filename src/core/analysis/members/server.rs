@@ -282,8 +282,3 @@ pub fn format_duration(ms: u64) -> String {
         _ => format!("{} h", ms / 3_600_000),
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{ServerReachability as Presence, ServerView as Server, format_duration as span};

@@ -174,8 +174,3 @@ impl Sequence for DetachReplica {
         }
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{describe_result as told, sequence_for as of};

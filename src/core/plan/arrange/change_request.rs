@@ -66,13 +66,11 @@ impl ClusterReading {
     }
 
     /// Starts a reading that notices the operations which end during it.
-    #[doc(hidden)]
     pub fn begin_now(state: &State, cluster: &ClusterId) -> Result<Self, Refusal> {
         Ok(Self { since_ms: state.log_time_ms, ..Self::begin(state.find_cluster(&cluster.0)?) })
     }
 
     /// Adds the settings that only an inspection shows.
-    #[doc(hidden)]
     pub fn note_inspections(&mut self, probes: &Probes) {
         let reordering = probes.observations.iter().filter(|(_, seen)| {
             seen.access
@@ -83,7 +81,6 @@ impl ClusterReading {
     }
 
     /// Returns whether no automatic repair of the cluster has run since the reading began.
-    #[doc(hidden)]
     pub fn is_free_of_repairs(&self, state: &State) -> bool {
         state
             .active_operations(&self.cluster)
@@ -151,7 +148,6 @@ pub fn start(
 }
 
 /// Returns the recommendation that is shown with a request, whether or not it is a dry run.
-#[doc(hidden)]
 pub fn advice(state: &State, cluster: &Cluster, request: &ChangeRequest) -> Option<String> {
     let ChangeRequest::SemiSync(acks @ 1..) = request else { return None };
     acker_placement::advice(state, cluster, *acks).map(|(what, fix)| format!("{what}. Recommended: {fix}"))
@@ -207,11 +203,6 @@ fn plan_request(
         ),
     })
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{ChangeRequest as Wish, ClusterReading as Reading};
 
 #[cfg(test)]
 mod tests {

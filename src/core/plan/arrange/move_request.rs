@@ -289,8 +289,3 @@ fn regroup(topology: &ClusterTopology<'_>, of: &ServerId) -> Result<(Edges, Stri
     let description = format!("regroup the replicas of {name} below {}", topology.name(best));
     Ok((all_below(&others, best), description))
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::MoveRequest as Ask;

@@ -156,8 +156,3 @@ fn fewer_ackers(topology: &ClusterTopology<'_>, plan: &Plan) -> Option<String> {
         )
     })
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::for_plan as of;

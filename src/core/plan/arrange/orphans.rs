@@ -147,8 +147,3 @@ fn living_ancestor<'a>(
     }
     None
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::OrphanMoves as Rescue;

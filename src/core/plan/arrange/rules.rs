@@ -74,7 +74,6 @@ pub fn errant_selection(facts: &ServerFacts, primary: &ServerFacts) -> ExportSel
 
 /// Like [`errant_selection`], and adds the transactions that a primary has lost, whatever their GTIDs stand for
 /// there now.
-#[doc(hidden)]
 pub fn unshared_selection(
     cluster: &Cluster,
     server: &ServerId,
@@ -415,11 +414,3 @@ fn errant_obstacle(
         )
     })
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{
-    check_back_in_service as is_back, check_detach as may_leave, check_move as may_follow,
-    required_on_source as must_hold,
-};

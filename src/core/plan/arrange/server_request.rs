@@ -348,8 +348,3 @@ fn check_source_can_resend(topology: &ClusterTopology<'_>, entry: &TopologyEntry
         }
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::ServerRequest as Want;

@@ -211,11 +211,6 @@ impl<'a> ClusterTopology<'a> {
     }
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{ClusterTopology as Fleet, TopologyEntry as Seat};
-
 #[cfg(test)]
 mod tests {
     use super::*;

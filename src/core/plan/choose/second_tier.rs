@@ -93,8 +93,3 @@ pub(super) fn as_replicas<'a>(
     }
     adjusted
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::is_behind_binlog_server as is_fed;

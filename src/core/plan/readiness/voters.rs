@@ -31,7 +31,6 @@ pub enum Voter {
 }
 
 /// Returns the members that a node has tried to read and cannot.
-#[doc(hidden)]
 pub fn unread_servers(view: &View<'_>) -> Vec<ServerId> {
     let is_unread = |member: &&Member| {
         let seen = view.observations.get(&member.server).filter(|seen| seen.last_attempt.is_some());

@@ -11,7 +11,6 @@ use quorate_model::server::{ClusterId, ServerId};
 
 impl State {
     /// Returns why a member cannot leave the record of ackers now, as far as the log shows.
-    #[doc(hidden)]
     pub fn retirement_refusal(&self, cluster: &Cluster, member: &Member) -> Option<Refusal> {
         let (server, address) = (&member.server, &member.address);
         if let Some(id) = cluster.slot {

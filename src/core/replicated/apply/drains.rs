@@ -219,7 +219,6 @@ impl State {
     }
 
     /// Returns the addresses of a drain's servers. A server that has been forgotten is named by its id.
-    #[doc(hidden)]
     pub fn drained_addresses(&self, part: &DrainPart) -> Vec<String> {
         let member = |server: &ServerId| self.clusters.get(&part.cluster)?.members.get(server);
         let name = |server: &ServerId| {

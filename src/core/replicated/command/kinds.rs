@@ -27,7 +27,6 @@ impl Change {
     }
 
     /// Adds the subject to a `Note`, if the group's feature level can store it.
-    #[doc(hidden)]
     #[must_use]
     pub fn about(self, subject: EventSubject, feature_level: u32) -> Self {
         match self {

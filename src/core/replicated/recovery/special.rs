@@ -49,17 +49,14 @@ pub struct SpecialCases {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_history_rewritten: bool,
     /// The binlog that the old primary of a semi-sync cluster was sending to the candidate.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_binlog: Option<String>,
     /// Present if the replicas are compared and repointed by binlog file and position.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by_position: Option<Box<ByPosition>>,
 }
 
 /// What a promotion by binlog file and position has chosen and found.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ByPosition {
     /// The replica from which the candidate first fetches what it lacks.

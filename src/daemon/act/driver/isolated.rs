@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::{
-    core::{
-        step::{Action, Step, StepEnd},
-        structure::Target,
-    },
-    daemon::base::context::NodeContext,
-    executor::Permit,
+use crate::base::context::NodeContext;
+use quorate_core::{
+    step::{Action, Step, StepEnd},
+    structure::Target,
 };
+use quorate_executor::Permit;
 
 /// Timeout of one fence attempt.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);

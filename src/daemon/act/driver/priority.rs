@@ -3,10 +3,8 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use crate::{
-    core::{operation::promotion::Stage, replicated::RecoveryKind},
-    daemon::base::context::NodeContext,
-};
+use crate::base::context::NodeContext;
+use quorate_core::{operation::promotion::Stage, replicated::RecoveryKind};
 
 /// The longest delay of a repointing.
 const MAX_DELAY_MS: u64 = 500;

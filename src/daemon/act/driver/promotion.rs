@@ -19,22 +19,20 @@ use tokio::{
 };
 
 use super::{priority::Priority, proxies, temporary_tables::TemporaryTables};
-use crate::{
-    core::{
-        analysis::Finding,
-        operation::{
-            failure_streaks::Activity,
-            promotion::{Context, Effect, Event, Interrupted, PromotionMachine, Stage},
-        },
-        plan::choose::DecisionInputs,
-        replicated::{Change, Recovery, StepRecord, recovery::RecoveryKind},
-        step::{Action, Step, StepEnd},
-    },
-    daemon::base::{context::NodeContext, group::SYSTEM_USER, pause_point, ports::Delegation, watermarks},
-    executor::{Permit, is_releasing_write},
-    model::server::{ClusterId, ServerId},
+use crate::base::{context::NodeContext, group::SYSTEM_USER, pause_point, ports::Delegation, watermarks};
+use quorate_core::{
+    analysis::Finding,
     mutant::{Mutant, is_injected},
+    operation::{
+        failure_streaks::Activity,
+        promotion::{Context, Effect, Event, Interrupted, PromotionMachine, Stage},
+    },
+    plan::choose::DecisionInputs,
+    replicated::{Change, Recovery, StepRecord, recovery::RecoveryKind},
+    step::{Action, Step, StepEnd},
 };
+use quorate_executor::{Permit, is_releasing_write};
+use quorate_model::server::{ClusterId, ServerId};
 
 /// Capacity of the state machine's event channel. A recovery has a few dozen steps at most.
 const EVENT_CAPACITY: usize = 256;

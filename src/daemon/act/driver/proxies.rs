@@ -10,12 +10,10 @@ use futures::{
     future::{join, join_all},
 };
 
-pub use crate::daemon::base::proxies::{Hold, Proxies};
-use crate::{
-    core::replicated::{Recovery, RecoveryKind, recovery::Phase},
-    daemon::base::context::NodeContext,
-    model::server::ClusterId,
-};
+use crate::base::context::NodeContext;
+pub use crate::base::proxies::{Hold, Proxies};
+use quorate_core::replicated::{Recovery, RecoveryKind, recovery::Phase};
+use quorate_model::server::ClusterId;
 
 /// The longest time that a switchover waits for proxies.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);

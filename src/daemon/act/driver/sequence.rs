@@ -5,19 +5,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::{
-    core::{
-        operation::{
-            authorization::Authorization,
-            sequence::{ActionFailure, ActionResult, NextAction, Sequence, SequenceContext},
-        },
-        replicated::{Change, Outcome},
-        step::{Action, Step, StepEnd, StepReport},
-        structure::Target,
+use crate::base::{context::NodeContext, group::SYSTEM_USER};
+use quorate_core::{
+    operation::{
+        authorization::Authorization,
+        sequence::{ActionFailure, ActionResult, NextAction, Sequence, SequenceContext},
     },
-    daemon::base::{context::NodeContext, group::SYSTEM_USER},
-    executor::Permit,
+    replicated::{Change, Outcome},
+    step::{Action, Step, StepEnd, StepReport},
+    structure::Target,
 };
+use quorate_executor::Permit;
 
 /// Interval at which a running step's authorization is rechecked.
 const AUTHORIZATION_POLL_INTERVAL: Duration = Duration::from_millis(100);

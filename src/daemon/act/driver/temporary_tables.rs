@@ -9,17 +9,15 @@ use futures::future::select_ok;
 use tokio::time::Instant;
 
 use super::proxies::names_of;
-use crate::{
-    core::{
-        plan::sessions::Selection,
-        replicated::{Phase, Recovery, RecoveryKind},
-        step::StepEnd,
-        structure::Target,
-    },
-    daemon::base::context::NodeContext,
-    executor::{Permit, may_log_temporary_tables, replicated_temporary_tables},
-    model::address::Address,
+use crate::base::context::NodeContext;
+use quorate_core::{
+    plan::sessions::Selection,
+    replicated::{Phase, Recovery, RecoveryKind},
+    step::StepEnd,
+    structure::Target,
 };
+use quorate_executor::{Permit, may_log_temporary_tables, replicated_temporary_tables};
+use quorate_model::address::Address;
 
 const QUERY_TIMEOUT: Duration = Duration::from_millis(1_300);
 

@@ -12,20 +12,18 @@ use std::{
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
 use super::SinkSender;
-use crate::{
-    core::{
-        publish::{
-            self, Notification, Recipient,
-            retry::{self, PROBLEM_MS, RetryDecision},
-        },
-        replicated::{State, command::DeliveryStatus, state::DESIRED_STATE_LEVEL},
+use quorate_core::{
+    publish::{
+        self, Notification, Recipient,
+        retry::{self, PROBLEM_MS, RetryDecision},
     },
-    model::{
-        server::ClusterId,
-        sinks::{EventId, OnFailure},
-    },
-    publish::DeliveryError,
+    replicated::{State, command::DeliveryStatus, state::DESIRED_STATE_LEVEL},
 };
+use quorate_model::{
+    server::ClusterId,
+    sinks::{EventId, OnFailure},
+};
+use quorate_publish::DeliveryError;
 
 /// How long an abandoned event is reported as a problem, unless a later one of its kind is delivered.
 const ABANDONED_PROBLEM_MS: u64 = 3_600_000;

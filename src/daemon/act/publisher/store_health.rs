@@ -6,18 +6,16 @@
 use std::sync::{MutexGuard, PoisonError};
 
 use super::is_store;
-use crate::{
-    api::backend::ProblemView,
-    core::{
-        analysis::{Class, Code, Severity},
-        replicated::{Change, State, command::DeliveryStatus},
-    },
-    daemon::base::{
-        context::{NodeContext, StoreFailures},
-        group::SYSTEM_USER,
-    },
-    model::{server::ClusterId, sinks::EventId},
+use crate::base::{
+    context::{NodeContext, StoreFailures},
+    group::SYSTEM_USER,
 };
+use quorate_api::backend::ProblemView;
+use quorate_core::{
+    analysis::{Class, Code, Severity},
+    replicated::{Change, State, command::DeliveryStatus},
+};
+use quorate_model::{server::ClusterId, sinks::EventId};
 
 pub(super) fn failures(context: &NodeContext) -> MutexGuard<'_, StoreFailures> {
     context.store_failures.lock().unwrap_or_else(PoisonError::into_inner)

@@ -13,21 +13,19 @@ use std::{
 use futures::{FutureExt as _, StreamExt as _, stream};
 
 use super::{OwnedTask, SinkTransport, store_health};
-use crate::{
-    core::{
-        publish::{
-            self,
-            retry::{self, PROBLEM_MS, RetryDecision},
-        },
-        replicated::State,
+use crate::base::context::NodeContext;
+use quorate_core::{
+    publish::{
+        self,
+        retry::{self, PROBLEM_MS, RetryDecision},
     },
-    daemon::base::context::NodeContext,
-    model::{
-        server::ClusterId,
-        sinks::{Primary, Sink},
-    },
-    publish::store::Confirm,
+    replicated::State,
 };
+use quorate_model::{
+    server::ClusterId,
+    sinks::{Primary, Sink},
+};
+use quorate_publish::store::Confirm;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// A follower waits at least this long for each cluster between two sweeps, which limits the load on a store that the

@@ -49,7 +49,7 @@ impl Group {
     }
 
     /// Records that a commit or read barrier, begun at `began`, has just confirmed the leadership of `term`.
-    pub(in crate::daemon) fn note_confirmed(&self, term: u64, began: Instant) {
+    pub(crate) fn note_confirmed(&self, term: u64, began: Instant) {
         let latest = &mut self.confirmations().latest;
         if latest.is_none_or(|latest| (latest.term, latest.began) < (term, began)) {
             *latest = Some(Confirmation { term, began, round_trip: began.elapsed() });
@@ -58,11 +58,7 @@ impl Group {
 
     /// Confirms that this node is the leader of `term`, and returns when the confirmation began. That is not
     /// before `since`, and not before this node's last stall.
-    pub(in crate::daemon) async fn confirm_leadership(
-        &self,
-        term: u64,
-        since: Instant,
-    ) -> Result<Instant, String> {
+    pub(crate) async fn confirm_leadership(&self, term: u64, since: Instant) -> Result<Instant, String> {
         let is_usable = |began: Instant| began >= since && self.ports.host.ran_since(began);
         for _ in 0..MAX_ATTEMPTS {
             let latest = self.confirmations().latest;

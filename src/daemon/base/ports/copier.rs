@@ -3,7 +3,8 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use crate::{config::Config, executor::Executor};
+use quorate_config::Config;
+use quorate_executor::Executor;
 
 /// A node's settings for reseeds.
 #[derive(Debug, Clone)]

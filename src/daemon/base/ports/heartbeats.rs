@@ -5,16 +5,14 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::mpsc, task::AbortHandle, time::Instant};
 
-use crate::{
-    model::{
-        lag::{LagReading, LagSource},
-        text::sanitize_text,
-    },
-    probe::{Outcome, ProbeEvent, ProbeLoad, ProbeTarget},
-    session::{
-        FileUsage, Purpose, Resource, ResultSet, Session, SessionError, SessionOptions, keyring::Keyring,
-        next_tick,
-    },
+use quorate_model::{
+    lag::{LagReading, LagSource},
+    text::sanitize_text,
+};
+use quorate_probe::{Outcome, ProbeEvent, ProbeLoad, ProbeTarget};
+use quorate_session::{
+    FileUsage, Purpose, Resource, ResultSet, Session, SessionError, SessionOptions, keyring::Keyring,
+    next_tick,
 };
 
 /// Interval from the end of one reading to the start of the next.
@@ -112,7 +110,7 @@ async fn read(
 fn parse_lag(source: &LagSource, set: Option<&ResultSet>) -> Result<LagReading, SessionError> {
     let rows = || set.into_iter().flat_map(ResultSet::rows);
     if let LagSource::Table(_) = source {
-        let beat = |row: crate::session::Row<'_>| Some((row.number("server_id")?, row.number("beat_us")?));
+        let beat = |row: quorate_session::Row<'_>| Some((row.number("server_id")?, row.number("beat_us")?));
         return Ok(LagReading::Of(rows().filter_map(beat).collect()));
     }
     let Some(value) = rows().next().and_then(|row| row.only()) else { return Ok(LagReading::Behind(None)) };

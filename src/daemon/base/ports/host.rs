@@ -16,10 +16,12 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 
 use super::{FIRST_CLOCK_ID, HookResult, Host, fleet_thread::FleetThread};
-use crate::{
-    config::Config, core::publish::Notification, daemon::base::ports::sinks::SinkEndpoints,
-    executor::StallDetector, model::sinks::Destination, web::metrics::Gauge,
-};
+use crate::base::ports::sinks::SinkEndpoints;
+use quorate_config::Config;
+use quorate_core::publish::Notification;
+use quorate_executor::StallDetector;
+use quorate_model::sinks::Destination;
+use quorate_web::metrics::Gauge;
 
 /// Delay of the control thread above which the process counts as stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(200);
@@ -239,8 +241,3 @@ async fn watch_fleet_thread(lateness: Arc<Lateness>) {
         }
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::SystemHost as Machine;

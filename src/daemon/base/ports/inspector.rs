@@ -18,17 +18,15 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{
-    core::analysis::checks::grants,
-    executor::{Executor, OwnWrites},
-    model::{
-        access::{Access, OWN_WRITES_BESIDE_HEARTBEATS},
-        address::Address,
-        gtid::GtidSet,
-    },
-    probe::{Outcome, ProbeEvent, ProbeTarget},
-    session::{FileUsage, Resource, SessionError},
+use quorate_core::analysis::checks::grants;
+use quorate_executor::{Executor, OwnWrites};
+use quorate_model::{
+    access::{Access, OWN_WRITES_BESIDE_HEARTBEATS},
+    address::Address,
+    gtid::GtidSet,
 };
+use quorate_probe::{Outcome, ProbeEvent, ProbeTarget};
+use quorate_session::{FileUsage, Resource, SessionError};
 
 /// Maximum number of concurrent inspections per node. Each needs two logins.
 const MAX_CONCURRENT: usize = 8;

@@ -4,10 +4,8 @@ use futures::future::{BoxFuture, FutureExt as _};
 use tokio::sync::watch;
 
 use super::Log;
-use crate::{
-    core::replicated::{Command, State},
-    raft::{Committed, Leadership, Membership, ProposeError, Raft, ReadError},
-};
+use quorate_core::replicated::{Command, State};
+use quorate_raft::{Committed, Leadership, Membership, ProposeError, Raft, ReadError};
 
 impl Log for Raft {
     fn node_id(&self) -> u64 {

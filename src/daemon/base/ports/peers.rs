@@ -10,23 +10,21 @@ use futures::future::{BoxFuture, FutureExt as _};
 use tonic::{Response, Status};
 
 use super::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, VerdictTime};
-use crate::{
-    core::{
-        analysis::{Code, Verdict, repairable::RepairableProblems},
-        plan::watermarks::Watermarks,
-        replicated::{Change, Outcome, state::FEATURE_LEVEL},
-        step::StepEnd,
-    },
-    model::server::{ClusterId, ServerId},
-    proto::node::v1::{
-        self as v1, DeadSourcesRequest, DelegateRequest, HelloRequest, MarksRequest, Report,
-        ReportBatchRequest, ReportRequest, SubmitRequest, UrgentRequest, peer_client::PeerClient,
-    },
-    raft::{PeerChannel, Raft},
+use quorate_core::{
+    analysis::{Code, Verdict, repairable::RepairableProblems},
+    plan::watermarks::Watermarks,
+    replicated::{Change, Outcome, state::FEATURE_LEVEL},
+    step::StepEnd,
 };
+use quorate_model::server::{ClusterId, ServerId};
+use quorate_proto::node::v1::{
+    self as v1, DeadSourcesRequest, DelegateRequest, HelloRequest, MarksRequest, Report, ReportBatchRequest,
+    ReportRequest, SubmitRequest, UrgentRequest, peer_client::PeerClient,
+};
+use quorate_raft::{PeerChannel, Raft};
 
 /// Maximum size of a verdict. It is stored in the log, and may carry evidence from a thousand replicas.
-pub(in crate::daemon) const VERDICT_BYTES_MAX: usize = 256 * 1024;
+pub(crate) const VERDICT_BYTES_MAX: usize = 256 * 1024;
 /// How long a node that lacks the call `ReportBatch` is assumed not to have been upgraded.
 const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -25,29 +25,29 @@ use super::{
     heartbeats::HeartbeatReader,
     inspector::{Inspections, Inspector},
 };
-use crate::{
-    core::reconcile::LIST_BINLOGS,
-    core::{
-        plan::sessions::{Listing, Selection},
-        refusal::Refusal,
-        step::{Step, StepEnd},
-        structure::Target,
-    },
-    executor::{Executor, Permit},
-    model::{
-        access::Access,
-        address::Address,
-        binlog_export::{ExportPart, ExportSelection, ExportSummary},
-        binlog_transaction::BinlogTransaction,
-        facts::ServerFacts,
-        gtid::GtidSet,
-        lag::LagSource,
-        server::ServerId,
-    },
-    probe::{self, Priority, ProbeEvent, ProbeHandle, ProbeHealth, ProbeLoad, ProbeSettings, ProbeTarget},
-    session::{Account, FileUsage, Purpose, ReadError, Session, SessionOptions, keyring::Keyring},
-    wire::resolver::Resolver,
+use quorate_core::{
+    plan::sessions::{Listing, Selection},
+    reconcile::LIST_BINLOGS,
+    refusal::Refusal,
+    step::{Step, StepEnd},
+    structure::Target,
 };
+use quorate_executor::{Executor, Permit};
+use quorate_model::{
+    access::Access,
+    address::Address,
+    binlog_export::{ExportPart, ExportSelection, ExportSummary},
+    binlog_transaction::BinlogTransaction,
+    facts::ServerFacts,
+    gtid::GtidSet,
+    lag::LagSource,
+    server::ServerId,
+};
+use quorate_probe::{
+    self as probe, Priority, ProbeEvent, ProbeHandle, ProbeHealth, ProbeLoad, ProbeSettings, ProbeTarget,
+};
+use quorate_session::{Account, FileUsage, Purpose, ReadError, Session, SessionOptions, keyring::Keyring};
+use quorate_wire::resolver::Resolver;
 
 /// Timeout for reading one server.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);

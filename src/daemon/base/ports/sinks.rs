@@ -9,20 +9,18 @@ use std::{
 
 use futures::future::{self, BoxFuture, FutureExt as _};
 
-use crate::{
-    config::{self, Config},
-    core::publish::Notification,
-    daemon::base::ports::HookResult,
-    model::{
-        shell,
-        sinks::{Destination, Primary, Sink},
-    },
-    publish::{
-        DeliveryError,
-        command::{self, Inheritance, Program},
-        store::{Confirm, ENDPOINT_TIMEOUT, Kind, Store, StoreClient},
-        webhook::{Message, WebhookClient},
-    },
+use crate::base::ports::HookResult;
+use quorate_config::{self as config, Config};
+use quorate_core::publish::Notification;
+use quorate_model::{
+    shell,
+    sinks::{Destination, Primary, Sink},
+};
+use quorate_publish::{
+    DeliveryError,
+    command::{self, Inheritance, Program},
+    store::{Confirm, ENDPOINT_TIMEOUT, Kind, Store, StoreClient},
+    webhook::{Message, WebhookClient},
 };
 
 /// The transport that delivers events to sinks. Dropping a returned future cancels the delivery.
@@ -42,7 +40,6 @@ pub trait SinkTransport: Send + Sync + 'static {
         future::ready(Ok(())).boxed()
     }
     /// Corrects a store's entries for one primary, like `keep`, but writes only if `confirm` succeeds.
-    #[doc(hidden)]
     fn keep_confirmed(
         self: Arc<Self>,
         sink: Sink,

@@ -7,29 +7,27 @@ use tonic::{Request, Response, Status};
 
 use super::PeerHandler;
 use crate::{
-    core::{
-        analysis::{Code, Verdict},
-        replicated::state::FEATURE_LEVEL,
-    },
-    daemon::{
-        act::driver::proxies::{Hold, hold_local_proxies},
-        base::{
-            group::{Reading, SubmitError},
-            ports::{
-                Delegation, VerdictBatch, VerdictTime,
-                peers::{VERDICT_BYTES_MAX, decode, encode},
-            },
+    act::driver::proxies::{Hold, hold_local_proxies},
+    base::{
+        group::{Reading, SubmitError},
+        ports::{
+            Delegation, VerdictBatch, VerdictTime,
+            peers::{VERDICT_BYTES_MAX, decode, encode},
         },
     },
-    model::server::{ClusterId, ServerId},
-    proto::node::v1::{
-        self as v1, ConfirmRequest, ConfirmResponse, DeadSourcesRequest, DeadSourcesResponse,
-        DelegateRequest, DelegateResponse, HelloRequest, HelloResponse, MarksRequest, MarksResponse,
-        ReportRequest, ReportResponse, SubmitRequest, SubmitResponse, UrgentRequest, UrgentResponse,
-        peer_server::Peer as PeerService,
-    },
-    raft::{Peer, Raft},
 };
+use quorate_core::{
+    analysis::{Code, Verdict},
+    replicated::state::FEATURE_LEVEL,
+};
+use quorate_model::server::{ClusterId, ServerId};
+use quorate_proto::node::v1::{
+    self as v1, ConfirmRequest, ConfirmResponse, DeadSourcesRequest, DeadSourcesResponse, DelegateRequest,
+    DelegateResponse, HelloRequest, HelloResponse, MarksRequest, MarksResponse, ReportRequest,
+    ReportResponse, SubmitRequest, SubmitResponse, UrgentRequest, UrgentResponse,
+    peer_server::Peer as PeerService,
+};
+use quorate_raft::{Peer, Raft};
 
 /// Maximum lengths of `by` and `request_id`, the same as in the client API.
 const BY_MAX: usize = 160;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::daemon::base::ports::{LeaderTimestamp, VerdictTime};
+use crate::base::ports::{LeaderTimestamp, VerdictTime};
 
 /// A timestamp is not used after this long, which bounds the effect of clocks that run at different rates.
 const MAX_STAMP_AGE_MS: u64 = 15_000;

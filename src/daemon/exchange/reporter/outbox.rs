@@ -5,10 +5,8 @@ use std::{
     ops::RangeInclusive,
 };
 
-use crate::{
-    core::analysis::{Finding, Verdict},
-    model::server::ClusterId,
-};
+use quorate_core::analysis::{Finding, Verdict};
+use quorate_model::server::ClusterId;
 
 /// The maximum [`weight`] of the verdicts that one message takes from the queues.
 const BATCH_WEIGHT: usize = 256;
@@ -150,7 +148,7 @@ fn weight(verdict: &Verdict) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::samples;
+    use quorate_core::samples;
 
     fn dead(cluster: usize, sequence: u64) -> Verdict {
         Verdict { cluster: ClusterId(format!("c{cluster:04}")), sequence, ..samples::dead(2).verdict }

@@ -1,10 +1,8 @@
 //! Starts and resumes the failovers that `core::plan::admission` admits, and reports those that wait.
 
 use super::Leader;
-use crate::{
-    core::plan::admission::{self, Demand},
-    model::server::ClusterId,
-};
+use quorate_core::plan::admission::{self, Demand};
+use quorate_model::server::ClusterId;
 
 /// The reason in the event about a failover that waits for a place.
 const QUEUED: &str = "QUEUED";

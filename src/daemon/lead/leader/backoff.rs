@@ -9,18 +9,16 @@
 use std::collections::BTreeMap;
 
 use super::Leader;
-use crate::mutant::{Mutant, is_injected};
 use crate::{
-    core::{
-        plan::readiness,
-        replicated::{Change, State, state::READINESS_LEVEL},
-    },
-    daemon::{
-        base::group::SYSTEM_USER,
-        observe::observer::readiness::{PeerWatermarks, probes},
-    },
-    model::server::ClusterId,
+    base::group::SYSTEM_USER,
+    observe::observer::readiness::{PeerWatermarks, probes},
 };
+use quorate_core::mutant::{Mutant, is_injected};
+use quorate_core::{
+    plan::readiness,
+    replicated::{Change, State, state::READINESS_LEVEL},
+};
+use quorate_model::server::ClusterId;
 
 /// The minimum time between two decisions on one cluster. A running failover gets the same time to choose its
 /// candidate undisturbed.

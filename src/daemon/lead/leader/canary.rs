@@ -9,21 +9,19 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{Leader, Message, ProposalTime, start};
 use crate::{
-    core::{
-        agreement::{self, DatedVerdict},
-        operation::{authorization::Authorization, sequence},
-        plan::{canary, choose::DecisionInputs, preview::PreviewRequest, revoked},
-        refusal::Refusal,
-        replicated::{Change, Outcome, RecoveryKind, State, command::StartCanaryCheck},
-        structure::{CanaryCheck, Cluster},
-    },
-    daemon::{
-        act::driver::Driver,
-        base::{context::NodeContext, group::SYSTEM_USER, watermarks},
-        observe::observer::ObserverHandle,
-    },
-    model::server::ClusterId,
+    act::driver::Driver,
+    base::{context::NodeContext, group::SYSTEM_USER, watermarks},
+    observe::observer::ObserverHandle,
 };
+use quorate_core::{
+    agreement::{self, DatedVerdict},
+    operation::{authorization::Authorization, sequence},
+    plan::{canary, choose::DecisionInputs, preview::PreviewRequest, revoked},
+    refusal::Refusal,
+    replicated::{Change, Outcome, RecoveryKind, State, command::StartCanaryCheck},
+    structure::{CanaryCheck, Cluster},
+};
+use quorate_model::server::ClusterId;
 
 /// Delay before a failed or refused canary task is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

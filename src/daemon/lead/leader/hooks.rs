@@ -6,18 +6,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{Leader, Message};
-use crate::{
-    core::{
-        analysis::Code,
-        publish::pre_hooks::{HookTrigger, selected},
-        refusal::Refusal,
-        structure::Cluster,
-    },
-    daemon::{act::pre_hooks, base::ports::HookResult},
-    model::{
-        server::ClusterId,
-        sinks::{ChangeKind, PreHook},
-    },
+use crate::{act::pre_hooks, base::ports::HookResult};
+use quorate_core::{
+    analysis::Code,
+    publish::pre_hooks::{HookTrigger, selected},
+    refusal::Refusal,
+    structure::Cluster,
+};
+use quorate_model::{
+    server::ClusterId,
+    sinks::{ChangeKind, PreHook},
 };
 
 /// How long the result of a pre-hook is valid. After that, the list runs again from its first hook.

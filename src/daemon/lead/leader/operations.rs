@@ -13,23 +13,21 @@ use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use self::job::JobOutcome;
 use super::Leader;
 use crate::{
-    core::{
-        operation::{
-            authorization::Authorization,
-            sequence,
-            stages::{self, NextWork},
-        },
-        replicated::{Change, Job, JobKind, Operation, StepRecord, recovery::StepResult},
-        step::ServerCommand,
-        structure::Target,
-    },
-    daemon::{
-        act::driver::{Driver, StepError},
-        base::context::NodeContext,
-        observe::observer::ObserverHandle,
-    },
-    model::server::{ClusterId, ServerId},
+    act::driver::{Driver, StepError},
+    base::context::NodeContext,
+    observe::observer::ObserverHandle,
 };
+use quorate_core::{
+    operation::{
+        authorization::Authorization,
+        sequence,
+        stages::{self, NextWork},
+    },
+    replicated::{Change, Job, JobKind, Operation, StepRecord, recovery::StepResult},
+    step::ServerCommand,
+    structure::Target,
+};
+use quorate_model::server::{ClusterId, ServerId};
 
 /// Minimum interval between two commits of an operation's progress, which waiting clients display.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(300);

@@ -11,20 +11,18 @@ use tokio::sync::oneshot;
 
 use super::{Leader, Message};
 use crate::{
-    core::{
-        analysis::{Code, repairable::RepairableProblems},
-        plan::outage,
-        replicated::{
-            Change, Outcome,
-            breaker::{DatacenterSample, UnreachableServers},
-        },
-    },
-    daemon::{
-        base::{context::NodeContext, group::SYSTEM_USER},
-        observe::observer::{ObserverHandle, readiness},
-    },
-    model::server::{ClusterId, ServerId},
+    base::{context::NodeContext, group::SYSTEM_USER},
+    observe::observer::{ObserverHandle, readiness},
 };
+use quorate_core::{
+    analysis::{Code, repairable::RepairableProblems},
+    plan::outage,
+    replicated::{
+        Change, Outcome,
+        breaker::{DatacenterSample, UnreachableServers},
+    },
+};
+use quorate_model::server::{ClusterId, ServerId};
 
 /// How long one check lasts. Replicas are probed less often than primaries, so their loss shows later.
 const CHECK_FOR_MS: u64 = 10_000;

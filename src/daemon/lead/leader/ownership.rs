@@ -2,23 +2,17 @@
 
 use std::time::Duration;
 
-use crate::{
-    core::{
-        operation::authorization::Authorization,
-        replicated::State,
-        step::{Action, Step},
-        structure::Member,
-    },
-    daemon::{act::driver::Driver, base::context::NodeContext},
-    model::{ownership::OwnershipMarker, server::ClusterId},
+use crate::{act::driver::Driver, base::context::NodeContext};
+use quorate_core::{
+    operation::authorization::Authorization,
+    replicated::State,
+    step::{Action, Step},
+    structure::Member,
 };
+use quorate_model::{ownership::OwnershipMarker, server::ClusterId};
 
 /// The timeout of writing a marker. Its commit may have to wait for an acknowledgement.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(3);
-
-#[doc(hidden)]
-#[deprecated = "the reconciler's memory holds this"]
-pub type Marks = crate::core::reconcile::Memory;
 
 /// Returns this group's ownership marker for a cluster; `None` before the group has an id.
 pub fn own_claim(state: &State, cluster: &ClusterId) -> Option<OwnershipMarker> {
@@ -48,8 +42,3 @@ pub async fn write_marker(
         false => Err(format!("{step}: {end}")),
     }
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::write_marker as mark;

@@ -7,20 +7,18 @@ use tokio::time::Instant;
 
 use super::{Leader, Message, ProposalTime};
 use crate::{
-    core::{
-        agreement::{self, DatedVerdict, VoteContext},
-        operation::promotion::Event,
-        plan::admission::{self, Demand},
-        replicated::{Change, Outcome, Phase, Recovery, RecoveryKind, State},
-    },
-    daemon::{
-        act::driver,
-        base::{context::AbortOnDrop, group::SYSTEM_USER},
-    },
-    model::server::ClusterId,
-    mutant::{Mutant, is_injected},
-    raft::{Committed, ProposeError},
+    act::driver,
+    base::{context::AbortOnDrop, group::SYSTEM_USER},
 };
+use quorate_core::{
+    agreement::{self, DatedVerdict, VoteContext},
+    mutant::{Mutant, is_injected},
+    operation::promotion::Event,
+    plan::admission::{self, Demand},
+    replicated::{Change, Outcome, Phase, Recovery, RecoveryKind, State},
+};
+use quorate_model::server::ClusterId;
+use quorate_raft::{Committed, ProposeError};
 
 /// How long a new leader waits for fresh verdicts before it cancels a failover that has no recorded side
 /// effects.

@@ -4,16 +4,14 @@
 use std::{collections::BTreeMap, fmt};
 
 use super::{Leader, Message};
-use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{Change, EventKind, audit::EventSubject},
-    },
-    daemon::base::group::SYSTEM_USER,
-    model::server::ClusterId,
+use crate::base::group::SYSTEM_USER;
+use quorate_core::{
     mutant::{Mutant, is_injected},
-    raft::Committed,
+    refusal::Refusal,
+    replicated::{Change, EventKind, audit::EventSubject},
 };
+use quorate_model::server::ClusterId;
+use quorate_raft::Committed;
 
 /// The last refusal of each cluster.
 #[derive(Debug, Default)]

@@ -3,27 +3,25 @@
 use std::time::Duration;
 
 use super::{Leader, Message, ProposalTime, StartError, StartReply};
-pub use crate::core::plan::preview::{semi_sync, start_command};
 use crate::{
-    core::{
-        agreement::{self, AgreedFailure, DatedVerdict},
-        analysis::{Code, Finding, PrimaryEvidence, Repair, Verdict, observation::ProbeResult, rows},
-        plan::{
-            admission::Demand,
-            external_change, live_primary,
-            readiness::{Probes, promotion_refusal, would_strand_a_replica},
-        },
-        refusal::Refusal,
-        replicated::{Change, Outcome, Recovery, RecoveryKind, State, command::StartRecovery},
-        structure::{Cluster, Member},
-    },
-    daemon::{
-        base::{context::NodeContext, group::SYSTEM_USER, pause_point},
-        observe::observer::{ObserverHandle, readiness},
-    },
-    model::{address::Address, policy::OnWritableReplica, server::ClusterId},
-    raft::{Committed, ProposeError},
+    base::{context::NodeContext, group::SYSTEM_USER, pause_point},
+    observe::observer::{ObserverHandle, readiness},
 };
+pub use quorate_core::plan::preview::{semi_sync, start_command};
+use quorate_core::{
+    agreement::{self, AgreedFailure, DatedVerdict},
+    analysis::{Code, Finding, PrimaryEvidence, Repair, Verdict, observation::ProbeResult, rows},
+    plan::{
+        admission::Demand,
+        external_change, live_primary,
+        readiness::{Probes, promotion_refusal, would_strand_a_replica},
+    },
+    refusal::Refusal,
+    replicated::{Change, Outcome, Recovery, RecoveryKind, State, command::StartRecovery},
+    structure::{Cluster, Member},
+};
+use quorate_model::{address::Address, policy::OnWritableReplica, server::ClusterId};
+use quorate_raft::{Committed, ProposeError};
 
 /// How long after its timeout an urgent round still shows that a voter does not respond.
 const ROUND_IS_CURRENT_MS: u64 = 100;
@@ -393,14 +391,4 @@ async fn request_urgent_verdict(
         return None;
     }
     Some(verdict)
-}
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::start_command as start_of;
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub fn revoked(cluster: &Cluster) -> Vec<crate::core::replicated::recovery::Revoked> {
-    crate::core::plan::revoked::select(cluster, |_| false)
 }

@@ -7,13 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Leader, verdicts::LoggedSequences};
-use crate::{
-    core::{
-        analysis::{Finding, Verdict},
-        replicated::{Change, State},
-    },
-    model::server::ClusterId,
+use quorate_core::{
+    analysis::{Finding, Verdict},
+    replicated::{Change, State},
 };
+use quorate_model::server::ClusterId;
 
 /// How long a failure waits for the other nodes' verdicts, which may start a recovery.
 const FAILURE_DELAY_MS: u64 = 100;

@@ -11,13 +11,11 @@ use std::{
     ops::RangeInclusive,
 };
 
-use crate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::{Finding, Verdict},
-    },
-    model::server::ClusterId,
+use quorate_core::{
+    agreement::DatedVerdict,
+    analysis::{Finding, Verdict},
 };
+use quorate_model::server::ClusterId;
 
 /// How far a node's sequence number may run ahead of the log before a verdict is logged only to record that
 /// number. Nodes of the previous release add only 1,000 when they restart.
@@ -27,8 +25,7 @@ const LOG_SEQUENCE_EVERY: u64 = 200;
 /// renewed at least every two seconds, and this allows for one lost report.
 const MAX_REPORT_GAP_MS: u64 = 5_000;
 
-#[doc(hidden)]
-pub use crate::daemon::observe::observer::RESTART_GAP;
+pub use crate::observe::observer::RESTART_GAP;
 
 /// Each node's highest verdict sequence number that is in the log or has been proposed.
 #[derive(Debug, Default)]
@@ -179,15 +176,10 @@ fn is_equivalent(one: &Verdict, other: &Verdict) -> bool {
         && counts(one) == counts(other)
 }
 
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::{LoggedSequences as Remembered, VerdictTable as Gathered};
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::server::ServerId;
+    use quorate_model::server::ServerId;
 
     fn verdict(sequence: u64) -> Verdict {
         Verdict {
@@ -234,7 +226,7 @@ mod tests {
         assert_eq!(age_after(verdict(7), renewal(5..=9, 50)), 900, "the verdict is newer than the renewal");
         assert_eq!(age_after(verdict(7), renewal(8..=9, 900)), 900, "the node has restarted");
         assert_eq!(age_after(verdict(7), Renewal { incarnation: "j".into(), ..renewal(5..=9, 900) }), 900);
-        let finding = crate::core::samples::dead(2).verdict.finding;
+        let finding = quorate_core::samples::dead(2).verdict.finding;
         assert_eq!(age_after(Verdict { finding, ..verdict(7) }, renewal(5..=9, 900)), 900);
     }
 

@@ -3,18 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{Leading, Procedure, Turn, reseed::readings};
-use crate::{
-    core::{
-        operation::reseed::ReadScope,
-        plan::reseed::automatic::{self, NextBinlog},
-        replicated::{Change, EventKind},
-        step::position::next_binlog_name,
-        structure::Target,
-    },
-    daemon::base::{group::SYSTEM_USER, ports::copier::Copier},
-    model::gtid::GtidSet,
-    session::literal,
+use crate::base::{group::SYSTEM_USER, ports::copier::Copier};
+use quorate_core::{
+    operation::reseed::ReadScope,
+    plan::reseed::automatic::{self, NextBinlog},
+    replicated::{Change, EventKind},
+    step::position::next_binlog_name,
+    structure::Target,
 };
+use quorate_model::gtid::GtidSet;
+use quorate_session::literal;
 
 /// The interval from which on an obstacle has lasted long enough for an alert.
 const REPORTED_INTERVAL: Duration = Duration::from_secs(5);

@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use super::{Leading, Procedure, Turn};
-use crate::{
-    api::backend::{Failure, RoleChange},
-    core::{
-        plan::{
-            arrange::change_request::{ChangeRequest, ClusterReading},
-            drain::{DrainAction, DrainView, check_ackers},
-        },
-        refusal::Refusal,
-        replicated::{
-            Change, RecoveryKind,
-            drain::{DrainFailure, DrainGoal, DrainUpdate, MovePlan},
-        },
+use quorate_api::backend::{Failure, RoleChange};
+use quorate_core::{
+    plan::{
+        arrange::change_request::{ChangeRequest, ClusterReading},
+        drain::{DrainAction, DrainView, check_ackers},
     },
-    model::server::ClusterId,
+    refusal::Refusal,
+    replicated::{
+        Change, RecoveryKind,
+        drain::{DrainFailure, DrainGoal, DrainUpdate, MovePlan},
+    },
 };
+use quorate_model::server::ClusterId;
 
 /// How long a new leader keeps trying a step that is refused. It may not have read the servers yet, or may still be
 /// taking over the work of its predecessor.

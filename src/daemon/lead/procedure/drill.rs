@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use super::{Leading, Procedure, Turn};
-use crate::{
-    api::backend::{Failure, RoleChange},
-    core::{
-        plan::{
-            arrange::{MoveRequest, change_request::ChangeRequest},
-            drill::{DrillAction, DrillView, Verification, summarize},
-        },
-        refusal::format_seconds,
-        replicated::{
-            Change, RecoveryKind,
-            drill::{DrillChange, DrillPhase, PhaseResult},
-        },
+use quorate_api::backend::{Failure, RoleChange};
+use quorate_core::{
+    plan::{
+        arrange::{MoveRequest, change_request::ChangeRequest},
+        drill::{DrillAction, DrillView, Verification, summarize},
     },
-    model::server::{ClusterId, ServerId},
+    refusal::format_seconds,
+    replicated::{
+        Change, RecoveryKind,
+        drill::{DrillChange, DrillPhase, PhaseResult},
+    },
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 pub(super) struct Runner {
     leading: Leading,

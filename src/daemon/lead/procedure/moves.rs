@@ -3,21 +3,19 @@
 use std::collections::BTreeMap;
 
 use super::Leading;
-use crate::{
-    api::backend::Failure,
-    core::{
-        plan::{
-            arrange::change_request::{self, ChangeRequest, ClusterReading},
-            readiness::outlook::Outlook,
-        },
-        refusal::Refusal,
-        replicated::{Change, command::StartOperation},
+use crate::observe::observer::readiness;
+use quorate_api::backend::Failure;
+use quorate_core::{
+    plan::{
+        arrange::change_request::{self, ChangeRequest, ClusterReading},
+        readiness::outlook::Outlook,
     },
-    daemon::observe::observer::readiness,
-    model::{
-        facts::ServerFacts,
-        server::{ClusterId, ServerId},
-    },
+    refusal::Refusal,
+    replicated::{Change, command::StartOperation},
+};
+use quorate_model::{
+    facts::ServerFacts,
+    server::{ClusterId, ServerId},
 };
 
 impl Leading {

@@ -5,17 +5,15 @@ use std::{collections::BTreeMap, time::Duration};
 use futures::future::join_all;
 
 use super::{Leading, Procedure, Turn};
-use crate::{
-    core::{
-        operation::authorization::Authorization,
-        plan::outside_channel::{self, Next, Reading},
-        replicated::{SYSTEM_USER, State, channels::OutsideChannel, extension::AddedChange},
-        step::{Step, StepEnd, added::AddedAction},
-        structure::{Cluster, Member},
-    },
-    daemon::{act::driver::Driver, lead::role_changes::RoleChanges},
-    model::server::{ClusterId, Flavor, ServerId},
+use crate::{act::driver::Driver, lead::role_changes::RoleChanges};
+use quorate_core::{
+    operation::authorization::Authorization,
+    plan::outside_channel::{self, Next, Reading},
+    replicated::{SYSTEM_USER, State, channels::OutsideChannel, extension::AddedChange},
+    step::{Step, StepEnd, added::AddedAction},
+    structure::{Cluster, Member},
 };
+use quorate_model::server::{ClusterId, Flavor, ServerId};
 
 /// An applier stops only at the end of a transaction.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,7 +34,7 @@ pub(super) struct Runner {
 }
 
 /// Brings the record up to date with what an operator has just done to the channel, before a switchover moves it.
-pub(in crate::daemon::lead) async fn refresh(changes: &RoleChanges, cluster: &ClusterId) {
+pub(in crate::lead) async fn refresh(changes: &RoleChanges, cluster: &ClusterId) {
     let leadership = *changes.node.ports.log.leadership().borrow();
     if leadership.is_leader && changes.node.read(|state| state.outside_channel(cluster).is_some()) {
         let leading = Leading { node: changes.node.clone(), changes: changes.clone(), term: leadership.term };

@@ -13,11 +13,11 @@ mod worker;
 use std::{sync::Arc, time::Duration};
 
 pub(super) use self::worker::Worker;
-use crate::core::replicated::{
+use crate::base::{context::NodeContext, group::SYSTEM_USER, ports::copier::Copier};
+use quorate_core::replicated::{
     Change, Outcome,
     reseed::{Reseed, ReseedStage, ReseedUpdate},
 };
-use crate::daemon::base::{context::NodeContext, group::SYSTEM_USER, ports::copier::Copier};
 
 /// How long a report waits for the leader.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use super::{Leading, Procedure, Turn};
-use crate::{
-    core::{
-        operation::{authorization::Authorization, failure_streaks::Activity},
-        plan::sessions::{self, Duty, Listing, Progress},
-        replicated::{SYSTEM_USER, extension::AddedChange},
-        structure::Member,
-    },
-    daemon::act::driver::{Driver, StepError},
-    model::server::{ClusterId, ServerId},
+use crate::act::driver::{Driver, StepError};
+use quorate_core::{
+    operation::{authorization::Authorization, failure_streaks::Activity},
+    plan::sessions::{self, Duty, Listing, Progress},
+    replicated::{SYSTEM_USER, extension::AddedChange},
+    structure::Member,
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two listings, in which a proxy that is moving sessions shows progress.

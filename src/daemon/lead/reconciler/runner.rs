@@ -6,7 +6,7 @@ use std::{collections::VecDeque, time::Duration};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::tasks::Worker;
-use crate::core::{
+use quorate_core::{
     plan::admission::needs_place,
     reconcile::{Intent, Key, Outcome, Task},
     replicated::Change,

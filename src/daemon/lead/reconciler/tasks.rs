@@ -6,31 +6,29 @@ use futures::future::join_all;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::{
-    core::{
-        analysis::repairable::RepairableProblems,
-        operation::{
-            authorization::Authorization,
-            sequence::{reconnect, rejoin::Rejoin, run_end},
-        },
-        reconcile::{AfterStep, Intent, Key, Outcome, Response, Task},
-        replicated::{self, Change, StepRecord, command::StartRecovery},
-        step::{Action, ServerCommand, Step, StepEnd},
+    act::{
+        driver::{Driver, StepError},
+        pre_hooks,
     },
-    daemon::{
-        act::{
-            driver::{Driver, StepError},
-            pre_hooks,
-        },
-        base::{context::NodeContext, group::SYSTEM_USER},
-        lead::reconciler::StartSwitchover,
-        observe::observer::ObserverHandle,
-    },
-    model::{
-        address::Address,
-        server::{ClusterId, ServerId},
-    },
-    session::keyring,
+    base::{context::NodeContext, group::SYSTEM_USER},
+    lead::reconciler::StartSwitchover,
+    observe::observer::ObserverHandle,
 };
+use quorate_core::{
+    analysis::repairable::RepairableProblems,
+    operation::{
+        authorization::Authorization,
+        sequence::{reconnect, rejoin::Rejoin, run_end},
+    },
+    reconcile::{AfterStep, Intent, Key, Outcome, Response, Task},
+    replicated::{self, Change, StepRecord, command::StartRecovery},
+    step::{Action, ServerCommand, Step, StepEnd},
+};
+use quorate_model::{
+    address::Address,
+    server::{ClusterId, ServerId},
+};
+use quorate_session::keyring;
 
 /// The timeout of reading one server over a new connection.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);

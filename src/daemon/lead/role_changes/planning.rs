@@ -7,29 +7,27 @@ use tokio::time::Instant;
 
 use super::RoleChanges;
 use crate::{
-    api::backend::{Failure, PlanView, RoleChange},
-    core::{
-        analysis::checks,
-        plan::{
-            channels::Channels, choose::DecisionInputs, live_primary, manual, outside_channel, preview,
-            readiness::describe_return, revoked, switchover,
-        },
-        refusal::Refusal,
-        replicated::{Decision, RecoveryKind, State, recovery::Waiver},
-        step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
-        structure::{Cluster, Member, Target},
+    base::watermarks,
+    lead::leader::{replication_group_reason, start},
+    observe::observer::{ProbeSnapshot, readiness},
+};
+use quorate_api::backend::{Failure, PlanView, RoleChange};
+use quorate_core::{
+    analysis::checks,
+    plan::{
+        channels::Channels, choose::DecisionInputs, live_primary, manual, outside_channel, preview,
+        readiness::describe_return, revoked, switchover,
     },
-    daemon::{
-        base::watermarks,
-        lead::leader::{replication_group_reason, start},
-        observe::observer::{ProbeSnapshot, readiness},
-    },
-    executor::Permit,
-    model::{
-        facts::ServerFacts,
-        gtid::GtidSet,
-        server::{ClusterId, ServerId},
-    },
+    refusal::Refusal,
+    replicated::{Decision, RecoveryKind, State, recovery::Waiver},
+    step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
+    structure::{Cluster, Member, Target},
+};
+use quorate_executor::Permit;
+use quorate_model::{
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::{ClusterId, ServerId},
 };
 
 /// Timeout for listing long-running statements before a switchover.
@@ -73,7 +71,7 @@ impl RoleChanges {
         let cluster = self.cluster(&request.cluster)?;
         let old_primary = cluster.primary.clone().ok_or_else(|| no_primary(&cluster))?;
         if request.kind == RecoveryKind::Switchover {
-            crate::daemon::lead::procedure::outside::refresh(self, &cluster.id).await;
+            crate::lead::procedure::outside::refresh(self, &cluster.id).await;
         }
         let snapshot = self.observer.views().get(&request.cluster).unwrap_or_default();
         let has_time = request.kind == RecoveryKind::Switchover || request.waived.contains(&Waiver::Verdict);
@@ -148,7 +146,7 @@ impl RoleChanges {
         if request.kind == RecoveryKind::Switchover && !request.kill_writers && !blockers.is_empty() {
             refused_by.push(Refusal::LongStatement { sessions: describe_blockers(&blockers) });
         }
-        if let crate::core::structure::Durability::Unprotected { why } = &cluster.durability {
+        if let quorate_core::structure::Durability::Unprotected { why } = &cluster.durability {
             warnings.push(format!("unprotected: {why}"));
         }
         if !is_primary_writable {
@@ -367,7 +365,7 @@ impl RoleChanges {
         if !request.waived.contains(&Waiver::Disabled) {
             refusals.extend(state.suspension_refusal(cluster));
         }
-        let class = crate::core::analysis::Class::Primary;
+        let class = quorate_core::analysis::Class::Primary;
         refusals.extend(state.rate_refusal(cluster, request.kind, class, &request.waived));
         refusals
     }
@@ -523,10 +521,8 @@ fn conditional_protection(cluster: &Cluster) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::{samples, step::StepReport},
-        model::server::Flavor,
-    };
+    use quorate_core::{samples, step::StepReport};
+    use quorate_model::server::Flavor;
 
     #[test]
     fn only_transactions_written_after_the_primary_was_read_are_removed() {

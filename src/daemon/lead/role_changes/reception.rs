@@ -6,18 +6,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{RoleChanges, planning::READ_TIMEOUT};
-use crate::{
-    core::{
-        analysis::receiver::heartbeat_due_ms,
-        plan::{choose::DecisionInputs, switchover},
-        refusal::Refusal,
-        replicated::Decision,
-        step::{Action, Step, StepEnd},
-        structure::Cluster,
-    },
-    daemon::observe::observer::ProbeSnapshot,
-    model::gtid::GtidSet,
+use crate::observe::observer::ProbeSnapshot;
+use quorate_core::{
+    analysis::receiver::heartbeat_due_ms,
+    plan::{choose::DecisionInputs, switchover},
+    refusal::Refusal,
+    replicated::Decision,
+    step::{Action, Step, StepEnd},
+    structure::Cluster,
 };
+use quorate_model::gtid::GtidSet;
 
 /// The age up to which a transaction of the primary must reach the candidate. An older one may predate its channel.
 const RECENT_WRITE_MS: u64 = 5_000;

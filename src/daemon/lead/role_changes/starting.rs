@@ -4,25 +4,23 @@ use std::time::Duration;
 
 use super::{RoleChanges, submit_failure};
 use crate::{
-    api::backend::{Failure, RoleChange},
-    core::{
-        analysis::Class,
-        plan::revoked,
-        publish::pre_hooks::selected,
-        refusal::{EPOCH, GENERATION, Refusal},
-        replicated::{
-            Change, RecoveryKind, State,
-            command::StartRecovery,
-            recovery::Waiver,
-            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-        },
-    },
-    daemon::{
-        act::pre_hooks,
-        lead::leader::{StartError, start},
-    },
-    model::server::ServerId,
+    act::pre_hooks,
+    lead::leader::{StartError, start},
 };
+use quorate_api::backend::{Failure, RoleChange};
+use quorate_core::{
+    analysis::Class,
+    plan::revoked,
+    publish::pre_hooks::selected,
+    refusal::{EPOCH, GENERATION, Refusal},
+    replicated::{
+        Change, RecoveryKind, State,
+        command::StartRecovery,
+        recovery::Waiver,
+        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
+    },
+};
+use quorate_model::server::ServerId;
 
 /// Maximum number of plans made for one request while the cluster's recorded topology keeps changing.
 const PLANS_MAX: u32 = 5;
@@ -33,7 +31,6 @@ impl RoleChanges {
     /// Plans and starts a role change, and plans again if the recorded topology changed in between. A change
     /// of the primary is not retried, because the operator's request was about the old one. With an `epoch`,
     /// the request is refused in any other.
-    #[doc(hidden)]
     pub async fn start(
         &self,
         request: &RoleChange,

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    core::analysis::observation::Observation,
-    daemon::{base::context::NodeContext, observe::observer::inherited},
-    model::{
-        facts::ServerFacts,
-        server::{ClusterId, ServerId},
-    },
+use crate::{base::context::NodeContext, observe::observer::inherited};
+use quorate_core::analysis::observation::Observation;
+use quorate_model::{
+    facts::ServerFacts,
+    server::{ClusterId, ServerId},
 };
 
 /// Adds the inherited GTIDs to the result of a probe, and remembers them for all other readings of that server.

@@ -1,11 +1,11 @@
 //! Translates the addresses that servers report for each other into addresses that any node can connect to.
 
-pub use crate::core::structure::listing::{externally_reachable, is_loopback};
+pub use quorate_core::structure::listing::{externally_reachable, is_loopback};
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::address::Address;
+    use quorate_model::address::Address;
 
     #[test]
     fn servers_on_loopback_addresses_of_their_own_keep_them() {

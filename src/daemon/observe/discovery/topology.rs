@@ -6,18 +6,16 @@ use std::{
 };
 
 use super::{DiscoverError, DiscoveredTopology, NotAdoptable, ServerReading, externally_reachable};
-pub use crate::core::structure::listing::member_of;
-use crate::{
-    core::{
-        plan::{channels, durability},
-        replicated::State,
-        structure::{Cluster, Member},
-    },
-    model::{
-        address::Address,
-        facts::{Channel, Receiver, ServerFacts, is_same_start},
-        server::{ClusterId, Flavor, ServerId},
-    },
+pub use quorate_core::structure::listing::member_of;
+use quorate_core::{
+    plan::{channels, durability},
+    replicated::State,
+    structure::{Cluster, Member},
+};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver, ServerFacts, is_same_start},
+    server::{ClusterId, Flavor, ServerId},
 };
 
 /// Returns whether this server was already read under another address. Fails if two servers share an identity
@@ -134,7 +132,7 @@ pub(super) fn build_topology(
 
 impl DiscoveredTopology {
     /// Returns the recorded cluster that one of the members belongs to.
-    pub(in crate::daemon) fn recorded_cluster(&self, state: &State) -> Option<ClusterId> {
+    pub(crate) fn recorded_cluster(&self, state: &State) -> Option<ClusterId> {
         let cluster = self.members.iter().find_map(|member| {
             let by_address = state.member_at(&member.address).map(|(cluster, _)| cluster);
             by_address.or_else(|| state.cluster_of(&member.server))
@@ -292,10 +290,8 @@ fn check_replication_loop(members: &[Member], primary: Option<&ServerId>) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::{plan::durability::FOREVER_MS, samples, structure::Durability},
-        model::facts::DumpClient,
-    };
+    use quorate_core::{plan::durability::FOREVER_MS, samples, structure::Durability};
+    use quorate_model::facts::DumpClient;
 
     /// Returns readings of a primary and two replicas, with or without semi-sync replication.
     fn topology(semi_sync: bool) -> Vec<(Address, ServerFacts)> {

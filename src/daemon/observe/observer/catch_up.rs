@@ -13,7 +13,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::model::{
+use quorate_model::{
     facts::{RESTART_DETECTABLE_UPTIME_S, Receiver, ServerFacts, is_same_start},
     gtid::GtidSet,
 };

@@ -14,27 +14,25 @@ use super::{
     record::{Assignment, ClusterRecord, MemberStatus, TopologyVersion},
     watch::Watch,
 };
-use crate::{
-    core::{
-        analysis::{
-            Code, Finding, Verdict,
-            lag::Lags,
-            observation::{Observation, ProbeResult},
-            problem::{NO_SERVERS, View},
-            receiver,
-        },
-        plan::choose::DecisionInputs,
-        structure::{Cluster, Target},
+use crate::base::ports::Probe;
+use quorate_core::{
+    analysis::{
+        Code, Finding, Verdict,
+        lag::Lags,
+        observation::{Observation, ProbeResult},
+        problem::{NO_SERVERS, View},
+        receiver,
     },
-    daemon::base::ports::Probe,
-    model::{
-        access::UNUSED_RELAY_LOG,
-        facts::{Receiver, ServerFacts},
-        lag::LagBy,
-        server::ServerId,
-    },
-    probe::{Priority, ProbeSettings},
+    plan::choose::DecisionInputs,
+    structure::{Cluster, Target},
 };
+use quorate_model::{
+    access::UNUSED_RELAY_LOG,
+    facts::{Receiver, ServerFacts},
+    lag::LagBy,
+    server::ServerId,
+};
+use quorate_probe::{Priority, ProbeSettings};
 
 /// A cluster's watch behind its own lock.
 #[derive(Clone)]

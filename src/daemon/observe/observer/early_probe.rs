@@ -4,7 +4,7 @@
 //! failover forward, and changes no other verdict.
 
 use super::{Observer, cluster_watch::ClusterWatch, suspicion::is_gone};
-use crate::core::analysis::{Finding, Repair, rows};
+use quorate_core::analysis::{Finding, Repair, rows};
 
 /// How long after its end the probe counts. The replicas' evidence can take that much longer.
 const VALID_FOR_MS: u64 = 600;

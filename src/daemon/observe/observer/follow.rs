@@ -8,11 +8,9 @@ use super::{
     cluster_watch::{ClusterWatch, SharedWatch},
     record::{Assignment, ClusterRecord, TopologyVersion},
 };
-use crate::{
-    core::replicated::Changed,
-    model::server::{ClusterId, ServerId},
-    probe::ProbeTarget,
-};
+use quorate_core::replicated::Changed;
+use quorate_model::server::{ClusterId, ServerId};
+use quorate_probe::ProbeTarget;
 
 impl Observer {
     pub(super) fn follow_state(&mut self) {

@@ -14,28 +14,26 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::cluster_watch::{ClusterWatch, SharedWatch, WeakWatch};
 use crate::{
-    core::{
-        analysis::{
-            Verdict,
-            observation::Observation,
-            problem::{self, Problem},
-            repairable::RepairableProblems,
-        },
-        plan::{choose::DecisionInputs, readiness, write_probe},
-        replicated::State,
-        structure::Cluster,
+    base::context::NodeContext,
+    observe::observer::{
+        problem_cache::{Fingerprint, ProblemCache},
+        reach::Reaches,
     },
-    daemon::{
-        base::context::NodeContext,
-        observe::observer::{
-            problem_cache::{Fingerprint, ProblemCache},
-            reach::Reaches,
-        },
+};
+use quorate_core::{
+    analysis::{
+        Verdict,
+        observation::Observation,
+        problem::{self, Problem},
+        repairable::RepairableProblems,
     },
-    model::{
-        facts::ServerFacts,
-        server::{ClusterId, ServerId},
-    },
+    plan::{choose::DecisionInputs, readiness, write_probe},
+    replicated::State,
+    structure::Cluster,
+};
+use quorate_model::{
+    facts::ServerFacts,
+    server::{ClusterId, ServerId},
 };
 
 /// A request to the observer.
@@ -345,7 +343,6 @@ impl ObserverHandle {
     }
 
     /// Returns the current facts of a cluster's servers, for a plan.
-    #[doc(hidden)]
     pub async fn facts_now(
         &self,
         context: &NodeContext,
@@ -369,7 +366,8 @@ impl ObserverHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{core::samples, model::server::Flavor};
+    use quorate_core::samples;
+    use quorate_model::server::Flavor;
 
     #[test]
     fn a_view_is_behind_until_the_observer_has_noticed_the_end_of_a_change() {

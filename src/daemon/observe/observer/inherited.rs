@@ -3,20 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    core::{analysis::observation::Observation, structure::Cluster},
-    daemon::base::ports::Servers,
-    model::{
-        facts::ServerFacts,
-        gtid::{GtidSet, history},
-        server::{Flavor, ServerId},
-    },
+use crate::base::ports::Servers;
+use quorate_core::{analysis::observation::Observation, structure::Cluster};
+use quorate_model::{
+    facts::ServerFacts,
+    gtid::{GtidSet, history},
+    server::{Flavor, ServerId},
 };
 
 type Observations = BTreeMap<ServerId, Observation>;
 
 /// Adds the inherited GTIDs to the result of a probe, and remembers them for all other readings of that server.
-pub(in crate::daemon) fn add_inherited_gtids(
+pub(crate) fn add_inherited_gtids(
     servers: &dyn Servers,
     cluster: &Cluster,
     observations: &Observations,

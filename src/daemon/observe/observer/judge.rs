@@ -10,14 +10,12 @@ use super::{
     cluster_watch::{ClusterWatch, VerdictKey},
     early_probe::EarlyProbe,
 };
-use crate::{
-    core::{
-        analysis::{Code, Finding, Verdict, problem},
-        replicated::state::DESIRED_STATE_LEVEL,
-    },
-    model::server::ServerId,
-    probe::Outcome,
+use quorate_core::{
+    analysis::{Code, Finding, Verdict, problem},
+    replicated::state::DESIRED_STATE_LEVEL,
 };
+use quorate_model::server::ServerId;
+use quorate_probe::Outcome;
 
 /// Interval at which an unchanged failure verdict is repeated, so that it stays fresh at the leader.
 const FAILURE_REPEAT_INTERVAL_MS: u64 = 200;

@@ -11,22 +11,20 @@ use super::{
     suspicion::{has_answered, is_gone},
     watch,
 };
-use crate::{
-    core::{
-        analysis::observation::ProbeResult,
-        plan::events,
-        reconcile::{affects_rules, probe_affects_rules},
-        structure::Cluster,
-    },
-    model::{
-        commits::CommitQueue,
-        facts::{Channel, Receiver, ServerFacts, is_same_start},
-        gtid::GtidSet,
-        server::ServerId,
-    },
+use quorate_core::{
+    analysis::observation::ProbeResult,
     mutant::{Mutant, is_injected},
-    probe::{Outcome, ProbeEvent},
+    plan::events,
+    reconcile::{affects_rules, probe_affects_rules},
+    structure::Cluster,
 };
+use quorate_model::{
+    commits::CommitQueue,
+    facts::{Channel, Receiver, ServerFacts, is_same_start},
+    gtid::GtidSet,
+    server::ServerId,
+};
+use quorate_probe::{Outcome, ProbeEvent};
 
 /// A timeout counts only if this node was able to read a response for at least this long.
 const MIN_ATTENTIVE_MS: u64 = 250;

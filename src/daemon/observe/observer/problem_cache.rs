@@ -11,22 +11,20 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use crate::{
-    api::backend::ProblemView,
-    core::{
-        analysis::{
-            observation::{Observation, ProbeResult},
-            receiver,
-        },
-        plan::readiness::Readiness,
-        replicated::Changed,
+use crate::observe::observer::{ProbeSnapshot, SETTLED_MS, readiness::PeerWatermarks};
+use quorate_api::backend::ProblemView;
+use quorate_core::{
+    analysis::{
+        observation::{Observation, ProbeResult},
+        receiver,
     },
-    daemon::observe::observer::{ProbeSnapshot, SETTLED_MS, readiness::PeerWatermarks},
-    model::{
-        facts::Receiver,
-        policy::Policy,
-        server::{ClusterId, ServerId},
-    },
+    plan::readiness::Readiness,
+    replicated::Changed,
+};
+use quorate_model::{
+    facts::Receiver,
+    policy::Policy,
+    server::{ClusterId, ServerId},
 };
 
 /// How long the problems of a cluster whose servers all respond and replicate are reused.
@@ -179,10 +177,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::{
-        core::samples,
-        model::{facts::ServerFacts, server::Flavor},
-    };
+    use quorate_core::samples;
+    use quorate_model::{facts::ServerFacts, server::Flavor};
 
     /// Returns the fingerprint of one replica that has just responded, after `change`.
     fn fingerprint(change: fn(&mut Observation, &mut ServerFacts)) -> Fingerprint {

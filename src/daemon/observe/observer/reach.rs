@@ -5,10 +5,8 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use crate::{
-    core::{plan::readiness::Voter, structure::Cluster},
-    model::server::ServerId,
-};
+use quorate_core::{plan::readiness::Voter, structure::Cluster};
+use quorate_model::server::ServerId;
 
 /// The age from which a node's entry says nothing, because this node has not got round to asking.
 const AGE_MAX_MS: u64 = 10_000;
@@ -89,10 +87,8 @@ impl Reaches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::samples::{self, id},
-        model::server::Flavor,
-    };
+    use quorate_core::samples::{self, id};
+    use quorate_model::server::Flavor;
 
     #[test]
     fn a_node_is_silent_after_two_failed_requests_and_unknown_without_recent_ones() {

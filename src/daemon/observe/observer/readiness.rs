@@ -3,11 +3,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{ProbeSnapshot, Snapshots};
-use crate::daemon::base::{context::NodeContext, watermarks};
-use crate::{
-    core::plan::{readiness::Probes, watermarks::Watermarks},
-    model::server::{ClusterId, ServerId},
-};
+use crate::base::{context::NodeContext, watermarks};
+use quorate_core::plan::{readiness::Probes, watermarks::Watermarks};
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The age at which the other voters' watermarks are fetched again.
 const REFRESH_MS: u64 = 500;

@@ -7,24 +7,22 @@ use std::{
     time::Duration,
 };
 
-use crate::{
-    core::{
-        analysis::{
-            Class, Finding, Verdict,
-            observation::{Observation, ProbeResult},
-        },
-        replicated::{State, channels::OutsideChannel},
-        structure::{
-            Cluster, Member, MemberState, Suspension, Target,
-            rejoin_tasks::{RejoinTask, RejoinTaskStage},
-        },
+use quorate_core::{
+    analysis::{
+        Class, Finding, Verdict,
+        observation::{Observation, ProbeResult},
     },
-    model::{
-        policy::{Policy, PromotionRule},
-        server::ServerId,
+    replicated::{State, channels::OutsideChannel},
+    structure::{
+        Cluster, Member, MemberState, Suspension, Target,
+        rejoin_tasks::{RejoinTask, RejoinTaskStage},
     },
-    probe::{Mode, Priority, ProbeSettings},
 };
+use quorate_model::{
+    policy::{Policy, PromotionRule},
+    server::ServerId,
+};
+use quorate_probe::{Mode, Priority, ProbeSettings};
 
 /// The input that the analysis takes from the replicated state.
 pub(super) struct ClusterRecord {
@@ -219,13 +217,11 @@ fn settings(member: &Member, is_primary: bool, policy: &Policy) -> ProbeSettings
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::{
-            replicated::{Change, Command, state::FEATURE_LEVEL},
-            samples,
-        },
-        model::server::{ClusterId, Flavor},
+    use quorate_core::{
+        replicated::{Change, Command, state::FEATURE_LEVEL},
+        samples,
     };
+    use quorate_model::server::{ClusterId, Flavor};
 
     #[test]
     fn a_primary_that_refuses_connections_gets_no_allowance_for_a_pause() {

@@ -18,7 +18,7 @@ use super::{
     cluster_watch::{ClusterWatch, UrgentRound, VerdictKey},
     early_probe::EarlyProbe,
 };
-use crate::core::analysis::Finding;
+use quorate_core::analysis::Finding;
 
 /// Stalls shorter than this are ignored.
 const MIN_STALL_MS: u64 = 100;

@@ -5,15 +5,13 @@ use super::{
     cluster_watch::{ClusterWatch, VerdictKey},
     early_probe::EarlyProbe,
 };
-use crate::{
-    core::analysis::{
-        Finding,
-        observation::{Observation, ProbeResult},
-        problem,
-    },
-    model::server::ServerId,
-    probe::Priority,
+use quorate_core::analysis::{
+    Finding,
+    observation::{Observation, ProbeResult},
+    problem,
 };
+use quorate_model::server::ServerId;
+use quorate_probe::Priority;
 
 /// Interval at which a cluster with a suspected primary is evaluated.
 const TICK_MS: u64 = 50;

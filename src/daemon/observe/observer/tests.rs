@@ -13,23 +13,21 @@ use tokio::{
 
 use self::fakes::Fakes;
 use super::{ObserverEvent, ObserverHandle, observe};
-use crate::{
-    core::{
-        analysis::{Code, Finding},
-        replicated::State,
-        samples::{self, id},
-    },
-    daemon::base::{
-        context::NodeContext,
-        ports::{Host as _, Ports},
-    },
-    model::{
-        facts::{Receiver, ServerFacts},
-        server::{ClusterId, Flavor},
-    },
-    probe::{Outcome, ProbeEvent, Silence},
-    session::Resource,
+use crate::base::{
+    context::NodeContext,
+    ports::{Host as _, Ports},
 };
+use quorate_core::{
+    analysis::{Code, Finding},
+    replicated::State,
+    samples::{self, id},
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    server::{ClusterId, Flavor},
+};
+use quorate_probe::{Outcome, ProbeEvent, Silence};
+use quorate_session::Resource;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -231,7 +229,7 @@ async fn only_an_orderly_close_shows_that_a_server_has_hung_up() {
     for (outcome, count) in [
         (Outcome::Closed("Connection reset by peer".into()), 0),
         (Outcome::Refused, 0),
-        (Outcome::Closed(crate::session::END_OF_STREAM.into()), 1),
+        (Outcome::Closed(quorate_session::END_OF_STREAM.into()), 1),
         (Outcome::Refused, 1),
         (answered(samples::facts(Flavor::MySql, 3)), 0),
     ] {
@@ -327,10 +325,8 @@ async fn a_replica_that_freezes_soon_after_its_start_stays_caught_up_unless_it_m
 
 #[tokio::test(start_paused = true)]
 async fn a_new_node_trusts_the_record_of_an_acker_unless_its_relay_log_was_discarded() {
-    use crate::{
-        core::replicated::{Command, extension::AddedChange, returns::ReplicaRecord},
-        model::access::{Access, Login, UNUSED_RELAY_LOG},
-    };
+    use quorate_core::replicated::{Command, extension::AddedChange, returns::ReplicaRecord};
+    use quorate_model::access::{Access, Login, UNUSED_RELAY_LOG};
     for (settings, is_trusted) in
         [(None, false), (Some(vec![]), true), (Some(vec![(UNUSED_RELAY_LOG.into(), "ON".into())]), false)]
     {

@@ -4,25 +4,23 @@
 use std::sync::Arc;
 
 use super::catch_up::{Role, ServerRun};
-use crate::{
-    core::{
-        analysis::{
-            observation::{Advance, Observation, ProbeResult},
-            receiver::ReceiverIdle,
-            replica_evidence::is_connection_error,
-        },
-        plan::watermarks::Watermark,
-        step::position::order,
-        structure::recognise::{IdentityHistory, IdentityMatch},
+use quorate_core::{
+    analysis::{
+        observation::{Advance, Observation, ProbeResult},
+        receiver::ReceiverIdle,
+        replica_evidence::is_connection_error,
     },
-    model::{
-        address::Address,
-        boot::BootObservation,
-        facts::{Channel, Receiver, ServerFacts},
-        gtid::GtidSet,
-        inventory::FiltersAndEvents,
-        server::{Flavor, Identity},
-    },
+    plan::watermarks::Watermark,
+    step::position::order,
+    structure::recognise::{IdentityHistory, IdentityMatch},
+};
+use quorate_model::{
+    address::Address,
+    boot::BootObservation,
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    inventory::FiltersAndEvents,
+    server::{Flavor, Identity},
 };
 
 /// A gap between two responses of at least this length counts as a stall of the server.
@@ -55,15 +53,6 @@ impl ChannelProgress {
     fn has_advanced(&self, channel: &Channel) -> bool {
         (self.heartbeats, &self.read_position) != (channel.heartbeats, &channel.read_position)
     }
-}
-
-/// Returns whether the server is writable, and each channel's source and thread states.
-#[doc(hidden)]
-#[deprecated = "no longer used"]
-pub fn role(facts: &ServerFacts) -> (bool, Vec<(&Address, Receiver, bool)>) {
-    let channels =
-        facts.channels.iter().map(|channel| (&channel.source, channel.receiver, channel.applier_running));
-    (facts.writable(), channels.collect())
 }
 
 fn has_advanced_without_gtids(before: &ServerFacts, after: &ServerFacts) -> bool {
@@ -431,11 +420,6 @@ pub fn fill_from_last_inventory(observation: &Observation, mut facts: ServerFact
     }
     facts
 }
-
-// Released names, kept for compatibility.
-#[doc(hidden)]
-#[deprecated = "renamed"]
-pub use self::fill_from_last_inventory as complete;
 
 #[cfg(test)]
 mod tests;

@@ -4,16 +4,14 @@
 use std::time::Duration;
 
 use super::NodeBackend;
-use crate::{
-    api::backend::Failure,
-    core::{
-        refusal::Refusal,
-        replicated::{Change, Outcome},
-        structure::{Member, MemberState},
-    },
-    daemon::lead::leader::ownership,
-    model::server::{ClusterId, ServerId},
+use crate::lead::leader::ownership;
+use quorate_api::backend::Failure;
+use quorate_core::{
+    refusal::Refusal,
+    replicated::{Change, Outcome},
+    structure::{Member, MemberState},
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// Timeout for reading the server that is being confirmed.
 const READ_TIMEOUT: Duration = Duration::from_millis(3_000);

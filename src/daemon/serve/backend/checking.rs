@@ -6,25 +6,23 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::NodeBackend;
-use crate::session::{ReadError, SessionError, keyring};
-use crate::{
-    api::backend::{CheckFinding, CheckReport, Failure, GROUP_CHECK, PROBLEMS_CHECK, ProblemView},
-    core::{
-        analysis::{
-            Code, Severity,
-            checks::{self, Check},
-            members::server::{ServerReachability, ServerView},
-            observation::ProbeResult,
-            problem::View,
-        },
-        plan::watermarks,
-        publish,
-        structure::{Cluster, Durability, Member},
+use crate::observe::observer::ProbeSnapshot;
+use quorate_api::backend::{CheckFinding, CheckReport, Failure, GROUP_CHECK, PROBLEMS_CHECK, ProblemView};
+use quorate_core::{
+    analysis::{
+        Code, Severity,
+        checks::{self, Check},
+        members::server::{ServerReachability, ServerView},
+        observation::ProbeResult,
+        problem::View,
     },
-    daemon::observe::observer::ProbeSnapshot,
-    model::server::{ClusterId, ServerId},
-    proto::v1::{CheckRequest, topology_client::TopologyClient},
+    plan::watermarks,
+    publish,
+    structure::{Cluster, Durability, Member},
 };
+use quorate_model::server::{ClusterId, ServerId};
+use quorate_proto::v1::{CheckRequest, topology_client::TopologyClient};
+use quorate_session::{ReadError, SessionError, keyring};
 use std::collections::BTreeMap;
 
 /// Timeout for checking one server. The request to another node gets one second more.

@@ -7,31 +7,29 @@ use futures::future::join_all;
 
 use super::NodeBackend;
 use crate::{
-    api::backend::{Backend, DiscoveryRequest, DiscoveryResult, Failure, ServerErrorKind},
-    core::{
-        analysis::checks::grants,
-        refusal::Refusal,
-        replicated::{Change, Outcome, State},
-        structure::{
-            Member, MemberState,
-            starts::{PrimaryRun, WriteMode},
-        },
+    base::context::NodeContext,
+    lead::leader::{ownership, replication_group_reason},
+    observe::discovery::{DiscoverError, DiscoveredTopology, Discovery, NotAdoptable},
+};
+use quorate_api::backend::{Backend, DiscoveryRequest, DiscoveryResult, Failure, ServerErrorKind};
+use quorate_core::{
+    analysis::checks::grants,
+    refusal::Refusal,
+    replicated::{Change, Outcome, State},
+    structure::{
+        Member, MemberState,
+        starts::{PrimaryRun, WriteMode},
     },
-    daemon::{
-        base::context::NodeContext,
-        lead::leader::{ownership, replication_group_reason},
-        observe::discovery::{DiscoverError, DiscoveredTopology, Discovery, NotAdoptable},
-    },
-    model::{
-        address::Address,
-        ownership::OwnershipMarker,
-        server::{ClusterId, ReplicationGroup},
-    },
-    proto::v1::{GetNodeReportRequest, nodes_client::NodesClient},
-    session::{
-        ReadError, Resource, SessionError,
-        keyring::{self, DEFAULT_SET},
-    },
+};
+use quorate_model::{
+    address::Address,
+    ownership::OwnershipMarker,
+    server::{ClusterId, ReplicationGroup},
+};
+use quorate_proto::v1::{GetNodeReportRequest, nodes_client::NodesClient};
+use quorate_session::{
+    ReadError, Resource, SessionError,
+    keyring::{self, DEFAULT_SET},
 };
 
 /// How long a takeover waits for the group to get its id, in milliseconds.
@@ -57,7 +55,7 @@ impl NodeBackend {
         let cluster = self.cluster(id)?;
         let lacks_set = async |node: u64| {
             let mut client = NodesClient::new(self.raft.peer_channel(node).ok()?)
-                .max_decoding_message_size(crate::api::RESPONSE_BYTES_MAX);
+                .max_decoding_message_size(quorate_api::RESPONSE_BYTES_MAX);
             let report = self
                 .tools
                 .within(PEER_TIMEOUT, client.get_node_report(GetNodeReportRequest {}))
@@ -84,7 +82,7 @@ impl NodeBackend {
     }
 
     /// Crawls the topology and checks its grants, on the discovery thread. Changes nothing.
-    pub(in crate::daemon) async fn crawl_and_check(
+    pub(crate) async fn crawl_and_check(
         &self,
         address: &Address,
         take_over: bool,
@@ -199,7 +197,7 @@ impl NodeBackend {
     }
 
     /// Adopts the topology as a new cluster, or adds its new members to the cluster on record.
-    pub(in crate::daemon) async fn commit_found(
+    pub(crate) async fn commit_found(
         &self,
         request: &DiscoveryRequest,
         mut found: DiscoveredTopology,

@@ -5,12 +5,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 use super::{NodeBackend, init_failure};
-use crate::{
-    api::backend::{Failure, GroupChange, GroupErrorKind},
-    core::replicated::{Change, EventKind, state::FIRST_FEATURE_LEVEL},
-    model::address::Address,
-    raft::ChangeError,
-};
+use quorate_api::backend::{Failure, GroupChange, GroupErrorKind};
+use quorate_core::replicated::{Change, EventKind, state::FIRST_FEATURE_LEVEL};
+use quorate_model::address::Address;
+use quorate_raft::ChangeError;
 
 /// How long a change of the group waits for its audit entry. The change may be what the group needs in order
 /// to commit again.
@@ -90,7 +88,7 @@ impl NodeBackend {
         let raft = &self.raft;
         let identify = async |id: u64, address: &Address| {
             let found = raft.identify(id, &address.to_string()).await.map_err(init_failure)?;
-            Ok::<_, Failure>(crate::raft::NodeInfo { node_addr: address.to_string(), ..found.info })
+            Ok::<_, Failure>(quorate_raft::NodeInfo { node_addr: address.to_string(), ..found.info })
         };
         match change {
             GroupChange::Add { id, address } => {

@@ -3,18 +3,16 @@
 use std::time::Duration;
 
 use super::NodeBackend;
-use crate::{
-    api::backend::{Backend, Failure},
-    core::{
-        refusal::Refusal,
-        replicated::{Outcome, channels::OutsideChannel, extension::AddedChange, state::RESUME_LEVEL},
-        structure::{Cluster, Member},
-    },
-    daemon::observe::discovery::DiscoveredTopology,
-    model::{
-        address::Address,
-        server::{ClusterId, Flavor},
-    },
+use crate::observe::discovery::DiscoveredTopology;
+use quorate_api::backend::{Backend, Failure};
+use quorate_core::{
+    refusal::Refusal,
+    replicated::{Outcome, channels::OutsideChannel, extension::AddedChange, state::RESUME_LEVEL},
+    structure::{Cluster, Member},
+};
+use quorate_model::{
+    address::Address,
+    server::{ClusterId, Flavor},
 };
 
 /// A new group reaches its feature level within this time.

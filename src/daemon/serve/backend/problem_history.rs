@@ -5,19 +5,17 @@ use std::{ops::Bound, sync::Arc, time::Duration};
 use tokio::{task::coop::consume_budget, time};
 
 use super::{NodeBackend, problems::analysis_view};
-use crate::{
-    core::{
-        analysis::Severity,
-        reconcile::problem_history::{Shown, Tracker},
-        replicated::{
-            extension::AddedChange,
-            problems::{ProblemChange, ProblemEvent},
-            state::RESUME_LEVEL,
-        },
+use crate::{base::group::SYSTEM_USER, observe::observer::SETTLED_MS};
+use quorate_core::{
+    analysis::Severity,
+    reconcile::problem_history::{Shown, Tracker},
+    replicated::{
+        extension::AddedChange,
+        problems::{ProblemChange, ProblemEvent},
+        state::RESUME_LEVEL,
     },
-    daemon::{base::group::SYSTEM_USER, observe::observer::SETTLED_MS},
-    model::server::ClusterId,
 };
+use quorate_model::server::ClusterId;
 
 /// The time between two rounds, each of which adds at most one entry to the log.
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -6,34 +6,32 @@ use futures::future::{BoxFuture, FutureExt as _};
 use tokio::time::MissedTickBehavior;
 
 use super::{NodeBackend, readiness::readiness_problem};
-use crate::{
-    api::backend::ProblemView,
-    core::{
-        analysis::{
-            Class, Code, Repair, Severity, members,
-            problem::{Problem, View},
-            repairable,
-        },
-        plan::{
-            arrange::rules,
-            readiness::{Answer, Cause},
-        },
-        reconcile::problem_history,
-        refusal::Refusal,
-        replicated::{State, problems::RecordedProblem},
-        structure::Cluster,
-    },
-    daemon::observe::observer::{
-        ProbeSnapshot, SETTLED_MS,
-        problem_cache::{Evaluation, Fingerprint, ProblemCache},
-    },
-    model::{
-        policy::{Ackers, Policy},
-        server::{ClusterId, ServerId},
-    },
-    proto::v1::{self as pb, topology_client::TopologyClient},
-    raft::PeerChannel,
+use crate::observe::observer::{
+    ProbeSnapshot, SETTLED_MS,
+    problem_cache::{Evaluation, Fingerprint, ProblemCache},
 };
+use quorate_api::backend::ProblemView;
+use quorate_core::{
+    analysis::{
+        Class, Code, Repair, Severity, members,
+        problem::{Problem, View},
+        repairable,
+    },
+    plan::{
+        arrange::rules,
+        readiness::{Answer, Cause},
+    },
+    reconcile::problem_history,
+    refusal::Refusal,
+    replicated::{State, problems::RecordedProblem},
+    structure::Cluster,
+};
+use quorate_model::{
+    policy::{Ackers, Policy},
+    server::{ClusterId, ServerId},
+};
+use quorate_proto::v1::{self as pb, topology_client::TopologyClient};
+use quorate_raft::PeerChannel;
 
 /// Timeout for querying another node.
 const PEER_TIMEOUT: Duration = Duration::from_millis(300);
@@ -168,7 +166,7 @@ impl NodeBackend {
         let others = status.membership.nodes.keys().filter(|node| **node != raft.node_id() && !silent(node));
         let query = async |node: u64| {
             let client = TopologyClient::new(raft.peer_channel(node).ok()?);
-            let client = client.max_decoding_message_size(crate::api::RESPONSE_BYTES_MAX);
+            let client = client.max_decoding_message_size(quorate_api::RESPONSE_BYTES_MAX);
             Some((node, tokio::time::timeout(PEER_TIMEOUT, request(client)).await.ok()??))
         };
         futures::future::join_all(others.copied().map(query)).await.into_iter().flatten().collect()

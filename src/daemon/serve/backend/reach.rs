@@ -10,12 +10,10 @@ use futures::future::join_all;
 use tokio::{task::coop::consume_budget, time};
 
 use super::NodeBackend;
-use crate::{
-    core::plan::readiness::Voter,
-    daemon::observe::observer::reach::{Reach, Reply},
-    model::server::{ClusterId, ServerId},
-    proto::node::v1::{ReachRequest, ReachResponse, peer_client::PeerClient},
-};
+use crate::observe::observer::reach::{Reach, Reply};
+use quorate_core::plan::readiness::Voter;
+use quorate_model::server::{ClusterId, ServerId};
+use quorate_proto::node::v1::{ReachRequest, ReachResponse, peer_client::PeerClient};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while a voter is new to this node or does not respond, so that its return shows soon.
@@ -90,7 +88,7 @@ impl NodeBackend {
     /// Returns a node's reply, and whether it is fit to lead.
     async fn ask_for_reach(&self, node: u64) -> (Reply, bool) {
         let Ok(channel) = self.raft.peer_channel(node) else { return (Reply::None, false) };
-        let mut peer = PeerClient::new(channel).max_decoding_message_size(crate::api::RESPONSE_BYTES_MAX);
+        let mut peer = PeerClient::new(channel).max_decoding_message_size(quorate_api::RESPONSE_BYTES_MAX);
         match peer.reach(ReachRequest {}).await.map(tonic::Response::into_inner) {
             Ok(ReachResponse { lacks_log: true, .. }) => (Reply::LacksLog, false),
             Ok(ReachResponse { is_starting: true, is_fit_to_lead, .. }) => (Reply::Starting, is_fit_to_lead),

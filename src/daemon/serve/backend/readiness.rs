@@ -1,17 +1,15 @@
 //! A cluster's readiness for a failover, as this node sees it.
 
 use super::{NodeBackend, problems::is_large_fleet};
-use crate::{
-    api::backend::ProblemView,
-    core::{
-        analysis::{Class, Code, Severity},
-        plan::readiness::{self, Answer, Nature, Probes, Readiness},
-        replicated::State,
-        structure::Cluster,
-    },
-    daemon::observe::observer::{ProbeSnapshot, readiness::probes_from},
-    model::server::ClusterId,
+use crate::observe::observer::{ProbeSnapshot, readiness::probes_from};
+use quorate_api::backend::ProblemView;
+use quorate_core::{
+    analysis::{Class, Code, Severity},
+    plan::readiness::{self, Answer, Nature, Probes, Readiness},
+    replicated::State,
+    structure::Cluster,
 };
+use quorate_model::server::ClusterId;
 
 /// The problems that already say that a cluster cannot fail over.
 const SPECIFIC_CODES: [Code; 3] = [Code::UnclearPrimary, Code::PrimaryWithoutReplicas, Code::NobodyToPromote];
@@ -77,7 +75,7 @@ pub(super) fn readiness_problem(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::{plan::readiness::fixture::Fixture, samples::id, structure::Suspension};
+    use quorate_core::{plan::readiness::fixture::Fixture, samples::id, structure::Suspension};
 
     fn severity(change: impl FnOnce(&mut Fixture), others: &[(Code, Severity)]) -> Option<Severity> {
         let mut fixture = Fixture::semi_sync(3);

@@ -7,17 +7,15 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{NodeBackend, submit_failure};
-use crate::{
-    api::backend::{Failure, GroupErrorKind},
-    core::replicated::{
-        Change, Outcome,
-        state::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL},
-    },
-    daemon::base::{context::NodeContext, group::SYSTEM_USER},
-    model::upgrade::{NodeRelease, Release, Upgrade},
-    proto::node::v1::{HelloRequest, HelloResponse, peer_client::PeerClient},
-    raft::Raft,
+use crate::base::{context::NodeContext, group::SYSTEM_USER};
+use quorate_api::backend::{Failure, GroupErrorKind};
+use quorate_core::replicated::{
+    Change, Outcome,
+    state::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL},
 };
+use quorate_model::upgrade::{NodeRelease, Release, Upgrade};
+use quorate_proto::node::v1::{HelloRequest, HelloResponse, peer_client::PeerClient};
+use quorate_raft::Raft;
 
 /// How long a node may take to report its release.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,22 +5,20 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 use futures::future::join_all;
 
 use super::NodeBackend;
-use crate::{
-    api::backend::CheckFinding,
-    core::{
-        analysis::{
-            checks::{self, Check, Finding, features, versions},
-            members::server::ServerView,
-            problem::View,
-        },
-        plan::{acker_placement, sessions, unused_policy},
-        structure::{Cluster, Member},
+use quorate_api::backend::CheckFinding;
+use quorate_core::{
+    analysis::{
+        checks::{self, Check, Finding, features, versions},
+        members::server::ServerView,
+        problem::View,
     },
-    model::{
-        policy::ScheduledEvents,
-        server::{ClusterId, Flavor, ServerId},
-        text::sanitize_text,
-    },
+    plan::{acker_placement, sessions, unused_policy},
+    structure::{Cluster, Member},
+};
+use quorate_model::{
+    policy::ScheduledEvents,
+    server::{ClusterId, Flavor, ServerId},
+    text::sanitize_text,
 };
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);

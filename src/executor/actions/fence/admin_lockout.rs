@@ -5,12 +5,10 @@
 //! fence, and ends when the server becomes a replica. Every change to a value other than `OFF` takes the global read
 //! lock, and so waits for running writes and commits.
 
-use crate::{
-    core::step::StepEnd,
-    executor::batch::{BatchError, StepRun},
-    model::facts::ServerFacts,
-    session::Profile,
-};
+use crate::batch::{BatchError, StepRun};
+use quorate_core::step::StepEnd;
+use quorate_model::facts::ServerFacts;
+use quorate_session::Profile;
 
 const LOCK_OUT: &str = "SET GLOBAL read_only=NO_LOCK_NO_ADMIN";
 const ADMIT: &str = "SET GLOBAL read_only=ON";
@@ -32,12 +30,12 @@ pub(super) async fn lock_out(run: &mut StepRun<'_>) -> Result<Option<ServerFacts
 }
 
 /// Returns the statement that ends a lockout on a read-only server, if its version can have one.
-pub(in crate::executor::actions) fn admit(profile: &Profile) -> Option<String> {
+pub(in crate::actions) fn admit(profile: &Profile) -> Option<String> {
     profile.can_lock_out_admins().then(|| ADMIT.to_owned())
 }
 
 /// Returns the statements that run `write`, and suspend a lockout for it if there is one.
-pub(in crate::executor::actions) async fn suspend_for(
+pub(in crate::actions) async fn suspend_for(
     run: &mut StepRun<'_>,
     write: String,
 ) -> Result<Vec<String>, StepEnd> {

@@ -3,24 +3,22 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{
-    core::step::{SourceOptions, StepEnd},
-    executor::{ExecutorContext, actions::filters::filter_statement, batch::StepRun},
-    model::{
-        channel_setup::{
-            ASSIGN_GTIDS, BIND, CONNECT_RETRY, ChannelSetup, GET_PUBLIC_KEY, GTID_ONLY, RETRY_COUNT, Syntax,
-        },
-        facts::Channel,
-        policy::Policy,
-        replication_tls::{self, ReplicationTls, TlsChoice, TlsContext, TlsOptions},
-        server::Flavor,
+use crate::{ExecutorContext, actions::filters::filter_statement, batch::StepRun};
+use quorate_core::step::{SourceOptions, StepEnd};
+use quorate_model::{
+    channel_setup::{
+        ASSIGN_GTIDS, BIND, CONNECT_RETRY, ChannelSetup, GET_PUBLIC_KEY, GTID_ONLY, RETRY_COUNT, Syntax,
     },
-    session::{
-        Profile,
-        channel_setups::{account_literals, from_status},
-        keyring::Credentials,
-        literal,
-    },
+    facts::Channel,
+    policy::Policy,
+    replication_tls::{self, ReplicationTls, TlsChoice, TlsContext, TlsOptions},
+    server::Flavor,
+};
+use quorate_session::{
+    Profile,
+    channel_setups::{account_literals, from_status},
+    keyring::Credentials,
+    literal,
 };
 
 /// How many times a receiver with the policy's interval tries to reconnect: for one day, at one attempt per second.
@@ -36,7 +34,7 @@ const TLS_FAILED: u32 = 2026;
 const DENIED: [u32; 6] = [1045, 1130, 1524, 1698, 4151, 3118];
 
 /// The source, credentials and TLS settings that a channel is given.
-pub(in crate::executor::actions) struct ChannelSettings {
+pub(in crate::actions) struct ChannelSettings {
     executor: Arc<ExecutorContext>,
     credentials: Arc<Credentials>,
     source: SourceOptions,
@@ -71,7 +69,7 @@ impl ChannelSettings {
     /// Chooses the settings. A replica keeps its existing credentials unless the source rejects them, so that
     /// a wrong account in the configuration file never breaks working replication. A server without a channel
     /// gets the configured account.
-    pub(in crate::executor::actions) async fn choose(
+    pub(in crate::actions) async fn choose(
         run: &mut StepRun<'_>,
         source: &SourceOptions,
         before: Option<&Channel>,
@@ -130,7 +128,7 @@ impl ChannelSettings {
 
     /// Returns a reason to refuse if TLS is required and the source has none. MariaDB's receiver would
     /// silently connect in clear text.
-    pub(in crate::executor::actions) fn refusal_reason(&self) -> Option<&'static str> {
+    pub(in crate::actions) fn refusal_reason(&self) -> Option<&'static str> {
         let forbidden = self.source_lacks_tls && self.tls_mode == ReplicationTls::Required;
         forbidden.then_some("replication_tls requires encryption, but the source does not offer TLS")
     }
@@ -246,7 +244,7 @@ impl ChannelSettings {
     }
 
     /// Returns the complete statement for replicating from binlog coordinates.
-    pub(in crate::executor::actions) fn change_by_position(
+    pub(in crate::actions) fn change_by_position(
         &self,
         profile: &Profile,
         name: &str,
@@ -265,7 +263,7 @@ impl ChannelSettings {
     }
 
     /// Returns the complete statement for replicating by GTID.
-    pub(in crate::executor::actions) fn change_by_gtid(
+    pub(in crate::actions) fn change_by_gtid(
         &self,
         profile: &Profile,
         name: &str,
@@ -297,7 +295,7 @@ impl ChannelSettings {
 }
 
 /// Reads the options that a channel's status shows.
-pub(in crate::executor::actions) async fn read_setup(
+pub(in crate::actions) async fn read_setup(
     run: &mut StepRun<'_>,
     name: &str,
 ) -> Result<Option<ChannelSetup>, StepEnd> {
@@ -310,7 +308,7 @@ fn has_rsa_keys(profile: &Profile) -> bool {
 }
 
 /// Returns the TLS options as they are written in a statement. During an upgrade, they may come from a newer server.
-pub(in crate::executor::actions) fn tls_options(profile: &Profile, options: &TlsOptions) -> Vec<String> {
+pub(in crate::actions) fn tls_options(profile: &Profile, options: &TlsOptions) -> Vec<String> {
     let prefix = option_prefix(profile);
     let known = options.iter().filter(|(name, _)| has_rsa_keys(profile) || *name != "PUBLIC_KEY_PATH");
     let written = known.map(|(name, value)| match name.as_str() {
@@ -322,7 +320,7 @@ pub(in crate::executor::actions) fn tls_options(profile: &Profile, options: &Tls
 
 /// Returns the other options of a channel as they are written in a statement, as far as the server's version and the way of
 /// positioning allow them.
-pub(in crate::executor::actions) fn setup_options(
+pub(in crate::actions) fn setup_options(
     profile: &Profile,
     setup: &ChannelSetup,
     by_gtid: bool,
@@ -353,13 +351,13 @@ fn has_source_keywords(profile: &Profile) -> bool {
 }
 
 /// Returns the prefix of the channel options: `SOURCE` or `MASTER`.
-pub(in crate::executor::actions) fn option_prefix(profile: &Profile) -> &'static str {
+pub(in crate::actions) fn option_prefix(profile: &Profile) -> &'static str {
     if has_source_keywords(profile) { "SOURCE" } else { "MASTER" }
 }
 
 /// Returns the statement that changes some options of a channel. On MariaDB it also names the heartbeat period,
 /// which would otherwise return to its default.
-pub(in crate::executor::actions) fn partial_statement(
+pub(in crate::actions) fn partial_statement(
     profile: &Profile,
     name: &str,
     mut parts: Vec<String>,
@@ -371,7 +369,7 @@ pub(in crate::executor::actions) fn partial_statement(
 }
 
 /// Returns the statement that changes a channel.
-pub(in crate::executor::actions) fn statement(profile: &Profile, name: &str, parts: &[String]) -> String {
+pub(in crate::actions) fn statement(profile: &Profile, name: &str, parts: &[String]) -> String {
     let (list, name) = (parts.join(", "), literal(name));
     match profile.flavor {
         Flavor::MySql if has_source_keywords(profile) => {

@@ -8,7 +8,9 @@
 use std::collections::BTreeSet;
 
 use super::Client;
-use crate::{executor::batch::StepRun, model::server::Flavor, session::Row};
+use crate::batch::StepRun;
+use quorate_model::server::Flavor;
+use quorate_session::Row;
 
 /// The sessions with a metadata lock for which `read_only` waits. The query's own session always holds some metadata
 /// lock, so an empty result means that the server does not record them.

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::Reach;
-use crate::proxy::protocol::{
+use crate::protocol::{
     builtins,
     dialect::Dialect,
     effects::Results,

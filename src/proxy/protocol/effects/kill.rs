@@ -4,7 +4,7 @@ use super::{
     Kill,
     parser::{Parser, Verb},
 };
-use crate::proxy::protocol::lexer::Token;
+use crate::protocol::lexer::Token;
 
 impl Parser {
     pub fn on_kill_token(&mut self, token: Token<'_>, query: bool, soft: bool) {

@@ -4,7 +4,7 @@ use super::{
     Access, Effects, Kill, Results,
     set::{Scope, SetPosition},
 };
-use crate::proxy::protocol::{
+use crate::protocol::{
     Reason, builtins,
     catalog::{SYSTEM_SCHEMAS, TableName},
     lexer::{Token, Word},

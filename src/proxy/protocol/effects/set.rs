@@ -4,7 +4,7 @@ use super::{
     VARIABLES_MAX,
     parser::{Parser, Verb},
 };
-use crate::proxy::protocol::{Reason, snapshot::may_apply_at_prepare};
+use crate::protocol::{Reason, snapshot::may_apply_at_prepare};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SetPosition {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mysql_common::constants::StatusFlags;
 
-use crate::proxy::protocol::{
+use crate::protocol::{
     HEADER, PAYLOAD_MAX,
     effects::{Access, Analyzer, Effects},
     header,

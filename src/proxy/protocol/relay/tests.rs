@@ -1,7 +1,7 @@
 //! Tests that play both sides of a session, and check what is passed on and whether the session may move.
 
 use super::*;
-use crate::proxy::protocol::{catalog::Catalog, handshake::Greeting};
+use crate::protocol::{catalog::Catalog, handshake::Greeting};
 
 const IN_TRANSACTION: u16 = 1;
 const AUTOCOMMIT: u16 = 2;

@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{History, SessionState};
-use crate::proxy::protocol::{
+use crate::protocol::{
     Reason,
     catalog::Catalog,
     command,

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::raft::messages::AppendResponse;
+use crate::messages::AppendResponse;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::net::TcpListener;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::id;
-use crate::proto::raft::v1::raft_server::{self, RaftServer};
-use crate::proto::raft::v1::{
+use crate::node::Raft;
+use crate::node::test_env::{DEADLINE, eventually};
+use crate::options::Options;
+use crate::types::{NodeInfo, Types, Vote};
+use crate::validate::{self, InvalidMessage};
+use quorate_proto::raft::v1::raft_server::{self, RaftServer};
+use quorate_proto::raft::v1::{
     Frame, IdentifyRequest, IdentifyResponse, ReadIndexRequest, ReadIndexResponse, SnapshotPart,
 };
-use crate::raft::node::Raft;
-use crate::raft::node::test_env::{DEADLINE, eventually};
-use crate::raft::options::Options;
-use crate::raft::types::{NodeInfo, Types, Vote};
-use crate::raft::validate::{self, InvalidMessage};
 
 /// A follower that responds to the leader by cycling through a list of prepared responses.
 struct ByzantineFollower {

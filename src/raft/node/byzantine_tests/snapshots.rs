@@ -9,11 +9,11 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Response, Status};
 
 use super::{assert_rejected, assert_still_running, id, membership, start_follower};
-use crate::proto::raft::v1::raft_client::RaftClient;
-use crate::proto::raft::v1::{Frame, SnapshotPart, snapshot_part};
-use crate::raft::machine::SnapshotImage;
-use crate::raft::node::test_env::{TestEnv, eventually};
-use crate::raft::types::{LogId, NodeInfo, SnapshotMeta, StoredMembership, Vote};
+use crate::machine::SnapshotImage;
+use crate::node::test_env::{TestEnv, eventually};
+use crate::types::{LogId, NodeInfo, SnapshotMeta, StoredMembership, Vote};
+use quorate_proto::raft::v1::raft_client::RaftClient;
+use quorate_proto::raft::v1::{Frame, SnapshotPart, snapshot_part};
 use test_support::corrupt::{cases, corruptions};
 
 fn header_part(

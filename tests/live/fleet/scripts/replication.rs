@@ -1,6 +1,6 @@
 //! Scripts about receivers, relay logs, appliers and GTID positions.
 
-use quorate::model::facts::Receiver;
+use quorate_model::facts::Receiver;
 
 use super::{BOTH, MARIADB, MYSQL};
 use crate::fleet::line::{Condition, Fault, Line, Script, insert, start, stop};

@@ -2,7 +2,7 @@
 
 use super::{BOTH, MYSQL};
 use crate::fleet::line::{Condition, Fault, Line, Script, insert};
-use quorate::model::server::Flavor;
+use quorate_model::server::Flavor;
 use test_support::fleet::{Account, Statement};
 
 /// Returns lines that enable semi-sync on server 1 without any semi-sync replica, and send one client's commit.

@@ -2,10 +2,8 @@
 
 use super::{BOTH, MARIADB, replication::with_unapplied};
 use crate::fleet::line::{Condition, Fault, Line, Script, ScriptAction, insert, stop};
-use quorate::{
-    core::step::ServerCommand,
-    model::{facts::Receiver, server::Flavor},
-};
+use quorate_core::step::ServerCommand;
+use quorate_model::{facts::Receiver, server::Flavor};
 use test_support::fleet::{Account, Statement, Thread};
 
 /// A timeout that is long enough for every step that can finish.

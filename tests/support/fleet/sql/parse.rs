@@ -1,6 +1,6 @@
 //! Recognizes the statements of the real executor.
 
-use quorate::model::{
+use quorate_model::{
     address::Address,
     gtid::GtidSet,
     server::{Flavor, Identity},

@@ -1,12 +1,10 @@
 //! Builds result sets from replies. The product's own parsers read them.
 
-use quorate::{
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        server::Flavor,
-    },
-    session::ResultSet,
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    server::Flavor,
 };
+use quorate_session::ResultSet;
 
 use crate::fleet::{
     Reply,

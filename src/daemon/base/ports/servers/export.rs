@@ -11,15 +11,13 @@ use futures::{
     stream::{BoxStream, TryStreamExt as _},
 };
 
-use crate::{
-    api::WorkerThread,
-    model::{
-        address::Address,
-        binlog_export::{ExportPart, ExportSelection, ExportSummary},
-    },
-    session::keyring::Keyring,
-    wire::private_file::PrivateFile,
+use quorate_api::WorkerThread;
+use quorate_model::{
+    address::Address,
+    binlog_export::{ExportPart, ExportSelection, ExportSummary},
 };
+use quorate_session::keyring::Keyring;
+use quorate_wire::private_file::PrivateFile;
 
 type Parts = BoxStream<'static, Result<ExportPart, String>>;
 

@@ -6,9 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    core::structure::Target, executor::Demand, model::server::ServerId, probe::Priority, session::FileUsage,
-};
+use quorate_core::structure::Target;
+use quorate_executor::Demand;
+use quorate_model::server::ServerId;
+use quorate_probe::Priority;
+use quorate_session::FileUsage;
 
 /// The files that a node may spend on each server.
 const FILES_PER_SERVER: usize = 2;
@@ -139,10 +141,8 @@ impl WarmSessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::samples,
-        model::{address::Address, server::Flavor},
-    };
+    use quorate_core::samples;
+    use quorate_model::{address::Address, server::Flavor};
 
     /// A ranking, and the demands that it has passed on.
     #[derive(Default)]

@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use super::Worker;
-use crate::{
-    core::{
-        operation::{failure_streaks::Activity, sequence::job},
-        replicated::{Job, JobKind, StepRecord, recovery::StepResult},
-    },
-    daemon::act::driver::StepError,
-    model::server::ServerId,
+use crate::act::driver::StepError;
+use quorate_core::{
+    operation::{failure_streaks::Activity, sequence::job},
+    replicated::{Job, JobKind, StepRecord, recovery::StepResult},
 };
+use quorate_model::server::ServerId;
 
 /// Number of attempts for a job. A failure may be no more than a dropped connection.
 const MAX_ATTEMPTS: usize = 3;

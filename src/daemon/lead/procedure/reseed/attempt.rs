@@ -7,21 +7,19 @@ use rustix::fs::{Access, access};
 use tokio::sync::watch;
 
 use super::ReseedContext;
-use crate::{
-    core::{
-        replicated::{
-            reseed::ReseedUpdate,
-            state::{READINESS_LEVEL, RESUME_LEVEL},
-        },
-        structure::Target,
+use quorate_core::{
+    replicated::{
+        reseed::ReseedUpdate,
+        state::{READINESS_LEVEL, RESUME_LEVEL},
     },
-    model::{
-        copy::CopyProgress,
-        text::{redact_passwords, sanitize_text},
-    },
-    publish::command::{Program, supervised},
-    session::Link,
+    structure::Target,
 };
+use quorate_model::{
+    copy::CopyProgress,
+    text::{redact_passwords, sanitize_text},
+};
+use quorate_publish::command::{Program, supervised};
+use quorate_session::Link;
 
 /// The interval between two reports on a command. The leader takes a long silence for this node's death.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);

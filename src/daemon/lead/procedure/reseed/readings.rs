@@ -4,20 +4,18 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 
-use crate::{
-    core::{
-        operation::reseed::ReadScope,
-        plan::reseed::Readings,
-        structure::{Cluster, Member, MemberState},
-    },
-    daemon::base::ports::{Servers, copier::Copier},
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        server::{Flavor, ServerId},
-    },
-    session::keyring,
+use crate::base::ports::{Servers, copier::Copier};
+use quorate_core::{
+    operation::reseed::ReadScope,
+    plan::reseed::Readings,
+    structure::{Cluster, Member, MemberState},
 };
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    server::{Flavor, ServerId},
+};
+use quorate_session::keyring;
 
 /// Reads what `scope` names. `recipient` need not be a member yet, and `donor` matters only for
 /// [`ReadScope::Clone`] and [`ReadScope::Recipient`].

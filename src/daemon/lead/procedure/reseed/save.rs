@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use super::ReseedContext;
-use crate::{
-    core::replicated::reseed::{ReseedStage, ReseedUpdate, SavedFile},
-    model::binlog_export::ExportSelection,
-};
+use quorate_core::replicated::reseed::{ReseedStage, ReseedUpdate, SavedFile};
+use quorate_model::binlog_export::ExportSelection;
 
 /// The number of attempts before a failure is reported.
 const ATTEMPTS: u32 = 3;

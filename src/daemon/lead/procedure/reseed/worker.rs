@@ -4,26 +4,24 @@ use std::time::Duration;
 
 use super::{ReseedContext, attempt, readings};
 use crate::{
-    core::{
-        operation::{
-            authorization::Authorization,
-            reseed::{self, NextAction, ReseedMachine, ReseedStep},
-        },
-        replicated::{
-            Change, Outcome,
-            reseed::{CopyStart, Reseed, ReseedEnding, ReseedStage, ReseedUpdate},
-        },
-        step::{Step, StepEnd},
-        structure::{Cluster, Member, Target},
-    },
-    daemon::{
-        act::driver::Driver,
-        base::{group::SYSTEM_USER, pause_point},
-        lead::procedure::{Procedure, Turn},
-    },
-    executor::Permit,
-    model::{gtid::GtidSet, server::Flavor},
+    act::driver::Driver,
+    base::{group::SYSTEM_USER, pause_point},
+    lead::procedure::{Procedure, Turn},
 };
+use quorate_core::{
+    operation::{
+        authorization::Authorization,
+        reseed::{self, NextAction, ReseedMachine, ReseedStep},
+    },
+    replicated::{
+        Change, Outcome,
+        reseed::{CopyStart, Reseed, ReseedEnding, ReseedStage, ReseedUpdate},
+    },
+    step::{Step, StepEnd},
+    structure::{Cluster, Member, Target},
+};
+use quorate_executor::Permit;
+use quorate_model::{gtid::GtidSet, server::Flavor};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval from which on the cause of a delay is recorded for operators.

@@ -1,10 +1,8 @@
 //! Tests of the catch-up tracking across server restarts.
 
 use super::*;
-use crate::{
-    core::samples::{self, set},
-    model::server::Flavor,
-};
+use quorate_core::samples::{self, set};
+use quorate_model::server::Flavor;
 
 const PRIMARY: &str = "00000000-0000-0000-0000-000000000001";
 

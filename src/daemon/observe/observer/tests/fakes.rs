@@ -11,25 +11,23 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{
-    core::{
-        analysis::{Verdict, repairable::RepairableProblems},
-        plan::watermarks::Watermarks,
-        replicated::{Change, Command, Outcome, State},
-        step::{Step, StepEnd},
-        structure::Target,
-    },
-    daemon::base::ports::{Delegation, Host, LeaderTimestamp, Log, Peers, Probe, Servers, VerdictTime},
-    executor::Permit,
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        server::{ClusterId, ServerId},
-    },
-    probe::{ProbeEvent, ProbeSettings, ProbeTarget},
-    raft::{Committed, Leadership, Membership, ProposeError, ReadError},
-    session,
+use crate::base::ports::{Delegation, Host, LeaderTimestamp, Log, Peers, Probe, Servers, VerdictTime};
+use quorate_core::{
+    analysis::{Verdict, repairable::RepairableProblems},
+    plan::watermarks::Watermarks,
+    replicated::{Change, Command, Outcome, State},
+    step::{Step, StepEnd},
+    structure::Target,
 };
+use quorate_executor::Permit;
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    server::{ClusterId, ServerId},
+};
+use quorate_probe::{ProbeEvent, ProbeSettings, ProbeTarget};
+use quorate_raft::{Committed, Leadership, Membership, ProposeError, ReadError};
+use quorate_session as session;
 
 type Response<T> = BoxFuture<'static, Result<T, String>>;
 

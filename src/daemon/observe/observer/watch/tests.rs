@@ -1,10 +1,8 @@
 //! How a series of probes changes one server's observation and watermark.
 
 use super::*;
-use crate::{
-    core::{plan::watermarks, samples},
-    model::{gtid::GtidSet, server::Flavor},
-};
+use quorate_core::{plan::watermarks, samples};
+use quorate_model::{gtid::GtidSet, server::Flavor};
 
 /// A stall of this node does not count as silence of the server.
 #[test]
