@@ -2,6 +2,8 @@
 //!
 //! It gains no items. New programs use the gRPC API, through `quorate-proto`.
 
+mod machines;
+
 #[doc(hidden)]
 #[deprecated = "renamed"]
 pub use crate::operation::promotion as recovery;
@@ -180,16 +182,22 @@ pub mod operation {
     pub mod promotion {
         #[doc(hidden)]
         #[deprecated = "renamed"]
-        pub use living::operation::promotion::PromotionMachine as Machine;
+        pub use crate::machines::PromotionMachine as Machine;
         #[doc(no_inline)]
-        pub use living::operation::promotion::{
-            Context, Effect, Event, Interrupted, PromotionMachine, Stage, StepId,
-        };
+        pub use living::operation::promotion::{Context, Event, Interrupted, Stage, StepId};
+
+        pub use living::released::Effect;
+
+        pub use crate::machines::PromotionMachine;
     }
 
     pub mod reseed {
         #[doc(no_inline)]
-        pub use living::operation::reseed::{NextAction, ReadScope, ReseedMachine, ReseedStep, read_scope};
+        pub use living::operation::reseed::{ReadScope, ReseedStep, read_scope};
+
+        pub use living::released::ReseedAction as NextAction;
+
+        pub use crate::machines::ReseedMachine;
     }
 
     pub mod sequence {
@@ -197,26 +205,36 @@ pub mod operation {
         #[deprecated = "renamed"]
         pub use crate::operation::sequence::canary as witness;
         #[doc(no_inline)]
-        pub use living::operation::sequence::{
-            ActionFailure, ActionResult, NextAction, Sequence, SequenceContext,
-        };
+        pub use living::operation::sequence::{ActionFailure, ActionResult, SequenceContext};
+
+        pub use living::released::SequenceAction as NextAction;
+
+        pub use crate::machines::Sequence;
         #[doc(hidden)]
         #[deprecated = "renamed"]
         pub use living::operation::sequence::{
-            ActionFailure as NotDone, ActionResult as Ended, NextAction as Turn, SequenceContext as Now,
+            ActionFailure as NotDone, ActionResult as Ended, SequenceContext as Now,
         };
+        #[doc(hidden)]
+        #[deprecated = "renamed"]
+        pub use living::released::SequenceAction as Turn;
 
         pub mod canary {
-            #[doc(no_inline)]
-            pub use living::operation::sequence::canary::{restart, settle};
+
+            pub use crate::machines::{restart, settle};
         }
 
         pub mod job {
             #[doc(no_inline)]
-            pub use living::operation::sequence::job::{CATCH_UP_MS, describe_result, sequence_for, target};
+            pub use living::operation::sequence::job::{CATCH_UP_MS, describe_result, target};
+
+            pub use crate::machines::sequence_for;
             #[doc(hidden)]
             #[deprecated = "renamed"]
-            pub use living::operation::sequence::job::{describe_result as told, sequence_for as of};
+            pub use crate::machines::sequence_for as of;
+            #[doc(hidden)]
+            #[deprecated = "renamed"]
+            pub use living::operation::sequence::job::describe_result as told;
         }
 
         pub mod rejoin {
@@ -440,9 +458,9 @@ pub mod plan {
 
     pub mod placement {
         #[doc(no_inline)]
-        pub use living::plan::placement::{
-            DETACHED_FOR_MS, WritableReplica, left_behind, left_behind_in, writable_replica,
-        };
+        pub use living::plan::placement::{DETACHED_FOR_MS, WritableReplica, writable_replica};
+
+        pub use crate::machines::{left_behind, left_behind_in};
         #[doc(hidden)]
         #[deprecated = "renamed"]
         pub use living::plan::placement::{WritableReplica as Beside, writable_replica as beside};
@@ -453,7 +471,9 @@ pub mod plan {
         #[deprecated = "renamed"]
         pub use living::plan::preview::{PreviewRequest as Previewed, PreviewRequest as Wish};
         #[doc(no_inline)]
-        pub use living::plan::preview::{PreviewRequest, decide, semi_sync, stages, start_command};
+        pub use living::plan::preview::{PreviewRequest, decide, semi_sync, start_command};
+
+        pub use crate::machines::stages;
     }
 
     pub mod readiness {
@@ -522,9 +542,11 @@ pub mod plan {
     pub mod step {
         #[doc(no_inline)]
         pub use living::{
-            step::{Action, Blocker, SourceOptions, Step, StepEnd, StepReport},
+            step::{Blocker, SourceOptions, StepEnd, StepReport},
             structure::Target,
         };
+
+        pub use living::released::{Action, Step};
     }
 
     pub mod switchover {
@@ -588,9 +610,12 @@ pub mod publish {
 pub mod reconcile {
     #[doc(no_inline)]
     pub use living::reconcile::{
-        AfterStep, ClusterView, Failure, GroupView, Intent, Key, Memory, Outcome, Response, Task,
-        affects_rules, interval_ms, next_pass_ms, reconcile, reconcile_group, reconcile_write_probe,
+        AfterStep, ClusterView, Failure, GroupView, Key, Memory, affects_rules, interval_ms, next_pass_ms,
     };
+
+    pub use living::released::{Intent, Outcome, Response, Task};
+
+    pub use crate::machines::{reconcile_cluster as reconcile, reconcile_group, reconcile_write_probe};
 
     pub mod rules {
         #[doc(no_inline)]
@@ -621,9 +646,11 @@ pub mod replicated {
     };
     #[doc(no_inline)]
     pub use living::replicated::{
-        Agreement, AuditEntry, Change, Changed, Command, Decision, Ending, EventKind, Job, JobKind,
-        Operation, OperationStatus, Outcome, Phase, Recovery, RecoveryKind, State, StepRecord, apply, query,
+        Agreement, AuditEntry, Changed, Decision, Ending, EventKind, Job, JobKind, Operation,
+        OperationStatus, Outcome, Phase, Recovery, RecoveryKind, State, StepRecord, apply, query,
     };
+
+    pub use living::released::{Change, Command};
     #[doc(hidden)]
     #[deprecated = "renamed"]
     pub use living::{
@@ -650,9 +677,11 @@ pub mod replicated {
     pub mod command {
         #[doc(no_inline)]
         pub use living::replicated::command::{
-            AGREEMENT_LEVEL, AckScope, Change, Command, DeliveryStatus, OPERATIONS_LEVEL, Outcome,
-            REPAIR_LEVEL, StartCanaryCheck, StartOperation, StartRecovery, TAKE_BACK_LEVEL,
+            AGREEMENT_LEVEL, AckScope, DeliveryStatus, OPERATIONS_LEVEL, Outcome, REPAIR_LEVEL,
+            StartCanaryCheck, StartOperation, StartRecovery, TAKE_BACK_LEVEL,
         };
+
+        pub use living::released::{Change, Command};
         #[doc(hidden)]
         #[deprecated = "renamed"]
         pub use living::{
@@ -744,9 +773,11 @@ pub mod step {
 
     #[doc(no_inline)]
     pub use living::step::{
-        Action, Blocker, CoordinatePair, Coordinates, MarkerPosition, PREPARED_XA, ServerCommand,
-        SourceOptions, Step, StepEnd, StepReport, UNSEEN_EVENTS,
+        Blocker, CoordinatePair, Coordinates, MarkerPosition, PREPARED_XA, ServerCommand, SourceOptions,
+        StepEnd, StepReport, UNSEEN_EVENTS,
     };
+
+    pub use living::released::{Action, Step};
     #[doc(hidden)]
     #[deprecated = "renamed"]
     pub use living::step::{CoordinatePair as Stand, MarkerPosition as Place, ServerCommand as Chore};

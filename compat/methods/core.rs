@@ -21,7 +21,7 @@ use crate::{
     },
     publish::{Event, orchestrator::HookVariables},
     refusal::Refusal,
-    replicated::{AuditEntry, Change, Decision, Job, Operation, Recovery, RecoveryKind, State},
+    replicated::{AuditEntry, Decision, Job, Operation, Recovery, RecoveryKind, State},
     step::{ServerCommand, SourceOptions, StepEnd},
     structure::{
         Cluster, Durability, Member,
@@ -54,14 +54,6 @@ impl Authorization {
     #[deprecated = "renamed to `cancels_on_revoke`"]
     pub fn cuts_its_step(&self) -> bool {
         self.cancels_on_revoke()
-    }
-}
-
-#[doc(hidden)]
-impl Change {
-    #[deprecated = "renamed to `starts_server_changes`"]
-    pub fn begins_something(&self) -> bool {
-        self.starts_server_changes()
     }
 }
 

@@ -1,9 +1,8 @@
 //! The released names of methods of `quorate_daemon`. Only that crate can define them, so it compiles this file.
 
 use crate::{
-    act::{driver::Driver, fencer::Fencer, publisher::SinkEndpoints},
+    act::{fencer::Fencer, publisher::SinkEndpoints},
     base::{context::NodeContext, ports::HookResult},
-    exchange::peer::PeerHandler,
     lead::leader::{
         LeaderHandle, Message,
         verdicts::{LoggedSequences, VerdictTable},
@@ -20,7 +19,7 @@ use quorate_config::Config;
 use quorate_core::{
     agreement::DatedVerdict,
     analysis::{Verdict, observation::Observation, repairable::RepairableProblems},
-    plan::watermarks::{Watermark, Watermarks},
+    plan::watermarks::Watermark,
     publish::Notification,
     replicated::State,
     structure::{Cluster, Member},
@@ -29,7 +28,6 @@ use quorate_model::{
     facts::ServerFacts,
     server::{ClusterId, ServerId},
 };
-use quorate_raft::Leadership;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 #[doc(hidden)]
@@ -37,14 +35,6 @@ impl DiscoveredTopology {
     #[deprecated = "renamed to `members_missing_from`"]
     pub fn new_to(&self, state: &State, cluster: &Cluster) -> Vec<Member> {
         self.members_missing_from(state, cluster)
-    }
-}
-
-#[doc(hidden)]
-impl Driver {
-    #[deprecated = "renamed to `is_authorized`"]
-    pub fn stands(&self) -> bool {
-        self.is_authorized()
     }
 }
 
@@ -73,14 +63,6 @@ impl LoggedSequences {
 }
 
 #[doc(hidden)]
-impl NodeContext {
-    #[deprecated = "renamed to `leadership`"]
-    pub fn leads(&self) -> Leadership {
-        self.leadership()
-    }
-}
-
-#[doc(hidden)]
 impl ObserverHandle {
     #[deprecated = "renamed to `snapshot`"]
     pub async fn look(&self, cluster: ClusterId) -> Option<ProbeSnapshot> {
@@ -95,7 +77,7 @@ impl ObserverHandle {
     #[deprecated = "renamed to `probe_all`"]
     pub async fn ask_all(
         &self,
-        context: &NodeContext,
+        context: impl Into<NodeContext>,
         cluster: &ClusterId,
         timeout: Duration,
     ) -> BTreeMap<ServerId, Arc<ServerFacts>> {
@@ -103,16 +85,28 @@ impl ObserverHandle {
     }
 }
 
-#[doc(hidden)]
-impl PeerHandler {
-    #[deprecated = "renamed to `watermarks`"]
-    pub async fn marks(&self, cluster: ClusterId) -> Option<Watermarks> {
-        self.watermarks(cluster).await
+impl ObserverHandle {
+    /// Probes all servers of a cluster at once. `context` is a reference to the released `NodeContext`.
+    pub async fn probe_all(
+        &self,
+        context: impl Into<NodeContext>,
+        cluster: &ClusterId,
+        timeout: Duration,
+    ) -> BTreeMap<ServerId, Arc<ServerFacts>> {
+        self.probe_cluster(&context.into(), cluster, timeout).await
     }
+}
 
-    #[deprecated = "renamed to `repairable_problems`"]
-    pub async fn ailing(&self, cluster: ClusterId) -> Option<RepairableProblems> {
-        self.repairable_problems(cluster).await
+impl crate::lead::leader::ProposalTime {
+    /// Returns the present time. `C` is the released `NodeContext`.
+    pub fn now<C: Clone + Into<NodeContext>>(context: &C) -> Self {
+        Self::current(&context.clone().into())
+    }
+}
+
+impl From<crate::act::driver::StepError> for quorate_core::released::Outcome {
+    fn from(error: crate::act::driver::StepError) -> Self {
+        Self::of_failure(error)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The released names of methods of `quorate_executor`. Only that crate can define them, so it compiles this file.
 
 use crate::{ChannelConfig, Executor, Permit, StallDetector};
+use quorate_core::{released, step::StepEnd};
 use quorate_model::{replication_tls::ReplicationTls, server::ServerId};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -39,5 +40,12 @@ impl StallDetector {
     #[deprecated = "renamed to `since_heartbeat`"]
     pub fn since_beat(&self) -> Option<Duration> {
         self.since_heartbeat()
+    }
+}
+
+impl Executor {
+    /// Runs one step within `deadline`.
+    pub async fn run(&self, permit: &Permit, step: &released::Step, deadline: Duration) -> StepEnd {
+        self.execute(permit, &step.clone().into(), deadline).await
     }
 }

@@ -9,21 +9,21 @@ pub use crate::daemon::{
 pub use quorate_daemon::run;
 
 pub mod actors {
-    #[doc(no_inline)]
-    pub use quorate_daemon::actors::{Actors, start};
+
+    pub use crate::twins::tasks::{Actors, start};
 }
 
 pub mod backend {
-    #[doc(no_inline)]
-    pub use quorate_daemon::serve::backend::NodeBackend;
+
+    pub use crate::twins::tasks::NodeBackend;
 }
 
 pub mod context {
-    #[doc(no_inline)]
-    pub use quorate_daemon::base::context::NodeContext;
+
+    pub use crate::twins::tasks::NodeContext;
     #[doc(hidden)]
     #[deprecated = "renamed"]
-    pub use quorate_daemon::base::context::NodeContext as Tools;
+    pub use crate::twins::tasks::NodeContext as Tools;
 }
 
 pub mod disaster_recovery {
@@ -37,9 +37,11 @@ pub mod disaster_recovery {
 pub mod discovery {
     #[doc(no_inline)]
     pub use quorate_daemon::observe::discovery::{
-        DiscoverError, DiscoveredTopology, Discovery, NotAdoptable, add_inherited_gtids,
-        externally_reachable, is_listed, member_of,
+        DiscoverError, DiscoveredTopology, Discovery, NotAdoptable, externally_reachable, is_listed,
+        member_of,
     };
+
+    pub use crate::twins::tasks::add_inherited_gtids;
     #[doc(hidden)]
     #[deprecated = "renamed"]
     pub use quorate_daemon::observe::discovery::{
@@ -49,14 +51,18 @@ pub mod discovery {
 
 pub mod driver {
     #[doc(no_inline)]
-    pub use quorate_daemon::act::driver::{Driver, RecoveryHandle, StepError, demote, drive};
+    pub use quorate_daemon::act::driver::{RecoveryHandle, StepError};
+
+    pub use crate::twins::tasks::{Driver, demote, drive};
     #[doc(hidden)]
     #[deprecated = "renamed"]
     pub use quorate_daemon::act::driver::{RecoveryHandle as Driven, StepError as Hindered};
 
     pub mod proxies {
         #[doc(no_inline)]
-        pub use quorate_daemon::act::driver::proxies::{Hold, Proxies, hold_local_proxies};
+        pub use quorate_daemon::act::driver::proxies::{Hold, Proxies};
+
+        pub use crate::twins::tasks::hold_local_proxies;
     }
 }
 
@@ -82,8 +88,10 @@ pub mod leader {
     pub use quorate_core::structure::ownership::replication_group_reason as left_to;
     #[doc(no_inline)]
     pub use quorate_daemon::lead::leader::{
-        LeaderHandle, Message, ProposalTime, StartError, StartReply, lead, replication_group_reason,
+        LeaderHandle, Message, ProposalTime, StartError, StartReply, replication_group_reason,
     };
+
+    pub use crate::twins::tasks::lead;
     #[doc(hidden)]
     #[deprecated = "renamed"]
     pub use quorate_daemon::lead::leader::{ProposalTime as Proposed, StartReply as Asked};
@@ -91,9 +99,11 @@ pub mod leader {
     pub mod ownership {
         #[doc(hidden)]
         #[deprecated = "renamed"]
-        pub use quorate_daemon::lead::leader::ownership::write_marker as mark;
+        pub use crate::twins::tasks::write_marker as mark;
         #[doc(no_inline)]
-        pub use quorate_daemon::lead::leader::ownership::{own_claim, write_marker};
+        pub use quorate_daemon::lead::leader::ownership::own_claim;
+
+        pub use crate::twins::tasks::write_marker;
 
         #[doc(hidden)]
         #[deprecated = "the reconciler's memory holds this"]
@@ -138,16 +148,18 @@ pub mod log_writer {
 }
 
 pub mod observe_mode {
-    #[doc(no_inline)]
-    pub use quorate_daemon::serve::observe_mode::observe;
+
+    pub use crate::twins::backend::observe_mode as observe;
 }
 
 pub mod observer {
     #[doc(no_inline)]
     pub use quorate_daemon::observe::observer::{
         Input, ObserverEvent, ObserverHandle, ProbeSnapshot, PublishedSnapshot, RESTART_GAP, SETTLED_MS,
-        Snapshots, observe,
+        Snapshots,
     };
+
+    pub use crate::twins::tasks::observe;
     #[doc(hidden)]
     #[deprecated = "renamed"]
     pub use quorate_daemon::observe::observer::{
@@ -189,23 +201,30 @@ pub mod pause_point {
 }
 
 pub mod peer {
-    #[doc(no_inline)]
-    pub use quorate_daemon::exchange::peer::PeerHandler;
+
+    pub use crate::twins::tasks::PeerHandler;
     #[doc(hidden)]
     #[deprecated = "renamed"]
-    pub use quorate_daemon::exchange::peer::PeerHandler as Answers;
+    pub use crate::twins::tasks::PeerHandler as Answers;
 
     pub mod service {
-        #[doc(no_inline)]
-        pub use quorate_daemon::exchange::peer::service::PeerApi;
+
+        pub use crate::twins::tasks::PeerApi;
     }
 }
 
 pub mod ports {
     #[doc(no_inline)]
     pub use quorate_daemon::base::ports::{
-        BatchReceipt, Delegation, FIRST_CLOCK_ID, HookResult, Host, LeaderTimestamp, Log, Peers, Ports,
-        Probe, Servers, VerdictBatch, VerdictTime, log,
+        BatchReceipt, FIRST_CLOCK_ID, HookResult, Host, LeaderTimestamp, Probe, VerdictBatch, VerdictTime,
+        log,
+    };
+
+    pub use crate::twins::{
+        log::Log,
+        peers::{Delegation, Peers},
+        servers::Servers,
+        tasks::Ports,
     };
     #[doc(hidden)]
     #[deprecated = "renamed"]
@@ -247,10 +266,12 @@ pub mod publisher {
     #[deprecated = "renamed"]
     pub use quorate_daemon::act::publisher::{SinkEndpoints as Outlets, SinkTransport as Tell};
     #[doc(no_inline)]
-    pub use quorate_daemon::act::publisher::{SinkEndpoints, SinkTransport, publish};
+    pub use quorate_daemon::act::publisher::{SinkEndpoints, SinkTransport};
+
+    pub use crate::twins::tasks::publish;
 }
 
 pub mod reporter {
-    #[doc(no_inline)]
-    pub use quorate_daemon::exchange::reporter::report;
+
+    pub use crate::twins::tasks::report;
 }

@@ -18,6 +18,7 @@ pub mod proxy;
 pub mod publish;
 pub mod raft;
 pub mod session;
+mod twins;
 pub mod web;
 pub mod wire;
 

@@ -306,7 +306,7 @@ async fn list_errant(
     };
     let binlog_entries = match set.is_empty() {
         true => Ok(Vec::new()),
-        false => dispatcher.backend.trail(&member.address, executed, set.clone()).await,
+        false => dispatcher.backend.read_transactions(&member.address, executed, set.clone()).await,
     };
     let written_on = |server_id: u32| {
         let writer = cluster.members.values().find(|member| member.identity.server_id == server_id);

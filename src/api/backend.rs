@@ -370,7 +370,7 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Calls `see` once with the state that this node has applied. The closure must be short and must not
     /// block.
-    fn look(&self, see: &mut dyn FnMut(&State));
+    fn with_state(&self, see: &mut dyn FnMut(&State));
 
     /// Returns the current log time, if this node knows it. The state's own log time advances only with log
     /// entries.
@@ -415,7 +415,7 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Reads the transactions in `wanted` from a server's binlogs. `executed` is the server's executed GTID
     /// set; on MariaDB, only its part before the wanted transactions.
-    async fn trail(
+    async fn read_transactions(
         &self,
         _address: &Address,
         _executed: GtidSet,
@@ -578,10 +578,10 @@ pub trait Backend: Send + Sync + 'static {
 pub fn read_state<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T {
     let mut read = Some(read);
     let mut result = None;
-    backend.look(&mut |state| {
+    backend.with_state(&mut |state| {
         if let Some(read) = read.take() {
             result = Some(read(state));
         }
     });
-    result.expect("`Backend::look` calls its closure before it returns")
+    result.expect("`Backend::with_state` calls its closure before it returns")
 }

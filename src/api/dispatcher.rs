@@ -324,7 +324,7 @@ impl Dispatcher {
             request_id: None,
             change,
         };
-        match copy.apply(index, &command) {
+        match copy.apply_entry(index, &command) {
             Outcome::Refused(refusal) => Err(refused(&refusal)),
             Outcome::Done { acknowledged, .. } => {
                 Ok(Effect { index: 0, acknowledged, texts: audit_texts(&copy, index), ..Effect::default() })

@@ -32,6 +32,7 @@ mod status;
 mod topology;
 mod worker_thread;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/api.rs"]
 mod released_methods;
 

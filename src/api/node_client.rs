@@ -91,8 +91,8 @@ impl Backend for NodeClient {
         self.node.request_state()
     }
 
-    fn look(&self, see: &mut dyn FnMut(&State)) {
-        self.node.look(see);
+    fn with_state(&self, see: &mut dyn FnMut(&State)) {
+        self.node.with_state(see);
     }
 
     fn log_now_ms(&self) -> Option<u64> {
@@ -171,14 +171,14 @@ impl Backend for NodeClient {
         self.node.facts(cluster).await
     }
 
-    async fn trail(
+    async fn read_transactions(
         &self,
         address: &Address,
         executed: GtidSet,
         wanted: GtidSet,
     ) -> Result<Vec<BinlogTransaction>, String> {
         let address = address.clone();
-        self.run_on_node(|node| async move { node.trail(&address, executed, wanted).await }).await
+        self.run_on_node(|node| async move { node.read_transactions(&address, executed, wanted).await }).await
     }
 
     async fn read_for_reseed(&self, cluster: &ClusterId, recipient: &Address) -> Result<Readings, Failure> {

@@ -11,7 +11,7 @@ use super::{
 use quorate_core::{
     publish,
     refusal::Refusal,
-    replicated::{Change, State, extension::AddedChange},
+    replicated::{Change, State},
     structure::Cluster,
 };
 use quorate_model::policy::{AddedPolicy, Overrides, WholePolicy};
@@ -56,7 +56,7 @@ async fn set_policy(
         match settings.iter().any(|setting| AddedPolicy::has_key(&setting.key)) {
             false => Ok(Change::SetPolicy { version, policy: Box::new(policy.released) }),
             true if has < needs => or_status(Err(Refusal::FeatureLevel { needs, has })),
-            true => Ok(AddedChange::SetPolicy { version, policy: Box::new(policy) }.into()),
+            true => Ok(Change::SetWholePolicy { version, policy: Box::new(policy) }),
         }
     });
     let effect = effect.await?;

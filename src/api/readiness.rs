@@ -6,7 +6,7 @@ use super::{
 };
 use quorate_core::{
     plan::readiness::{Answer, Cause, Obstacle, Readiness, outlook::Outlook},
-    replicated::{Change, State, command::StartOperation, extension::AddedChange},
+    replicated::{Change, State, command::StartOperation},
 };
 use quorate_model::server::{ClusterId, ServerId};
 use quorate_proto::v1 as pb;
@@ -53,9 +53,7 @@ pub fn warnings_for_change(dispatcher: &Dispatcher, change: &Change) -> Vec<Stri
             state.cluster_of(server).map(|cluster| cluster.id.clone()).into_iter().collect()
         }),
         Change::SetClusterPolicy { cluster, .. } => vec![cluster.clone()],
-        _ if matches!(change, Change::SetPolicy { .. })
-            || matches!(change.added(), Some(AddedChange::SetPolicy { .. })) =>
-        {
+        Change::SetPolicy { .. } | Change::SetWholePolicy { .. } => {
             dispatcher.read_state(|state| state.clusters.keys().take(POLICY_CLUSTERS_MAX).cloned().collect())
         }
         _ => Vec::new(),

@@ -8,6 +8,7 @@ pub mod accounts;
 mod shared;
 pub mod users;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/authorization.rs"]
 mod released_methods;
 

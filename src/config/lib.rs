@@ -15,6 +15,7 @@ mod secret;
 mod sinks;
 mod source;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/config.rs"]
 mod released_methods;
 #[cfg(test)]

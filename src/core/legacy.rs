@@ -93,7 +93,10 @@ mod tests {
         ] {
             let (mut state, by) = (crate::samples::state(), String::new());
             let change = Change::Note { kind, cluster: None, server: None, text: text.into() };
-            state.apply(1, &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by, request_id: None, change });
+            state.apply_entry(
+                1,
+                &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by, request_id: None, change },
+            );
             assert_eq!(state.audit[0].subject(), subject, "{text}");
         }
     }

@@ -28,5 +28,9 @@ pub mod samples;
 pub mod step;
 pub mod structure;
 
+#[cfg(feature = "released")]
+#[path = "../../compat/core/messages.rs"]
+pub mod released;
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/core.rs"]
 mod released_methods;

@@ -41,7 +41,7 @@ pub use self::attention::probe_affects_rules;
 pub use self::{
     attention::affects_rules,
     context::{ClusterView, GroupView},
-    intent::{AfterStep, Intent, Key, LIST_BINLOGS, Outcome, Response, Task},
+    intent::{AfterStep, Intent, Key, Outcome, Response, Task},
     memory::{Failure, Memory},
 };
 use self::{

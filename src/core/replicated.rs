@@ -5,6 +5,7 @@ pub mod apply;
 pub mod audit;
 pub mod breaker;
 pub mod channels;
+pub mod codec;
 pub mod command;
 pub mod drain;
 pub mod drill;

@@ -1,6 +1,5 @@
 //! A step, which is one action on one server, and its possible results.
 
-pub mod added;
 pub mod position;
 mod server_command;
 
@@ -207,6 +206,58 @@ pub enum Action {
         until: Option<Coordinates>,
     },
     PointByPosition(Box<position::Follow>),
+    /// Fetch the transactions that a crashed MariaDB primary has trimmed from its binlog. The report is `unmatched` if the
+    /// server may have lost them in another way.
+    RefetchTrimmed {
+        channel: String,
+        options: SourceOptions,
+        trimmed: String,
+    },
+    /// Fence a MySQL server that is shutting down, and disconnect its replicas. Refused if the server is not shutting
+    /// down, a commit is under way, or it has committed more than the GTID set `held`.
+    FenceStopping {
+        held: String,
+    },
+    /// Stop and remove the outside channel.
+    RemoveOutside,
+    /// Create the outside channel if it is missing, and start it unless an operator had stopped it.
+    StartOutside,
+    /// Look for a clean shutdown of MySQL from this binlog on, or else in the last closed one. The report is `unmatched`
+    /// unless there was none.
+    FindShutdown {
+        from: Option<String>,
+    },
+    /// Find out whether the server's earlier run has left its tables behind its binlog. The report is `unmatched` if it may
+    /// have. A MariaDB server that `was_replica` can show by its `gtid_slave_pos` that it has fetched the difference again.
+    /// The run in question had not ended before the binlog with the number `from_binlog`.
+    FindCrash {
+        from_binlog: Option<u32>,
+        was_replica: bool,
+    },
+    /// Compare a replica with a drained candidate that had another source, by their Pseudo-GTID markers. The report is
+    /// `unmatched` if the replica has more. The step is refused if neither order can be proved.
+    FindLead {
+        channel: String,
+        candidate: Target,
+    },
+    /// Restart a receiver that has nothing unapplied, or only start one that has stopped.
+    Reconnect {
+        channel: String,
+        only_start: bool,
+    },
+    /// Restart a receiver that is waiting for its next attempt to connect.
+    RetryNow {
+        channel: String,
+    },
+    /// Start both threads of a channel whose applier is stopped, without waiting for the connection.
+    StartReplication {
+        channel: String,
+    },
+    /// Change `max_connections`, unless something else has changed it since it was read as `from`.
+    SetConnectionLimit {
+        from: u32,
+        to: u32,
+    },
 }
 
 impl Action {
@@ -232,7 +283,7 @@ impl Action {
             Self::RestoreSemiSyncSource { .. } => "restore_semi_sync_source",
             Self::MakeWritable { .. } => "make_writable",
             Self::MakeReadOnly { .. } => "make_read_only",
-            Self::VerifyWrite { .. } => self.added().map_or("verify_write", |added| added.name()),
+            Self::VerifyWrite { .. } => "verify_write",
             Self::Mark { .. } => "mark",
             Self::EnableEvents { .. } => "enable_events",
             Self::Tend(_) => "tend",
@@ -240,6 +291,16 @@ impl Action {
             Self::KillWriters => "kill_writers",
             Self::KillPredecessors => "kill_predecessors",
             Self::Promote { .. } => "promote",
+            Self::RefetchTrimmed { .. } => "refetch_trimmed",
+            Self::FenceStopping { .. } => "fence_stopping",
+            Self::RemoveOutside => "remove_outside",
+            Self::StartOutside => "start_outside",
+            Self::FindShutdown { .. } => "find_shutdown",
+            Self::FindCrash { .. } => "find_crash",
+            Self::FindLead { .. } => "find_lead",
+            Self::Reconnect { .. } | Self::RetryNow { .. } => "restart_receiver",
+            Self::StartReplication { .. } => "start_replication",
+            Self::SetConnectionLimit { .. } => "set_connection_limit",
         }
     }
 
@@ -291,6 +352,10 @@ impl fmt::Display for Step {
         write!(f, "{} on {}", self.action.name(), self.target.address)
     }
 }
+
+/// The query for MySQL's transactions without a session: prepared XA transactions, and briefly InnoDB's own.
+pub const SESSIONLESS_TRANSACTIONS: &str =
+    "SELECT trx_id AS id FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id=0";
 
 /// The [`Blocker`] kind for prepared XA transactions, which can be committed despite any fence.
 pub const PREPARED_XA: &str = crate::legacy::PREPARED_XA;

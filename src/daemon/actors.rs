@@ -27,7 +27,7 @@ const OBSERVER_EVENT_CAPACITY: usize = 1_024;
 #[derive(Clone)]
 pub struct Actors {
     /// The context that all tasks share.
-    pub tools: NodeContext,
+    pub context: NodeContext,
     /// The task that probes servers and forms verdicts.
     pub observer: ObserverHandle,
     /// The task that starts and executes recoveries while this node is the leader.
@@ -35,7 +35,7 @@ pub struct Actors {
     /// The crawler that finds servers which are not on record yet.
     pub discovery: Arc<Discovery>,
     /// The handler of requests from other nodes.
-    pub answers: PeerHandler,
+    pub peer_handler: PeerHandler,
 }
 
 /// Starts all tasks of a node.
@@ -54,6 +54,6 @@ pub fn start(ports: Ports) -> Actors {
         leader: leader.clone(),
     });
     let peer_handler =
-        PeerHandler { tools: context.clone(), observer: observer.clone(), leader: leader.clone() };
-    Actors { tools: context, observer, leader, discovery, answers: peer_handler }
+        PeerHandler { context: context.clone(), observer: observer.clone(), leader: leader.clone() };
+    Actors { context: context, observer, leader, discovery, peer_handler: peer_handler }
 }

@@ -16,7 +16,7 @@
 //! thread* with Raft, and do no periodic work in proportion to the number of servers.
 //!
 //! A *verdict* is one node's assessment of a cluster's primary. A *probe* is the frequent, short reading of a
-//! server, and an *inventory* the occasional full one. Fields named `tools` hold the shared `NodeContext`.
+//! server, and an *inventory* the occasional full one.
 
 pub mod act;
 pub mod actors;
@@ -27,6 +27,7 @@ pub mod observe;
 pub mod process;
 pub mod serve;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/daemon.rs"]
 mod released_methods;
 

@@ -50,7 +50,8 @@ pub(super) use self::{
     sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_own},
 };
 use super::batch::{StepRun, done};
-use quorate_core::step::{Action, ServerCommand, StepEnd, added::AddedAction};
+use quorate_core::plan::applied::has_nothing_to_lose;
+use quorate_core::step::{Action, ServerCommand, StepEnd};
 use quorate_model::server::Flavor;
 
 /// Runs one action and returns its result.
@@ -61,37 +62,6 @@ pub(super) async fn run(run: &mut StepRun<'_>, action: &Action) -> StepEnd {
 async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, StepEnd> {
     if run.profile()?.version.is_binlog_server() {
         return binlog_server::perform(run, action).await;
-    }
-    match action.added() {
-        Some(AddedAction::RefetchTrimmed { channel, options, trimmed }) => {
-            return trimmed::refetch(run, &channel, &options, &trimmed).await;
-        }
-        Some(AddedAction::RemoveOutside) => {
-            let facts = outside::remove(run).await?;
-            run.note("this server may have applied more of it than the primary has");
-            return Ok(done(facts));
-        }
-        Some(AddedAction::StartOutside) => return outside::start(run).await,
-        Some(AddedAction::FenceStopping { held }) => return stopping::fence(run, &held).await,
-        Some(AddedAction::FindShutdown { from }) => return shutdown::find(run, from.as_deref()).await,
-        Some(AddedAction::FindCrash { from_binlog, was_replica }) => {
-            return shutdown::find_crash(run, from_binlog, was_replica).await;
-        }
-        Some(AddedAction::FindLead { channel, candidate }) => {
-            return pseudo_gtid::find_lead(run, &channel, &candidate).await;
-        }
-        Some(AddedAction::Reconnect { channel, only_start: true }) => {
-            return receiver::resume(run, &channel).await;
-        }
-        Some(AddedAction::Reconnect { channel, .. }) => {
-            return receiver::restart(run, &channel, quorate_core::plan::applied::has_nothing_to_lose).await;
-        }
-        Some(AddedAction::RetryNow { channel }) => return receiver::retry_now(run, &channel).await,
-        Some(AddedAction::StartReplication { channel }) => return receiver::start_both(run, &channel).await,
-        Some(AddedAction::SetConnectionLimit { from, to }) => {
-            return connection_limit::set(run, from, to).await;
-        }
-        None => {}
     }
     match action {
         Action::Point { options, .. } => source::check_has_no_gap(run, &options.source).await?,
@@ -151,6 +121,28 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         Action::PointByPosition(request) => follow::follow(run, request).await,
         Action::Tend(command) => server_command::run_command(run, command).await,
         Action::ListBlockers { older_than_ms } => sessions::list_blockers(run, *older_than_ms).await,
+        Action::RefetchTrimmed { channel, options, trimmed } => {
+            trimmed::refetch(run, channel, options, trimmed).await
+        }
+        Action::RemoveOutside => {
+            let facts = outside::remove(run).await?;
+            run.note("this server may have applied more of it than the primary has");
+            Ok(done(facts))
+        }
+        Action::StartOutside => outside::start(run).await,
+        Action::FenceStopping { held } => stopping::fence(run, held).await,
+        Action::FindShutdown { from } => shutdown::find(run, from.as_deref()).await,
+        Action::FindCrash { from_binlog, was_replica } => {
+            shutdown::find_crash(run, *from_binlog, *was_replica).await
+        }
+        Action::FindLead { channel, candidate } => pseudo_gtid::find_lead(run, channel, candidate).await,
+        Action::Reconnect { channel, only_start: true } => receiver::resume(run, channel).await,
+        Action::Reconnect { channel, only_start: false } => {
+            receiver::restart(run, channel, has_nothing_to_lose).await
+        }
+        Action::RetryNow { channel } => receiver::retry_now(run, channel).await,
+        Action::StartReplication { channel } => receiver::start_both(run, channel).await,
+        Action::SetConnectionLimit { from, to } => connection_limit::set(run, *from, *to).await,
         Action::KillWriters => sessions::kill_writers(run).await,
         Action::KillPredecessors => sessions::kill_predecessors(run).await,
         Action::Promote { channel, must_hold, test_row } => {

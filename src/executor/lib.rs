@@ -25,6 +25,7 @@ mod start_lock;
 mod write_blockers;
 mod write_probe;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/executor.rs"]
 mod released_methods;
 
@@ -212,7 +213,7 @@ impl Executor {
     /// Runs one step on the open session, within `deadline`. Before every statement it checks that the permit
     /// is valid and that this process has not stalled since the permit was confirmed. The session must be
     /// older than the permit.
-    pub async fn run(&self, permit: &Permit, step: &Step, deadline: Duration) -> StepEnd {
+    pub async fn execute(&self, permit: &Permit, step: &Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
         let options = self.options();
         let write = self.write_probes.write_of(step);

@@ -30,5 +30,6 @@ pub mod suggest;
 pub mod text;
 pub mod upgrade;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/model.rs"]
 mod released_methods;

@@ -25,6 +25,7 @@ mod tree;
 mod unsupported;
 mod wait;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/orchestrator.rs"]
 mod released_methods;
 

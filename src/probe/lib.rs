@@ -18,6 +18,7 @@ mod schedule;
 mod server_run;
 mod urgent;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/probe.rs"]
 mod released_methods;
 

@@ -6,6 +6,7 @@ pub mod command;
 pub mod store;
 pub mod webhook;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/publish.rs"]
 mod released_methods;
 

@@ -32,6 +32,7 @@ mod tls;
 mod types;
 mod validate;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/raft.rs"]
 mod released_methods;
 

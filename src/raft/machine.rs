@@ -147,7 +147,7 @@ impl Replay for Applied {
     fn apply(&mut self, (log_id, payload): &Self::Change) -> Option<Outcome> {
         let outcome = match payload {
             Payload::Blank => None,
-            Payload::Command(command) => Some(self.state.apply(log_id.index(), command)),
+            Payload::Command(command) => Some(self.state.apply_entry(log_id.index(), command)),
             Payload::Membership(stored) => {
                 for (id, node) in stored.nodes() {
                     self.members_ever.insert(*id, node.incarnation.clone());

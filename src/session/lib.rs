@@ -33,6 +33,7 @@ mod socket;
 mod tls;
 mod transport;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/session.rs"]
 mod released_methods;
 

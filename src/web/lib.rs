@@ -16,6 +16,7 @@ pub mod metrics;
 mod orchestrator;
 mod page;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/web.rs"]
 mod released_methods;
 

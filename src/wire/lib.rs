@@ -13,6 +13,7 @@ pub mod private_file;
 pub mod resolver;
 pub mod server_certificates;
 
+#[cfg(feature = "released")]
 #[path = "../../compat/methods/wire.rs"]
 mod released_methods;
 

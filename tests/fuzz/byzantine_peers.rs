@@ -183,7 +183,7 @@ async fn a_forged_verdict_does_not_count_towards_a_majority() {
     // Node 2's other responses are garbage, and each is reported as an error.
     let peers = GrpcPeers::new(group.one.clone());
     let cluster = || ClusterId("c1".into());
-    let marks = peers.marks(2, cluster()).await.unwrap_err();
+    let marks = peers.watermarks(2, cluster()).await.unwrap_err();
     assert!(marks.contains("cannot decode"), "{marks}");
     let submitted = peers.submit(2, Change::Tick, "b".into(), None).await.unwrap_err();
     assert!(submitted.contains("cannot decode"), "{submitted}");

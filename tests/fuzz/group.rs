@@ -131,7 +131,7 @@ impl Group {
         let (two, at_two) = open(&folder, 2).await;
         let (three, at_three) = open(&folder, 3).await;
         let actors = actors::start(ports(&one, FakeServers::default()));
-        let api = PeerApi { raft: one.clone(), answers: actors.answers.clone() };
+        let api = PeerApi { raft: one.clone(), peer_handler: actors.peer_handler.clone() };
         let router = tonic::transport::Server::builder()
             .add_service(one.grpc_service())
             .add_service(PeerServer::with_interceptor(api, one.gate()));
@@ -183,7 +183,7 @@ impl Group {
             members: vec![member(1), member(2)],
             durability: Durability::Async,
         };
-        let (_, outcome) = self.actors.tools.group.submit(change, "test", None).await.unwrap();
+        let (_, outcome) = self.actors.context.group.submit(change, "test", None).await.unwrap();
         assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
     }
 

@@ -85,7 +85,7 @@ proptest! {
         let mut bytes = rmp_serde::to_vec_named(&command).unwrap();
         corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
         if let Ok(command) = rmp_serde::from_slice::<Command>(&bytes) {
-            state.apply(index, &command);
+            state.apply_entry(index, &command);
             apply_remaining(state, index + 1, later);
         }
     }
@@ -95,7 +95,7 @@ proptest! {
         let log = log(&draws);
         let (mut state, index, command, later) = split_at_command(&log, which);
         if let Some(command) = mutated(&command, &mutations) {
-            state.apply(index, &command);
+            state.apply_entry(index, &command);
             apply_remaining(state, index + 1, later);
         }
     }

@@ -240,7 +240,7 @@ async fn step(script: Script, identity: Identity, action: Action) -> StepEnd {
             return StepEnd::Refused { why };
         }
         let permit = Permit::new("7", 7, 1, tokio::time::Instant::now(), deadline);
-        executor.run(&permit, &step, deadline).await
+        executor.execute(&permit, &step, deadline).await
     };
     timeout(DEADLINE, ends).await.expect("the step returns")
 }

@@ -278,7 +278,7 @@ pub fn apply(
             change: change.value.clone(),
         };
         let mut after = state.value.clone();
-        let outcome = after.apply(index, &command);
+        let outcome = after.apply_entry(index, &command);
         let audit = std::mem::take(&mut after.audit);
         let ended =
             audit.iter().filter(|a| a.kind == EventKind::RecoveryEnded).filter_map(|a| a.recovery).collect();

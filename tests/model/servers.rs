@@ -225,6 +225,7 @@ fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), S
         Action::ReadPosition | Action::DrainByPosition { .. } | Action::PointByPosition(_) => {
             unreachable!("the modelled servers use GTIDs")
         }
+        other => unreachable!("no recovery of the model runs {other:?}"),
     }
     Ok(())
 }

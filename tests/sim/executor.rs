@@ -145,6 +145,18 @@ impl Servers for SimServers {
         .boxed()
     }
 
+    fn list_binlogs<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Vec<(String, u64)>, String>> {
+        async move {
+            self.environment.query(address, Statement::Ping).await.map_err(|error| error.to_string())?;
+            let sizes = self.environment.sim.with(|world| {
+                let log = &world.fleet.server(world.server_at(address).expect("it has just responded")).log;
+                log.binlogs().map_or_else(Vec::new, |files| files.sizes(log.entries().len()))
+            });
+            Ok(sizes.into_iter().map(|(file, size)| (binlog::file_name(file), size)).collect())
+        }
+        .boxed()
+    }
+
     /// Answers the queries for the GTID set with which a binlog file begins.
     fn query<'a>(
         &'a self,
@@ -153,16 +165,6 @@ impl Servers for SimServers {
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
         async move {
             self.environment.query(address, Statement::Ping).await.map_err(|error| error.to_string())?;
-            if sql == quorate_core::reconcile::LIST_BINLOGS {
-                let sizes = self.environment.sim.with(|world| {
-                    let log =
-                        &world.fleet.server(world.server_at(address).expect("it has just responded")).log;
-                    log.binlogs().map_or_else(Vec::new, |files| files.sizes(log.entries().len()))
-                });
-                let values =
-                    sizes.into_iter().flat_map(|(file, size)| [binlog::file_name(file), size.to_string()]);
-                return Ok(values.map(Some).collect());
-            }
             let asked = sql.split('\'').nth(1).unwrap_or_default();
             let asked_number = binlog::file_number(asked).unwrap_or(0);
             let ((number, end), at_start) = self.environment.sim.with(|world| {
@@ -252,7 +254,7 @@ impl Servers for SimServers {
         async move {
             let began = Event::StepBegan { node, step: step.clone(), permit: PermitInfo::from(&permit) };
             sim.with(|world| world.record_event(began));
-            let run = executor.run(&permit, &step, deadline);
+            let run = executor.execute(&permit, &step, deadline);
             let end = CURRENT_STEP.scope((permit.clone(), step.clone()), run).await;
             let ended = Event::StepEnded { node, step, permit: PermitInfo::from(&permit), end: end.clone() };
             let rewords = sim.with(|world| {

@@ -121,7 +121,7 @@ async fn change(sim: &Sim, actors: &Actors, operation: Operation, request: &str)
         Ok(None) => return Ok(Answer::Done(None, "nothing to do".into())),
         Ok(Some(change)) => change,
     };
-    let submitted = actors.tools.group.submit(requested, "operator", Some(request.to_owned()));
+    let submitted = actors.context.group.submit(requested, "operator", Some(request.to_owned()));
     let until = Instant::now() + RESPONSE_TIMEOUT;
     let submitted = sim.clock().timeout_at(until, submitted).await.ok_or("no response")?;
     match submitted.map_err(|error| error.to_string())? {
@@ -142,7 +142,7 @@ async fn role_change(
         Some(cluster) if kind == RecoveryKind::Forced => actors.leader.evidence(&cluster).await,
         _ => Vec::new(),
     };
-    let start = actors.tools.read(|state| {
+    let start = actors.context.read(|state| {
         let cluster = state.clusters.values().next()?;
         let waived = match kind {
             RecoveryKind::Forced => vec![Waiver::Verdict, Waiver::Block, Waiver::Loss],

@@ -106,7 +106,7 @@ impl Peers for SimPeers {
         self.call(node, limit, move |handler| async move { Ok(handler.delegate(delegation).await) }.boxed())
     }
 
-    fn marks(&self, node: u64, cluster: ClusterId) -> Response<Watermarks> {
+    fn watermarks(&self, node: u64, cluster: ClusterId) -> Response<Watermarks> {
         self.call(node, CALL_MS, move |handler| {
             async move {
                 let watermarks = handler.watermarks(cluster).await;
@@ -116,7 +116,7 @@ impl Peers for SimPeers {
         })
     }
 
-    fn ailing(&self, node: u64, cluster: ClusterId) -> Response<RepairableProblems> {
+    fn repairable_problems(&self, node: u64, cluster: ClusterId) -> Response<RepairableProblems> {
         self.call(node, CALL_MS, move |handler| {
             async move {
                 let problems = handler.repairable_problems(cluster).await;
@@ -163,8 +163,8 @@ impl World {
             let (receiver_boot, Some(actors)) = (process.boot, process.actors.clone()) else { return };
             let sim = world.handle.clone();
             world.as_process(to, receiver_boot, move |_| {
-                let work = answer(actors.answers.clone());
-                actors.tools.start(async move {
+                let work = answer(actors.peer_handler.clone());
+                actors.context.start(async move {
                     let answer = work.await;
                     sim.with(|world| {
                         world.send_packet(Endpoint::Node(to), Endpoint::Node(from), move |world| {

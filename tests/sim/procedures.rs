@@ -109,7 +109,7 @@ pub fn add_automatic_reseeds(seed: u64, scenario: &mut Scenario) {
 
 /// Returns the command that starts the procedure, or `None` if there is nothing to do.
 pub async fn plan(actors: &Actors, id: &ClusterId, procedure: Procedure) -> Result<Option<Change>, Refusal> {
-    let node = &actors.tools;
+    let node = &actors.context;
     let cluster = node.read(|state| state.find_cluster(&id.0).cloned())?;
     let members: Vec<&Member> = cluster.members.values().collect();
     let member = |at: usize| members[at % members.len()];
@@ -142,8 +142,8 @@ pub async fn plan(actors: &Actors, id: &ClusterId, procedure: Procedure) -> Resu
 }
 
 async fn start_drill(actors: &Actors, cluster: &Cluster, to: &Member) -> Result<Change, Refusal> {
-    let facts = actors.observer.facts_now(&actors.tools, &cluster.id).await;
-    let mut obstacles = actors.tools.read(|state| drill::obstacles(state, cluster, &facts));
+    let facts = actors.observer.facts_now(&actors.context, &cluster.id).await;
+    let mut obstacles = actors.context.read(|state| drill::obstacles(state, cluster, &facts));
     obstacles.extend((cluster.primary.as_ref() == Some(&to.server)).then(|| "it is the primary".to_owned()));
     obstacles.pop().map_or(Ok(()), |why| Err(Refusal::Invalid(why)))?;
     let (epoch, temporary_primary, delays) =
@@ -153,12 +153,12 @@ async fn start_drill(actors: &Actors, cluster: &Cluster, to: &Member) -> Result<
 }
 
 async fn start_reseed(actors: &Actors, cluster: &Cluster, recipient: &Member) -> Result<Change, Refusal> {
-    let (servers, address) = (&actors.tools.ports.servers, recipient.address.clone());
+    let (servers, address) = (&actors.context.ports.servers, recipient.address.clone());
     let copier = servers.copier().expect("the simulated servers can be copied");
     let readings = readings::read(&**servers, &copier, cluster, (&address, None), ReadScope::Cluster).await;
     let request = ReseedRequest { address, donor: None, discard_unsaved: false, unique: String::new() };
     let plan = actors
-        .tools
+        .context
         .read(|state| reseed::plan(state, state.find_cluster(&cluster.id.0)?, &request, &readings))?;
     // A reseed would make an impostor the member, whereas the fault ends by putting the real server back.
     if !recipient.identity.matches(&plan.start.member.identity) {

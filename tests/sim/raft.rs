@@ -255,7 +255,7 @@ impl World {
 fn apply(state: &mut State, index: u64, entry: &Entry) -> Option<Outcome> {
     match &entry.payload {
         EntryPayload::Blank => None,
-        EntryPayload::Command(command) => Some(state.apply(index, command)),
+        EntryPayload::Command(command) => Some(state.apply_entry(index, command)),
         EntryPayload::Config(config) => {
             state.set_voters(config.named());
             None

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use quorate_core::{
     plan::durability,
     refusal::Refusal,
-    replicated::{Change, Outcome, extension::AddedChange},
+    replicated::{Change, Outcome},
     structure::{
         Durability, Member, MemberState,
         desired::Desired,
@@ -267,7 +267,7 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
         true => Change::SetPolicy { version: 1, policy: Box::new(scenario.policy.clone()) },
         false => {
             let policy = Box::new(WholePolicy::new(scenario.policy.clone(), AddedPolicy::upgraded()));
-            AddedChange::SetPolicy { version: 1, policy }.into()
+            Change::SetWholePolicy { version: 1, policy }
         }
     };
     // A discovery records the run of the primary that it has found writable.
@@ -298,7 +298,9 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
             });
             let Some(leader) = leader else { return };
             let Some((tasks, actors)) = leader else { continue };
-            match tasks.serve(actors.tools.group.submit(change.clone(), "setup", Some(request.clone()))).await
+            match tasks
+                .serve(actors.context.group.submit(change.clone(), "setup", Some(request.clone())))
+                .await
             {
                 // The leader raises the feature level within moments.
                 Some(Ok((_, Outcome::Refused(Refusal::FeatureLevel { .. })))) => {}

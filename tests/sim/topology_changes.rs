@@ -77,19 +77,19 @@ pub async fn plan_change(
     cluster: &ClusterId,
     change: TopologyChange,
 ) -> Result<Option<Change>, Refusal> {
-    let cluster = actors.tools.read(|state| state.find_cluster(&cluster.0).cloned())?;
+    let cluster = actors.context.read(|state| state.find_cluster(&cluster.0).cloned())?;
     let mut reading = ClusterReading::begin(&cluster);
     let read = cluster.members.values().map(|member| async move {
         let facts = actors
-            .tools
-            .within(READ_TIMEOUT, actors.tools.ports.servers.read(&member.address))
+            .context
+            .within(READ_TIMEOUT, actors.context.ports.servers.read(&member.address))
             .await?
             .ok()?;
         member.identity.matches(&facts.identity).then(|| (member.server.clone(), facts))
     });
     reading.facts = join_all(read).await.into_iter().flatten().collect();
     let request = change_request::ChangeRequest::Edges(to_request(&cluster, change));
-    let (start, _) = actors.tools.read(|state| change_request::start(state, &reading, &request))?;
+    let (start, _) = actors.context.read(|state| change_request::start(state, &reading, &request))?;
     Ok((!start.stages.is_empty()).then(|| Change::StartOperation(Box::new(start))))
 }
 

@@ -11,7 +11,7 @@ use quorate_core::{
     agreement::DatedVerdict,
     analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, Verdict},
     replicated::{
-        Change, Command, Decision, Ending, EventKind, Outcome, Phase, Recovery, RecoveryKind, State,
+        Change, Command, Decision, Ending, EventKind, Outcome, Phase, RecoveryKind, State,
         command::{AckScope, StartCanaryCheck, StartRecovery},
         recovery::{Revoked, Waiver},
         state::FEATURE_LEVEL,
@@ -68,7 +68,7 @@ impl Entry {
     /// Applies the entry to `state` at log index `index`.
     pub fn apply(&self, state: &mut State, index: u64) -> Outcome {
         match self {
-            Self::Command(command) => state.apply(index, command),
+            Self::Command(command) => state.apply_entry(index, command),
             Self::Voters(voters) => {
                 state.set_voters(voters.clone());
                 Outcome::None
@@ -333,13 +333,14 @@ impl Draw {
                 fence_unknown: self.extra.is_multiple_of(4),
             },
             (_, 2) => Change::RecordSteps { recovery: id, steps: vec![step()] },
-            (Phase::Started, _) => {
-                Change::DecidePromotion { recovery: id, decision: Box::new(self.decision(cluster, running)) }
-            }
+            (Phase::Started, _) => Change::DecidePromotion {
+                recovery: id,
+                decision: Box::new(self.decision(cluster, &running.old_primary.server)),
+            },
             (Phase::Decided, 4..=8) => Change::NextCandidate {
                 recovery: id,
                 why: "slow".into(),
-                decision: Box::new(self.decision(cluster, running)),
+                decision: Box::new(self.decision(cluster, &running.old_primary.server)),
             },
             (Phase::Decided, _) => Change::RecordIntent { recovery: id },
             (Phase::Intent, _) => Change::Publish { recovery: id },
@@ -347,9 +348,8 @@ impl Draw {
         }
     }
 
-    fn decision(&self, cluster: &Cluster, running: &Recovery) -> Decision {
-        let others: Vec<&Member> =
-            cluster.members.values().filter(|m| m.server != running.old_primary.server).collect();
+    fn decision(&self, cluster: &Cluster, old_primary: &ServerId) -> Decision {
+        let others: Vec<&Member> = cluster.members.values().filter(|m| m.server != *old_primary).collect();
         let candidate = match others.get(usize::from(self.extra) % others.len().max(1)) {
             Some(member) if self.request != 200 => member.target(),
             _ => non_member(),

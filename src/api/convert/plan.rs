@@ -92,6 +92,17 @@ fn action_text(action: &Action) -> String {
             format!("set read_only=ON, waiting at most {lock_wait_s} s for running statements")
         }
         Action::VerifyWrite { .. } => "verify with a test write".into(),
+        Action::RefetchTrimmed { .. } => "fetch the transactions that a crash has trimmed".into(),
+        Action::FenceStopping { .. } => "fence the server, which is shutting down".into(),
+        Action::RemoveOutside => "remove the outside channel".into(),
+        Action::StartOutside => "start the outside channel".into(),
+        Action::FindShutdown { .. } | Action::FindCrash { .. } => {
+            "find out how the last run has ended".into()
+        }
+        Action::FindLead { candidate, .. } => format!("compare with {}", candidate.address),
+        Action::Reconnect { .. } | Action::RetryNow { .. } => "restart the IO thread".into(),
+        Action::StartReplication { .. } => "start replication".into(),
+        Action::SetConnectionLimit { to, .. } => format!("set max_connections to {to}"),
         Action::Mark { claim: Some(claim), .. } => {
             format!("write the ownership marker of cluster {}", claim.cluster)
         }

@@ -283,7 +283,7 @@ mod tests {
     use super::*;
     use crate::{
         plan::choose::{DecisionInputs, decide},
-        replicated::{Command, extension::AddedChange},
+        replicated::{Change, Command},
         samples::{self, id},
     };
     use quorate_model::server::Flavor;
@@ -299,9 +299,12 @@ mod tests {
             setup
         };
         let setups = [(id(2), setup(true)), (id(3), setup(true)), (id(4), setup(false))].into();
-        let change = AddedChange::RecordChannels { cluster: cluster.id.clone(), setups }.into();
+        let change = Change::RecordChannels { cluster: cluster.id.clone(), setups };
         let by = "test".into();
-        state.apply(1, &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by, request_id: None, change });
+        state.apply_entry(
+            1,
+            &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by, request_id: None, change },
+        );
         let facts = (2..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
         let inputs = DecisionInputs { facts, ..DecisionInputs::default() };
         let mut decision = decide(&state, &samples::recovery(Flavor::MySql), &inputs).unwrap();

@@ -7,7 +7,6 @@ use crate::{
     replicated::{
         Change, Decision, Job, JobKind, State,
         command::StartOperation,
-        extension::AddedChange,
         recovery::{ByPosition, Revoked, SpecialCases},
         state::RESUME_LEVEL,
     },
@@ -154,7 +153,7 @@ pub fn plan_with_history(
     };
     let (cluster, epoch, decision, why) =
         (cluster.id.clone(), cluster.epoch, Box::new(decision), why.clone());
-    declaration.change = AddedChange::DeclarePrimary { cluster, epoch, decision, accepts_loss, why }.into();
+    declaration.change = Change::DeclarePrimary { cluster, epoch, decision, accepts_loss, why };
     declaration.repoints.clear();
     Ok(declaration)
 }
@@ -393,9 +392,7 @@ mod tests {
             plan_with_history(&state, &cluster, &cluster.members[&id(2)], (&facts, &last_seen), accepts_loss)
         };
         assert!(matches!(declare(false), Err(Refusal::PossibleDataLoss { .. })));
-        let Some(AddedChange::DeclarePrimary { decision, .. }) = declare(true).unwrap().change.added() else {
-            panic!()
-        };
+        let Change::DeclarePrimary { decision, .. } = declare(true).unwrap().change else { panic!() };
         assert_eq!(decision.lost, orders);
     }
 
@@ -411,7 +408,7 @@ mod tests {
         for (binlog_marks_ms, repointed) in [(1_000, 1), (0, 0)] {
             state.policy.binlog_marks_ms = binlog_marks_ms;
             let planned = plan_recovery(&state, &cluster, &cluster.members[&id(2)], &facts, false).unwrap();
-            let Some(AddedChange::DeclarePrimary { decision, .. }) = planned.change.added() else { panic!() };
+            let Change::DeclarePrimary { decision, .. } = &planned.change else { panic!() };
             assert_eq!((decision.special.by_position.is_some(), decision.siblings.len()), (true, repointed));
             let is_named = planned.warnings.iter().any(|it| it.contains("will replicate by GTID"));
             assert_eq!(is_named, binlog_marks_ms == 0, "{planned:?}");
@@ -442,7 +439,7 @@ mod tests {
         assert_eq!(planned.repoints, []);
         let (by, change) = ("anna".to_owned(), planned.change);
         let command = Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by, request_id: None, change };
-        assert!(matches!(state.apply(50, &command), Outcome::Done { id: 50, .. }));
+        assert!(matches!(state.apply_entry(50, &command), Outcome::Done { id: 50, .. }));
 
         let (recovery, after) = (&state.recoveries[&50], &state.clusters[&cluster.id]);
         assert_eq!((recovery.phase, after.slot, &after.primary), (Phase::Published, Some(50), &Some(id(2))));
@@ -453,6 +450,6 @@ mod tests {
             (siblings.len(), &siblings[0].target.server, &special.left_alone[0].0),
             (1, &id(3), &id(4))
         );
-        assert!(matches!(state.apply(51, &command), Outcome::Refused(Refusal::Outdated { .. })));
+        assert!(matches!(state.apply_entry(51, &command), Outcome::Refused(Refusal::Outdated { .. })));
     }
 }

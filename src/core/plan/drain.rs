@@ -274,7 +274,9 @@ pub fn rehearse(
     const ID: u64 = u64::MAX;
     let commit = |copy: &mut State, change| {
         let (at_ms, by) = (copy.log_time_ms, "this request".to_owned());
-        match copy.apply(ID, &Command { at_ms, wall_ms: 0, node: 0, term: 0, by, request_id: None, change }) {
+        match copy
+            .apply_entry(ID, &Command { at_ms, wall_ms: 0, node: 0, term: 0, by, request_id: None, change })
+        {
             Outcome::Refused(refusal) => Err(DrainFailure::Refused(refusal)),
             _ => Ok(()),
         }
@@ -326,7 +328,10 @@ mod tests {
             self.index += 1;
             let (at_ms, by) = (self.state.log_time_ms, "anna".to_owned());
             let command = Command { at_ms, wall_ms: 0, node: 1, term: 1, by, request_id: None, change };
-            assert!(matches!(self.state.apply(self.index, &command), Outcome::Done { .. }), "{command:?}");
+            assert!(
+                matches!(self.state.apply_entry(self.index, &command), Outcome::Done { .. }),
+                "{command:?}"
+            );
             self.index
         }
 

@@ -129,7 +129,7 @@ impl WritableReplica {
     /// Returns the change that creates a rejoin task to fence the server, if the primary is writable too. The
     /// primary must have been read *after* the server: an operator who changes roles manually makes the old
     /// primary read-only before making the new one writable.
-    pub fn order(&self, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
+    pub fn rejoin_command(&self, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
         self.order_if(primary.writable(), server, primary)
     }
 
@@ -258,7 +258,7 @@ mod tests {
     fn apply(state: &mut State, index: u64, change: Change) -> Outcome {
         let command =
             Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
-        state.apply(index, &command)
+        state.apply_entry(index, &command)
     }
 
     #[test]
@@ -286,7 +286,7 @@ mod tests {
             writable_replica(&state, &samples::id(3), &rebooted()).expect("a writable replica is found");
         assert!(!found.detached);
         let primary = samples::facts(Flavor::MySql, 1);
-        let order = found.order(&samples::id(3), &primary).expect("both take writes");
+        let order = found.rejoin_command(&samples::id(3), &primary).expect("both take writes");
         assert!(matches!(apply(&mut state, 9, order.clone()), Outcome::Done { id: 9, .. }));
         let issued = &state.orders[&9];
         assert_eq!(
@@ -297,7 +297,7 @@ mod tests {
         assert!(matches!(apply(&mut state, 10, order), Outcome::Done { id: 9, .. }), "one order per server");
         // The old primary was made read-only first, so an operator is changing roles.
         let read_only_primary = ServerFacts { read_only: true, super_read_only: Some(true), ..primary };
-        assert_eq!(found.order(&samples::id(3), &read_only_primary), None);
+        assert_eq!(found.rejoin_command(&samples::id(3), &read_only_primary), None);
     }
 
     #[test]
@@ -374,7 +374,7 @@ mod tests {
         cluster(&mut changed).members.get_mut(&id).unwrap().state = MemberState::Changed { what };
         let found =
             writable_replica(&changed, &id, &rebooted()).expect("an unconfirmed server is fenced too");
-        let order = found.order(&id, &samples::facts(Flavor::MySql, 1)).expect("both take writes");
+        let order = found.rejoin_command(&id, &samples::facts(Flavor::MySql, 1)).expect("both take writes");
         assert!(matches!(apply(&mut changed, 9, order), Outcome::Done { id: 9, .. }));
         // A detached server that has a replica was promoted by an operator.
         let (mut state, mut facts) = (state(), rebooted());

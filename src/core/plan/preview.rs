@@ -251,7 +251,7 @@ pub fn stages(
         }
     };
     let follow = |acker: Option<bool>, replica: &Revoked| {
-        let actions = decision.preparations(&replica.target.server, &replica.channel).into_iter();
+        let actions = decision.preparatory_actions(&replica.target.server, &replica.channel).into_iter();
         actions.chain([point(acker, replica)]).map(|action| step(&replica.target, action)).collect::<Vec<_>>()
     };
     if let Some(acks) = decision.semi_sync_acks {

@@ -148,7 +148,7 @@ impl Progress {
 mod tests {
     use super::*;
     use crate::{
-        replicated::{Change, Command, extension::AddedChange},
+        replicated::{Change, Command},
         samples::{self, id},
     };
     use quorate_model::server::Flavor;
@@ -200,7 +200,7 @@ mod tests {
     fn the_duty_waits_for_the_fence_and_ends_with_a_new_promotion() {
         let (mut state, cluster) = (samples::state(), samples::cluster(Flavor::MySql, 3));
         let commit = |state: &mut State, change| {
-            state.apply(
+            state.apply_entry(
                 7,
                 &Command {
                     at_ms: 10,
@@ -213,7 +213,7 @@ mod tests {
                 },
             )
         };
-        commit(&mut state, AddedChange::SetPolicy { version: 1, policy: Box::default() }.into());
+        commit(&mut state, Change::SetWholePolicy { version: 1, policy: Box::default() });
         state.clusters.insert(cluster.id.clone(), cluster.clone());
         let (epoch, why) = (cluster.epoch, String::new());
         commit(

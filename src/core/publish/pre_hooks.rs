@@ -36,7 +36,7 @@ impl HookTrigger {
     }
 
     /// Returns the cluster and the trigger of a proposed change, if pre-hooks can be selected for it.
-    pub fn from_change(change: &Change) -> Option<(&ClusterId, Self)> {
+    pub fn of_change(change: &Change) -> Option<(&ClusterId, Self)> {
         match change {
             Change::StartRecovery(start) => {
                 let kind = start.kind.into();

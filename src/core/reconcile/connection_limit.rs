@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     analysis::replica_evidence::TOO_MANY_CONNECTIONS,
-    replicated::{extension::AddedChange, returns::RaisedLimit, state::RETURN_LEVEL},
-    step::added::AddedAction,
+    replicated::{Change, returns::RaisedLimit, state::RETURN_LEVEL},
+    step::Action,
     structure::{Member, desired::waits_without_ackers},
 };
 use quorate_model::facts::{Channel, Receiver, ServerFacts, is_same_start};
@@ -55,11 +55,11 @@ fn steps_made(raised: RaisedLimit, facts: &ServerFacts) -> Option<usize> {
 
 fn record(cx: &Context<'_>, member: &Member, raised: Option<RaisedLimit>) -> Task {
     let (cluster, server) = (cx.cluster.id.clone(), member.server.clone());
-    Task::Propose(AddedChange::RecordRaisedLimit { cluster, server, raised }.into())
+    Task::Propose(Change::RecordRaisedLimit { cluster, server, raised })
 }
 
 fn set(cx: &Context<'_>, member: &Member, from: u32, to: u32) -> Task {
-    cx.run(member, AddedAction::SetConnectionLimit { from, to }.into(), AfterStep::Refresh)
+    cx.run(member, Action::SetConnectionLimit { from, to }, AfterStep::Refresh)
 }
 
 /// Finds a full primary whose commits wait for a replica that reaches it.

@@ -22,7 +22,7 @@ use crate::{
         placement::was_moved,
         succession::commits_hang,
     },
-    step::{Step, added::AddedAction, position::order},
+    step::{Action, Step, position::order},
     structure::{Member, desired::waits_without_ackers},
 };
 use quorate_model::{
@@ -53,15 +53,11 @@ impl Silent<'_> {
     }
 
     fn reconnect(&self, cx: &Context<'_>) -> Task {
-        restart(
-            cx,
-            self.member,
-            AddedAction::Reconnect { channel: self.channel.name.clone(), only_start: false },
-        )
+        restart(cx, self.member, Action::Reconnect { channel: self.channel.name.clone(), only_start: false })
     }
 }
 
-fn restart(cx: &Context<'_>, member: &Member, action: AddedAction) -> Task {
+fn restart(cx: &Context<'_>, member: &Member, action: Action) -> Task {
     Task::Run {
         warrant: Authorization::Replica(cx.cluster.id.clone(), member.server.clone()),
         step: Step::new(member.target(), action.into()),
@@ -170,7 +166,7 @@ pub(super) fn sleeping(cx: &Context<'_>) -> Vec<Finding> {
             && channel.applier_running
             && (is_needed || !may_repeat && !cx.state.downtimes.contains_key(&member.server))
             && is_free_to_attach(cx, (member, facts), source);
-        let task = restart(cx, member, AddedAction::RetryNow { channel: channel.name.clone() });
+        let task = restart(cx, member, Action::RetryNow { channel: channel.name.clone() });
         let version = (cx.reachability_version(), of_source.connections.map(|(_, limit)| limit));
         is_due.then(|| Finding::new(task).about(&member.address).version(version))
     };
@@ -188,7 +184,7 @@ pub(super) fn hanging(cx: &Context<'_>) -> Vec<Finding> {
             && channel.applier_running
             && channel.is_from(&primary.0.identity, &primary.0.address)
             && is_free_to_attach(cx, (member, facts), primary.0);
-        let task = restart(cx, member, AddedAction::RetryNow { channel: channel.name.clone() });
+        let task = restart(cx, member, Action::RetryNow { channel: channel.name.clone() });
         is_due.then(|| Finding::new(task).about(&member.address))
     };
     cx.members().filter_map(finding).collect()
@@ -198,7 +194,7 @@ pub(super) fn hanging(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts): (&Member, &ServerFacts)| {
         let channel = facts.channels.first().filter(|it| facts.channels.len() == 1 && has_given_up(it))?;
-        start(cx, (member, facts), AddedAction::Reconnect { channel: channel.name.clone(), only_start: true })
+        start(cx, (member, facts), Action::Reconnect { channel: channel.name.clone(), only_start: true })
     };
     cx.members().filter_map(finding).collect()
 }
@@ -210,13 +206,13 @@ pub(super) fn stopped_by_restart(cx: &Context<'_>) -> Vec<Finding> {
             facts.channels.first().filter(|_| cx.state.starts_after_restart(&member.server, facts))?;
         // An operator who has suspended repairs may be at work on this server.
         (cx.may_repair() || needs_acker(cx, cx.primary()?)).then_some(())?;
-        start(cx, (member, facts), AddedAction::StartReplication { channel: channel.name.clone() })
+        start(cx, (member, facts), Action::StartReplication { channel: channel.name.clone() })
     };
     cx.members().filter_map(finding).collect()
 }
 
 /// Returns the finding that starts the only channel of a replica, if it may receive from its source again.
-fn start(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), action: AddedAction) -> Option<Finding> {
+fn start(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), action: Action) -> Option<Finding> {
     let (state, cluster) = (cx.state, cx.cluster);
     let (server, source) = (&member.server, cluster.source_of(facts.channels.first()?)?);
     let is_left_behind = !cx.is_primary(&source.server)

@@ -8,7 +8,7 @@ use crate::{
     operation::authorization::Authorization,
     refusal::{EPOCH, GENERATION, Refusal},
     replicated::{Change, command::StartRecovery},
-    step::Step,
+    step::{Coordinates, Step},
     structure::{Target, rejoin_tasks::RejoinTask},
 };
 use quorate_model::{
@@ -73,6 +73,8 @@ pub enum Task {
     Read(Vec<Vec<Address>>),
     /// Run an operator's query on servers.
     Query { addresses: Vec<Address>, sql: String },
+    /// Read the name and the size of each binlog of a server.
+    ListBinlogs(Address),
     /// Ask the other nodes which problems they see in these clusters.
     AskProblems(Vec<ClusterId>),
     /// Ask the other voters which feature level they understand.
@@ -103,6 +105,8 @@ pub enum Response {
     },
     /// The first row that each server returned to [`Task::Query`], or its error.
     Rows(BTreeMap<Address, Result<Vec<Option<String>>, String>>),
+    /// The result of [`Task::ListBinlogs`]: the end of each binlog, oldest first.
+    Binlogs(Result<Vec<Coordinates>, String>),
     /// The problems that each other node reported. A node that did not answer is missing.
     Problems(BTreeMap<u64, RepairableProblems>),
     /// The feature level of each other voter that answered.
@@ -110,6 +114,10 @@ pub enum Response {
 }
 
 impl Response {
+    pub(super) fn binlogs(&self) -> Option<&[Coordinates]> {
+        if let Self::Binlogs(Ok(ends)) = self { Some(ends) } else { None }
+    }
+
     /// Returns what was read at an address.
     pub(super) fn facts_at(&self, address: &Address) -> Option<&Result<ServerFacts, String>> {
         match self {
@@ -142,6 +150,3 @@ impl From<Refusal> for Outcome {
         }
     }
 }
-
-/// The one statement of a [`Task::Query`] that is answered from all rows: with the name and the size of each binlog.
-pub const LIST_BINLOGS: &str = "SHOW BINARY LOGS";

@@ -2,15 +2,14 @@
 
 use super::{
     context::Context,
-    intent::{AfterStep, LIST_BINLOGS, Response, Task},
+    intent::{AfterStep, Response, Task},
     replica_records,
-    returned_primary::binlog_ends,
     rules::Finding,
 };
 use crate::{
     operation::authorization::Authorization,
-    replicated::{extension::AddedChange, lazy_redo::TableDoubt, returns::ReplicaRecord},
-    step::{Step, added::AddedAction, position::binlog_number},
+    replicated::{Change, lazy_redo::TableDoubt, returns::ReplicaRecord},
+    step::{Action, Step, position::binlog_number},
     structure::{Member, MemberState},
 };
 use quorate_model::facts::ServerFacts;
@@ -32,15 +31,14 @@ pub(super) fn restarted(cx: &Context<'_>) -> Vec<Finding> {
                 },
                 step: Step::new(
                     member.target(),
-                    AddedAction::FindCrash { from_binlog: record.lazy_binlog, was_replica: is_replica }
-                        .into(),
+                    Action::FindCrash { from_binlog: record.lazy_binlog, was_replica: is_replica },
                 ),
                 timeout_ms: TIMEOUT_MS,
                 then: AfterStep::Nothing,
             },
-            TableDoubt::Crashed if is_replica && cx.state.rejoin_task_of(&server).is_none() => Task::Propose(
-                AddedChange::RecordRunEnd { cluster, server, started_at_s, has_crashed: true }.into(),
-            ),
+            TableDoubt::Crashed if is_replica && cx.state.rejoin_task_of(&server).is_none() => {
+                Task::Propose(Change::RecordRunEnd { cluster, server, started_at_s, has_crashed: true })
+            }
             TableDoubt::Crashed => return None,
         };
         Some(Finding::new(task).about(&member.address).version(started_at_s))
@@ -60,7 +58,7 @@ fn lacks_binlog(cx: &Context<'_>, (member, facts): &(&Member, &ServerFacts)) -> 
 /// Finds the members for which a search would not know where to begin.
 pub(super) fn unknown_binlog(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, _): (&Member, _)| {
-        let list = Task::Query { addresses: vec![member.address.clone()], sql: LIST_BINLOGS.into() };
+        let list = Task::ListBinlogs(member.address.clone());
         Finding::new(list)
             .about(&member.address)
             .version(cx.state.replica_record(&member.server).lazy_redo_in)
@@ -71,7 +69,7 @@ pub(super) fn unknown_binlog(cx: &Context<'_>) -> Vec<Finding> {
 /// Records the newest binlog in the listing.
 pub(super) fn record_binlog(cx: &Context<'_>, subject: &str, listing: Response) -> Option<Task> {
     let (member, _) = cx.members().find(|it| it.0.address.to_string() == subject && lacks_binlog(cx, it))?;
-    let lazy_binlog = Some(binlog_number(&binlog_ends(&listing, member)?.last()?.0)?);
+    let lazy_binlog = Some(binlog_number(&listing.binlogs()?.last()?.0)?);
     let record = ReplicaRecord { lazy_binlog, ..cx.state.replica_record(&member.server) };
     Some(replica_records::propose(cx, [(member.server.clone(), record)].into()).task)
 }

@@ -12,7 +12,7 @@ use crate::{
     analysis::observation::ProbeResult,
     legacy::QUERY_ALERT,
     plan::{binlog_gap, channels},
-    replicated::{Change, EventKind, audit::EventSubject, extension::AddedChange, state::RESUME_LEVEL},
+    replicated::{Change, EventKind, audit::EventSubject, state::RESUME_LEVEL},
     structure::{
         Cluster, Member, MemberState,
         listing::{externally_reachable, is_listed, member_of},
@@ -165,7 +165,7 @@ pub(super) fn channel_options(cx: &Context<'_>) -> Vec<Finding> {
     if setups.is_empty() || cx.state.feature_level < RESUME_LEVEL {
         return Vec::new();
     }
-    let change = AddedChange::RecordChannels { cluster: cx.cluster.id.clone(), setups: setups.clone() };
+    let change = Change::RecordChannels { cluster: cx.cluster.id.clone(), setups: setups.clone() };
     vec![Finding::new(Task::Propose(change.into())).version(setups)]
 }
 
@@ -177,8 +177,7 @@ pub(super) fn binlog_gaps(cx: &Context<'_>) -> Vec<Finding> {
         let recorded = cx.state.binlog_gap(server);
         let gap = binlog_gap::observe(cx.state, cx.cluster, recorded, facts, all);
         (gap.as_ref() != recorded && cx.state.feature_level >= RESUME_LEVEL).then(|| {
-            let change =
-                AddedChange::RecordGap { cluster: cx.cluster.id.clone(), server: server.clone(), gap };
+            let change = Change::RecordGap { cluster: cx.cluster.id.clone(), server: server.clone(), gap };
             Finding::new(Task::Propose(change.into())).about(server).version(recorded)
         })
     };

@@ -89,7 +89,7 @@ impl Memory {
 
     /// Records how an intent ended. Returns the failure if it is the first one for this subject, or if the
     /// situation has changed and the failure has a cause that was not reported yet.
-    pub fn finish(&mut self, key: &Key, outcome: Outcome, now_ms: u64) -> Option<Failure> {
+    pub fn record_outcome(&mut self, key: &Key, outcome: Outcome, now_ms: u64) -> Option<Failure> {
         let attempts = match &key.cluster {
             Some(id) => &mut self.clusters.get_mut(id)?.attempts,
             None => &mut self.group,

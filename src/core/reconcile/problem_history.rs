@@ -180,7 +180,7 @@ mod tests {
     use crate::{
         analysis::problem::NO_SERVERS,
         plan::readiness::fixture::Fixture,
-        replicated::{Command, extension::AddedChange},
+        replicated::{Change, Command},
         samples::id,
     };
 
@@ -215,8 +215,7 @@ mod tests {
                     moving: &NO_SERVERS,
                 };
                 let change =
-                    AddedChange::RecordProblems { changes: tracker.changes(&fixture.state, &view, &shown) }
-                        .into();
+                    Change::RecordProblems { changes: tracker.changes(&fixture.state, &view, &shown) };
                 let command = Command {
                     at_ms: now_ms,
                     wall_ms: now_ms,
@@ -226,7 +225,7 @@ mod tests {
                     request_id: None,
                     change,
                 };
-                fixture.state.apply(now_ms, &command);
+                fixture.state.apply_entry(now_ms, &command);
             }
         }
 

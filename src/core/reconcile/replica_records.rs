@@ -6,7 +6,7 @@ use super::{context::Context, intent::Task, rules::Finding};
 use crate::{
     plan::watermarks,
     replicated::{
-        extension::AddedChange,
+        Change,
         relays::Relay,
         returns::{Checkpoint, ReplicaRecord, is_started},
         state::RETURN_LEVEL,
@@ -27,7 +27,7 @@ const CHECKPOINT_INTERVAL_S: u64 = 300;
 
 pub(super) fn propose(cx: &Context<'_>, replicas: BTreeMap<ServerId, ReplicaRecord>) -> Finding {
     let version = replicas.clone();
-    let change = AddedChange::RecordReplicas { cluster: cx.cluster.id.clone(), replicas };
+    let change = Change::RecordReplicas { cluster: cx.cluster.id.clone(), replicas };
     Finding::new(Task::Propose(change.into())).version(version)
 }
 

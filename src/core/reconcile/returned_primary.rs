@@ -2,7 +2,7 @@
 
 use super::{
     context::{Context, job},
-    intent::{LIST_BINLOGS, Response, Task},
+    intent::{Response, Task},
     repairs::{may_switch_over, promote},
     rules::Finding,
 };
@@ -16,14 +16,13 @@ use crate::{
         repair,
     },
     replicated::{
-        RecoveryKind,
+        Change, RecoveryKind,
         command::REPAIR_LEVEL,
-        extension::AddedChange,
         recovery::Waiver,
         returns::ReturnedPrimary,
         state::{RESUME_LEVEL, RETURN_LEVEL},
     },
-    step::{Coordinates, ServerCommand},
+    step::ServerCommand,
     structure::{Member, starts::WriteMode},
 };
 use quorate_model::{
@@ -100,12 +99,10 @@ pub(super) fn reopen(cx: &Context<'_>, _subject: &str, responses: &[Response]) -
     let (primary, facts) = cx.primary().filter(|_| !agreed.is_empty())?;
     if opening::needs_positions(cx.cluster, facts) {
         let Some(listing) = responses.get(1) else {
-            return Some(Task::Query { addresses: vec![primary.address.clone()], sql: LIST_BINLOGS.into() });
+            return Some(Task::ListBinlogs(primary.address.clone()));
         };
         let read = |server: &ServerId| cx.fresh.get(server).map(AsRef::as_ref);
-        if let Err(obstacle) =
-            opening::check_positions(cx.cluster, (primary, &binlog_ends(listing, primary)?), read)
-        {
+        if let Err(obstacle) = opening::check_positions(cx.cluster, (primary, listing.binlogs()?), read) {
             return Some(refusal(primary, &obstacle));
         }
     }
@@ -127,13 +124,6 @@ pub(super) fn reopen(cx: &Context<'_>, _subject: &str, responses: &[Response]) -
             (vec![job(&primary.server, ServerCommand::ReadOnly { on: false })], description)
         });
     Some(cx.repair_with(jobs, description, agreed))
-}
-
-/// Returns the end of each binlog in the response to [`LIST_BINLOGS`].
-pub(super) fn binlog_ends(response: &Response, server: &Member) -> Option<Vec<Coordinates>> {
-    let Response::Rows(rows) = response else { return None };
-    let files = rows.get(&server.address)?.as_ref().ok()?.chunks_exact(2);
-    files.map(|file| Some((file[0].clone()?, file[1].as_ref()?.parse().ok()?))).collect()
 }
 
 /// Finds a primary that is still waiting for its replicas, so that an alert says why.
@@ -166,7 +156,7 @@ pub(super) fn replace(cx: &Context<'_>) -> Vec<Finding> {
                 started_at_s: run.started_at_s,
                 executed: facts.executed.clone(),
             };
-            let record = AddedChange::RecordReturnedPrimary { cluster: cluster.id.clone(), returned };
+            let record = Change::RecordReturnedPrimary { cluster: cluster.id.clone(), returned };
             Some(Finding::new(Task::Propose(record.into())))
         }
         None => promote(cx, None, RecoveryKind::Forced, vec![Waiver::Block, Waiver::Verdict]),

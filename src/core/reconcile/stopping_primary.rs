@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     plan::applied::is_applied,
-    step::added::{AddedAction, SESSIONLESS_TRANSACTIONS},
+    step::{Action, SESSIONLESS_TRANSACTIONS},
     structure::Member,
 };
 use quorate_model::{
@@ -70,7 +70,7 @@ pub(super) fn fence(cx: &Context<'_>, _: &str, responses: &[Response]) -> Option
             rows.get(&applied_on.address)?.as_ref().ok()?.is_empty().then(|| read(&replicas))
         }
         [_, _, again] => (held_by_all(again, primary, &replicas)?.0 == held).then(|| {
-            let action = AddedAction::FenceStopping { held: held.to_string() };
+            let action = Action::FenceStopping { held: held.to_string() };
             cx.run(primary, action.into(), AfterStep::Nothing)
         }),
         _ => None,

@@ -6,11 +6,12 @@
 //! refer to them.
 
 mod ackers;
-mod added;
 mod automatic_reseeds;
 mod canary;
+mod channels;
 mod cluster_policy;
 mod decisions;
+mod declarations;
 mod desired;
 mod drains;
 mod drills;
@@ -32,6 +33,7 @@ mod returns;
 mod rewinds;
 mod rollback;
 mod scope;
+mod sessions;
 mod sites;
 mod start_checks;
 mod tags;
@@ -61,7 +63,7 @@ pub(super) struct Context<'a> {
 
 impl State {
     /// Applies the command of log entry `index`.
-    pub fn apply(&mut self, index: u64, command: &Command) -> Outcome {
+    pub fn apply_entry(&mut self, index: u64, command: &Command) -> Outcome {
         let log_time_before = self.log_time_ms;
         // P10: log time never decreases, whatever time the proposer put in the command.
         self.log_time_ms = self.log_time_ms.max(command.at_ms);
@@ -99,9 +101,6 @@ impl State {
     }
 
     fn apply_change(&mut self, context: &mut Context<'_>) -> Result<Applied, Refusal> {
-        if let Some(added) = context.command.change.added() {
-            return self.apply_added(context, &added);
-        }
         match &context.command.change {
             Change::AdoptCluster { cluster, alias, flavor, primary, members, durability } => {
                 let adoption = Adoption { alias, flavor: *flavor, primary, members, durability };
@@ -237,6 +236,41 @@ impl State {
             }
             Change::StartDrain(start) => self.start_drain(context, start),
             Change::UpdateDrain { drain, update } => self.update_drain(context, *drain, update),
+            Change::SetWholePolicy { version, policy } => {
+                self.set_policy(context, *version, &policy.released, Some(&policy.added))
+            }
+            Change::DeclarePrimary { cluster, epoch, decision, accepts_loss, why } => {
+                let start = self.declaration(cluster, *epoch, decision, *accepts_loss)?;
+                self.declare_primary(context, &start, decision, why)
+            }
+            Change::SettleSessions { server, demoted_ms, text } => {
+                self.settle_sessions(context, server, *demoted_ms, text);
+                Ok(Applied::default())
+            }
+            Change::RecordProblems { changes } => {
+                changes.iter().for_each(|change| self.record_problem(context, change));
+                Ok(Applied::default())
+            }
+            Change::RecordFence { recovery, reading } => self.record_fence(*recovery, reading),
+            Change::RecordComparison { recovery, finding } => {
+                self.record_comparison(context, *recovery, finding)
+            }
+            Change::RecordChannels { cluster, setups } => self.record_channels(cluster, setups),
+            Change::RecordGap { cluster, server, gap } => self.record_gap(cluster, server, gap.as_ref()),
+            Change::RecordOutside { cluster, channel, is_standby, text } => {
+                self.record_outside_channel(context, cluster, channel.as_deref(), *is_standby, text);
+                Ok(Applied::default())
+            }
+            Change::RecordReplicas { cluster, replicas } => self.record_replicas(cluster, replicas),
+            Change::RecordRaisedLimit { cluster, server, raised } => {
+                self.record_raised_limit(context, cluster, server, *raised)
+            }
+            Change::RecordReturnedPrimary { cluster, returned } => {
+                self.record_returned_primary(cluster, returned)
+            }
+            Change::RecordRunEnd { cluster, server, started_at_s, has_crashed } => {
+                self.record_run_end(context, (cluster, server), *started_at_s, *has_crashed)
+            }
             Change::Tick => Ok(Applied::default()),
             Change::RaiseFeatureLevel { level }
             | Change::FinishUpgrade { level }

@@ -1,7 +1,7 @@
 //! The commands in the Raft log. The meaning of a released variant never changes. New behaviour needs a new
 //! variant, gated by the feature level.
 
-mod kinds;
+pub(crate) mod kinds;
 mod starts;
 
 use std::{
@@ -15,11 +15,15 @@ pub use self::starts::{StartCanaryCheck, StartOperation, StartRecovery};
 use super::{
     audit::{EventKind, EventSubject},
     breaker::UnreachableServers,
+    channels::{BinlogGap, OutsideChannel},
     drain::{DrainUpdate, StartDrain},
     drill::DrillChange,
+    loss::{FenceReading, Finding},
     observation::ObservedFailure,
+    problems::ProblemChange,
     recovery::{Decision, Ending, StepRecord},
     reseed::{ReseedUpdate, StartReseed},
+    returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary},
 };
 use crate::{
     agreement::DatedVerdict,
@@ -36,8 +40,9 @@ use crate::{
     },
 };
 use quorate_model::{
+    channel_setup::ChannelSetup,
     gtid::GtidSet,
-    policy::{Overrides, Policy, PromotionRule},
+    policy::{Overrides, Policy, PromotionRule, WholePolicy},
     server::{ClusterId, Flavor, ServerId},
     sinks::EventId,
     site::Site,
@@ -439,6 +444,50 @@ pub enum Change {
     StartDrain(Box<StartDrain>),
     /// Records the progress of a drain or a return.
     UpdateDrain { drain: u64, update: Box<DrainUpdate> },
+    /// Like `SetPolicy`, for all keys of the group's policy.
+    SetWholePolicy { version: u64, policy: Box<WholePolicy> },
+    /// Starts a recovery whose candidate an operator has already made writable, and publishes that candidate.
+    DeclarePrimary {
+        cluster: ClusterId,
+        epoch: u64,
+        decision: Box<Decision>,
+        accepts_loss: bool,
+        why: String,
+    },
+    /// Records that nothing more is to be done about the sessions on a server that was demoted at `demoted_ms`.
+    SettleSessions {
+        server: ServerId,
+        demoted_ms: u64,
+        /// The text of the audit event; empty if there is to be none.
+        text: String,
+    },
+    /// Records that problems have begun or ended.
+    RecordProblems { changes: Vec<ProblemChange> },
+    /// Records what a fence has measured on the old primary of a recovery.
+    RecordFence { recovery: u64, reading: FenceReading },
+    /// Records the result of comparing the old primary of a recovery with the current one.
+    RecordComparison { recovery: u64, finding: Finding },
+    /// Records the options of some members' channels.
+    RecordChannels { cluster: ClusterId, setups: BTreeMap<ServerId, ChannelSetup> },
+    /// Replaces or ends the record of the gap in a member's binlogs.
+    RecordGap { cluster: ClusterId, server: ServerId, gap: Option<BinlogGap> },
+    /// Replaces or ends the record of a cluster's outside channel.
+    RecordOutside {
+        cluster: ClusterId,
+        channel: Option<Box<OutsideChannel>>,
+        /// Whether the cluster is a standby, whose primaries stay read-only.
+        is_standby: bool,
+        /// The text of the audit event; empty if there is to be none.
+        text: String,
+    },
+    /// Replaces the records of some replicas.
+    RecordReplicas { cluster: ClusterId, replicas: BTreeMap<ServerId, ReplicaRecord> },
+    /// Records a member's `max_connections` before it is raised, or ends that record.
+    RecordRaisedLimit { cluster: ClusterId, server: ServerId, raised: Option<RaisedLimit> },
+    /// Records what a returned primary holds, before it is replaced.
+    RecordReturnedPrimary { cluster: ClusterId, returned: ReturnedPrimary },
+    /// Records how a member's run with a lazy redo log has ended. A replica that has crashed is quarantined.
+    RecordRunEnd { cluster: ClusterId, server: ServerId, started_at_s: u64, has_crashed: bool },
 }
 
 /// The result of delivering an event to a sink.

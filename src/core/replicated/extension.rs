@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Change, Decision, State,
+    State,
     channels::{BinlogGap, OutsideChannel},
-    loss::{FenceReading, Finding},
-    problems::{ProblemChange, ProblemHistory, RecordedProblem},
+    loss::FenceReading,
+    problems::{ProblemHistory, RecordedProblem},
     returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary},
-    state::{RESUME_LEVEL, RETURN_LEVEL},
 };
 use quorate_model::{
     channel_setup::ChannelSetup,
@@ -80,114 +79,6 @@ pub(super) struct RecoveryNotes {
     pub missing: Option<GtidSet>,
 }
 
-/// An added command. Its stored names never change.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum AddedChange {
-    /// Replaces the group's policy, including the added keys.
-    SetPolicy { version: u64, policy: Box<WholePolicy> },
-    /// Starts a recovery whose candidate an operator has already made writable, and publishes that candidate.
-    DeclarePrimary {
-        cluster: ClusterId,
-        epoch: u64,
-        decision: Box<Decision>,
-        accepts_loss: bool,
-        why: String,
-    },
-    /// Records that nothing more is to be done about the sessions on a server that was demoted at `demoted_ms`.
-    SettleSessions {
-        server: ServerId,
-        demoted_ms: u64,
-        /// The text of the audit event; empty if there is to be none.
-        text: String,
-    },
-    /// Records that problems have begun or ended.
-    RecordProblems { changes: Vec<ProblemChange> },
-    /// Records what a fence has measured on the old primary of a recovery.
-    RecordFence { recovery: u64, reading: FenceReading },
-    /// Records the result of comparing the old primary of a recovery with the current one.
-    RecordComparison { recovery: u64, finding: Finding },
-    /// Records the options of some members' channels.
-    RecordChannels { cluster: ClusterId, setups: BTreeMap<ServerId, ChannelSetup> },
-    /// Replaces or ends the record of the gap in a member's binlogs.
-    RecordGap { cluster: ClusterId, server: ServerId, gap: Option<BinlogGap> },
-    /// Replaces or ends the record of a cluster's outside channel.
-    RecordOutside {
-        cluster: ClusterId,
-        channel: Option<Box<OutsideChannel>>,
-        /// Whether the cluster is a standby, whose primaries stay read-only.
-        is_standby: bool,
-        /// The text of the audit event; empty if there is to be none.
-        text: String,
-    },
-    /// Replaces the records of some replicas.
-    RecordReplicas { cluster: ClusterId, replicas: BTreeMap<ServerId, ReplicaRecord> },
-    /// Records a member's `max_connections` before it is raised, or ends that record.
-    RecordRaisedLimit { cluster: ClusterId, server: ServerId, raised: Option<RaisedLimit> },
-    /// Records what a returned primary holds, before it is replaced.
-    RecordReturnedPrimary { cluster: ClusterId, returned: ReturnedPrimary },
-    /// Records how a member's run with a lazy redo log has ended. A replica that has crashed is quarantined.
-    RecordRunEnd { cluster: ClusterId, server: ServerId, started_at_s: u64, has_crashed: bool },
-}
-
-impl AddedChange {
-    pub(super) fn level(&self) -> u32 {
-        match self {
-            Self::SetPolicy { .. }
-            | Self::DeclarePrimary { .. }
-            | Self::SettleSessions { .. }
-            | Self::RecordProblems { .. }
-            | Self::RecordFence { .. }
-            | Self::RecordComparison { .. }
-            | Self::RecordChannels { .. }
-            | Self::RecordGap { .. }
-            | Self::RecordOutside { .. } => RESUME_LEVEL,
-            Self::RecordReplicas { .. }
-            | Self::RecordRaisedLimit { .. }
-            | Self::RecordReturnedPrimary { .. }
-            | Self::RecordRunEnd { .. } => RETURN_LEVEL,
-        }
-    }
-
-    pub(super) fn name(&self) -> &'static str {
-        match self {
-            Self::SetPolicy { .. } => "set_policy",
-            Self::DeclarePrimary { .. } => "declare_primary",
-            Self::SettleSessions { .. } => "settle_sessions",
-            Self::RecordProblems { .. } => "record_problems",
-            Self::RecordFence { .. } => "record_fence",
-            Self::RecordComparison { .. } => "record_comparison",
-            Self::RecordChannels { .. } => "record_channels",
-            Self::RecordGap { .. } => "record_gap",
-            Self::RecordOutside { .. } => "record_outside",
-            Self::RecordReplicas { .. } => "record_replicas",
-            Self::RecordRaisedLimit { .. } => "record_raised_limit",
-            Self::RecordReturnedPrimary { .. } => "record_returned_primary",
-            Self::RecordRunEnd { .. } => "record_run_end",
-        }
-    }
-}
-
-impl From<AddedChange> for Change {
-    fn from(added: AddedChange) -> Self {
-        let json = serde_json::to_string(&added).expect("a command is serializable");
-        // No cluster has the empty id.
-        Self::SetAlias { cluster: ClusterId(String::new()), alias: Some(json) }
-    }
-}
-
-impl Change {
-    /// Returns the added command that this one carries.
-    pub fn added(&self) -> Option<AddedChange> {
-        match self {
-            Self::SetAlias { cluster, alias: Some(json) } if cluster.0.is_empty() => {
-                serde_json::from_str(json).ok()
-            }
-            _ => None,
-        }
-    }
-}
-
 impl State {
     /// Returns all keys of the group's policy.
     pub fn whole_policy(&self) -> WholePolicy {
@@ -214,7 +105,10 @@ impl State {
 mod tests {
     use super::*;
     use crate::{
-        replicated::{Command, Outcome, state::READINESS_LEVEL},
+        replicated::{
+            Change, Command, Outcome,
+            state::{READINESS_LEVEL, RESUME_LEVEL},
+        },
         samples,
         structure::{Cluster, Durability},
     };
@@ -223,7 +117,7 @@ mod tests {
     fn apply(state: &mut State, change: Change) {
         let command =
             Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
-        assert!(matches!(state.apply(1, &command), Outcome::Done { .. }));
+        assert!(matches!(state.apply_entry(1, &command), Outcome::Done { .. }));
     }
 
     /// Returns a group that has risen through these levels, with one cluster.
@@ -261,7 +155,7 @@ mod tests {
         let (mut state, cluster) = group(&[READINESS_LEVEL, RESUME_LEVEL]);
         let mut policy = state.whole_policy();
         (policy.added.unprotected_silence_ms, policy.released.lag_s) = (4_000, 3);
-        let change = Change::from(AddedChange::SetPolicy { version: 1, policy: Box::new(policy.clone()) });
+        let change = Change::from(Change::SetWholePolicy { version: 1, policy: Box::new(policy.clone()) });
         assert_eq!((change.level(), change.name()), (RESUME_LEVEL, "set_policy"));
         apply(&mut state, change);
         assert_eq!((state.whole_policy(), silence_ms(&state, &cluster)), (policy, 4_000));

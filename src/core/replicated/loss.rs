@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Change, Recovery, RecoveryKind, State, StepRecord,
-    extension::AddedChange,
     recovery::{StepResult, Waiver},
     state::RESUME_LEVEL,
 };
@@ -21,9 +20,9 @@ pub(super) const MAY_HAVE_BEEN_RELEASED: &str =
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FenceReading {
     /// The position of the last transaction that a client can have seen commit. Only MariaDB shows it.
-    pub(super) committed: GtidSet,
+    pub committed: GtidSet,
     /// All its transactions once it was read-only.
-    pub(super) written: GtidSet,
+    pub written: GtidSet,
 }
 
 /// What the old primary has that the current one lacks.
@@ -41,7 +40,7 @@ pub enum Finding {
 
 impl State {
     /// Returns the command that records what a fence of a recovery's old primary has measured, if anything.
-    pub fn fence_record(&self, recovery: u64, end: &StepEnd) -> Option<Change> {
+    pub fn record_of_fence(&self, recovery: u64, end: &StepEnd) -> Option<Change> {
         let facts = end.facts().filter(|_| self.feature_level >= RESUME_LEVEL)?;
         let committed = match facts.identity.flavor {
             Flavor::MariaDb => end.committed_before_fence()?.clone(),
@@ -53,7 +52,7 @@ impl State {
         };
         let is_old_primary = self.recoveries.get(&recovery)?.old_primary.identity.matches(&facts.identity);
         let reading = FenceReading { committed, written: facts.executed.clone() };
-        is_old_primary.then(|| AddedChange::RecordFence { recovery, reading }.into())
+        is_old_primary.then(|| Change::RecordFence { recovery, reading })
     }
 
     fn fence_reading(&self, recovery: u64) -> Option<&FenceReading> {

@@ -503,7 +503,7 @@ fn ambiguous_host(what: &str, name: &str, matches: &[(&Cluster, &Member)]) -> Re
 mod tests {
     use super::*;
     use crate::{
-        replicated::{Change, Command, extension::AddedChange},
+        replicated::{Change, Command},
         samples,
     };
     use quorate_model::server::Flavor;
@@ -536,8 +536,8 @@ mod tests {
         policy.released.datacenters = [("db8.fra.eu".to_owned(), "listed".to_owned())].into();
         policy.added.datacenter_pattern = Some("[.]([^.]+)[.]".into());
         policy.added.region_pattern = Some("[.]([^.]+)$".into());
-        let change = Change::from(AddedChange::SetPolicy { version: 1, policy: Box::new(policy) });
-        state.apply(
+        let change = Change::from(Change::SetWholePolicy { version: 1, policy: Box::new(policy) });
+        state.apply_entry(
             1,
             &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },
         );

@@ -311,7 +311,7 @@ mod tests {
     fn state_with(kind: EventKind, text: &str) -> State {
         let mut state = crate::samples::state();
         let change = Change::Note { kind, cluster: None, server: None, text: text.into() };
-        state.apply(
+        state.apply_entry(
             1,
             &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },
         );

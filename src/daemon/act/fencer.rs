@@ -48,7 +48,8 @@ pub struct Fencer {
 }
 
 impl Fencer {
-    pub fn new(context: NodeContext) -> Self {
+    pub fn new(context: impl Into<NodeContext>) -> Self {
+        let context = context.into();
         Self { context, busy: Arc::default(), seen_writable: Arc::default() }
     }
 
@@ -198,7 +199,7 @@ impl Fencer {
         };
         tracing::warn!(cluster = %order.cluster, server = %order.target.address, task = order.id, step = %step, end = %end, "fence attempt on {} finished", order.cause.subject());
         self.record_attempt(&order.target.server, began_ms, end.failure());
-        if let Some(change) = self.context.read(|state| state.fence_record(order.recovery, &end)) {
+        if let Some(change) = self.context.read(|state| state.record_of_fence(order.recovery, &end)) {
             record_reading(&self.context, change).await;
         }
         if end.is_done() && order.stage == RejoinTaskStage::Waiting {

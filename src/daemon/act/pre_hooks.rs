@@ -22,7 +22,7 @@ use quorate_model::{
 /// No hook runs for a change that the state would refuse: a hook that fences must not stop a primary which
 /// then is not replaced.
 pub async fn run_all(context: &NodeContext, term: u64, change: &Change) -> Result<(), Refusal> {
-    let Some((id, trigger)) = HookTrigger::from_change(change) else { return Ok(()) };
+    let Some((id, trigger)) = HookTrigger::of_change(change) else { return Ok(()) };
     let Some(cluster) = context.read(|state| state.clusters.get(id).cloned()) else { return Ok(()) };
     if context.ports.servers.only_observed() {
         return Ok(());
@@ -54,7 +54,7 @@ pub async fn run_all(context: &NodeContext, term: u64, change: &Change) -> Resul
 fn dry_run(state: &State, change: &Change, node: u64, term: u64) -> Result<(), Refusal> {
     let (at_ms, by, change) = (state.log_time_ms, SYSTEM_USER.to_owned(), change.clone());
     let command = Command { at_ms, wall_ms: 0, node, term, by, request_id: None, change };
-    match state.clone().apply(u64::MAX, &command) {
+    match state.clone().apply_entry(u64::MAX, &command) {
         Outcome::Refused(refusal) => Err(refusal),
         _ => Ok(()),
     }

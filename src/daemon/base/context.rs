@@ -88,7 +88,7 @@ impl NodeContext {
 
     /// Returns the current leadership, as far as this node knows.
     pub fn leadership(&self) -> Leadership {
-        self.ports.log.leads()
+        self.ports.log.leadership_now()
     }
 
     /// Returns whether the machine was suspended since [`NodeContext::suspended_ms`] returned `before_ms`.

@@ -62,7 +62,8 @@ impl From<ProposeError> for SubmitError {
 }
 
 impl Group {
-    pub fn new(ports: Ports) -> Self {
+    pub fn new(ports: impl Into<Ports>) -> Self {
+        let ports = ports.into();
         Self {
             ports,
             clock: Mutex::default(),
@@ -75,10 +76,11 @@ impl Group {
     pub async fn propose(
         &self,
         term: u64,
-        change: Change,
+        change: impl Into<Change>,
         by: &str,
         request_id: Option<String>,
     ) -> Result<Committed, ProposeError> {
+        let change = change.into();
         let refused = self.feature_level_refusal(&change).or_else(|| self.observe_only_refusal(&change));
         if let Some(outcome) = refused {
             return Ok(Committed { index: self.ports.log.applied_now(), term, outcome });
@@ -105,11 +107,12 @@ impl Group {
     /// Submits a change: proposes it if this node is the leader, and otherwise forwards it to the leader.
     pub async fn submit(
         &self,
-        change: Change,
+        change: impl Into<Change>,
         by: &str,
         request_id: Option<String>,
     ) -> Result<(u64, Outcome), SubmitError> {
-        let leadership = self.ports.log.leads();
+        let change = change.into();
+        let leadership = self.ports.log.leadership_now();
         if leadership.is_leader {
             let committed = self.propose(leadership.term, change, by, request_id).await?;
             return Ok((committed.index, committed.outcome));

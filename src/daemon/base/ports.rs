@@ -36,7 +36,7 @@ use quorate_core::{
     },
     publish::Notification,
     replicated::{Change, Command, Outcome, State},
-    step::{Step, StepEnd},
+    step::{Coordinates, Step, StepEnd},
     structure::Target,
 };
 use quorate_executor::Permit;
@@ -64,7 +64,7 @@ pub trait Log: Send + Sync + 'static {
     fn incarnation(&self) -> &str;
     /// Calls `reader` once with the applied state. No entry is applied meanwhile, so `reader` must not call
     /// any port.
-    fn look(&self, reader: &mut dyn FnMut(&State));
+    fn with_state(&self, reader: &mut dyn FnMut(&State));
     /// Returns a channel with the index of the last applied entry. Only one task may wait on each receiver:
     /// waiters on one `watch` channel wake in no fixed order, so the simulation creates a channel for each
     /// call.
@@ -82,7 +82,7 @@ pub trait Log: Send + Sync + 'static {
     fn read_barrier(&self) -> BoxFuture<'_, Result<u64, ReadError>>;
 
     /// Returns the current leadership, as far as this node knows.
-    fn leads(&self) -> Leadership {
+    fn leadership_now(&self) -> Leadership {
         *self.leadership().borrow()
     }
 
@@ -96,8 +96,8 @@ impl dyn Log {
     /// Calls `reader` with the applied state and returns its result.
     pub fn read<T>(&self, reader: impl FnOnce(&State) -> T) -> T {
         let (mut reader, mut result) = (Some(reader), None);
-        self.look(&mut |state| result = reader.take().map(|reader| reader(state)));
-        result.expect("`Log::look` calls its reader")
+        self.with_state(&mut |state| result = reader.take().map(|reader| reader(state)));
+        result.expect("`Log::with_state` calls its reader")
     }
 }
 
@@ -204,10 +204,13 @@ pub trait Peers: Send + Sync + 'static {
     /// Asks a node to run a step.
     fn delegate(&self, node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, String>>;
     /// Returns a node's GTID watermarks for a cluster's members (P6).
-    fn marks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>>;
+    fn watermarks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>>;
     /// Returns the automatically repairable problems that a node sees, other than a failed primary.
-    fn ailing(&self, node: u64, cluster: ClusterId)
-    -> BoxFuture<'static, Result<RepairableProblems, String>>;
+    fn repairable_problems(
+        &self,
+        node: u64,
+        cluster: ClusterId,
+    ) -> BoxFuture<'static, Result<RepairableProblems, String>>;
     /// Returns the feature level to which a node lets the leader raise the group.
     fn level(&self, node: u64) -> BoxFuture<'static, Result<u32, String>>;
     /// Forwards a change to the leader.
@@ -304,7 +307,7 @@ pub trait Servers: Send + Sync + 'static {
     }
     /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's executed GTID
     /// set; on MariaDB, only its part before the wanted transactions.
-    fn trail(
+    fn read_transactions(
         &self,
         _address: &Address,
         _executed: GtidSet,
@@ -331,14 +334,17 @@ pub trait Servers: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<ExportSummary, String>> {
         Box::pin(std::future::ready(Err("reading binlogs is not supported".to_owned())))
     }
-    /// Runs an operator-defined query over a new connection and returns its first row, except for
-    /// `SHOW BINARY LOGS`, which returns the name and the size of each file.
+    /// Runs an operator-defined query over a new connection and returns its first row.
     fn query<'a>(
         &'a self,
         _address: &'a Address,
         _sql: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
         Box::pin(std::future::ready(Err("running queries is not supported".to_owned())))
+    }
+    /// Returns the end of each of a server's binlogs, oldest first.
+    fn list_binlogs<'a>(&'a self, _address: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>> {
+        Box::pin(std::future::ready(Err("listing binlogs is not supported".to_owned())))
     }
     /// Remembers which GTIDs a MariaDB server holds although its own GTID state may not name them, as after a
     /// restore from a backup.

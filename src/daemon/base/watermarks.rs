@@ -21,7 +21,7 @@ pub fn fetch_from_peers(
         .map(|node| {
             let (ports, cluster) = (context.ports.clone(), cluster.clone());
             async move {
-                let response = ports.within(REQUEST_TIMEOUT, ports.peers.marks(node, cluster)).await;
+                let response = ports.within(REQUEST_TIMEOUT, ports.peers.watermarks(node, cluster)).await;
                 let watermarks = response.unwrap_or_else(|| Err("the request timed out".to_owned()));
                 watermarks
                     .map_err(|why| {

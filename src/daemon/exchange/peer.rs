@@ -36,7 +36,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub struct PeerHandler {
     /// The context shared by the node's tasks.
-    pub tools: NodeContext,
+    pub context: NodeContext,
     pub observer: ObserverHandle,
     /// Handle to this node's leader task.
     pub leader: LeaderHandle,
@@ -50,11 +50,11 @@ impl PeerHandler {
         verdict: Verdict,
         verdict_time: Option<VerdictTime>,
     ) -> Option<LeaderTimestamp> {
-        let leadership = self.tools.leadership();
+        let leadership = self.context.leadership();
         if !leadership.is_leader {
             return None;
         }
-        let now = LeaderTimestamp { term: leadership.term, at_ms: self.tools.boottime_ms() };
+        let now = LeaderTimestamp { term: leadership.term, at_ms: self.context.boottime_ms() };
         self.leader.verdict(verdict, verdict_time.and_then(|verdict_time| verdict_time.at_ms(now))).await;
         Some(now)
     }
@@ -62,9 +62,9 @@ impl PeerHandler {
     /// Accepts the verdicts and the renewal of `node` if this node is the leader. The receipt has a timestamp
     /// in either case.
     pub async fn report_batch(&self, node: u64, incarnation: &str, batch: VerdictBatch) -> BatchReceipt {
-        let leadership = self.tools.leadership();
-        let clock = self.tools.ports.host.clock_id().or(leadership.is_leader.then_some(leadership.term));
-        let stamp = clock.map(|term| LeaderTimestamp { term, at_ms: self.tools.boottime_ms() });
+        let leadership = self.context.leadership();
+        let clock = self.context.ports.host.clock_id().or(leadership.is_leader.then_some(leadership.term));
+        let stamp = clock.map(|term| LeaderTimestamp { term, at_ms: self.context.boottime_ms() });
         if let Some(now) = stamp.filter(|_| leadership.is_leader) {
             for (verdict, time) in batch.verdicts {
                 self.leader.verdict(verdict, time.and_then(|time| time.at_ms(now))).await;
@@ -101,7 +101,7 @@ impl PeerHandler {
             expires,
         };
         let left = expires.saturating_duration_since(Instant::now());
-        self.tools.ports.servers.run(permit, delegation.step, left).await
+        self.context.ports.servers.run(permit, delegation.step, left).await
     }
 
     /// Authorizes a delegated step (P1), and returns when the read barrier began.
@@ -111,21 +111,21 @@ impl PeerHandler {
     /// minutes, so a read barrier and a second check follow, and no fence begins after the recovery was
     /// aborted.
     async fn authorize(&self, delegation: &Delegation, within: Duration) -> Result<Instant, String> {
-        let log = &self.tools.ports.log;
+        let log = &self.context.ports.log;
         let (mut applied, index) = (log.applied(), delegation.recovery);
         let reached = applied.wait_for(|applied| *applied >= index);
-        if self.tools.within(APPLY_TIMEOUT, reached).await.is_none() {
+        if self.context.within(APPLY_TIMEOUT, reached).await.is_none() {
             return Err(format!("this node has not applied log index {index} yet"));
         }
-        self.tools.read(|state| check_delegation(state, delegation))?;
-        self.tools.ports.servers.open(&delegation.step.target, within).await?;
+        self.context.read(|state| check_delegation(state, delegation))?;
+        self.context.ports.servers.open(&delegation.step.target, within).await?;
         let began = Instant::now();
-        match self.tools.within(APPLY_TIMEOUT, log.read_barrier()).await {
+        match self.context.within(APPLY_TIMEOUT, log.read_barrier()).await {
             Some(Ok(_)) => {}
             Some(Err(error)) => return Err(error.to_string()),
             None => return Err("this node could not confirm in time that its state is current".into()),
         }
-        self.tools.read(|state| check_delegation(state, delegation)).map(|()| began)
+        self.context.read(|state| check_delegation(state, delegation)).map(|()| began)
     }
 
     /// Returns this node's GTID watermarks for a cluster's members (P6), or `None` if it does not watch the
@@ -142,7 +142,7 @@ impl PeerHandler {
 
     /// Returns the feature level to which this node lets the leader raise the group.
     pub fn level(&self) -> u32 {
-        self.tools.offered_level()
+        self.context.offered_level()
     }
 
     /// Proposes a change forwarded by another node. Fails unless this node is the leader.
@@ -152,8 +152,8 @@ impl PeerHandler {
         by: &str,
         request_id: Option<String>,
     ) -> Result<(u64, Outcome), SubmitError> {
-        match self.tools.leadership().is_leader {
-            true => self.tools.group.submit(change, by, request_id).await,
+        match self.context.leadership().is_leader {
+            true => self.context.group.submit(change, by, request_id).await,
             false => Err(SubmitError::NoLeader),
         }
     }

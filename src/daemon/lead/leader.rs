@@ -78,7 +78,7 @@ pub struct ProposalTime {
 
 impl ProposalTime {
     /// Returns the current time. Call it before reading the verdicts on which the proposal is based.
-    pub fn now(context: &NodeContext) -> Self {
+    pub fn current(context: &NodeContext) -> Self {
         let (boottime_ms, suspended_ms) = (context.boottime_ms(), context.suspended_ms());
         Self { at: Instant::now(), boottime_ms, suspended_ms }
     }
@@ -400,7 +400,7 @@ impl Leader {
                 self.on_start_committed(&cluster, proposed, result, reply);
             }
             Message::Operator { start, by, request_id, reply } => {
-                let proposed = ProposalTime::now(&self.context);
+                let proposed = ProposalTime::current(&self.context);
                 self.propose_start((*start, proposed), by, request_id, Some(reply))
             }
             Message::Consent { cluster, epoch, said } => self.on_hook_finished(&cluster, epoch, said),

@@ -294,7 +294,8 @@ impl Reconciler {
     }
 
     fn start(&mut self, intent: Intent) {
-        if matches!(intent.task, Task::Read(_) | Task::Query { .. } | Task::Refresh(_)) {
+        if matches!(intent.task, Task::Read(_) | Task::Query { .. } | Task::ListBinlogs(_) | Task::Refresh(_))
+        {
             self.reads.spawn(
                 self.worker.context.task(self.worker.clone().carry_out(intent, self.outcomes.clone())),
             );
@@ -324,7 +325,7 @@ impl Reconciler {
             Outcome::Failed(why) => self.worker.context.record_attempt(activity(&key), now_ms, Some(why)),
             Outcome::Answered(_) | Outcome::Postponed => {}
         }
-        if let Some(failure) = self.memory.finish(&key, outcome, now_ms) {
+        if let Some(failure) = self.memory.record_outcome(&key, outcome, now_ms) {
             if failure.report == Report::Alert {
                 self.worker.context.set_failure_reported(&activity(&key));
             }

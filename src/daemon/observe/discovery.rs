@@ -197,7 +197,8 @@ enum Via {
 }
 
 impl Discovery {
-    pub fn new(ports: Ports) -> Self {
+    pub fn new(ports: impl Into<Ports>) -> Self {
+        let ports = ports.into();
         let connections: fn() -> Semaphore = || {
             Semaphore::new(
                 (FileUsage::now().reserve() / RESERVED_FILES_PER_CONNECTION).clamp(1, CONNECTIONS_MAX),

@@ -58,7 +58,7 @@ fn sets(config: &Config) -> BTreeMap<String, Arc<Credentials>> {
 /// at once, because logins that it has rejected would otherwise keep backing off.
 pub(super) async fn follow(keyring: Arc<Keyring>, mut configs: watch::Receiver<Config>, actors: Actors) {
     let (mut config, mut last_errors) = (configs.borrow_and_update().clone(), Vec::new());
-    let mut choices = actors.tools.read(named_choices);
+    let mut choices = actors.context.read(named_choices);
     loop {
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -73,7 +73,7 @@ pub(super) async fn follow(keyring: Arc<Keyring>, mut configs: watch::Receiver<C
         }
         (config, last_errors) = (reloaded, errors);
         let (old, new) = (keyring.sets(), sets(&config));
-        let old_choices = std::mem::replace(&mut choices, actors.tools.read(named_choices));
+        let old_choices = std::mem::replace(&mut choices, actors.context.read(named_choices));
         if old != new {
             keyring.replace(new.clone());
             tracing::info!("the passwords were reloaded");
@@ -84,7 +84,7 @@ pub(super) async fn follow(keyring: Arc<Keyring>, mut configs: watch::Receiver<C
             old.get(old_choices.get(&cluster.id).map_or(DEFAULT_SET, String::as_str))
                 != new.get(set_of(cluster))
         };
-        let servers = actors.tools.read(|state| {
+        let servers = actors.context.read(|state| {
             state
                 .clusters
                 .values()

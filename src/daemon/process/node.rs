@@ -78,33 +78,38 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
         observe_only,
     )?;
     let actors = actors::start(ports);
-    super::log_time::start(&raft, &actors.tools);
+    super::log_time::start(&raft, &actors.context);
     let backend = Arc::new(NodeBackend {
         raft: raft.clone(),
-        tools: actors.tools.clone(),
+        context: actors.context.clone(),
         views: actors.observer.views(),
         observer: actors.observer.clone(),
         leader: actors.leader.clone(),
         discovery: actors.discovery.clone(),
-        leads: follow_leader(&raft),
+        leader_id: follow_leader(&raft),
     });
-    actors.tools.start_on_fleet_thread(backend.clone().refresh_problems());
-    actors.tools.start_on_fleet_thread(backend.clone().record_problems());
-    actors.tools.start_on_fleet_thread(super::log_aliases::follow(actors.tools.clone()));
-    actors.tools.start_on_fleet_thread(backend.clone().track_own_reach());
-    actors.tools.start_on_fleet_thread(backend.clone().track_reach_of_voters());
+    actors.context.start_on_fleet_thread(backend.clone().refresh_problems());
+    actors.context.start_on_fleet_thread(backend.clone().record_problems());
+    actors.context.start_on_fleet_thread(super::log_aliases::follow(actors.context.clone()));
+    actors.context.start_on_fleet_thread(backend.clone().track_own_reach());
+    actors.context.start_on_fleet_thread(backend.clone().track_reach_of_voters());
     systemd::start_notifications(&raft, &actors);
     renewal::watch_files(&raft, client_cert.clone());
-    actors.tools.start_on_fleet_thread(credentials::follow(keyring, configs.clone(), actors.clone()));
-    publisher::publish(actors.tools.clone(), sink_endpoints.clone());
+    actors.context.start_on_fleet_thread(credentials::follow(keyring, configs.clone(), actors.clone()));
+    publisher::publish(actors.context.clone(), sink_endpoints.clone());
     if observe_only {
         tracing::warn!("started with --observe-only: this node will not change any server");
     }
-    tokio::spawn(node_health::log_changes(actors.tools.clone()));
+    tokio::spawn(node_health::log_changes(actors.context.clone()));
     tokio::spawn(observe_mode::observe(backend.clone(), observe_only));
     let (stop, stopping) = watch::channel(false);
-    let peers =
-        tokio::spawn(serve_peers(raft.clone(), actors.answers, backend.clone(), node_port, stopping.clone()));
+    let peers = tokio::spawn(serve_peers(
+        raft.clone(),
+        actors.peer_handler,
+        backend.clone(),
+        node_port,
+        stopping.clone(),
+    ));
     let rules = authorization::SharedRules::new(authorization_rules(&config));
     tokio::spawn(backend.clone().warn_of_outdated_address());
     tokio::spawn(formation::form_group(raft.clone(), backend.clone(), config.peers.clone()));
@@ -240,7 +245,8 @@ async fn serve_peers(
     listener: TcpListener,
     mut stop: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
-    let peer = PeerServer::with_interceptor(PeerApi { raft: raft.clone(), answers: handler }, raft.gate());
+    let peer =
+        PeerServer::with_interceptor(PeerApi { raft: raft.clone(), peer_handler: handler }, raft.gate());
     let mut server = Server::builder()
         .http2_keepalive_interval(Some(NODE_KEEPALIVE))
         .http2_keepalive_timeout(Some(NODE_KEEPALIVE))

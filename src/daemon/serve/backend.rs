@@ -79,7 +79,7 @@ pub struct NodeBackend {
     /// This node's Raft instance, used for membership, status, backups and the connection to the leader.
     pub raft: Raft,
     /// The context shared by the node's tasks.
-    pub tools: NodeContext,
+    pub context: NodeContext,
     /// The observer's most recently published snapshots.
     pub views: Snapshots,
     pub observer: ObserverHandle,
@@ -87,12 +87,16 @@ pub struct NodeBackend {
     pub leader: LeaderHandle,
     pub discovery: Arc<Discovery>,
     /// The current leader's id.
-    pub leads: watch::Receiver<Option<u64>>,
+    pub leader_id: watch::Receiver<Option<u64>>,
 }
 
 impl NodeBackend {
     fn role_changes(&self) -> RoleChanges {
-        RoleChanges { node: self.tools.clone(), observer: self.observer.clone(), leader: self.leader.clone() }
+        RoleChanges {
+            node: self.context.clone(),
+            observer: self.observer.clone(),
+            leader: self.leader.clone(),
+        }
     }
 
     fn cluster(&self, id: &ClusterId) -> Result<Cluster, Failure> {
@@ -184,7 +188,7 @@ impl NodeBackend {
             if node == raft.node_id() {
                 let hash = if with_hashes { raft.comparable_state_hash().await } else { None };
                 let state = hash.map(|(index, hash)| StateHash { index, hash });
-                return Some((node, program(upgrade::own_release(&self.tools), state)));
+                return Some((node, program(upgrade::own_release(&self.context), state)));
             }
             let peer = PeerClient::new(raft.peer_channel(node).ok()?);
             let greet = |with_state, timeout| {
@@ -215,17 +219,17 @@ impl Backend for NodeBackend {
     }
 
     fn request_state(&self) -> Arc<RequestState> {
-        self.tools.requests.clone()
+        self.context.requests.clone()
     }
 
     /// Calls `reader` with the applied state.
-    fn look(&self, reader: &mut dyn FnMut(&State)) {
+    fn with_state(&self, reader: &mut dyn FnMut(&State)) {
         self.raft.read(|state| reader(state));
     }
 
     fn log_now_ms(&self) -> Option<u64> {
         let term = self.raft.leadership().borrow().term;
-        self.tools.group.log_now_ms(term)
+        self.context.group.log_now_ms(term)
     }
 
     fn applied(&self) -> watch::Receiver<u64> {
@@ -233,7 +237,7 @@ impl Backend for NodeBackend {
     }
 
     fn leader(&self) -> watch::Receiver<Option<u64>> {
-        self.leads.clone()
+        self.leader_id.clone()
     }
 
     fn leader_channel(&self) -> Option<LeaderChannel> {
@@ -284,7 +288,7 @@ impl Backend for NodeBackend {
             }
             _ => {}
         }
-        let submitted = self.tools.group.submit(change, by, request_id.map(str::to_owned)).await;
+        let submitted = self.context.group.submit(change, by, request_id.map(str::to_owned)).await;
         submitted.map_err(submit_failure)
     }
 
@@ -293,8 +297,9 @@ impl Backend for NodeBackend {
     }
 
     fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
-        let now = self.tools.now_ms();
-        let replica_interval_factor = self.tools.ports.servers.probe_health().replica_interval_factor.into();
+        let now = self.context.now_ms();
+        let replica_interval_factor =
+            self.context.ports.servers.probe_health().replica_interval_factor.into();
         let live = |observation: &_| SharedLiveServer::new(observation, now, replica_interval_factor);
         let servers = self.views.with_observations(cluster, |observations| {
             observations.iter().map(|(server, observation)| (server.clone(), live(observation))).collect()
@@ -303,13 +308,13 @@ impl Backend for NodeBackend {
     }
 
     /// Reads the transactions of `wanted` from the server's binlogs.
-    async fn trail(
+    async fn read_transactions(
         &self,
         address: &Address,
         executed: GtidSet,
         wanted: GtidSet,
     ) -> Result<Vec<BinlogTransaction>, String> {
-        self.tools.ports.servers.trail(address, executed, wanted).await
+        self.context.ports.servers.read_transactions(address, executed, wanted).await
     }
 
     fn export_transactions(
@@ -317,18 +322,18 @@ impl Backend for NodeBackend {
         address: &Address,
         selection: ExportSelection,
     ) -> BoxStream<'static, Result<ExportPart, String>> {
-        self.tools.ports.servers.export_transactions(address, selection)
+        self.context.ports.servers.export_transactions(address, selection)
     }
 
     async fn read_for_reseed(&self, cluster: &ClusterId, recipient: &Address) -> Result<Readings, Failure> {
-        let (cluster, servers) = (self.cluster(cluster)?, &self.tools.ports.servers);
+        let (cluster, servers) = (self.cluster(cluster)?, &self.context.ports.servers);
         let copier = servers.copier().ok_or(Failure::NotYet("a reseed"))?;
         let readings = readings::read_for_request(&**servers, &copier, &cluster, recipient).await;
         readings.map_err(|why| Failure::Refused(Refusal::Invalid(why)))
     }
 
     async fn binlog_position(&self, address: &Address) -> Option<String> {
-        let servers = &self.tools.ports.servers;
+        let servers = &self.context.ports.servers;
         // MySQL 8.2 renamed the statement; MariaDB and older versions of MySQL know only the old name.
         let row = match servers.query(address, "SHOW BINARY LOG STATUS").await {
             Ok(row) => row,
@@ -344,15 +349,15 @@ impl Backend for NodeBackend {
             expires_in_ms: hold.expires_in_ms,
             ticket,
         };
-        ReceiverStream::new(self.tools.proxies.subscribe(clusters)).map(message).boxed()
+        ReceiverStream::new(self.context.proxies.subscribe(clusters)).map(message).boxed()
     }
 
     fn confirm_hold(&self, ticket: u64) {
-        self.tools.proxies.confirm(ticket);
+        self.context.proxies.confirm(ticket);
     }
 
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
-        self.observer.facts_now(&self.tools, cluster).await
+        self.observer.facts_now(&self.context, cluster).await
     }
 
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
@@ -372,7 +377,7 @@ impl Backend for NodeBackend {
     }
 
     async fn last_seen(&self, cluster: &ClusterId) -> LastSeen {
-        let of_peers = crate::base::watermarks::fetch_from_peers(&self.tools, cluster).await;
+        let of_peers = crate::base::watermarks::fetch_from_peers(&self.context, cluster).await;
         let snapshot = self.observer.snapshot(cluster.clone()).await.unwrap_or_default();
         let mut watermarks = snapshot.sets.marks.clone();
         of_peers.into_iter().for_each(|others| watermarks::merge(&mut watermarks, others));
@@ -394,8 +399,8 @@ impl Backend for NodeBackend {
     }
 
     fn node_problems(&self) -> Vec<ProblemView> {
-        let mut problems = crate::observe::node_health::problems(&self.tools);
-        problems.extend(store_health::problems(&self.tools, &self.cut_off_nodes()));
+        let mut problems = crate::observe::node_health::problems(&self.context);
+        problems.extend(store_health::problems(&self.context, &self.cut_off_nodes()));
         problems
     }
 
@@ -431,7 +436,7 @@ impl Backend for NodeBackend {
     }
 
     async fn node_report(&self) -> pb::NodeReport {
-        let Some((config, gauge)) = self.tools.ports.host.report_sources() else {
+        let Some((config, gauge)) = self.context.ports.host.report_sources() else {
             return pb::NodeReport::default();
         };
         pb::NodeReport {

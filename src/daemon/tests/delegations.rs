@@ -17,7 +17,7 @@ use quorate_model::{gtid::GtidSet, server::Flavor};
 fn follower() -> (Arc<FakePorts>, PeerHandler, u64) {
     let fakes = FakePorts::new();
     fakes.set_leader(2, 2);
-    let handler = actors::start(fakes.ports()).answers;
+    let handler = actors::start(fakes.ports()).peer_handler;
     let Outcome::Done { id, .. } =
         fakes.commit(Change::StartRecovery(Box::new(start(RecoveryKind::Failover))))
     else {

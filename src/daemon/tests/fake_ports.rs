@@ -241,7 +241,7 @@ impl FakePorts {
     fn apply(&self, command: &Command) -> Outcome {
         let mut state = lock(&self.state);
         let index = *self.applied.borrow() + 1;
-        let outcome = state.apply(index, command);
+        let outcome = state.apply_entry(index, command);
         drop(state);
         self.applied.send_replace(index);
         outcome
@@ -300,7 +300,7 @@ impl Log for FakePorts {
         "i1"
     }
 
-    fn look(&self, reader: &mut dyn FnMut(&State)) {
+    fn with_state(&self, reader: &mut dyn FnMut(&State)) {
         reader(&lock(&self.state));
     }
 
@@ -380,11 +380,11 @@ impl Peers for FakePorts {
         no_response()
     }
 
-    fn marks(&self, _node: u64, _cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>> {
+    fn watermarks(&self, _node: u64, _cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>> {
         no_response()
     }
 
-    fn ailing(
+    fn repairable_problems(
         &self,
         _node: u64,
         _cluster: ClusterId,

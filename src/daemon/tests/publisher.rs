@@ -99,7 +99,7 @@ fn failing_sinks(fakes: &FakePorts) -> Vec<String> {
     let reader = &mut |state: &quorate_core::replicated::State| {
         names = state.clusters.values().flat_map(|cluster| cluster.untold.keys().cloned()).collect();
     };
-    crate::base::ports::Log::look(fakes, reader);
+    crate::base::ports::Log::with_state(fakes, reader);
     names
 }
 

@@ -14,7 +14,7 @@ use crate::{
 };
 use quorate_core::{
     mutant::{AddedMutant, Mutant, is_injected},
-    step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS, added::SESSIONLESS_TRANSACTIONS},
+    step::{Blocker, PREPARED_XA, SESSIONLESS_TRANSACTIONS, StepEnd, StepReport, UNSEEN_EVENTS},
 };
 use quorate_model::{facts::ServerFacts, server::Flavor};
 use quorate_session::{ResultSet, Row};

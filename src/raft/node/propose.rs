@@ -27,21 +27,27 @@ impl Raft {
     /// leader can propose.
     ///
     /// If the future is dropped or returns [`ProposeError::Unknown`], the command may still be committed.
-    pub async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
-        self.write(command, None).await
+    pub async fn propose(&self, command: impl Into<Command>) -> Result<Committed, ProposeError> {
+        self.write(command.into(), None).await
     }
 
     /// Proposes a command like [`Raft::propose`], but only if this node is still the leader of `term` when
     /// the command would be appended.
-    pub async fn propose_as_leader_of(&self, term: u64, command: Command) -> Result<Committed, ProposeError> {
-        self.write(command, Some(term)).await
+    pub async fn propose_as_leader_of(
+        &self,
+        term: u64,
+        command: impl Into<Command>,
+    ) -> Result<Committed, ProposeError> {
+        self.write(command.into(), Some(term)).await
     }
 
     async fn write(&self, command: Command, term: Option<u64>) -> Result<Committed, ProposeError> {
-        let proposal = Proposal::encode(&command).map_err(|error| match error {
-            EncodeError::TooLarge(bytes) => ProposeError::TooLarge { bytes, limit: COMMAND_BYTES_MAX },
-            EncodeError::Failed(what) => ProposeError::Encode { what },
-        })?;
+        let proposal = Proposal::encode(command, self.read(|state| state.feature_level)).map_err(
+            |error| match error {
+                EncodeError::TooLarge(bytes) => ProposeError::TooLarge { bytes, limit: COMMAND_BYTES_MAX },
+                EncodeError::Failed(what) => ProposeError::Encode { what },
+            },
+        )?;
         match self.write_once(proposal.clone(), term).await {
             Err(ProposeError::NoQuorum) if self.wait_for_first_quorum().await => {
                 self.write_once(proposal, term).await

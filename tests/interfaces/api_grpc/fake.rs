@@ -172,7 +172,7 @@ impl Backend for Fake {
         self.id
     }
 
-    fn look(&self, read: &mut dyn FnMut(&State)) {
+    fn with_state(&self, read: &mut dyn FnMut(&State)) {
         read(&self.log().state);
     }
 

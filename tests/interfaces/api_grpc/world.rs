@@ -157,7 +157,7 @@ impl Log {
             request_id: request_id.map(str::to_owned),
             change,
         };
-        (self.index, self.state.apply(self.index, &command))
+        (self.index, self.state.apply_entry(self.index, &command))
     }
 }
 

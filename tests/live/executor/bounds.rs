@@ -42,7 +42,7 @@ async fn an_expired_permit_sends_nothing(install: Install) {
         // refuse it.
         let expired = Permit { expires: Instant::now(), ..permit() };
         let step = Step::new(target.clone(), Action::Fence);
-        let end = executor.run(&expired, &step, WAIT_TIMEOUT).await;
+        let end = executor.execute(&expired, &step, WAIT_TIMEOUT).await;
         let why = end.to_string();
         assert!(matches!(end, StepEnd::Refused { .. }) && why.contains("expired"), "{end}");
         // Leaves a session open for the second round.
@@ -65,7 +65,7 @@ async fn a_permit_from_before_a_pause_sends_nothing(install: Install) {
         // Signals a stall. A permit issued afterwards is valid, so the read below works and leaves a session
         // open for the second round.
         pulse.heartbeat(true);
-        let end = executor.run(&before, &step, WAIT_TIMEOUT).await;
+        let end = executor.execute(&before, &step, WAIT_TIMEOUT).await;
         let why = end.to_string();
         assert!(
             matches!(end, StepEnd::Refused { .. }) && why.contains("paused"),
@@ -90,13 +90,13 @@ async fn a_session_younger_than_the_permit_sends_nothing(install: Install) {
     let executor = executor(1);
     let step = Step::new(server.target().await, Action::Fence);
     let before = permit();
-    let end = executor.run(&before, &step, WAIT_TIMEOUT).await;
+    let end = executor.execute(&before, &step, WAIT_TIMEOUT).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("no open session")), "{end}");
     executor.open(&step.target, WAIT_TIMEOUT).await.expect("a session");
-    let end = executor.run(&before, &step, WAIT_TIMEOUT).await;
+    let end = executor.execute(&before, &step, WAIT_TIMEOUT).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("opened after the permit")), "{end}");
     assert!(server.facts().await.writable());
-    done(executor.run(&permit(), &step, WAIT_TIMEOUT).await);
+    done(executor.execute(&permit(), &step, WAIT_TIMEOUT).await);
     assert!(!server.facts().await.writable());
 }
 

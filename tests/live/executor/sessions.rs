@@ -111,7 +111,7 @@ async fn a_receiver_that_was_stopped_is_not_started_by_another_node(install: Ins
         // The former leader gets one permit and cannot renew it, because it has lost the leadership.
         let (permit, holder) = (permit(), lock_holder(&replica, 2).await.expect("it has a session"));
         let old_leader = tokio::spawn(async move {
-            while let StepEnd::Done(_) = other.run(&permit, &start, WAIT_TIMEOUT).await {}
+            while let StepEnd::Done(_) = other.execute(&permit, &start, WAIT_TIMEOUT).await {}
         });
         let report = done(run(&executor, &target, stop.clone()).await);
         assert!(!report.note.contains("killed"), "this is routine: {}", report.note);
@@ -161,7 +161,7 @@ async fn a_receiver_that_was_started_is_not_stopped_by_another_node(install: Ins
         done(run(&other, &target, stop.action.clone()).await);
         let (permit, holder) = (permit(), lock_holder(&replica, 2).await.expect("it has a session"));
         let old_leader = tokio::spawn(async move {
-            while let StepEnd::Done(_) = other.run(&permit, &stop, WAIT_TIMEOUT).await {}
+            while let StepEnd::Done(_) = other.execute(&permit, &stop, WAIT_TIMEOUT).await {}
         });
         let report = done(run(&executor, &target, action).await);
         assert!(!report.note.contains("killed"), "this is routine: {}", report.note);
@@ -206,7 +206,7 @@ async fn a_permit_does_not_cover_a_session_that_took_its_lock_later(install: Ins
         .until("the later session holds the lock", lock_holder, |now| now.is_some_and(|now| now != first))
         .await;
     let step = Step::new(target.clone(), make_writable(install.flavor));
-    let end = later.run(&permit, &step, WAIT_TIMEOUT).await;
+    let end = later.execute(&permit, &step, WAIT_TIMEOUT).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("opened after the permit")), "{end}");
     done(run(&later, &target, make_writable(install.flavor)).await);
 }

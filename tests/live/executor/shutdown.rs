@@ -2,10 +2,10 @@
 
 use super::*;
 use mysql_async::prelude::Queryable;
-use quorate_core::step::added::AddedAction;
+use quorate_core::step::Action;
 
 async fn may_have_shut_down(server: &Server, from: &str) -> bool {
-    let find = AddedAction::FindShutdown { from: Some(from.to_owned()) };
+    let find = Action::FindShutdown { from: Some(from.to_owned()) };
     done(run(&executor(1), &server.target().await, find.into()).await).unmatched.is_some()
 }
 
@@ -43,7 +43,7 @@ async fn begin_shutdown(server: &Server) {
 }
 
 fn fence_stopping(held: &GtidSet) -> Action {
-    AddedAction::FenceStopping { held: held.to_string() }.into()
+    Action::FenceStopping { held: held.to_string() }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -72,7 +72,7 @@ impl Executors {
             let executor = self.by_node.entry(node).or_insert_with(|| servers.executor(node));
             let end = match executor.open(&step.target, within).await {
                 Ok(_) => {
-                    executor.run(&Permit::new("script", 1, 1, Instant::now(), within), step, within).await
+                    executor.execute(&Permit::new("script", 1, 1, Instant::now(), within), step, within).await
                 }
                 Err(why) => StepEnd::Refused { why },
             };

@@ -525,7 +525,7 @@ impl ScriptRun<'_> {
         let end = match executor.open(&step.target, within).await {
             Ok(_) => {
                 let permit = Permit::new("r1", 7, 1, Instant::now(), 4 * WAIT_TIMEOUT);
-                executor.run(&permit, &step, within).await
+                executor.execute(&permit, &step, within).await
             }
             Err(why) => StepEnd::Refused { why },
         };

@@ -358,7 +358,8 @@ impl Transition<'_> {
             return Ok(());
         }
         let mut waited = self.before.clone();
-        waited.apply(self.index, &Command { change: Change::Tick, request_id: None, ..command.clone() });
+        waited
+            .apply_entry(self.index, &Command { change: Change::Tick, request_id: None, ..command.clone() });
         let mut after = self.after.clone();
         after.requests = waited.requests.clone();
         after.request_order = waited.request_order.clone();

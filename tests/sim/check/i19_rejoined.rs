@@ -100,6 +100,8 @@ impl Check for Rejoined {
                 world.server_at(&recovery.old_primary.address) == Some(target)
                     && found.is_some_and(|found| found.junction.on(&recovery.old_primary.address).is_none())
             });
+        // An aborted recovery has detached its candidate, and has not reached it since.
+        let is_detached = was_replica && !server.spec.has_gtids() && server.channels.is_empty();
         // A binlog that was not closed looks the same after a crash as after a power failure.
         let has_unproven_binlog = server.spec.by_position.is_some()
             && server.spec.flavor == quorate_model::server::Flavor::MySql
@@ -116,6 +118,7 @@ impl Check for Rejoined {
                     && !has_local_write
                     && !has_inherited_local_write(server, primary)
                     && !has_no_position
+                    && !is_detached
                     && !(was_replica
                         && server.spec.by_position.is_some()
                         && server.may_have_lost_writes())

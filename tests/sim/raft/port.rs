@@ -64,7 +64,7 @@ impl Log for SimLog {
         &self.incarnation
     }
 
-    fn look(&self, reader: &mut dyn FnMut(&State)) {
+    fn with_state(&self, reader: &mut dyn FnMut(&State)) {
         reader(&self.replica.state.lock().expect(POISON));
     }
 
@@ -77,7 +77,7 @@ impl Log for SimLog {
     }
 
     // Overridden because each receiver costs a channel here, and a single read needs none.
-    fn leads(&self) -> Leadership {
+    fn leadership_now(&self) -> Leadership {
         self.replica.leadership.now()
     }
 

@@ -29,8 +29,8 @@ impl Log for SimRaft {
         self.raft.incarnation()
     }
 
-    fn look(&self, reader: &mut dyn FnMut(&State)) {
-        Log::look(&self.raft, reader);
+    fn with_state(&self, reader: &mut dyn FnMut(&State)) {
+        Log::with_state(&self.raft, reader);
     }
 
     fn applied(&self) -> watch::Receiver<u64> {

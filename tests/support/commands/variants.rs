@@ -7,11 +7,15 @@ use quorate_core::{
     replicated::{
         Change, EventKind, Job, JobKind, State,
         audit::EventSubject,
+        channels::{BinlogGap, OutsideChannel},
         command::{DeliveryStatus, StartOperation},
         drain::{DrainFailure, DrainGoal, DrainUpdate, MovePlan, StartDrain},
         drill::{DrillChange, DrillPhase, DrillStart, DrillVerdict, PhaseResult},
+        loss::{FenceReading, Finding},
         observation::ObservedFailure,
+        problems::{ProblemChange, Transition},
         reseed::{CopyStart, ReseedEnding, ReseedOptions, ReseedUpdate, StartReseed},
+        returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary},
         state::FEATURE_LEVEL,
     },
     step::ServerCommand,
@@ -25,7 +29,9 @@ use quorate_core::{
     },
 };
 use quorate_model::{
+    channel_setup::ChannelSetup,
     gtid::GtidSet,
+    policy::WholePolicy,
     server::{ClusterId, ServerId},
     sinks::EventId,
     site::Site,
@@ -126,6 +132,31 @@ generators! {
         30_000, why: why(), waived: vec![] } } else { DrainGoal::Return }, targets: vec![(i.id(),
         vec![i.server()])], denied: [].into() })),
     UpdateDrain => Change::UpdateDrain { drain: last(&i.state.drains), update: Box::new(i.drain_update()) },
+    SetWholePolicy => Change::SetWholePolicy { version: i.state.policy_version, policy: Box::new(i.whole_policy()) },
+    DeclarePrimary => i.declaration(),
+    SettleSessions => Change::SettleSessions { server: i.server(), demoted_ms:
+        i.state.demoted().get(&i.server()).copied().unwrap_or(1), text: why() },
+    RecordProblems => Change::RecordProblems { changes: vec![ProblemChange { cluster: i.id(), server: i.server(),
+        code: Code::DeadPrimary, ago_ms: i.draw.extra.into(), transition: if i.flag() { Transition::Began { text:
+        why() } } else { Transition::Ended { returns: 0, is_unread: false } } }] },
+    RecordFence => Change::RecordFence { recovery: i.recovery(), reading: FenceReading { committed: i.gtids(),
+        written: i.gtids() } },
+    RecordComparison => Change::RecordComparison { recovery: i.recovery(), finding: if i.flag() { Finding::Nothing }
+        else { Finding::MayBeConfirmed(i.gtids()) } },
+    RecordChannels => Change::RecordChannels { cluster: i.id(), setups: [(i.server(), i.channel())].into() },
+    RecordGap => Change::RecordGap { cluster: i.id(), server: i.server(), gap: i.flag().then(||
+        BinlogGap::Until(i.gtids())) },
+    RecordOutside => Change::RecordOutside { cluster: i.id(), channel: i.flag().then(||
+        Box::new(OutsideChannel::new(i.server(), None, i.channel(), true))), is_standby:
+        i.draw.extra.is_multiple_of(3), text: why() },
+    RecordReplicas => Change::RecordReplicas { cluster: i.id(), replicas: [(i.server(), ReplicaRecord {
+        lazy_redo_in: Some(1), keeps_up: i.flag(), ..ReplicaRecord::default() })].into() },
+    RecordRaisedLimit => Change::RecordRaisedLimit { cluster: i.id(), server: i.server(), raised:
+        i.flag().then_some(RaisedLimit { started_at_s: 1, original: 151 }) },
+    RecordReturnedPrimary => Change::RecordReturnedPrimary { cluster: i.id(), returned: ReturnedPrimary { epoch:
+        i.cluster.epoch, started_at_s: 1, executed: i.gtids() } },
+    RecordRunEnd => Change::RecordRunEnd { cluster: i.id(), server: i.server(), started_at_s: 1, has_crashed:
+        i.flag() },
 }
 
 pub(super) fn generate(draw: &Draw, state: &State, cluster: &Cluster) -> Change {
@@ -175,6 +206,28 @@ impl Input<'_> {
 
     fn gtids(&self) -> GtidSet {
         gtid_set(self.cluster.flavor, self.draw.request % 3)
+    }
+
+    fn whole_policy(&self) -> WholePolicy {
+        let mut policy = self.state.whole_policy();
+        policy.added.end_sessions_after_ms = if self.flag() { 5_000 } else { 0 };
+        policy
+    }
+
+    fn declaration(&self) -> Change {
+        let old_primary = self.cluster.primary.clone().unwrap_or_else(|| self.server());
+        let decision = Box::new(self.draw.decision(self.cluster, &old_primary));
+        Change::DeclarePrimary {
+            cluster: self.id(),
+            epoch: self.cluster.epoch,
+            decision,
+            accepts_loss: self.flag(),
+            why: why(),
+        }
+    }
+
+    fn channel(&self) -> ChannelSetup {
+        ChannelSetup::new("", self.member().address, "repl")
     }
 
     fn operation(&self) -> StartOperation {

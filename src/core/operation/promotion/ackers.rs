@@ -102,8 +102,10 @@ impl PromotionMachine {
             self.touched.insert(acker.target.server.clone());
             self.ackers.moved.insert(acker.target.server.clone());
             let action = self.point_at(&decision.candidate, &acker.channel, Some(true), None);
-            let actions =
-                decision.preparations(&acker.target.server, &acker.channel).into_iter().chain([action]);
+            let actions = decision
+                .preparatory_actions(&acker.target.server, &acker.channel)
+                .into_iter()
+                .chain([action]);
             let actions = actions.map(|action| (action, timeout_ms)).collect();
             effects.push(self.run_in_order(StepPurpose::Acker, acker.target, actions));
         }

@@ -25,7 +25,6 @@ use crate::{
     },
     step::{
         Action, CoordinatePair, Coordinates, StepEnd, StepReport,
-        added::AddedAction,
         position::{order, received},
     },
     structure::{Cluster, Member, MemberState, Target},
@@ -87,7 +86,7 @@ impl PromotionMachine {
             (Search::FindLead(Revoked { target, channel }, _), _) => {
                 let is_optional = may_lose(context.state, &self.recovery);
                 let timeout_ms = if is_optional { OPTIONAL_LEAD_TIMEOUT_MS } else { STEP_TIMEOUT_MS };
-                (target, AddedAction::FindLead { channel, candidate }.into(), timeout_ms)
+                (target, Action::FindLead { channel, candidate }, timeout_ms)
             }
             (_, None) => {
                 self.drain.search = Search::DrainCandidate(None);

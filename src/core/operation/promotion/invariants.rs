@@ -70,7 +70,6 @@ impl PromotionMachine {
                     "{step} runs before enough ackers are connected (P6)"
                 );
             }
-            _ if step.action.added().is_some() => {}
             Action::Detach { .. } | Action::VerifyWrite { .. } => invariant!(
                 is_candidate && stage >= Stage::Commit,
                 "{step} runs in the stage {stage:?}, or on a server other than the candidate (P5)"

@@ -134,7 +134,8 @@ impl PromotionMachine {
         let position = old.then(|| decision.must_hold.position().to_string());
         let channel = sibling.channel.clone();
         let action = self.point_at(&decision.candidate, &channel, replica_side, position);
-        let actions = decision.preparations(&sibling.target.server, &channel).into_iter().chain([action]);
+        let actions =
+            decision.preparatory_actions(&sibling.target.server, &channel).into_iter().chain([action]);
         self.run_in_order(
             StepPurpose::Repoint,
             sibling.target.clone(),

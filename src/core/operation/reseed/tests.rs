@@ -61,7 +61,7 @@ impl World {
             request_id: None,
             change,
         };
-        match self.fixture.state.apply(self.index, &command) {
+        match self.fixture.state.apply_entry(self.index, &command) {
             Outcome::Refused(refusal) => Err(refusal.to_string()),
             _ => Ok(()),
         }

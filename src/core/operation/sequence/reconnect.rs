@@ -5,7 +5,7 @@ use super::{ActionFailure, ActionResult, NextAction, Sequence, SequenceContext, 
 use crate::{
     plan::guard::{self, Chosen, Use},
     replicated::{Change, EventKind, Operation, State},
-    step::{Step, added::AddedAction},
+    step::{Action, Step},
     structure::Target,
 };
 use quorate_model::server::ClusterId;
@@ -15,10 +15,10 @@ const RETRY_DELAY_MS: u64 = 1_000;
 
 /// Returns the sequence that carries out `step`, if that restarts a receiver or starts replication.
 pub fn of(state: &State, cluster: &ClusterId, step: &Step) -> Option<impl Sequence + use<>> {
-    let restart = step.action.added()?;
-    let (AddedAction::Reconnect { channel, only_start: false }
-    | AddedAction::RetryNow { channel }
-    | AddedAction::StartReplication { channel }) = restart.clone()
+    let restart = step.action.clone();
+    let (Action::Reconnect { channel, only_start: false }
+    | Action::RetryNow { channel }
+    | Action::StartReplication { channel }) = restart.clone()
     else {
         return None;
     };
@@ -37,7 +37,7 @@ fn last_change(state: &State, cluster: &ClusterId, replica: &Target) -> Option<u
 struct Reconnection {
     cluster: ClusterId,
     target: Target,
-    restart: AddedAction,
+    restart: Action,
     channel: String,
     earlier: Option<u64>,
     /// How often the start has been repeated.
@@ -88,7 +88,7 @@ impl Reconnection {
 impl Sequence for Reconnection {
     fn next(&mut self, last: ActionResult, now: &SequenceContext<'_>) -> Result<NextAction, String> {
         let only_start = self.starts > 0;
-        let was_stopped = matches!(self.restart, AddedAction::StartReplication { .. });
+        let was_stopped = matches!(self.restart, Action::StartReplication { .. });
         Ok(match (&self.phase, last) {
             (Phase::Due, _) if only_start && !self.is_still_wanted(now.state) => {
                 self.report("the cluster has changed since".into())
@@ -96,7 +96,7 @@ impl Sequence for Reconnection {
             (Phase::Due, _) => {
                 self.phase = Phase::Sent;
                 let action = match only_start {
-                    true => AddedAction::Reconnect { channel: self.channel.clone(), only_start },
+                    true => Action::Reconnect { channel: self.channel.clone(), only_start },
                     false => self.restart.clone(),
                 };
                 NextAction::run(&self.target, action.into(), RESTART_TIMEOUT_MS)
@@ -123,10 +123,10 @@ mod tests {
 
     /// Returns what the sequence does if its first steps fail. Each failure says whether it may have changed the server.
     fn actions(failures: &[bool], fails_over: bool) -> String {
-        actions_of(AddedAction::Reconnect { channel: String::new(), only_start: false }, failures, fails_over)
+        actions_of(Action::Reconnect { channel: String::new(), only_start: false }, failures, fails_over)
     }
 
-    fn actions_of(first: AddedAction, failures: &[bool], fails_over: bool) -> String {
+    fn actions_of(first: Action, failures: &[bool], fails_over: bool) -> String {
         let (mut state, recovery) = (samples::state(), samples::recovery(Flavor::MySql));
         state.clusters.insert(recovery.cluster.clone(), samples::cluster(Flavor::MySql, 2));
         let step = Step::new(samples::member(Flavor::MySql, 2).target(), first.into());
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_start_after_a_restart_leaves_an_event_only_if_it_has_succeeded() {
-        let start = || AddedAction::StartReplication { channel: String::new() };
+        let start = || Action::StartReplication { channel: String::new() };
         assert_eq!(actions_of(start(), &[], false), "restart event");
         assert_eq!(actions_of(start(), &[true], false), "restart");
     }

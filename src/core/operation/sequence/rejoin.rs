@@ -19,7 +19,7 @@ use crate::{
     replicated::{
         Change, Decision, EventKind, State, channels::BinlogGap, lazy_redo::TableDoubt, recovery::ByPosition,
     },
-    step::{Action, SourceOptions, StepReport, added::AddedAction, position::UNKNOWN},
+    step::{Action, SourceOptions, StepReport, position::UNKNOWN},
     structure::{
         MemberState, Target,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
@@ -357,7 +357,11 @@ impl Rejoin {
                 };
                 let options =
                     SourceOptions::for_address(&self.primary.address, state.policy_of(&self.order.cluster));
-                let refetch = AddedAction::refetch(self.channel(state, returned), options, &trimmed);
+                let refetch = Action::RefetchTrimmed {
+                    channel: self.channel(state, returned),
+                    options,
+                    trimmed: trimmed.to_string(),
+                };
                 let then = self.rejoin_actions(state, (returned, &primary), Some(trimmed.to_string()));
                 (
                     Phase::Refetching { then, otherwise: why },
@@ -432,7 +436,7 @@ impl Rejoin {
         }
         let channel = self.channel(state, returned);
         let preparations =
-            self.promotion(state).map(|decision| decision.preparations(&server.server, &channel));
+            self.promotion(state).map(|decision| decision.preparatory_actions(&server.server, &channel));
         actions.extend(
             preparations
                 .into_iter()

@@ -2,8 +2,8 @@
 
 use super::{ActionResult, NextAction, STEP_TIMEOUT_MS, Sequence, SequenceContext};
 use crate::{
-    replicated::{State, extension::AddedChange},
-    step::{Step, added::AddedAction},
+    replicated::{Change, State},
+    step::{Action, Step},
     structure::Cluster,
 };
 
@@ -24,7 +24,7 @@ enum Phase {
 /// Returns the sequence that carries out `step`, if that is the search for a crash.
 pub fn of(state: &State, step: &Step) -> Option<RunEnd> {
     let started_at_s = state.replica_record(&step.target.server).lazy_redo_in?;
-    matches!(step.action.added()?, AddedAction::FindCrash { .. }).then(|| RunEnd {
+    matches!(step.action, Action::FindCrash { .. }).then(|| RunEnd {
         step: step.clone(),
         started_at_s,
         phase: Phase::Start,
@@ -42,7 +42,7 @@ impl Sequence for RunEnd {
             Phase::Searched => {
                 let Cluster { id, .. } =
                     context.state.cluster_of(&target.server).ok_or("the server is no longer a member")?;
-                let record = AddedChange::RecordRunEnd {
+                let record = Change::RecordRunEnd {
                     cluster: id.clone(),
                     server: target.server.clone(),
                     started_at_s: self.started_at_s,

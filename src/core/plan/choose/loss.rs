@@ -374,7 +374,7 @@ mod tests {
     #[test]
     fn a_returned_primary_vouches_for_ackers_that_have_restarted_or_are_down() {
         use crate::{
-            replicated::{Command, extension::AddedChange, returns::ReturnedPrimary},
+            replicated::{Change, Command, returns::ReturnedPrimary},
             structure::starts::{PrimaryRun, WriteMode},
         };
         let written = |last: u32| samples::set(&format!("{}:1-{last}", samples::id(1)));
@@ -389,8 +389,8 @@ mod tests {
             let mut state =
                 State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..samples::state() };
             let returned = ReturnedPrimary { epoch: 1, started_at_s: 9, executed: written(10) };
-            let change = AddedChange::RecordReturnedPrimary { cluster: cluster.id.clone(), returned }.into();
-            state.apply(
+            let change = Change::RecordReturnedPrimary { cluster: cluster.id.clone(), returned };
+            state.apply_entry(
                 1,
                 &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },
             );

@@ -60,7 +60,7 @@ impl World {
         self.index += 1;
         let (at_ms, by) = (self.index * 10, "anna".to_owned());
         let command = Command { at_ms, wall_ms: at_ms, node: 1, term: 1, by, request_id: None, change };
-        self.state.apply(self.index, &command)
+        self.state.apply_entry(self.index, &command)
     }
 
     fn change(&mut self, change: DrillChange) -> Outcome {
@@ -225,7 +225,7 @@ fn a_drill_stops_after_a_failover_a_downtime_or_its_time_limit() {
         Change::RecordDrill { cluster: cluster_id(), change: Box::new(DrillChange::Resume { drill: 1 }) };
     let by = String::new();
     let command = Command { at_ms: 0, wall_ms: 86_400_000, node: 2, term: 2, by, request_id: None, change };
-    world.state.apply(9, &command);
+    world.state.apply_entry(9, &command);
     assert_eq!(world.verdict().0, "it did not end within 5m 5s");
 }
 

@@ -58,7 +58,7 @@ impl Outlook {
         }
         let (at_ms, by) = (self.state.log_time_ms, "this request".to_owned());
         let command = Command { at_ms, wall_ms: 0, node: 0, term: 0, by, request_id: None, change };
-        self.state.apply(u64::MAX, &command);
+        self.state.apply_entry(u64::MAX, &command);
     }
 
     /// Bars servers from promotion, as a drain does, and notes that they will be shut down.

@@ -7,12 +7,11 @@ use crate::{
     plan::{arrange::rules, durability},
     replicated::{
         Change, Recovery, RecoveryKind, State,
-        extension::AddedChange,
         loss::Finding,
         recovery::Waiver,
         state::{READINESS_LEVEL, RESUME_LEVEL},
     },
-    step::{Action, added::AddedAction},
+    step::Action,
     structure::{
         Member, Target,
         rejoin_tasks::{RejoinCause, RejoinTask, Unconfirmed},
@@ -137,7 +136,7 @@ pub(crate) fn shutdown_check(
     let matters = returned.identity.flavor == Flavor::MySql
         && !primary.executed.contains(&returned.executed)
         && were_unconfirmed(task, &known, returned);
-    matters.then(|| AddedAction::FindShutdown { from }.into())
+    matters.then(|| Action::FindShutdown { from })
 }
 
 /// Returns the evidence that an automatic reseed needs, if the circumstances give it.
@@ -206,7 +205,7 @@ pub(crate) fn comparison(
         None if start.is_some_and(|start| !start.wrote_unsynced) && is_as_it_was => Finding::Nothing,
         None => Finding::NothingProven,
     };
-    Some(AddedChange::RecordComparison { recovery: recovery.id, finding }.into())
+    Some(Change::RecordComparison { recovery: recovery.id, finding })
 }
 
 /// Returns the sentence that says whether clients may have seen the errant transactions commit, and why.
@@ -390,8 +389,8 @@ mod tests {
                     incomplete_transaction: Some(Box::new(position(*committed))),
                     ..StepReport::default()
                 });
-                let change = state.fence_record(0, &end).unwrap();
-                state.apply(
+                let change = state.record_of_fence(0, &end).unwrap();
+                state.apply_entry(
                     1,
                     &Command {
                         at_ms: 1,

@@ -20,7 +20,7 @@ fn attempts(world: &mut World, rule: &str, for_ms: u64, outcome: Option<Outcome>
                 times.push(elapsed_ms);
                 reports += outcome
                     .clone()
-                    .and_then(|outcome| memory.finish(&intent.key, outcome, now_ms))
+                    .and_then(|outcome| memory.record_outcome(&intent.key, outcome, now_ms))
                     .iter()
                     .count();
             }
@@ -52,7 +52,7 @@ fn another_cause_is_reported_once_the_situation_has_changed() {
         world.observations.values_mut().for_each(|observation| observation.answered_ms = Some(now_ms));
         let intents = reconcile(&world.state, &world.view(now_ms), &mut memory);
         let intent = intents.iter().find(|intent| intent.key.rule == RESTORE).unwrap();
-        memory.finish(&intent.key, Outcome::Failed(why.into()), now_ms).is_some()
+        memory.record_outcome(&intent.key, Outcome::Failed(why.into()), now_ms).is_some()
     };
     assert!(fail(&mut world, NOW_MS, "first"));
     assert!(!fail(&mut world, NOW_MS + 2_000, "second"), "nothing has changed");

@@ -165,7 +165,7 @@ pub fn was_writable(w: &mut World) {
     for mode in [WriteMode::Writable, WriteMode::RestartedReadOnly] {
         let (cluster, run) = (w.cluster().id.clone(), PrimaryRun { epoch: 2, started_at_s: 1, mode });
         let change = Change::RecordPrimaryRun { cluster, run };
-        w.state.apply(
+        w.state.apply_entry(
             9,
             &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },
         );

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     analysis::receiver::ReceiverIdle,
-    replicated::{extension::AddedChange, returns::RaisedLimit},
+    replicated::{Change, returns::RaisedLimit},
     samples::id,
     structure::{MemberState, starts::WriteMode},
 };
@@ -39,7 +39,7 @@ fn full(w: &mut World, limit: u32) {
 
 fn raised_from(w: &mut World, original: u32) {
     let (cluster, raised) = (w.cluster().id.clone(), Some(RaisedLimit { started_at_s: 1, original }));
-    w.apply(AddedChange::RecordRaisedLimit { cluster, server: id(1), raised }.into());
+    w.apply(Change::RecordRaisedLimit { cluster, server: id(1), raised });
 }
 
 fn raised(w: &mut World, used: u32, limit: u32) {
@@ -64,7 +64,7 @@ fn lazy_restart(w: &mut World) {
 
 fn crashed(w: &mut World) {
     let cluster = w.cluster().id.clone();
-    w.apply(AddedChange::RecordRunEnd { cluster, server: id(3), started_at_s: 1, has_crashed: true }.into());
+    w.apply(Change::RecordRunEnd { cluster, server: id(3), started_at_s: 1, has_crashed: true });
     assert!(matches!(w.member(3).state, MemberState::Quarantined { .. }));
 }
 
@@ -159,7 +159,7 @@ pub(super) const TABLES: &[Table] = &[
         ("a shop's marker has arrived", |w| w.inspect(3, "USAGE", &[(MARKER_FOUND, "ON")]), r#"has_marker\":true"#),
     ]),
     ("record the binlog of a server with a lazy redo log", &[
-        ("none is on record", |w| w.replica_record(3).lazy_redo_in = Some(1), "SHOW BINARY LOGS"),
+        ("none is on record", |w| w.replica_record(3).lazy_redo_in = Some(1), "ListBinlogs"),
         ("the run has ended", lazy_restart, NOTHING),
     ]),
     ("look for a crash with a lazy redo log", &[

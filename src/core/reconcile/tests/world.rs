@@ -159,7 +159,7 @@ impl World {
     pub fn apply(&mut self, change: Change) {
         let command =
             Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
-        assert!(matches!(self.state.apply(1, &command), Outcome::Done { .. }));
+        assert!(matches!(self.state.apply_entry(1, &command), Outcome::Done { .. }));
     }
 
     pub fn observation(&mut self, n: u32) -> &mut Observation {
@@ -305,20 +305,20 @@ impl World {
                     batches.iter().flatten().map(|address| (address.clone(), self.read(address))).collect();
                 Response::Facts { read, unique: "u".into() }
             }
+            Task::ListBinlogs(_) => {
+                Response::Binlogs(Ok(vec![("binlog.1".into(), 500), ("binlog.2".into(), 900)]))
+            }
             Task::Query { addresses, sql } => {
                 let row = || {
                     if sql.starts_with("SHOW") {
                         let start = self.binlog_start.to_string();
                         let columns = match sql.starts_with("SHOW BINLOG EVENTS") {
                             true => vec!["binlog.2", "126", "Previous_gtids", "1", "197", &start],
-                            false if sql == crate::reconcile::LIST_BINLOGS => {
-                                vec!["binlog.1", "500", "binlog.2", "900"]
-                            }
                             false => vec!["binlog.2", "900", "", "", ""],
                         };
                         return Ok(columns.into_iter().map(|column| Some(column.to_owned())).collect());
                     }
-                    if sql == crate::step::added::SESSIONLESS_TRANSACTIONS && !self.has_prepared_xa {
+                    if sql == crate::step::SESSIONLESS_TRANSACTIONS && !self.has_prepared_xa {
                         return Ok(Vec::new());
                     }
                     sql.strip_prefix("SELECT ")

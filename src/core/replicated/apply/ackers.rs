@@ -149,7 +149,7 @@ mod tests {
     fn apply(state: &mut State, change: Change) -> Outcome {
         let command =
             Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
-        state.apply(1, &command)
+        state.apply_entry(1, &command)
     }
 
     #[test]

@@ -72,7 +72,7 @@ mod tests {
     fn apply(state: &mut State, change: Change) -> Result<(), String> {
         let command =
             Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
-        match state.apply(1, &command) {
+        match state.apply_entry(1, &command) {
             Outcome::Refused(refusal) => Err(refusal.to_string()),
             _ => Ok(()),
         }

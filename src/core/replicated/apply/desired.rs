@@ -283,7 +283,7 @@ mod tests {
         let index = state.log_time_ms + 1;
         let command =
             Command { at_ms: index, wall_ms, node: 1, term: 1, by: "t".into(), request_id: None, change };
-        state.apply(index, &command)
+        state.apply_entry(index, &command)
     }
 
     /// Runs an operation of one job to its end. `is_repair` marks it as the reconciler's.

@@ -499,7 +499,7 @@ mod tests {
             Change::UpdateMembers { cluster: id, generation: 1, members: vec![member], why: "t".into() };
         let command =
             Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
-        state.apply(9, &command);
+        state.apply_entry(9, &command);
         state
     }
 

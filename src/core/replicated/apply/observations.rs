@@ -115,7 +115,7 @@ mod tests {
 
     fn apply(state: &mut State, index: u64, change: Change) -> Answer {
         let by = "anna".to_owned();
-        state.apply(
+        state.apply_entry(
             index,
             &Command { at_ms: index * 1_000, wall_ms: 0, node: 1, term: 1, by, request_id: None, change },
         )

@@ -384,7 +384,7 @@ mod tests {
     fn apply(state: &mut State, index: u64, change: Change) -> Outcome {
         let command =
             Command { at_ms: index, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
-        state.apply(index, &command)
+        state.apply_entry(index, &command)
     }
 
     /// Returns the command that moves `server` below `to`, which replicates through `through`.

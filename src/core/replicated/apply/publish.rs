@@ -161,7 +161,7 @@ mod tests {
             let (by, request_id) = ("t".to_owned(), None);
             let command = Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by, request_id, change };
             self.1 += 1;
-            self.0.apply(self.1, &command);
+            self.0.apply_entry(self.1, &command);
             self.1
         }
 

@@ -318,7 +318,7 @@ mod tests {
     }
 
     fn advance(state: &mut State, index: u64, stage: RejoinTaskStage) {
-        state.apply(index, &command(Change::AdvanceOrder { order: 7, stage }));
+        state.apply_entry(index, &command(Change::AdvanceOrder { order: 7, stage }));
     }
 
     fn command(change: Change) -> Command {

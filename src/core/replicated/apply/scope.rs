@@ -1,37 +1,14 @@
 //! Tells the indexes which cluster a command is about. A command that changes other clusters as well records
 //! an event for each of them, or names them where it changes them.
 
-use crate::replicated::{Change, State, extension::AddedChange};
+use crate::replicated::{Change, State};
 use quorate_model::server::ClusterId;
 
 impl State {
     /// Marks what a change is about as changed, before the change is applied. Returns the cluster, if the
     /// change is about exactly one.
     pub(super) fn touch_subject(&mut self, change: &Change) -> Option<ClusterId> {
-        let added = change.added();
         let cluster = match change {
-            _ if added.is_some() => match &added {
-                Some(
-                    AddedChange::DeclarePrimary { cluster, .. }
-                    | AddedChange::RecordChannels { cluster, .. }
-                    | AddedChange::RecordGap { cluster, .. }
-                    | AddedChange::RecordOutside { cluster, .. }
-                    | AddedChange::RecordReplicas { cluster, .. }
-                    | AddedChange::RecordRaisedLimit { cluster, .. }
-                    | AddedChange::RecordReturnedPrimary { cluster, .. }
-                    | AddedChange::RecordRunEnd { cluster, .. },
-                ) => Some(cluster),
-                Some(AddedChange::SetPolicy { .. }) => {
-                    self.indexes.touch_all();
-                    None
-                }
-                Some(
-                    AddedChange::RecordFence { recovery, .. }
-                    | AddedChange::RecordComparison { recovery, .. },
-                ) => self.recoveries.get(recovery).map(|recovery| &recovery.cluster),
-                // No decision depends on the history of problems.
-                Some(AddedChange::SettleSessions { .. } | AddedChange::RecordProblems { .. }) | None => None,
-            },
             Change::AdoptCluster { cluster, .. }
             | Change::UpdateMembers { cluster, .. }
             | Change::SetPrimary { cluster, .. }
@@ -57,6 +34,14 @@ impl State {
             | Change::RecordDuplicate { cluster, .. }
             | Change::RecordRewind { cluster, .. }
             | Change::ReplacePrimary { cluster, .. }
+            | Change::DeclarePrimary { cluster, .. }
+            | Change::RecordChannels { cluster, .. }
+            | Change::RecordGap { cluster, .. }
+            | Change::RecordOutside { cluster, .. }
+            | Change::RecordReplicas { cluster, .. }
+            | Change::RecordRaisedLimit { cluster, .. }
+            | Change::RecordReturnedPrimary { cluster, .. }
+            | Change::RecordRunEnd { cluster, .. }
             | Change::RecordPrimaryRun { cluster, .. } => Some(cluster),
             Change::RecordTold { cluster, .. } => cluster.as_ref(),
             Change::ReportVerdict { verdict } => Some(&verdict.cluster),
@@ -78,6 +63,8 @@ impl State {
             | Change::RecordSteps { recovery, .. }
             | Change::RecordLateWrites { recovery, .. }
             | Change::RecordJunction { recovery, .. }
+            | Change::RecordFence { recovery, .. }
+            | Change::RecordComparison { recovery, .. }
             | Change::FinishRecovery { recovery, .. } => self.recoveries.get(recovery).map(|r| &r.cluster),
             Change::AdvanceOperation { operation, .. }
             | Change::UndoOperation { operation, .. }
@@ -88,6 +75,7 @@ impl State {
             Change::SetRecoveries { cluster: None, .. }
             | Change::ObserveRecoveries { cluster: None, .. }
             | Change::SetPolicy { .. }
+            | Change::SetWholePolicy { .. }
             | Change::RaiseFeatureLevel { .. }
             | Change::FinishUpgrade { .. }
             | Change::RequireLevel { .. } => {
@@ -108,6 +96,8 @@ impl State {
             | Change::UnlockServer { .. }
             | Change::RecordOutage { .. }
             | Change::UpdateReseed { .. }
+            | Change::SettleSessions { .. }
+            | Change::RecordProblems { .. }
             | Change::Tick => None,
         };
         cluster.cloned().inspect(|cluster| self.indexes.touch(cluster))

@@ -45,7 +45,7 @@ impl Fleet {
         self.index += 1;
         let (at_ms, by) = (self.now_ms, "t".into());
         let command = Command { at_ms, wall_ms: 0, node: 1, term: 1, by, request_id: None, change };
-        match self.state.apply(self.index, &command) {
+        match self.state.apply_entry(self.index, &command) {
             Outcome::Refused(refusal) => Err(refusal.reason()),
             _ => Ok(self.index),
         }

@@ -3,12 +3,12 @@
 use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
 use crate::replicated::state::{
     DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, READINESS_LEVEL, RESEED_LEVEL,
-    SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
+    RESUME_LEVEL, RETURN_LEVEL, SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
 };
-use crate::replicated::{audit::EventSubject, extension::AddedChange, reseed::ReseedUpdate};
+use crate::replicated::{audit::EventSubject, reseed::ReseedUpdate};
 use quorate_model::policy::Policy;
 
-pub(super) fn supported_level<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
+pub(crate) fn supported_level<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
     let level = serde::Deserialize::deserialize(deserializer)?;
     match level <= crate::replicated::state::FEATURE_LEVEL {
         true => Ok(level),
@@ -41,9 +41,6 @@ impl Change {
     /// supports that level, because a node stops when it meets an unknown command.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub fn level(&self) -> u32 {
-        if let Some(added) = self.added() {
-            return added.level();
-        }
         match self {
             Self::SetPolicy { policy, .. } => policy.level(),
             Self::TakeBack { .. } => TAKE_BACK_LEVEL,
@@ -80,6 +77,19 @@ impl Change {
             | Self::RecordUnconfirmed(_)
             | Self::StartAutomaticReseed(_)
             | Self::RecordUnprotectedWrites { .. } => READINESS_LEVEL,
+            Self::SetWholePolicy { .. }
+            | Self::DeclarePrimary { .. }
+            | Self::SettleSessions { .. }
+            | Self::RecordProblems { .. }
+            | Self::RecordFence { .. }
+            | Self::RecordComparison { .. }
+            | Self::RecordChannels { .. }
+            | Self::RecordGap { .. }
+            | Self::RecordOutside { .. } => RESUME_LEVEL,
+            Self::RecordReplicas { .. }
+            | Self::RecordRaisedLimit { .. }
+            | Self::RecordReturnedPrimary { .. }
+            | Self::RecordRunEnd { .. } => RETURN_LEVEL,
             Self::SetTag { .. } => TAGS_LEVEL,
             Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
                 OBSERVE_LEVEL
@@ -135,14 +145,12 @@ impl Change {
                 | Self::StartAutomaticReseed(_)
                 | Self::IssueOrder { .. }
                 | Self::ReplacePrimary { .. }
-        ) || matches!(self.added(), Some(AddedChange::DeclarePrimary { .. }))
+                | Self::DeclarePrimary { .. }
+        )
     }
 
     /// Returns a short name for log lines.
     pub fn name(&self) -> &'static str {
-        if let Some(added) = self.added() {
-            return added.name();
-        }
         match self {
             Self::AdoptCluster { .. } => "adopt_cluster",
             Self::UpdateMembers { .. } => "update_members",
@@ -182,7 +190,7 @@ impl Change {
             Self::SetMaintenance { .. } => "set_maintenance",
             Self::SetPromotionRule { .. } => "set_promotion_rule",
             Self::SetTag { .. } => "set_tag",
-            Self::SetPolicy { .. } => "set_policy",
+            Self::SetPolicy { .. } | Self::SetWholePolicy { .. } => "set_policy",
             Self::ConfirmMember { .. } => "confirm_member",
             Self::RecordSites { .. } => "record_sites",
             Self::Note { .. } => "note",
@@ -212,6 +220,18 @@ impl Change {
             Self::NoteAbout { .. } => "note_about",
             Self::StartDrain(_) => "start_drain",
             Self::UpdateDrain { .. } => "update_drain",
+            Self::DeclarePrimary { .. } => "declare_primary",
+            Self::SettleSessions { .. } => "settle_sessions",
+            Self::RecordProblems { .. } => "record_problems",
+            Self::RecordFence { .. } => "record_fence",
+            Self::RecordComparison { .. } => "record_comparison",
+            Self::RecordChannels { .. } => "record_channels",
+            Self::RecordGap { .. } => "record_gap",
+            Self::RecordOutside { .. } => "record_outside",
+            Self::RecordReplicas { .. } => "record_replicas",
+            Self::RecordRaisedLimit { .. } => "record_raised_limit",
+            Self::RecordReturnedPrimary { .. } => "record_returned_primary",
+            Self::RecordRunEnd { .. } => "record_run_end",
             Self::Tick => "tick",
             Self::RaiseFeatureLevel { .. } => "raise_feature_level",
             Self::FinishUpgrade { .. } | Self::RequireLevel { .. } => "finish_upgrade",

@@ -144,7 +144,7 @@ impl Decision {
 
     /// Returns the actions that `server` needs before it is pointed at the candidate, in order. Usually there
     /// are none.
-    pub fn preparations(&self, server: &ServerId, channel: &str) -> Vec<Action> {
+    pub fn preparatory_actions(&self, server: &ServerId, channel: &str) -> Vec<Action> {
         let restore = self.special.delay_to_restore(server);
         let restore = restore.map(|seconds| Action::RestoreDelay { channel: channel.to_owned(), seconds });
         let skip = self.special.purged_errant.clone().map(|errant| Action::SkipPurged {

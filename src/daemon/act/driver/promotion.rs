@@ -161,7 +161,7 @@ impl RecoveryDriver {
             let stage = machine.stage();
             self.extend_deadlines_after_stall(&mut machine);
             if let Event::FenceEnded { end, .. } = &event
-                && let Some(change) = self.context.read(|state| state.fence_record(self.id, end))
+                && let Some(change) = self.context.read(|state| state.record_of_fence(self.id, end))
             {
                 let context = self.context.clone();
                 self.context.start(async move { super::record_reading(&context, change).await });
@@ -542,7 +542,7 @@ fn step_pause_points(action: &Action, stage: Stage) -> &'static [&'static str] {
         Action::EnableSemiSyncSource { .. } => &["ackers"],
         Action::Detach { .. } => &["detach"],
         Action::MakeWritable { .. } => &["writable"],
-        Action::VerifyWrite { .. } if action.added().is_none() => &["verify"],
+        Action::VerifyWrite { .. } => &["verify"],
         Action::Promote { .. } => &["detach", "writable", "verify"],
         Action::Point { .. } if stage == Stage::Ackers => &["acker"],
         Action::Point { .. } | Action::PointByPosition(_) if stage == Stage::Repoint => &["repoint"],

@@ -69,7 +69,7 @@ impl Group {
             }
             let (began, barrier) = self.join_barrier(is_usable);
             let result = barrier.await;
-            let leadership = self.ports.log.leads();
+            let leadership = self.ports.log.leadership_now();
             if !leadership.is_leader || leadership.term != term {
                 return Err(format!("this node is no longer the leader of term {term}"));
             }

@@ -16,7 +16,7 @@ impl Log for Raft {
         self.incarnation()
     }
 
-    fn look(&self, reader: &mut dyn FnMut(&State)) {
+    fn with_state(&self, reader: &mut dyn FnMut(&State)) {
         self.read(|state| reader(state));
     }
 

@@ -13,7 +13,7 @@ use super::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, Verd
 use quorate_core::{
     analysis::{Code, Verdict, repairable::RepairableProblems},
     plan::watermarks::Watermarks,
-    replicated::{Change, Outcome, state::FEATURE_LEVEL},
+    replicated::{Change, Outcome, codec, state::FEATURE_LEVEL},
     step::StepEnd,
 };
 use quorate_model::server::{ClusterId, ServerId};
@@ -151,14 +151,14 @@ impl Peers for GrpcPeers {
     }
 
     /// Returns the GTID watermarks of `node`: the highest GTID set that it has seen on each member.
-    fn marks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>> {
+    fn watermarks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>> {
         let request = MarksRequest { cluster: cluster.0 };
         let client = self.client(node);
         async move { decode(&into_message(client?.marks(request).await)?.marks_bytes) }.boxed()
     }
 
     /// Returns the automatically repairable problems that `node` sees, other than a failed primary.
-    fn ailing(
+    fn repairable_problems(
         &self,
         node: u64,
         cluster: ClusterId,
@@ -212,10 +212,11 @@ impl Peers for GrpcPeers {
         by: String,
         request_id: Option<String>,
     ) -> BoxFuture<'static, Result<(u64, Outcome), String>> {
-        let request =
-            SubmitRequest { change_bytes: encode(&change), by, request_id: request_id.unwrap_or_default() };
-        let client = self.client(node);
+        let (client, feature_level) = (self.client(node), self.raft.read(|state| state.feature_level));
         async move {
+            let change_bytes =
+                encode(&*codec::encode(&change, feature_level).map_err(|error| error.to_string())?);
+            let request = SubmitRequest { change_bytes, by, request_id: request_id.unwrap_or_default() };
             let response = into_message(client?.submit(request).await)?;
             Ok((response.index, decode(&response.outcome_bytes)?))
         }

@@ -27,8 +27,8 @@ use super::{
 };
 use quorate_core::{
     plan::sessions::{Listing, Selection},
-    reconcile::LIST_BINLOGS,
     refusal::Refusal,
+    step::Coordinates,
     step::{Step, StepEnd},
     structure::Target,
 };
@@ -46,7 +46,9 @@ use quorate_model::{
 use quorate_probe::{
     self as probe, Priority, ProbeEvent, ProbeHandle, ProbeHealth, ProbeLoad, ProbeSettings, ProbeTarget,
 };
-use quorate_session::{Account, FileUsage, Purpose, ReadError, Session, SessionOptions, keyring::Keyring};
+use quorate_session::{
+    Account, FileUsage, Purpose, ReadError, ResultSet, Session, SessionOptions, keyring::Keyring,
+};
 use quorate_wire::resolver::Resolver;
 
 /// Timeout for reading one server.
@@ -85,6 +87,14 @@ impl Shared {
 }
 
 impl SqlServers {
+    /// Runs a query over a new connection.
+    async fn last_result(&self, address: &Address, sql: &str) -> Result<Option<ResultSet>, String> {
+        let mut session = open_for_reading(address, &self.keyring, self.node).await?;
+        let sets = session.run(sql, READ_TIMEOUT).await;
+        session.close().await;
+        Ok(sets.map_err(|error| error.to_string())?.pop())
+    }
+
     /// Creates the port for `node`. It probes and reads as `account`, and runs steps with `executor`. With
     /// `only_observed`, steps that would change a server are refused.
     pub fn new(executor: Executor, account: Account, node: u64, only_observed: bool) -> Self {
@@ -226,7 +236,7 @@ impl Servers for SqlServers {
     }
 
     /// Reads the transactions of `wanted` from the server's binlogs.
-    fn trail(
+    fn read_transactions(
         &self,
         address: &Address,
         executed: GtidSet,
@@ -266,17 +276,24 @@ impl Servers for SqlServers {
         sql: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
         async move {
-            let mut session = open_for_reading(address, &self.keyring, self.node).await?;
-            let sets = session.run(sql, READ_TIMEOUT).await;
-            session.close().await;
-            let sets = sets.map_err(|error| error.to_string())?;
-            let mut rows = sets.last().into_iter().flat_map(|set| set.rows());
-            Ok(match sql {
-                LIST_BINLOGS => {
-                    rows.flat_map(|row| row.values().iter().take(2).cloned().collect::<Vec<_>>()).collect()
-                }
-                _ => rows.next().map_or_else(Vec::new, |row| row.values().to_vec()),
-            })
+            let rows = self.last_result(address, sql).await?;
+            Ok(rows
+                .iter()
+                .flat_map(ResultSet::rows)
+                .next()
+                .map_or_else(Vec::new, |row| row.values().to_vec()))
+        }
+        .boxed()
+    }
+
+    fn list_binlogs<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>> {
+        async move {
+            let files = self.last_result(address, "SHOW BINARY LOGS").await?;
+            let ends = files
+                .iter()
+                .flat_map(ResultSet::rows)
+                .map(|row| Some((row.get("log_name")?.to_owned(), row.number("file_size")?)));
+            ends.collect::<Option<_>>().ok_or_else(|| "its list of binlogs cannot be read".to_owned())
         }
         .boxed()
     }
@@ -329,7 +346,7 @@ impl Servers for SqlServers {
             return ready(StepEnd::Refused { why: Refusal::OnlyObserves.to_string() }).boxed();
         }
         let executor = self.executor.clone();
-        async move { executor.run(&permit, &step, deadline).await }.boxed()
+        async move { executor.execute(&permit, &step, deadline).await }.boxed()
     }
 
     fn end_sessions<'a>(

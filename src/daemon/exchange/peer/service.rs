@@ -37,7 +37,7 @@ const REQUEST_ID_MAX: usize = 64;
 pub struct PeerApi {
     pub raft: Raft,
     /// The handler that executes the requests.
-    pub answers: PeerHandler,
+    pub peer_handler: PeerHandler,
 }
 
 impl PeerApi {
@@ -75,11 +75,11 @@ impl PeerService for PeerApi {
             group: self.raft.group().to_owned(),
             incarnation: self.raft.incarnation().to_owned(),
             version: env!("CARGO_PKG_VERSION").into(),
-            feature_level: self.answers.level(),
+            feature_level: self.peer_handler.level(),
             state_hash,
             state_index,
             supported_level: FEATURE_LEVEL,
-            holds_upgrade: self.answers.tools.ports.host.holds_upgrade(),
+            holds_upgrade: self.peer_handler.context.ports.host.holds_upgrade(),
         }))
     }
 
@@ -88,7 +88,7 @@ impl PeerService for PeerApi {
         let mut stamp = None;
         for report in request.into_inner().reports {
             let (verdict, time) = self.check_report(peer.as_ref(), &report)?.ok_or_else(unknown_cluster)?;
-            stamp = self.answers.report(verdict, time).await;
+            stamp = self.peer_handler.report(verdict, time).await;
         }
         Ok(Response::new(ReportResponse { stamp: stamp.map(Into::into) }))
     }
@@ -112,7 +112,7 @@ impl PeerService for PeerApi {
             ))
         });
         let batch = VerdictBatch { verdicts, renewal };
-        let receipt = self.answers.report_batch(peer.node_id, &peer.incarnation, batch).await;
+        let receipt = self.peer_handler.report_batch(peer.node_id, &peer.incarnation, batch).await;
         if !is_complete {
             return Err(unknown_cluster());
         }
@@ -122,7 +122,7 @@ impl PeerService for PeerApi {
 
     async fn urgent(&self, request: Request<UrgentRequest>) -> Result<Response<UrgentResponse>, Status> {
         let UrgentRequest { cluster, bound_ms, .. } = request.into_inner();
-        let verdict = self.answers.urgent(ClusterId(cluster), bound_ms).await.ok_or_else(not_watched)?;
+        let verdict = self.peer_handler.urgent(ClusterId(cluster), bound_ms).await.ok_or_else(not_watched)?;
         Ok(Response::new(UrgentResponse { verdict_bytes: encode(&verdict) }))
     }
 
@@ -134,13 +134,13 @@ impl PeerService for PeerApi {
         let step = decode(&request.step_bytes).map_err(Status::invalid_argument)?;
         let within = Duration::from_millis(request.expires_in_ms.min(request.deadline_ms));
         let delegation = Delegation { recovery: request.recovery, term: request.term, step, within };
-        let end = self.answers.delegate(delegation).await;
+        let end = self.peer_handler.delegate(delegation).await;
         Ok(Response::new(DelegateResponse { end_bytes: encode(&end) }))
     }
 
     async fn marks(&self, request: Request<MarksRequest>) -> Result<Response<MarksResponse>, Status> {
         let cluster = ClusterId(request.into_inner().cluster);
-        let watermarks = self.answers.watermarks(cluster).await.ok_or_else(not_watched)?;
+        let watermarks = self.peer_handler.watermarks(cluster).await.ok_or_else(not_watched)?;
         Ok(Response::new(MarksResponse { marks_bytes: encode(&watermarks) }))
     }
 
@@ -149,7 +149,7 @@ impl PeerService for PeerApi {
         request: Request<DeadSourcesRequest>,
     ) -> Result<Response<DeadSourcesResponse>, Status> {
         let cluster = ClusterId(request.into_inner().cluster);
-        let problems = self.answers.repairable_problems(cluster).await.ok_or_else(not_watched)?;
+        let problems = self.peer_handler.repairable_problems(cluster).await.ok_or_else(not_watched)?;
         let mut response = DeadSourcesResponse::default();
         for (code, ServerId(server)) in problems {
             match code {
@@ -164,7 +164,7 @@ impl PeerService for PeerApi {
         &self,
         _request: Request<v1::ReachRequest>,
     ) -> Result<Response<v1::ReachResponse>, Status> {
-        let unread = self.answers.observer.views().reaches().unread_by(self.raft.node_id());
+        let unread = self.peer_handler.observer.views().reaches().unread_by(self.raft.node_id());
         let is_starting = unread.is_none();
         let unread_servers = unread.into_iter().flatten().map(|ServerId(server)| server).collect();
         Ok(Response::new(v1::ReachResponse {
@@ -180,7 +180,7 @@ impl PeerService for PeerApi {
         &self,
         _request: Request<v1::LogTimeRequest>,
     ) -> Result<Response<v1::LogTimeResponse>, Status> {
-        let Reading { entry_ms, now_ms, presumed_ms } = self.answers.tools.group.log_time_reading();
+        let Reading { entry_ms, now_ms, presumed_ms } = self.peer_handler.context.group.log_time_reading();
         Ok(Response::new(v1::LogTimeResponse { entry_ms, now_ms, presumed_ms }))
     }
 
@@ -196,7 +196,7 @@ impl PeerService for PeerApi {
     ) -> Result<Response<v1::HoldClientsResponse>, Status> {
         let v1::HoldClientsRequest { cluster, recovery, expires_in_ms } = request.into_inner();
         let hold = Hold { cluster: ClusterId(cluster), recovery, expires_in_ms };
-        let confirmed = hold_local_proxies(&self.answers.tools, &hold).await;
+        let confirmed = hold_local_proxies(&self.peer_handler.context, &hold).await;
         Ok(Response::new(v1::HoldClientsResponse { confirmed }))
     }
 
@@ -209,9 +209,11 @@ impl PeerService for PeerApi {
                 return Err(Status::invalid_argument(format!("`{name}` is longer than {max} bytes")));
             }
         }
-        let change = decode(&request.change_bytes).map_err(Status::invalid_argument)?;
+        let sent = decode(&request.change_bytes).map_err(Status::invalid_argument)?;
+        let change = quorate_core::replicated::codec::decode(sent)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let request_id = Some(request.request_id).filter(|id| !id.is_empty());
-        let submitted = self.answers.submit(change, &request.by, request_id).await;
+        let submitted = self.peer_handler.submit(change, &request.by, request_id).await;
         let (index, outcome) = submitted.map_err(|error| match error {
             SubmitError::Unknown(what) => Status::unknown(what),
             other => Status::unavailable(other.to_string()),

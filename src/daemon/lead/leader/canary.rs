@@ -34,7 +34,7 @@ impl Leader {
         if self.canary_tasks.contains(id) || self.verdicts.starting.contains(id) {
             return;
         }
-        let proposed = ProposalTime::now(&self.context);
+        let proposed = ProposalTime::current(&self.context);
         let evidence = self.verdicts.dated_verdicts(id, proposed.boottime_ms);
         if !evidence.iter().any(requests_canary) {
             return;

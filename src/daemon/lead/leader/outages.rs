@@ -146,7 +146,8 @@ impl OutageCheck {
 
     async fn ask(&self, node: u64, sample: &DatacenterSample) -> (u64, BTreeSet<ServerId>) {
         let peers = &self.context.ports.peers;
-        let request = |id: &ClusterId| self.context.within(PEER_TIMEOUT, peers.ailing(node, id.clone()));
+        let request =
+            |id: &ClusterId| self.context.within(PEER_TIMEOUT, peers.repairable_problems(node, id.clone()));
         let responses = join_all(sample.clusters.iter().map(request)).await;
         (node, unreachable_among(sample, responses.into_iter().map(|response| response?.ok())))
     }

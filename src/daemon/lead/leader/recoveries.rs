@@ -201,7 +201,7 @@ impl Leader {
         let (context, term) = (self.context.clone(), self.leadership.term);
         let inbox = self.inbox.clone();
         self.takeovers.insert(id, cancel);
-        let proposed = ProposalTime::now(&context);
+        let proposed = ProposalTime::current(&context);
         self.work.spawn(self.context.task(async move {
             let take_over = Change::TakeOver { recovery: id, evidence };
             let result = context.group.propose(term, take_over, SYSTEM_USER, None).await;

@@ -129,7 +129,7 @@ impl Leader {
         if self.verdicts.starting.contains(id) {
             return None;
         }
-        let proposed = ProposalTime::now(&self.context);
+        let proposed = ProposalTime::current(&self.context);
         let evidence = self.verdicts.dated_verdicts(id, proposed.boottime_ms);
         let Some((cluster, agreed, blocking_refusal)) = self.agreed(id, &evidence) else {
             self.verdicts.veto_deadlines.remove(id);

@@ -9,8 +9,8 @@ use crate::{act::driver::Driver, lead::role_changes::RoleChanges};
 use quorate_core::{
     operation::authorization::Authorization,
     plan::outside_channel::{self, Next, Reading},
-    replicated::{SYSTEM_USER, State, channels::OutsideChannel, extension::AddedChange},
-    step::{Step, StepEnd, added::AddedAction},
+    replicated::{Change, SYSTEM_USER, State, channels::OutsideChannel},
+    step::{Action, Step, StepEnd},
     structure::{Cluster, Member},
 };
 use quorate_model::server::{ClusterId, Flavor, ServerId};
@@ -63,9 +63,9 @@ impl Runner {
     }
 
     /// Runs one step, and returns its note or why it has failed.
-    async fn run(&self, member: &Member, action: AddedAction) -> Result<String, String> {
+    async fn run(&self, member: &Member, action: Action) -> Result<String, String> {
         let authorization = match action {
-            AddedAction::StartOutside => Authorization::Primary,
+            Action::StartOutside => Authorization::Primary,
             _ => Authorization::Replica,
         };
         let authorization = authorization(self.cluster.clone(), member.server.clone());
@@ -79,7 +79,7 @@ impl Runner {
 
     async fn record(&self, channel: Option<OutsideChannel>, text: String) -> Turn {
         let (cluster, channel) = (self.cluster.clone(), channel.map(Box::new));
-        let change = AddedChange::RecordOutside { cluster, channel, is_standby: false, text };
+        let change = Change::RecordOutside { cluster, channel, is_standby: false, text };
         self.leading.commit(change.into(), SYSTEM_USER, None).await.into()
     }
 
@@ -154,7 +154,7 @@ impl Procedure for Runner {
                 };
             }
             Some(_) if self.only_records => return Turn::Waiting,
-            Some(Next::Remove(member)) => match self.run(member, AddedAction::RemoveOutside).await {
+            Some(Next::Remove(member)) => match self.run(member, Action::RemoveOutside).await {
                 Ok(note) if note.is_empty() => return Turn::Waiting,
                 Ok(note) => {
                     return self.record(Some(recorded.clone()), format!("{}: {note}", member.address)).await;
@@ -169,7 +169,7 @@ impl Procedure for Runner {
                     record
                 }
             },
-            Some(Next::Start(primary, record)) => match self.run(primary, AddedAction::StartOutside).await {
+            Some(Next::Start(primary, record)) => match self.run(primary, Action::StartOutside).await {
                 Ok(_) => {
                     return self
                         .record(Some(record), format!("{} has the channel from {source}", primary.address))

@@ -7,7 +7,7 @@ use crate::act::driver::{Driver, StepError};
 use quorate_core::{
     operation::{authorization::Authorization, failure_streaks::Activity},
     plan::sessions::{self, Duty, Listing, Progress},
-    replicated::{SYSTEM_USER, extension::AddedChange},
+    replicated::{Change, SYSTEM_USER},
     structure::Member,
 };
 use quorate_model::server::{ClusterId, ServerId};
@@ -30,7 +30,7 @@ impl Runner {
 
     async fn settle(&self, text: String) -> Turn {
         let change =
-            AddedChange::SettleSessions { server: self.server.clone(), demoted_ms: self.demoted_ms, text };
+            Change::SettleSessions { server: self.server.clone(), demoted_ms: self.demoted_ms, text };
         match self.leading.commit(change.into(), SYSTEM_USER, None).await {
             Ok(()) => Turn::Ended,
             Err(_) => Turn::Retry,

@@ -116,6 +116,10 @@ impl Worker {
             }
             Task::Query { addresses, sql } => Outcome::Answered(self.query(addresses, &sql).await),
             Task::AskProblems(clusters) => Outcome::Answered(self.fetch_peer_problems(&clusters).await),
+            Task::ListBinlogs(address) => {
+                let _permit = self.queries.acquire().await;
+                Outcome::Answered(Response::Binlogs(self.context.ports.servers.list_binlogs(&address).await))
+            }
             Task::AskLevels => Outcome::Answered(self.fetch_peer_levels().await),
             Task::Fail(why) => Outcome::Failed(why),
         }
@@ -282,8 +286,9 @@ impl Worker {
     async fn fetch_peer_problems(&self, clusters: &[ClusterId]) -> Response {
         let (peers, nodes) = (&self.context.ports.peers, self.context.ports.log.membership().nodes);
         let request = async |node: u64| {
-            let requests =
-                clusters.iter().map(|id| self.context.within(PEER_TIMEOUT, peers.ailing(node, id.clone())));
+            let requests = clusters
+                .iter()
+                .map(|id| self.context.within(PEER_TIMEOUT, peers.repairable_problems(node, id.clone())));
             let problems: Option<Vec<RepairableProblems>> =
                 join_all(requests).await.into_iter().map(|problems| problems?.ok()).collect();
             Some((node, problems?.into_iter().flatten().collect()))

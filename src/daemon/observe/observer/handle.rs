@@ -322,7 +322,7 @@ impl ObserverHandle {
 
     /// Probes all servers of a cluster and returns the facts of those that respond within `timeout`. It uses
     /// the probes' connections, because logging in to each server would take longer than most operations.
-    pub async fn probe_all(
+    pub async fn probe_cluster(
         &self,
         context: &NodeContext,
         cluster: &ClusterId,
@@ -348,7 +348,7 @@ impl ObserverHandle {
         context: &NodeContext,
         cluster: &ClusterId,
     ) -> BTreeMap<ServerId, ServerFacts> {
-        let readings = self.probe_all(context, cluster, READ_FACTS_TIMEOUT).await;
+        let readings = self.probe_cluster(context, cluster, READ_FACTS_TIMEOUT).await;
         readings.into_iter().map(|(server, facts)| (server, Arc::unwrap_or_clone(facts))).collect()
     }
 

@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn a_primary_that_refuses_connections_gets_no_allowance_for_a_pause() {
         let (mut state, change) = (State::default(), Change::raise_level_to(FEATURE_LEVEL));
-        state.apply(
+        state.apply_entry(
             1,
             &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },
         );

@@ -325,16 +325,19 @@ async fn a_replica_that_freezes_soon_after_its_start_stays_caught_up_unless_it_m
 
 #[tokio::test(start_paused = true)]
 async fn a_new_node_trusts_the_record_of_an_acker_unless_its_relay_log_was_discarded() {
-    use quorate_core::replicated::{Command, extension::AddedChange, returns::ReplicaRecord};
+    use quorate_core::replicated::{Change, Command, returns::ReplicaRecord};
     use quorate_model::access::{Access, Login, UNUSED_RELAY_LOG};
     for (settings, is_trusted) in
         [(None, false), (Some(vec![]), true), (Some(vec![(UNUSED_RELAY_LOG.into(), "ON".into())]), false)]
     {
         let fixture = Fixture::healthy_with(|state, cluster| {
             let replicas = [(id(2), ReplicaRecord { caught_up_in: Some(77), ..Default::default() })].into();
-            let change = AddedChange::RecordReplicas { cluster, replicas }.into();
+            let change = Change::RecordReplicas { cluster, replicas };
             let by = "t".into();
-            state.apply(1, &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by, request_id: None, change });
+            state.apply_entry(
+                1,
+                &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by, request_id: None, change },
+            );
         })
         .await;
         if let Some(settings) = settings {

@@ -26,12 +26,12 @@ impl NodeBackend {
         server: &ServerId,
         by: &str,
     ) -> Result<(), Failure> {
-        let found = self.tools.read(|state| {
+        let found = self.context.read(|state| {
             let cluster = state.clusters.get(cluster)?;
             Some((cluster.generation, cluster.members.get(server)?.clone()))
         });
         let Some((generation, member)) = found else { return Ok(()) };
-        let read = self.tools.within(READ_TIMEOUT, self.tools.ports.servers.read(&member.address)).await;
+        let read = self.context.within(READ_TIMEOUT, self.context.ports.servers.read(&member.address)).await;
         let facts = match read {
             Some(Ok(facts)) => facts,
             // Without its new identity, the member would be marked as changed again right after the
@@ -48,7 +48,7 @@ impl NodeBackend {
         if facts.identity == member.identity {
             return Ok(());
         }
-        let taken = self.tools.read(|state| {
+        let taken = self.context.read(|state| {
             let uuid = facts.identity.server_uuid.as_ref()?;
             let mut members = state.clusters.values().flat_map(|cluster| cluster.members.values());
             let other =
@@ -69,7 +69,7 @@ impl NodeBackend {
         let (identity, version) = (facts.identity, facts.version.text);
         let members = vec![Member { identity, version, ..member }];
         let change = Change::UpdateMembers { cluster: cluster.clone(), generation, members, why };
-        match self.tools.group.submit(change, by, None).await.map_err(super::submit_failure)? {
+        match self.context.group.submit(change, by, None).await.map_err(super::submit_failure)? {
             (_, Outcome::Refused(refusal)) => Err(refusal.into()),
             _ => Ok(()),
         }
@@ -78,12 +78,12 @@ impl NodeBackend {
     /// Removes this group's ownership marker before a cluster is forgotten, so that another group can adopt
     /// the cluster. The marker stays if the primary is unreachable.
     pub(super) async fn remove_ownership_marker(&self, id: &ClusterId) {
-        let (primary, own_marker) = self.tools.read(|state| {
+        let (primary, own_marker) = self.context.read(|state| {
             let cluster = state.clusters.get(id).filter(|cluster| cluster.slot.is_none());
             (cluster.and_then(|cluster| cluster.primary_member().cloned()), ownership::own_claim(state, id))
         });
         if let Some((primary, own_marker)) = primary.zip(own_marker)
-            && let Err(why) = ownership::write_marker(&self.tools, &primary, None, vec![own_marker]).await
+            && let Err(why) = ownership::write_marker(&self.context, &primary, None, vec![own_marker]).await
         {
             tracing::info!(cluster = %id, why, "could not remove this group's ownership marker from the primary");
         }

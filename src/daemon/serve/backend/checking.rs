@@ -179,8 +179,8 @@ impl NodeBackend {
     /// Returns the member with the error that names its version, if that is why it cannot be read.
     async fn too_old_to_read(&self, member: &Member) -> Option<(ServerId, String)> {
         match self
-            .tools
-            .within(Duration::from_millis(500), self.tools.ports.servers.read(&member.address))
+            .context
+            .within(Duration::from_millis(500), self.context.ports.servers.read(&member.address))
             .await?
         {
             Err(ReadError::Session(SessionError::Unsupported(why))) => Some((member.server.clone(), why)),
@@ -190,7 +190,8 @@ impl NodeBackend {
 
     /// Returns the finding for a server that answers probes, but could not be inspected over a new session.
     async fn failed_inspection(&self, member: &Member, why: String) -> CheckFinding {
-        let read = self.tools.within(INVENTORY_TIMEOUT, self.tools.ports.servers.read(&member.address)).await;
+        let read =
+            self.context.within(INVENTORY_TIMEOUT, self.context.ports.servers.read(&member.address)).await;
         let (check, text, fix) = match read {
             Some(Err(ReadError::Session(SessionError::AccessDenied { .. } | SessionError::Tls(_)))) => (
                 CREDENTIALS_CHECK,
@@ -210,13 +211,13 @@ impl NodeBackend {
     async fn check_locally(&self, cluster: &Cluster, selected: &[&Member]) -> Vec<CheckFinding> {
         let me = self.raft.node_id();
         if let Some(name) =
-            cluster.credentials.as_deref().filter(|name| !self.tools.ports.servers.has_credentials(name))
+            cluster.credentials.as_deref().filter(|name| !self.context.ports.servers.has_credentials(name))
         {
             let fix = format!("add `[credentials.{name}]` to the file and send the node SIGHUP");
             return vec![self.finding(CREDENTIALS_CHECK, keyring::missing_set(name), fix)];
         }
         let inspected =
-            join_all(selected.iter().map(|member| self.tools.ports.servers.inspect(&member.address))).await;
+            join_all(selected.iter().map(|member| self.context.ports.servers.inspect(&member.address))).await;
         let mut snapshot = self.observe_with_settings(cluster, selected).await;
         let (mut failed_logins, mut has_changed) = (Vec::new(), false);
         for (member, inspected) in selected.iter().zip(inspected) {
@@ -324,7 +325,7 @@ impl NodeBackend {
         // A follower may not have applied a policy that was set a moment ago.
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.raft.read_barrier()).await;
         let mut required = self.raft.read(publish::required);
-        required.retain(|(destination, _)| !self.tools.ports.host.defines(destination));
+        required.retain(|(destination, _)| !self.context.ports.host.defines(destination));
         let finding = |(destination, entry)| CheckFinding {
             check: "hooks".to_owned(),
             server: String::new(),

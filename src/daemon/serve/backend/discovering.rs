@@ -57,7 +57,7 @@ impl NodeBackend {
             let mut client = NodesClient::new(self.raft.peer_channel(node).ok()?)
                 .max_decoding_message_size(quorate_api::RESPONSE_BYTES_MAX);
             let report = self
-                .tools
+                .context
                 .within(PEER_TIMEOUT, client.get_node_report(GetNodeReportRequest {}))
                 .await?
                 .ok()?;
@@ -68,7 +68,7 @@ impl NodeBackend {
             return Err(Refusal::Invalid(format!("node {node}: {}", keyring::missing_set(name))).into());
         }
         let members = || cluster.members.values().filter(|member| member.state == MemberState::Normal);
-        let reads = members().map(|member| self.tools.ports.servers.read_as(&member.address, name));
+        let reads = members().map(|member| self.context.ports.servers.read_as(&member.address, name));
         for (member, read) in members().zip(join_all(reads).await) {
             if let Err(
                 why @ (ReadError::Grant(_)
@@ -88,10 +88,10 @@ impl NodeBackend {
         take_over: bool,
         credentials: Option<&str>,
     ) -> Result<DiscoveredTopology, Failure> {
-        if let Some(name) = credentials.filter(|name| !self.tools.ports.servers.has_credentials(name)) {
+        if let Some(name) = credentials.filter(|name| !self.context.ports.servers.has_credentials(name)) {
             return Err(Refusal::Invalid(keyring::missing_set(name)).into());
         }
-        let (discovery, context) = (self.discovery.clone(), self.tools.clone());
+        let (discovery, context) = (self.discovery.clone(), self.context.clone());
         let recorded = context.read(|state| {
             let (cluster, member) = state.member_by_short_address(address)?;
             Some((member.address.clone(), cluster.credentials.clone()))
@@ -108,7 +108,7 @@ impl NodeBackend {
     /// Disables recoveries at once if the primary belongs to a replication group (Group Replication, Galera),
     /// which elects its own primary. If this commit fails, the leader's reconciler disables them later.
     async fn defer_to_replication_group(&self, id: &ClusterId, group: Option<&ReplicationGroup>, by: &str) {
-        let primary = self.tools.read(|state| state.clusters.get(id)?.primary_member().cloned());
+        let primary = self.context.read(|state| state.clusters.get(id)?.primary_member().cloned());
         if let Some((group, primary)) = group.zip(primary) {
             self.disable_recoveries(id, replication_group_reason(group, &primary), by).await;
         }
@@ -116,7 +116,7 @@ impl NodeBackend {
 
     async fn disable_recoveries(&self, id: &ClusterId, why: String, by: &str) {
         let change = Change::SetRecoveries { cluster: Some(id.clone()), enabled: false, why };
-        if let Err(error) = self.tools.group.submit(change, by, None).await {
+        if let Err(error) = self.context.group.submit(change, by, None).await {
             tracing::info!(cluster = %id, %error, "could not disable automatic recoveries for the cluster");
         }
     }
@@ -142,13 +142,13 @@ impl NodeBackend {
         others: &[OwnershipMarker],
     ) -> Result<(), String> {
         // A new group gets its id within a few seconds.
-        let since_ms = self.tools.now_ms();
-        while self.tools.read(|state| state.group_id.is_none())
-            && self.tools.now_ms() < since_ms + GROUP_ID_TIMEOUT_MS
+        let since_ms = self.context.now_ms();
+        while self.context.read(|state| state.group_id.is_none())
+            && self.context.now_ms() < since_ms + GROUP_ID_TIMEOUT_MS
         {
-            self.tools.sleep(Duration::from_millis(100)).await;
+            self.context.sleep(Duration::from_millis(100)).await;
         }
-        let (primary, own_marker) = self.tools.read(|state| {
+        let (primary, own_marker) = self.context.read(|state| {
             let primary = state.clusters.get(id).and_then(|cluster| cluster.primary_member().cloned());
             (primary, ownership::own_claim(state, id))
         });
@@ -156,7 +156,7 @@ impl NodeBackend {
         let own_marker = own_marker.ok_or("some nodes of this group still run an older version")?;
         let mut tries = 1..MARKER_ATTEMPTS;
         while let Err(why) =
-            ownership::write_marker(&self.tools, &primary, Some(own_marker.clone()), others.to_vec()).await
+            ownership::write_marker(&self.context, &primary, Some(own_marker.clone()), others.to_vec()).await
         {
             tries.next().ok_or(why)?;
         }
@@ -318,7 +318,7 @@ impl NodeBackend {
             let name_if_disabled = |s: &State| {
                 s.clusters.get(&cluster).filter(|c| !c.recoveries.enabled).map(|c| c.name().to_owned())
             };
-            warnings.extend(self.tools.read(name_if_disabled).map(|name| {
+            warnings.extend(self.context.read(name_if_disabled).map(|name| {
                 format!(
                     "automatic recoveries are off; enable them with `quorate recoveries-enabled on \
                      --cluster {name}`"

@@ -79,7 +79,7 @@ impl NodeBackend {
     async fn audit_group_change(&self, text: String, by: &str) {
         tracing::info!(by, "group membership: {text}");
         let note = Change::Note { kind: EventKind::Group, cluster: None, server: None, text };
-        if !matches!(timeout(AUDIT_TIMEOUT, self.tools.group.submit(note, by, None)).await, Ok(Ok(_))) {
+        if !matches!(timeout(AUDIT_TIMEOUT, self.context.group.submit(note, by, None)).await, Ok(Ok(_))) {
             tracing::warn!(by, "could not record a group membership change in the audit log");
         }
     }

@@ -7,7 +7,7 @@ use crate::observe::discovery::DiscoveredTopology;
 use quorate_api::backend::{Backend, Failure};
 use quorate_core::{
     refusal::Refusal,
-    replicated::{Outcome, channels::OutsideChannel, extension::AddedChange, state::RESUME_LEVEL},
+    replicated::{Change, Outcome, channels::OutsideChannel, state::RESUME_LEVEL},
     structure::{Cluster, Member},
 };
 use quorate_model::{
@@ -32,10 +32,10 @@ impl NodeBackend {
         found: &DiscoveredTopology,
         primary: &Member,
     ) -> Result<FoundChannel, Failure> {
-        let (servers, mut applied) = (&self.tools.ports.servers, self.tools.ports.log.applied());
+        let (servers, mut applied) = (&self.context.ports.servers, self.context.ports.log.applied());
         let level = || self.raft.read(|state| state.feature_level);
         let raised = async { while level() < RESUME_LEVEL && applied.changed().await.is_ok() {} };
-        self.tools.within(LEVEL_TIMEOUT, raised).await;
+        self.context.within(LEVEL_TIMEOUT, raised).await;
         if level() < RESUME_LEVEL {
             return Err(Refusal::FeatureLevel { needs: RESUME_LEVEL, has: level() }.into());
         }
@@ -78,7 +78,7 @@ impl NodeBackend {
             format!("{} is fed from {}, outside the cluster", found.primary, found.record.setup.source)
         });
         let (channel, text) = (found.map(|found| Box::new(found.record.clone())), text.unwrap_or_default());
-        let change = AddedChange::RecordOutside { cluster: id.clone(), channel, is_standby, text };
+        let change = Change::RecordOutside { cluster: id.clone(), channel, is_standby, text };
         match self.submit(change.into(), by, None).await? {
             (_, Outcome::Refused(refusal)) => Err(refusal.into()),
             _ => Ok(()),

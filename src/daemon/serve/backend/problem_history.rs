@@ -10,7 +10,7 @@ use quorate_core::{
     analysis::Severity,
     reconcile::problem_history::{Shown, Tracker},
     replicated::{
-        extension::AddedChange,
+        Change,
         problems::{ProblemChange, ProblemEvent},
         state::RESUME_LEVEL,
     },
@@ -29,7 +29,7 @@ impl NodeBackend {
         let (mut tracker, mut after) = (Tracker::default(), Bound::<ClusterId>::Unbounded);
         loop {
             time::sleep(INTERVAL).await;
-            let leadership = self.tools.leadership();
+            let leadership = self.context.leadership();
             if !leadership.is_leader || self.raft.read(|state| state.feature_level < RESUME_LEVEL) {
                 tracker = Tracker::default();
                 continue;
@@ -78,8 +78,8 @@ impl NodeBackend {
     }
 
     async fn commit_problems(&self, term: u64, changes: Vec<ProblemChange>) {
-        let change = AddedChange::RecordProblems { changes }.into();
-        let index = match self.tools.group.propose(term, change, SYSTEM_USER, None).await {
+        let change = Change::RecordProblems { changes };
+        let index = match self.context.group.propose(term, change, SYSTEM_USER, None).await {
             Ok(committed) => committed.index,
             Err(error) => return tracing::info!(%error, "could not record the problems that began or ended"),
         };

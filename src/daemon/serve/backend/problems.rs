@@ -61,7 +61,7 @@ impl NodeBackend {
                 readiness_problem(me, cluster, answer, others)
             });
             of_members.extend(of_readiness);
-            let (fingerprint, at_ms) = (Fingerprint::new(snapshot, policy), self.tools.now_ms());
+            let (fingerprint, at_ms) = (Fingerprint::new(snapshot, policy), self.context.now_ms());
             let evaluation = Evaluation { fingerprint, at_ms, problems: of_members.clone(), readiness };
             self.current_cache(state).insert(id.clone(), state.last_change_index(), evaluation);
             let of_primary = primary_problems(me, state, id, &published.problems);
@@ -79,7 +79,7 @@ impl NodeBackend {
     pub(super) fn cached_problems(&self, id: &ClusterId) -> Option<Vec<ProblemView>> {
         let ((of_primary, fingerprint), me) = (self.views.summary(id)?, self.raft.node_id());
         self.raft.read(|state| {
-            let of_members = self.current_cache(state).get(id, fingerprint, self.tools.now_ms())?;
+            let of_members = self.current_cache(state).get(id, fingerprint, self.context.now_ms())?;
             let of_primary = primary_problems(me, state, id, &of_primary);
             Some(of_primary.chain(of_members).collect())
         })
@@ -99,7 +99,7 @@ impl NodeBackend {
         let mut after: Bound<ClusterId> = Bound::Unbounded;
         loop {
             ticks.tick().await;
-            let is_leader = self.tools.leadership().is_leader;
+            let is_leader = self.context.leadership().is_leader;
             let due: Vec<ClusterId> = self.raft.read(|state| {
                 // In a small fleet, only the leader's history of problems reads the cache.
                 let is_read = is_leader || is_large_fleet(state);

@@ -38,7 +38,7 @@ impl NodeBackend {
                 consume_budget().await;
             }
             let reply = Reply::Reach(Reach { unread, can_lead: self.raft.can_lead() });
-            self.views.reaches().record(self.raft.node_id(), reply, self.tools.now_ms());
+            self.views.reaches().record(self.raft.node_id(), reply, self.context.now_ms());
             time::sleep(INTERVAL).await;
         }
     }
@@ -51,7 +51,7 @@ impl NodeBackend {
             let tried = self.views.with_observations(&id, |all| {
                 all.values().filter(|seen| seen.last_attempt.is_some()).count()
             });
-            if tried.unwrap_or(0) < size && self.tools.now_ms() < STARTING_MAX_MS {
+            if tried.unwrap_or(0) < size && self.context.now_ms() < STARTING_MAX_MS {
                 return false;
             }
             consume_budget().await;
@@ -61,7 +61,7 @@ impl NodeBackend {
 
     /// Keeps the other voters' entries current. Never returns.
     pub(crate) async fn track_reach_of_voters(self: Arc<Self>) {
-        let mut led_ms = self.tools.now_ms();
+        let mut led_ms = self.context.now_ms();
         loop {
             let others =
                 self.raft.membership().voters.into_iter().filter(|node| *node != self.raft.node_id());
@@ -69,14 +69,14 @@ impl NodeBackend {
                 let (reply, is_fit) =
                     time::timeout(TIMEOUT, self.ask_for_reach(node)).await.unwrap_or((Reply::None, false));
                 let has_replied = reply != Reply::None;
-                self.views.reaches().record(node, reply, self.tools.now_ms());
+                self.views.reaches().record(node, reply, self.context.now_ms());
                 ((node, has_replied), is_fit.then_some(node))
             };
             let (replied, fit): (BTreeMap<u64, bool>, Vec<Option<u64>>) =
                 join_all(others.map(ask)).await.into_iter().unzip();
-            let now_ms = self.tools.now_ms();
+            let now_ms = self.context.now_ms();
             // A node that does not stand for election goes on naming a dead leader.
-            if self.leads.borrow().is_some_and(|leader| replied.get(&leader) != Some(&false)) {
+            if self.leader_id.borrow().is_some_and(|leader| replied.get(&leader) != Some(&false)) {
                 led_ms = now_ms;
             }
             self.raft.set_alternatives(fit.into_iter().flatten().collect(), now_ms - led_ms >= LEADERLESS_MS);
@@ -104,7 +104,7 @@ impl NodeBackend {
     /// Returns what each voter can do for a cluster.
     pub(super) fn voters_for(&self, id: &ClusterId) -> BTreeMap<u64, Voter> {
         let own = Voter::Responding { unread: BTreeSet::new(), can_lead: self.raft.can_lead() };
-        let now_ms = self.tools.now_ms();
+        let now_ms = self.context.now_ms();
         self.raft.read(|state| {
             let voter = |node: u64| match node == self.raft.node_id() {
                 // The probes show this node's own view, and are newer than its entry.

@@ -23,7 +23,7 @@ impl NodeBackend {
             let probes = self.local_probes(id);
             self.raft.read(|state| Some(self.evaluate_readiness(state, state.clusters.get(id)?, &probes)))
         })?;
-        if self.leads.borrow().is_none() {
+        if self.leader_id.borrow().is_none() {
             readiness.note_no_leader();
         }
         Some(readiness)
@@ -32,7 +32,8 @@ impl NodeBackend {
     /// Returns a cluster's readiness, including what this node's lookups of host names show.
     pub(super) fn evaluate_readiness(&self, state: &State, cluster: &Cluster, probes: &Probes) -> Readiness {
         let mut readiness = readiness::evaluate(state, cluster, probes);
-        readiness.note_unresolved(cluster, |address| self.tools.ports.servers.has_stopped_resolving(address));
+        readiness
+            .note_unresolved(cluster, |address| self.context.ports.servers.has_stopped_resolving(address));
         readiness
     }
 
@@ -42,7 +43,7 @@ impl NodeBackend {
 
     /// Returns the inputs of readiness for a snapshot of the observer.
     pub(super) fn probes_from(&self, id: &ClusterId, snapshot: ProbeSnapshot) -> Probes {
-        let mut probes = probes_from(&self.tools, &self.views, id, snapshot);
+        let mut probes = probes_from(&self.context, &self.views, id, snapshot);
         probes.voters = self.voters_for(id);
         probes
     }

@@ -27,12 +27,12 @@ const NEW_GROUP_TIMEOUT: Duration = Duration::from_secs(60);
 impl NodeBackend {
     /// Raises the feature level to that of the nodes' release, whether or not it is held.
     pub(super) async fn finish_upgrade(&self, by: &str) -> Result<String, Failure> {
-        let upgrade = read_upgrade(&self.raft, &self.tools).await;
+        let upgrade = read_upgrade(&self.raft, &self.context).await;
         let refused = |why| Failure::Group { trouble: GroupErrorKind::Refused, why };
         let Some(level) = upgrade.finish().map_err(refused)? else {
             return Ok(format!("the upgrade is already finished; the feature level is {}", upgrade.level));
         };
-        let submitted = self.tools.group.submit(Change::raise_level_to(level), by, None).await;
+        let submitted = self.context.group.submit(Change::raise_level_to(level), by, None).await;
         match submitted.map_err(submit_failure)? {
             (_, Outcome::Refused(refusal)) => Err(Failure::Refused(refusal)),
             _ => Ok(format!(
@@ -46,7 +46,7 @@ impl NodeBackend {
     /// earlier release to return to. Only its creator knows that it is new: in the log it looks like a group
     /// of the first release.
     pub(super) fn raise_level_of_new_group(&self) {
-        let (raft, context) = (self.raft.clone(), self.tools.clone());
+        let (raft, context) = (self.raft.clone(), self.context.clone());
         tokio::spawn(timeout(NEW_GROUP_TIMEOUT, async move {
             while context.read(|state| state.feature_level) == FIRST_FEATURE_LEVEL {
                 let upgrade = read_upgrade(&raft, &context).await;

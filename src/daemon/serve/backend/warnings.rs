@@ -116,7 +116,7 @@ impl NodeBackend {
 
     /// Returns why optional features are unavailable. A reason that holds for every server is given once.
     async fn unavailable_features(&self, cluster: &Cluster, only: Option<&ServerId>) -> Vec<CheckFinding> {
-        let Some(copier) = self.tools.ports.servers.copier() else { return Vec::new() };
+        let Some(copier) = self.context.ports.servers.copier() else { return Vec::new() };
         let moves_events =
             self.raft.read(|state| state.policy_of(&cluster.id).scheduled_events != ScheduledEvents::Leave);
         let of_member = async |member: &Member| {
@@ -128,7 +128,7 @@ impl NodeBackend {
             if cluster.flavor == Flavor::MariaDb {
                 issues.extend(missing_copy_command(&copier.settings.command));
             } else if let Some(Ok(copy)) =
-                self.tools.within(TABLES_TIMEOUT, copier.executor.copy_access(&member.address)).await
+                self.context.within(TABLES_TIMEOUT, copier.executor.copy_access(&member.address)).await
             {
                 issues.extend(features::clone(&access, &copy));
             }
@@ -160,11 +160,11 @@ impl NodeBackend {
     async fn killing_events(&self, cluster: &Cluster) -> Option<Finding> {
         let applies = cluster.flavor == Flavor::MariaDb && !cluster.durability.ackers().is_empty();
         let query = self
-            .tools
+            .context
             .ports
             .servers
             .query(&cluster.primary_member().filter(|_| applies)?.address, KILLING_EVENTS);
-        let events = self.tools.within(QUERY_TIMEOUT, query).await?.ok()?.into_iter().next()??;
+        let events = self.context.within(QUERY_TIMEOUT, query).await?.ok()?.into_iter().next()??;
         Some(Finding {
             check: Check::Durability,
             what: format!(
@@ -182,8 +182,8 @@ impl NodeBackend {
         if cluster.flavor != Flavor::MariaDb {
             return None;
         }
-        let query = self.tools.ports.servers.query(&primary.address, PRIVILEGED_CLIENTS);
-        let row = self.tools.within(QUERY_TIMEOUT, query).await?.ok()?;
+        let query = self.context.ports.servers.query(&primary.address, PRIVILEGED_CLIENTS);
+        let row = self.context.within(QUERY_TIMEOUT, query).await?.ok()?;
         let (what, mend) = match &row[..] {
             [Some(accounts), ..] => (
                 format!(

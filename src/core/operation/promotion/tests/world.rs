@@ -147,7 +147,7 @@ impl World {
             request_id: None,
             change,
         };
-        self.state.apply(self.index, &command)
+        self.state.apply_entry(self.index, &command)
     }
 
     pub(super) fn feed(&mut self, event: Event) -> Vec<Effect> {

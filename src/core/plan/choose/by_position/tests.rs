@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     plan::{choose::decide, watermarks::Watermark},
-    replicated::{Command, extension::AddedChange},
+    replicated::{Change, Command},
     samples::{self, id},
     structure::starts::{PrimaryRun, WriteMode},
 };
@@ -285,9 +285,12 @@ fn the_recorded_channel_of_a_replica_with_two_sources_counts_with_or_without_its
             let mut setup = quorate_model::channel_setup::ChannelSetup::new("", samples::address(1), "repl");
             setup.by_gtid = Some(by_gtid);
             let (cluster, setups) = (recovery.cluster.clone(), [(id(4), setup)].into());
-            let change = AddedChange::RecordChannels { cluster, setups }.into();
+            let change = Change::RecordChannels { cluster, setups };
             let by = "test".into();
-            state.apply(1, &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by, request_id: None, change });
+            state.apply_entry(
+                1,
+                &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by, request_id: None, change },
+            );
         });
         let works_by_gtid = by_gtid || flavor == Flavor::MySql;
         assert_eq!(

@@ -63,7 +63,7 @@ impl Log for Fakes {
     fn incarnation(&self) -> &'static str {
         "i1"
     }
-    fn look(&self, reader: &mut dyn FnMut(&State)) {
+    fn with_state(&self, reader: &mut dyn FnMut(&State)) {
         self.requests().state_reads += 1;
         reader(&self.state);
     }
@@ -94,10 +94,10 @@ impl Peers for Fakes {
     fn delegate(&self, _: u64, _: Delegation) -> Response<StepEnd> {
         pending().boxed()
     }
-    fn marks(&self, _: u64, _: ClusterId) -> Response<Watermarks> {
+    fn watermarks(&self, _: u64, _: ClusterId) -> Response<Watermarks> {
         pending().boxed()
     }
-    fn ailing(&self, _: u64, _: ClusterId) -> Response<RepairableProblems> {
+    fn repairable_problems(&self, _: u64, _: ClusterId) -> Response<RepairableProblems> {
         pending().boxed()
     }
     fn level(&self, _: u64) -> Response<u32> {
