@@ -21,17 +21,19 @@ const WORKERS: usize = 1;
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     let is_orchestrator = cli::orchestrator::is_invoked_as_orchestrator(arguments.next().as_ref());
-    let cli = if is_orchestrator { None } else { Some(cli::parse_with_commit(quorate_stamp::commit!())) };
-    let json = cli.as_ref().is_some_and(|cli| cli.json);
+    let invocation =
+        if is_orchestrator { None } else { Some(cli::parse_with_commit(quorate_stamp::commit!())) };
+    let json = invocation.as_ref().is_some_and(|it| it.cli.json);
     let runtime =
         match tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => return cli::report(&CliError::local(format!("cannot start: {error}")), json),
         };
-    let Some(cli) = cli else {
+    let Some(invocation) = invocation else {
         return runtime.block_on(cli::entry::orchestrator_client(arguments.collect()));
     };
     let result = runtime.block_on(async {
+        let cli = &invocation.cli;
         match &cli.verb {
             Command::Serve { config, check: true, .. } => check(config, json),
             Command::Serve { config, observe_only, log_format, .. } => {
@@ -46,7 +48,7 @@ fn main() -> ExitCode {
                 let config = load(config)?;
                 rescue(entry::rebuild(&config), json).await
             }
-            _ => return Ok(cli::entry::client(cli).await),
+            _ => return Ok(cli::entry::client(invocation).await),
         }
         .map(|()| ExitCode::SUCCESS)
     });
@@ -81,10 +83,10 @@ async fn serve(file: &Path, observe_only: bool, log_format: LogFormat, color: Co
     // Otherwise the allocator reuses free pages that are still resident, and a node's memory creeps up for many hours.
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
     let config = load(file)?;
-    let mistake = mutant::chosen().map_err(|unknown| CliError::local(unknown.to_string()))?;
+    let injected = mutant::chosen().map_err(|unknown| CliError::local(unknown.to_string()))?;
     let journal = journal()?;
     start_log(journal.clone(), log_format, color);
-    if let Some(mistake) = mistake {
+    if let Some(mistake) = injected {
         tracing::warn!(?mistake, "this node is running with an injected bug, for testing");
     }
     config.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));

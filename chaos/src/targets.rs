@@ -11,12 +11,15 @@ use anyhow::Result;
 
 use crate::{harness_error::harness_failure, paths};
 
-/// The target name that stands for the library's unit tests.
-pub const LIB: &str = "lib";
 /// The target name that stands for the `quorate` binary, which cargo builds with any target under `tests/`.
 pub const BINARY: &str = "bin";
-/// The target name that stands for the unit tests of `quorate-core`.
-const CORE: &str = "core";
+/// The target names that stand for the unit tests of a crate, each with its package.
+const LIBRARIES: [(&str, &str); 4] = [
+    ("core", "quorate-core-impl"),
+    ("daemon", "quorate-daemon"),
+    ("executor", "quorate-executor"),
+    ("raft", "quorate-raft"),
+];
 
 /// Builds the targets with `profile` and returns the executable of each.
 pub fn build(
@@ -40,13 +43,14 @@ pub fn build_with(
     command.args(["--profile", if profile == "dev" { "test" } else { profile }]);
     command.envs(variables.iter().map(|(name, value)| (name, value)));
     command.args(features.into_iter().flat_map(|features| ["--features", features]));
-    if targets.contains(CORE) {
-        command.args(["--package", "quorate-core"]);
+    for (_, package) in LIBRARIES.iter().filter(|(name, _)| targets.contains(name)) {
+        command.args(["--package", package]);
     }
-    if targets.contains(CORE) || targets.contains(LIB) {
+    let is_library = |name: &str| LIBRARIES.iter().any(|(library, _)| *library == name);
+    if targets.iter().any(|name| is_library(name)) {
         command.arg("--lib");
     }
-    for name in targets.iter().filter(|name| ![LIB, CORE, BINARY].contains(name)) {
+    for name in targets.iter().filter(|name| **name != BINARY && !is_library(name)) {
         command.args(["--test", name]);
     }
     let built = command.current_dir(paths::root()).stderr(Stdio::inherit()).output()?;
@@ -60,8 +64,11 @@ pub fn build_with(
         let Some(program) = message["executable"].as_str() else { continue };
         let name = match message["target"]["kind"][0].as_str() {
             Some("test") => message["target"]["name"].as_str().unwrap_or_default(),
-            Some("lib") if message["target"]["name"] == "quorate_core" => CORE,
-            Some("lib") => LIB,
+            Some("lib") => {
+                let package = message["target"]["name"].as_str().unwrap_or_default().replace('_', "-");
+                let Some((name, _)) = LIBRARIES.iter().find(|(_, known)| *known == package) else { continue };
+                name
+            }
             Some("bin") if message["target"]["name"] == "quorate" => BINARY,
             _ => continue,
         };

@@ -89,7 +89,7 @@ pub mod analysis {
 
     pub mod node {
         #[doc(no_inline)]
-        pub use living::analysis::node::{AddedCode, CODES};
+        pub use living::analysis::node::{CODES, UnstoredCode as AddedCode};
     }
 
     pub mod observation {

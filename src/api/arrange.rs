@@ -252,7 +252,7 @@ fn check_length(names: usize) -> Result<(), Status> {
     }
 }
 
-pub fn find_operation(dispatcher: &Dispatcher, id: u64) -> Result<pb::Operation, Status> {
+pub(crate) fn find_operation(dispatcher: &Dispatcher, id: u64) -> Result<pb::Operation, Status> {
     dispatcher.read_with_time(|state, now_ms| match state.operations.get(&id) {
         Some(found) => Ok(operation(state, found, now_ms)),
         None => {

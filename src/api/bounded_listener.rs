@@ -37,7 +37,7 @@ pub use self::streams::StreamPermit;
 use super::limit::{Guards, limited};
 
 /// The time within which a new connection must send a request.
-pub const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A connection is closed if its peer reads nothing for this long while there is data to send.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The minimum age at which a connection that has sent no request can be evicted.

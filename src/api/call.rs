@@ -131,7 +131,7 @@ pub struct Caller {
 
 impl Caller {
     /// Reads the caller from a request.
-    pub fn from_request<T>(request: &Request<T>, port: Port) -> Self {
+    pub(crate) fn from_request<T>(request: &Request<T>, port: Port) -> Self {
         let name = match request.remote_addr() {
             Some(address) => format!("client at {address}"),
             None => "a local client".to_owned(),

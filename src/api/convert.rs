@@ -16,7 +16,7 @@ use quorate_core::{analysis::Severity, refusal::Refusal, replicated::State, stru
 use quorate_model::server::ServerId;
 
 /// Returns the stable name of a severity.
-pub fn severity_name(severity: Severity) -> &'static str {
+pub(crate) fn severity_name(severity: Severity) -> &'static str {
     match severity {
         Severity::Critical => "critical",
         Severity::Warning => "warning",
@@ -25,7 +25,7 @@ pub fn severity_name(severity: Severity) -> &'static str {
 }
 
 /// Updates the countdown of a refusal, which was computed at the time of the last log entry, to `now_ms`.
-pub fn counted_down(mut refusal: Refusal, state: &State, now_ms: u64) -> Refusal {
+pub(crate) fn counted_down(mut refusal: Refusal, state: &State, now_ms: u64) -> Refusal {
     let elapsed_ms = now_ms.saturating_sub(state.log_time_ms);
     match &mut refusal {
         Refusal::ClusterBlocked { left_s, .. }
@@ -54,6 +54,6 @@ impl Addresses {
 }
 
 /// Returns the alias of a cluster, or an empty string if the cluster has none or no longer exists.
-pub fn alias_of(state: &State, cluster: &quorate_model::server::ClusterId) -> String {
+pub(crate) fn alias_of(state: &State, cluster: &quorate_model::server::ClusterId) -> String {
     state.clusters.get(cluster).and_then(|c| c.alias.clone()).unwrap_or_default()
 }

@@ -263,7 +263,7 @@ impl Dispatcher {
 
     /// Reads the state together with the current log time, from which countdowns and running times are
     /// computed.
-    pub fn read_with_time<T>(&self, read: impl FnOnce(&State, u64) -> T) -> T {
+    pub(crate) fn read_with_time<T>(&self, read: impl FnOnce(&State, u64) -> T) -> T {
         let now_ms = self.backend.log_now_ms().unwrap_or(0);
         self.read_state(|state| read(state, now_ms.max(state.log_time_ms)))
     }
@@ -377,13 +377,16 @@ fn lost_response() -> Status {
 }
 
 /// Converts the refusal of a name lookup to a status.
-pub fn or_status<T>(result: Result<T, Refusal>) -> Result<T, Status> {
+pub(crate) fn or_status<T>(result: Result<T, Refusal>) -> Result<T, Status> {
     result.map_err(|refusal| refused(&refusal))
 }
 
 /// Resolves a name that may refer to a server or to a whole cluster. A host name never stands for its
 /// cluster, even if several servers of that cluster run on the host.
-pub fn find_target<'a>(state: &'a State, name: &str) -> Result<(&'a Cluster, Option<&'a Member>), Refusal> {
+pub(crate) fn find_target<'a>(
+    state: &'a State,
+    name: &str,
+) -> Result<(&'a Cluster, Option<&'a Member>), Refusal> {
     let not_a_server = match state.find_server(name) {
         Ok((cluster, member)) => return Ok((cluster, Some(member))),
         Err(refusal) => refusal,

@@ -158,7 +158,7 @@ impl Permits {
     }
 
     /// Returns the permits for calls that other nodes forward, each over one connection.
-    pub fn for_nodes() -> Self {
+    pub(crate) fn for_nodes() -> Self {
         Self::new(MAX_CONCURRENT_REQUESTS, &NODE_CONNECTION_SHARE)
     }
 

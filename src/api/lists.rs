@@ -15,7 +15,7 @@ use quorate_core::replicated::{Change, Outcome, State};
 use quorate_model::server::ClusterId;
 
 /// The maximum number of records in one response.
-pub const LIST_MAX: u32 = 1_000;
+pub(crate) const LIST_MAX: u32 = 1_000;
 /// The maximum time that one call may wait.
 const WAIT_MAX_MS: u32 = 30_000;
 
@@ -58,7 +58,7 @@ impl RecordQuery<'_> {
 }
 
 /// Resolves an optional cluster filter. An empty name means all clusters, and gives `None`.
-pub fn cluster_filter(state: &State, name: &str) -> Result<Option<ClusterId>, Status> {
+pub(crate) fn cluster_filter(state: &State, name: &str) -> Result<Option<ClusterId>, Status> {
     match name {
         "" => Ok(None),
         name => Ok(Some(or_status(state.find_cluster(name))?.id.clone())),
@@ -90,7 +90,7 @@ pub async fn wait(
 
 /// Commits a change that starts a record, and returns the record's id once this node has it. A node that has just
 /// lost its leadership learns the outcome from the next leader before it applies the entry.
-pub async fn start_record(
+pub(crate) async fn start_record(
     dispatcher: &Dispatcher,
     mutation: Mutation<'_>,
     change: Change,

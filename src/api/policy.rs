@@ -14,7 +14,7 @@ use quorate_core::{
     replicated::{Change, State},
     structure::Cluster,
 };
-use quorate_model::policy::{AddedPolicy, Overrides, WholePolicy};
+use quorate_model::policy::{EnvironmentPolicy, Overrides, WholePolicy};
 use quorate_proto::v1::{self as pb, policy_client::PolicyClient, policy_server};
 
 /// The maximum number of settings in one call. It exceeds the number of keys.
@@ -52,9 +52,9 @@ async fn set_policy(
         let policy = merged(&state.whole_policy(), &settings)?;
         wanted = Some(policy.clone());
         let version = if version == 0 { state.policy_version } else { version };
-        let (needs, has) = (AddedPolicy::LEVEL, state.feature_level);
-        match settings.iter().any(|setting| AddedPolicy::has_key(&setting.key)) {
-            false => Ok(Change::SetPolicy { version, policy: Box::new(policy.released) }),
+        let (needs, has) = (policy.level(), state.feature_level);
+        match settings.iter().any(|setting| EnvironmentPolicy::has_key(&setting.key)) {
+            false => Ok(Change::SetPolicy { version, policy: Box::new(policy.failover) }),
             true if has < needs => or_status(Err(Refusal::FeatureLevel { needs, has })),
             true => Ok(Change::SetWholePolicy { version, policy: Box::new(policy) }),
         }
@@ -171,7 +171,7 @@ fn merged(policy: &WholePolicy, settings: &[pb::Setting]) -> Result<WholePolicy,
         all.insert(setting.key.clone(), value);
     }
     let policy = WholePolicy::from_keys(all).map_err(|error| bad_field("settings", error))?;
-    policy.check().and_then(|()| publish::check(&policy.released.sinks)).map_err(invalid)?;
+    policy.check().and_then(|()| publish::check(&policy.failover.sinks)).map_err(invalid)?;
     Ok(policy)
 }
 
@@ -189,14 +189,16 @@ fn unknown_key<'a>(key: &str, keys: impl Iterator<Item = &'a String>) -> Status 
     bad_field(key, format!("unknown policy key{hint}"))
 }
 
-/// The added keys are listed only from their feature level on, so that the commands of the previous release keep working
+/// The environment's keys are listed only from their feature level on, so that the commands of the previous release keep working
 /// during an upgrade.
 fn document(state: &State, policy: &WholePolicy, log_index: u64) -> pb::PolicyDocument {
     let defaults = WholePolicy::default().keys();
     let settings = policy
         .keys()
         .into_iter()
-        .filter(|(key, _)| state.feature_level >= AddedPolicy::LEVEL || !AddedPolicy::has_key(key))
+        .filter(|(key, _)| {
+            EnvironmentPolicy::level_of_key(key).is_none_or(|level| level <= state.feature_level)
+        })
         .map(|(key, value)| pb::Setting {
             default_value: defaults.get(&key).map(Value::to_string).unwrap_or_default(),
             value: value.to_string(),

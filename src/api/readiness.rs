@@ -45,7 +45,7 @@ pub fn messages(
 }
 
 /// Returns the warnings about a change of a setting or of the membership.
-pub fn warnings_for_change(dispatcher: &Dispatcher, change: &Change) -> Vec<String> {
+pub(crate) fn warnings_for_change(dispatcher: &Dispatcher, change: &Change) -> Vec<String> {
     let clusters: Vec<ClusterId> = match change {
         Change::SetDowntime { server, .. }
         | Change::SetPromotionRule { server, .. }
@@ -62,7 +62,7 @@ pub fn warnings_for_change(dispatcher: &Dispatcher, change: &Change) -> Vec<Stri
 }
 
 /// Returns the warnings about a reseed, during which its recipient is out of service.
-pub fn warnings_for_reseed(
+pub(crate) fn warnings_for_reseed(
     dispatcher: &Dispatcher,
     cluster: &ClusterId,
     recipient: &ServerId,
@@ -71,7 +71,7 @@ pub fn warnings_for_reseed(
 }
 
 /// Returns the warnings about an operation.
-pub fn warnings_for_operation(dispatcher: &Dispatcher, start: &StartOperation) -> Vec<String> {
+pub(crate) fn warnings_for_operation(dispatcher: &Dispatcher, start: &StartOperation) -> Vec<String> {
     warnings(dispatcher, &start.cluster, |outlook| {
         outlook.drain(&start.drained);
         outlook.run(&start.stages);
@@ -79,7 +79,7 @@ pub fn warnings_for_operation(dispatcher: &Dispatcher, start: &StartOperation) -
 }
 
 /// Returns the warnings about a drain that begins with a switchover.
-pub fn warnings_for_drain_of_primary(
+pub(crate) fn warnings_for_drain_of_primary(
     dispatcher: &Dispatcher,
     cluster: &ClusterId,
     servers: &[ServerId],

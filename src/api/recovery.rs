@@ -116,7 +116,7 @@ async fn get_recovery_context(
     }))
 }
 
-pub fn find_record(dispatcher: &Dispatcher, id: u64) -> Result<pb::RecoveryRecord, Status> {
+pub(crate) fn find_record(dispatcher: &Dispatcher, id: u64) -> Result<pb::RecoveryRecord, Status> {
     dispatcher.read_with_time(|state, now_ms| match state.recoveries.get(&id) {
         Some(recovery) => Ok(record(state, recovery, now_ms)),
         None => Err(refused(&unknown_recovery(state, id))),

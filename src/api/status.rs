@@ -62,7 +62,7 @@ pub fn error_info(status: &Status) -> Option<ErrorInfo> {
 }
 
 /// Returns the error for an invalid field of a request.
-pub fn bad_field(field: &str, why: impl std::fmt::Display) -> Status {
+pub(crate) fn bad_field(field: &str, why: impl std::fmt::Display) -> Status {
     let text = format!("`{field}`: {why}");
     status(Code::InvalidArgument, "INVALID_ARGUMENT", text, vec![("field", field.to_owned())], None)
 }
@@ -71,7 +71,7 @@ pub fn bad_field(field: &str, why: impl std::fmt::Display) -> Status {
 const FREE_TEXT_MAX: usize = 1_000;
 
 /// Validates a reason or comment from a user. `if_empty` is the error message for a blank text.
-pub fn check_free_text(field: &str, text: &str, if_empty: &str) -> Result<(), Status> {
+pub(crate) fn check_free_text(field: &str, text: &str, if_empty: &str) -> Result<(), Status> {
     if text.trim().is_empty() {
         return Err(bad_field(field, if_empty));
     }
@@ -195,7 +195,7 @@ pub fn as_message(refusal: &Refusal) -> pb::Refusal {
 }
 
 /// Converts an error to a message that can be part of a response.
-pub fn status_as_message(status: &Status) -> pb::Refusal {
+pub(crate) fn status_as_message(status: &Status) -> pb::Refusal {
     let info = error_info(status).unwrap_or_default();
     pb::Refusal { reason: info.reason, text: status.message().to_owned(), metadata: info.metadata }
 }

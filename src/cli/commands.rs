@@ -8,7 +8,7 @@ mod drill;
 mod events;
 mod follow;
 mod import;
-mod init;
+pub(crate) mod init;
 mod manpages;
 mod nodes;
 mod operate;

@@ -21,6 +21,6 @@ pub fn confirm(question: &str) -> Result<bool, CliError> {
 }
 
 /// Returns the error for a change that the user has declined.
-pub fn declined() -> CliError {
+pub(crate) fn declined() -> CliError {
     CliError::new(super::error::EXIT_FAILED, "NOT_CONFIRMED", "not confirmed; nothing was changed")
 }

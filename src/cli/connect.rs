@@ -82,12 +82,12 @@ impl Session {
     }
 
     /// Returns the number of endpoints.
-    pub fn endpoint_count(&self) -> usize {
+    pub(crate) fn endpoint_count(&self) -> usize {
         self.endpoints.len()
     }
 
     /// Moves on to the next endpoint.
-    pub fn next_endpoint(&mut self) {
+    pub(crate) fn next_endpoint(&mut self) {
         self.current = (self.current + 1) % self.endpoints.len();
     }
 
@@ -210,7 +210,7 @@ fn timeout_error(nodes: &[String], time_limit: Duration) -> CliError {
 }
 
 /// Returns the error for a request that reached no node. `failures` has one description per endpoint.
-pub fn none_reachable(failures: &[String]) -> CliError {
+pub(crate) fn none_reachable(failures: &[String]) -> CliError {
     // h2 reports this when a plain-text client talks to a TLS port.
     let other_protocol = failures.iter().any(|why| why.contains("frame with invalid size"));
     let hint = match other_protocol {
@@ -314,7 +314,7 @@ fn system_login() -> String {
 }
 
 /// Returns `login@host` of the current user.
-pub fn whoami() -> String {
+pub(crate) fn whoami() -> String {
     let login = ["SUDO_USER", "USER", "LOGNAME"]
         .into_iter()
         .find_map(|name| std::env::var(name).ok().filter(|login| !login.is_empty()));

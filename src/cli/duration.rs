@@ -16,12 +16,12 @@ impl DurationArg {
 }
 
 /// Parses a duration that may be zero.
-pub fn parse_duration_or_zero(text: &str) -> Result<DurationArg, DurationError> {
+pub(crate) fn parse_duration_or_zero(text: &str) -> Result<DurationArg, DurationError> {
     duration::parse_or_zero(text).map(DurationArg)
 }
 
 /// Parses a positive duration.
-pub fn parse_duration(text: &str) -> Result<DurationArg, DurationError> {
+pub(crate) fn parse_duration(text: &str) -> Result<DurationArg, DurationError> {
     duration::parse(text).map(DurationArg)
 }
 

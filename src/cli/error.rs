@@ -14,7 +14,7 @@ pub const EXIT_UNREACHABLE: u8 = 3;
 /// The group has no leader.
 pub const EXIT_NO_LEADER: u8 = 4;
 /// `check` found problems.
-pub const EXIT_FOUND: u8 = 5;
+pub(crate) const EXIT_FOUND: u8 = 5;
 
 /// The failure of a subcommand.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ pub fn is_transport(status: &Status) -> bool {
 }
 
 /// Describes the root cause of a transport failure.
-pub fn transport_text(status: &Status) -> String {
+pub(crate) fn transport_text(status: &Status) -> String {
     let mut cause = status.source();
     let mut text = status.message().to_owned();
     while let Some(error) = cause {

@@ -107,7 +107,7 @@ pub fn derive<M: JsonMessage>(message: &M) -> Value {
 }
 
 /// Converts a list of messages to an array.
-pub fn derive_all<M: JsonMessage>(messages: &[M]) -> Value {
+pub(crate) fn derive_all<M: JsonMessage>(messages: &[M]) -> Value {
     messages.iter().map(derive).collect()
 }
 
@@ -169,7 +169,7 @@ fn convert_value(value: &Field, kind: &Kind) -> Value {
 }
 
 /// Returns the name of an enum value in lower case and without its prefix.
-pub fn enum_name(name: &str, prefix: &str) -> String {
+pub(crate) fn enum_name(name: &str, prefix: &str) -> String {
     name.strip_prefix(prefix).unwrap_or(name).to_ascii_lowercase()
 }
 

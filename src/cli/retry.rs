@@ -30,7 +30,7 @@ impl<R: Rpc> ApiRequest for R {
 }
 
 /// Returns whether the request timed out, in the client or on the node.
-pub fn is_timeout(status: &Status) -> bool {
+pub(crate) fn is_timeout(status: &Status) -> bool {
     let reported = error_info(status).map(|info| info.reason);
     match reported.as_deref() {
         Some(reason) => reason == "FATE_UNKNOWN",
@@ -40,12 +40,17 @@ pub fn is_timeout(status: &Status) -> bool {
 
 /// Returns whether a write's outcome must be reported as unknown: it timed out, or the connection broke and
 /// it cannot be resent.
-pub fn is_outcome_unknown(status: &Status, safety: RetrySafety) -> bool {
+pub(crate) fn is_outcome_unknown(status: &Status, safety: RetrySafety) -> bool {
     is_timeout(status) || safety == RetrySafety::NonIdempotentWrite && is_transport(status)
 }
 
 /// Returns the error for a write that may or may not have been applied.
-pub fn unknown_outcome_error(safety: RetrySafety, node: &str, cause: &str, request_id: &str) -> CliError {
+pub(crate) fn unknown_outcome_error(
+    safety: RetrySafety,
+    node: &str,
+    cause: &str,
+    request_id: &str,
+) -> CliError {
     let advice = match safety {
         RetrySafety::NonIdempotentWrite => "Check `quorate nodes status` before you retry".to_owned(),
         _ => format!("Retry with --request-id {request_id}, which prevents it from being applied twice"),

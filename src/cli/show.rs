@@ -28,7 +28,7 @@ pub fn is_observed(settings: &pb::Settings, cluster_id: &str) -> bool {
 }
 
 /// Returns `text`, or a dash if it is empty.
-pub fn or_dash(text: &str) -> &str {
+pub(crate) fn or_dash(text: &str) -> &str {
     if text.is_empty() { "-" } else { text }
 }
 

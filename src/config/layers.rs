@@ -39,7 +39,7 @@ impl Layer {
 }
 
 /// Reads the main file, and then the drop-in files in the byte order of their names.
-pub fn read_files(main: &Path) -> Result<Vec<Layer>, ConfigError> {
+pub(crate) fn read_files(main: &Path) -> Result<Vec<Layer>, ConfigError> {
     let mut layers = vec![read_file(main)?];
     let directory = main.with_file_name(DROP_IN_DIRECTORY);
     let drop_ins =

@@ -132,7 +132,7 @@ pub fn check(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigErr
 
 /// Validates the contents of the files that webhooks and stores name, so that a mistake does not first show
 /// in a failover.
-pub fn check_files(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigError> {
+pub(crate) fn check_files(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigError> {
     let check_login = |key: String, file: &Option<PathBuf>| {
         let Some(file) = file else { return Ok(()) };
         let text = source.read(&key, file)?;

@@ -475,7 +475,7 @@ impl StepEnd {
 
     /// Returns what a MariaDB server had committed when a `Fence` began to kill the commits that waited for an
     /// acknowledgement. No client has seen a later transaction succeed.
-    pub fn committed_before_fence(&self) -> Option<&GtidSet> {
+    pub(crate) fn committed_before_fence(&self) -> Option<&GtidSet> {
         self.incomplete_transaction()
     }
 

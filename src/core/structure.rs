@@ -185,6 +185,20 @@ pub struct Member {
 }
 
 impl Member {
+    /// Returns whether the member belongs to the working topology. Whether it may be used is for `plan::guard` to say.
+    pub fn is_in_service(&self) -> bool {
+        self.state == MemberState::Normal
+    }
+
+    pub fn is_quarantined(&self) -> bool {
+        matches!(self.state, MemberState::Quarantined { .. })
+    }
+
+    /// Returns whether the member is a former primary that has not rejoined.
+    pub fn is_replaced(&self) -> bool {
+        self.state == MemberState::Replaced
+    }
+
     /// Returns the member as the target of a step.
     pub fn target(&self) -> Target {
         Target { server: self.server.clone(), identity: self.identity.clone(), address: self.address.clone() }

@@ -55,5 +55,5 @@ pub fn start(ports: Ports) -> Actors {
     });
     let peer_handler =
         PeerHandler { context: context.clone(), observer: observer.clone(), leader: leader.clone() };
-    Actors { context: context, observer, leader, discovery, peer_handler: peer_handler }
+    Actors { context, observer, leader, discovery, peer_handler }
 }

@@ -55,12 +55,12 @@ pub struct Translated {
 }
 
 /// Returns the name of the hook list that a key means. orchestrator ignores the case of keys.
-pub fn list_named(key: &str) -> Option<&'static str> {
+pub(crate) fn list_named(key: &str) -> Option<&'static str> {
     LISTS.iter().map(|(name, ..)| *name).find(|name| name.eq_ignore_ascii_case(key))
 }
 
 /// Returns the name of a list's command; the first has the number 1.
-pub fn command_name(list: &str, number: usize) -> String {
+pub(crate) fn command_name(list: &str, number: usize) -> String {
     format!("{}-{number}", list.trim_end_matches("Processes").to_ascii_lowercase())
 }
 

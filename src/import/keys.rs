@@ -218,7 +218,7 @@ const KEYS: &[(&str, Migration, &str)] = &[
 
 /// Returns how a key is migrated, with the note for the report. Like orchestrator, this ignores the key's
 /// case.
-pub fn migration_of(key: &str) -> (Migration, &'static str) {
+pub(crate) fn migration_of(key: &str) -> (Migration, &'static str) {
     let has = |names: &str| names.split_whitespace().any(|name| name.eq_ignore_ascii_case(key));
     let known = KEYS.iter().find(|(names, _, _)| has(names));
     known.map_or((Migration::Unknown, "orchestrator has no such key, and ignores it"), |(_, fate, why)| {

@@ -29,7 +29,7 @@ const TABLES: [(&str, &[&str]); 8] = [
 type Tables = [Vec<Vec<String>>; 8];
 
 /// Reads the state from the SQLite file of an orchestrator node.
-pub fn read_sqlite(file: &Path) -> Result<State, String> {
+pub(crate) fn read_sqlite(file: &Path) -> Result<State, String> {
     let describe = |error| format!("{}: {error}", file.display());
     let database = Database::open(file).map_err(describe)?;
     let mut tables = Tables::default();
@@ -43,7 +43,7 @@ pub fn read_sqlite(file: &Path) -> Result<State, String> {
 }
 
 /// Reads the state from a MySQL backend at `USER:PASSWORD@HOST:PORT/SCHEMA`.
-pub async fn read_mysql(address: &str) -> Result<State, String> {
+pub(crate) async fn read_mysql(address: &str) -> Result<State, String> {
     let usage = || "write --mysql USER:PASSWORD@HOST:PORT/SCHEMA".to_owned();
     let (login, location) = address.rsplit_once('@').ok_or_else(usage)?;
     let (user, password) = login.split_once(':').ok_or_else(usage)?;

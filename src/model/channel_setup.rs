@@ -87,7 +87,7 @@ pub struct ChannelOption {
 pub const BIND: &str = "SOURCE_BIND";
 pub const CONNECT_RETRY: &str = "SOURCE_CONNECT_RETRY";
 pub const RETRY_COUNT: &str = "SOURCE_RETRY_COUNT";
-pub const DELAY: &str = "SOURCE_DELAY";
+pub(crate) const DELAY: &str = "SOURCE_DELAY";
 pub const GET_PUBLIC_KEY: &str = "GET_SOURCE_PUBLIC_KEY";
 pub const PRIVILEGE_CHECKS_USER: &str = "PRIVILEGE_CHECKS_USER";
 pub const REQUIRE_ROW_FORMAT: &str = "REQUIRE_ROW_FORMAT";

@@ -1,8 +1,8 @@
 //! The policy: settings that are replicated to all nodes. The defaults are safe, and are defined only here and in
 //! the module `added`.
 
-mod added;
 mod choices;
+mod environment;
 mod overrides;
 #[cfg(test)]
 mod tests;
@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-pub use self::added::{AddedPolicy, WholePolicy};
 pub use self::choices::{
     Ackers, DrainPolicy, OnDeadSource, OnReadOnlyPrimary, OnWritableReplica, PromotionRule, ScheduledEvents,
     SecondStep, TooFewAckers,
 };
+pub use self::environment::{EnvironmentPolicy, WholePolicy};
 pub use self::overrides::{ClusterPolicy, GROUP_WIDE_KEYS, Overrides};
 use super::{
     filters::{self, Filter},
@@ -26,7 +26,7 @@ use super::{
     sinks::{AskFirst, PreHook, Sink},
 };
 
-/// Returns whether a key has its default value and is therefore not serialized. See [`ADDED_KEYS`].
+/// Returns whether a key has its default value and is therefore not serialized. See [`OPTIONAL_KEYS`].
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -74,7 +74,7 @@ fn is_true(value: &bool) -> bool {
 /// the version of the replicated data format that all voters support.) Older nodes reject a policy that has
 /// unknown keys. So these keys are serialized only if they differ from their default, and setting one
 /// requires its feature level.
-const ADDED_KEYS: &[(&str, &str, u32)] = &[
+const OPTIONAL_KEYS: &[(&str, &str, u32)] = &[
     ("semi_sync_ackers", r#""enough""#, 4),
     ("on_read_only_primary", r#""tell""#, 4),
     ("regions", "{}", 4),
@@ -443,7 +443,7 @@ impl Policy {
         let Ok(Value::Object(mut keys)) = serde_json::to_value(self) else {
             unreachable!("a policy is a plain struct")
         };
-        for (key, default, _) in ADDED_KEYS {
+        for (key, default, _) in OPTIONAL_KEYS {
             let default =
                 || serde_json::from_str(default).expect("the defaults of added keys are valid JSON");
             keys.entry(*key).or_insert_with(default);
@@ -454,7 +454,7 @@ impl Policy {
     /// Returns the feature level that every voter needs in order to read this policy.
     pub fn level(&self) -> u32 {
         let written = serde_json::to_value(self).unwrap_or_default();
-        let added = ADDED_KEYS.iter().filter(|(key, ..)| written.get(key).is_some());
+        let added = OPTIONAL_KEYS.iter().filter(|(key, ..)| written.get(key).is_some());
         // Hook lists, the selection by kind or outcome, and this event were added to `sinks` at feature level 8.
         let is_new = |sink: &Sink| {
             sink.uses_hook_selection() || sink.events.iter().any(|kind| kind == "failure_detected")
@@ -465,8 +465,8 @@ impl Policy {
 
     /// Returns the feature level that introduced a key.
     pub fn level_of_key(key: &str) -> u32 {
-        let otherwise = if AddedPolicy::has_key(key) { AddedPolicy::LEVEL } else { 1 };
-        ADDED_KEYS.iter().find(|(added, ..)| *added == key).map_or(otherwise, |(.., level)| *level)
+        let otherwise = EnvironmentPolicy::level_of_key(key).unwrap_or(1);
+        OPTIONAL_KEYS.iter().find(|(added, ..)| *added == key).map_or(otherwise, |(.., level)| *level)
     }
 
     /// Returns whether the policy assigns datacenters to servers.

@@ -174,7 +174,7 @@ async fn failover(
 }
 
 /// Handles `take-master` for a direct replica of the primary, which is a switchover.
-pub async fn take_over_from(group: &dyn Group, server: &Server) -> ApiResult {
+pub(crate) async fn take_over_from(group: &dyn Group, server: &Server) -> ApiResult {
     let (cluster, to) = (server.cluster.cluster.clone(), server.address().to_owned());
     let started = rpc(group, pb::SwitchoverRequest { cluster, to: to.clone(), ..Default::default() }).await?;
     wait_for_recovery(group, started).await?;
@@ -182,6 +182,6 @@ pub async fn take_over_from(group: &dyn Group, server: &Server) -> ApiResult {
 }
 
 /// Returns the address for an error message, or a placeholder if no candidate was chosen.
-pub fn candidate_name(address: &str) -> &str {
+pub(crate) fn candidate_name(address: &str) -> &str {
     if address.is_empty() { "a new primary" } else { address }
 }

@@ -14,7 +14,7 @@ use quorate_proto::v1 as pb;
 /// The number of entries per page.
 const PAGE_SIZE: usize = 20;
 /// The maximum number of recoveries that a node returns in one response.
-pub const RECOVERIES_MAX: u32 = 1_000;
+pub(crate) const RECOVERIES_MAX: u32 = 1_000;
 /// The maximum number of events that a node returns in one response.
 const EVENTS_MAX: usize = 10_000;
 

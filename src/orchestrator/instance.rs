@@ -39,7 +39,7 @@ pub struct Threads {
 
 impl Threads {
     /// Returns the thread states from the server's last probe.
-    pub fn from_member(member: &pb::Member) -> Self {
+    pub(crate) fn from_member(member: &pb::Member) -> Self {
         let live = member.live.as_ref();
         let io = match live.map_or("", |live| live.receiver.as_str()) {
             "" => -1,
@@ -52,7 +52,7 @@ impl Threads {
     }
 
     /// Returns whether both threads are running.
-    pub fn are_running(self) -> bool {
+    pub(crate) fn are_running(self) -> bool {
         self.io == 1 && self.sql == 1
     }
 }
@@ -87,7 +87,7 @@ pub fn list<'a>(cluster: &pb::Cluster, members: impl IntoIterator<Item = &'a pb:
 }
 
 /// Returns the key that sorts addresses by host and port.
-pub fn sort_key(address: &str) -> (String, u16) {
+pub(crate) fn sort_key(address: &str) -> (String, u16) {
     let address: Option<Address> = address.parse().ok();
     address.map(|address| (address.host, address.port)).unwrap_or_default()
 }

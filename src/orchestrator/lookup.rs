@@ -142,7 +142,7 @@ pub fn replicas<'a>(
 }
 
 /// Returns the ids of the servers in a replication loop. orchestrator calls them co-masters.
-pub fn in_replication_loop(cluster: &pb::Cluster) -> Vec<&str> {
+pub(crate) fn in_replication_loop(cluster: &pb::Cluster) -> Vec<&str> {
     let source = |server: &str| {
         let member = cluster.members.iter().find(|member| member.server == server);
         member.map(|member| member.source_server.as_str()).filter(|source| !source.is_empty())

@@ -223,7 +223,7 @@ async fn relocate(group: &dyn Group, replica: (&str, &str), target: (&str, &str)
 }
 
 /// Validates the move of a server below `target` without running it.
-pub async fn plan_below(group: &dyn Group, server: &str, target: &str) -> Result<(), ApiError> {
+pub(crate) async fn plan_below(group: &dyn Group, server: &str, target: &str) -> Result<(), ApiError> {
     let wish = Some(move_below(vec![server.to_owned()], target));
     rpc(group, pb::ArrangeRequest { wish, validate_only: true, ..Default::default() }).await.map(|_| ())
 }

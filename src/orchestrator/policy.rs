@@ -44,7 +44,7 @@ fn destinations(policy: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Returns whether a failover runs any program on the nodes.
-pub fn has_hooks(policy: &Value) -> bool {
+pub(crate) fn has_hooks(policy: &Value) -> bool {
     !policy["ask_first"].is_null()
         || policy["pre_hooks"].as_array().is_some_and(|hooks| !hooks.is_empty())
         || destinations(policy).any(|to| to.get("command").or(to.get("hooks")).is_some())

@@ -213,7 +213,7 @@ async fn check_global_recoveries(group: &dyn Group) -> ApiResult {
 }
 
 /// Returns the duration of a downtime or maintenance; an empty text means the default.
-pub fn duration_ms(text: &str) -> Result<u64, ApiError> {
+pub(crate) fn duration_ms(text: &str) -> Result<u64, ApiError> {
     milliseconds(if text.is_empty() { DEFAULT_DURATION } else { text }).ok_or_else(|| {
         ApiError::invalid(format!("invalid duration `{text}`; use a form such as 59s, 59m, 23h, 6d or 4w"))
     })

@@ -52,7 +52,7 @@ pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult
 }
 
 /// Returns a server's tags in sorted order, without those that store its pools and its alias.
-pub fn user_tags(member: &pb::Member) -> Vec<(&str, &str)> {
+pub(crate) fn user_tags(member: &pb::Member) -> Vec<(&str, &str)> {
     let tags = member.tags.iter().filter(|(name, _)| !name.starts_with(POOL) && *name != ALIAS_TAG);
     let mut tags: Vec<(&str, &str)> = tags.map(|(name, value)| (name.as_str(), value.as_str())).collect();
     tags.sort_unstable();

@@ -135,7 +135,7 @@ const USAGES: &[&str] = &[
 ];
 
 /// The reason of the error for a path that is no endpoint.
-pub const UNKNOWN_ENDPOINT: &str = "UNKNOWN_ENDPOINT";
+pub(crate) const UNKNOWN_ENDPOINT: &str = "UNKNOWN_ENDPOINT";
 
 /// Returns the error for a request that matches no endpoint, with the correct usage or similar names.
 pub fn unknown(request: &ApiRequest) -> ApiError {

@@ -22,7 +22,7 @@ const POSITION_INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs a topology operation and waits for its result.
-pub async fn run_operation(group: &dyn Group, wish: Wish) -> Result<pb::Operation, ApiError> {
+pub(crate) async fn run_operation(group: &dyn Group, wish: Wish) -> Result<pb::Operation, ApiError> {
     let request = pb::ArrangeRequest { wish: Some(wish), ..Default::default() };
     let mut current = rpc(group, request).await?;
     while matches!(current.state.as_str(), "running" | "undoing") {
@@ -43,7 +43,7 @@ pub async fn run_operation(group: &dyn Group, wish: Wish) -> Result<pb::Operatio
 }
 
 /// Waits for a failover or switchover to finish.
-pub async fn wait_for_recovery(
+pub(crate) async fn wait_for_recovery(
     group: &dyn Group,
     started: pb::OperationResponse,
 ) -> Result<pb::RecoveryRecord, ApiError> {
@@ -67,7 +67,7 @@ pub async fn wait_for_recovery(
 }
 
 /// Waits until these servers have been probed again, or until the timeout.
-pub async fn until_probed(group: &dyn Group, cluster: &str, servers: &[&str]) -> Result<(), ApiError> {
+pub(crate) async fn until_probed(group: &dyn Group, cluster: &str, servers: &[&str]) -> Result<(), ApiError> {
     let since = Instant::now();
     loop {
         let cluster = lookup::cluster(group, cluster).await?;
@@ -85,7 +85,7 @@ pub async fn until_probed(group: &dyn Group, cluster: &str, servers: &[&str]) ->
 }
 
 /// Waits until a replica has applied its source's binlog up to `BINLOG:POSITION`, or stops replicating.
-pub async fn until_applied(group: &dyn Group, address: &str, wanted: &str) -> Result<(), ApiError> {
+pub(crate) async fn until_applied(group: &dyn Group, address: &str, wanted: &str) -> Result<(), ApiError> {
     let order = |text: &str| -> Option<(u64, u64)> {
         let (binlog, position) = text.rsplit_once(':')?;
         Some((binlog.rsplit_once('.')?.1.parse().ok()?, position.parse().ok()?))
@@ -114,6 +114,6 @@ pub async fn until_applied(group: &dyn Group, address: &str, wanted: &str) -> Re
 }
 
 /// Returns a server's current instance object, for the details of a response.
-pub async fn current_instance(group: &dyn Group, address: &str) -> Result<Value, ApiError> {
+pub(crate) async fn current_instance(group: &dyn Group, address: &str) -> Result<Value, ApiError> {
     lookup::server_at(group, address).await.map(|server| super::clusters::server_json(&server))
 }

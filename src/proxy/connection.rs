@@ -34,7 +34,7 @@ const HOLD_AFTER: Duration = Duration::from_millis(50);
 /// The initial delay before failed servers are retried. It doubles, because many clients may be waiting for
 /// one dead server.
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-pub const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long to wait for a replica's greeting before trying another replica.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a connection to the candidate is kept ready. A server closes it after `connect_timeout`, which is
@@ -96,7 +96,7 @@ enum RouteError {
 }
 
 /// Routes a client and forwards its traffic until the connection closes.
-pub async fn serve_client<C: ClientStream + 'static>(
+pub(crate) async fn serve_client<C: ClientStream + 'static>(
     mut client: C,
     listener: Arc<Listener>,
     permit: FilePermit,
@@ -259,7 +259,7 @@ async fn stand_by(route: &mut watch::Receiver<Route>, candidate: &Address, dial:
 }
 
 /// Returns when the route no longer allows new connections to this server.
-pub async fn wait_until_unrouted(route: &mut watch::Receiver<Route>, server: &Address) {
+pub(crate) async fn wait_until_unrouted(route: &mut watch::Receiver<Route>, server: &Address) {
     if route.wait_for(|route| !route.routes_to(server)).await.is_err() {
         std::future::pending().await
     }

@@ -49,17 +49,17 @@ impl Drain {
 
     /// Reports that no request is in flight, so the switchover need not wait for this connection before it
     /// makes the primary read-only.
-    pub fn set_quiet(&self) {
+    pub(crate) fn set_quiet(&self) {
         self.quiet.store(true, SeqCst);
     }
 
     /// A dormant session must clear this before it next asks [`Self::is_requested`]. The session then sees the
     /// request, or the switchover sees the session.
-    pub fn set_dormant(&self, dormant: bool) {
+    pub(crate) fn set_dormant(&self, dormant: bool) {
         self.dormant.store(dormant, SeqCst);
     }
 
-    pub fn has_switched_over(&self) -> bool {
+    pub(crate) fn has_switched_over(&self) -> bool {
         self.switched_over.load(SeqCst)
     }
 
@@ -137,7 +137,7 @@ impl ConnectionTable {
 
     /// Closes the connections to all servers for which `keep` returns false. Returns the handles of the sessions
     /// that were dormant in a switchover, which the caller must abort later.
-    pub fn retain_servers(&self, keep: impl Fn(&Address) -> bool) -> Vec<AbortHandle> {
+    pub(crate) fn retain_servers(&self, keep: impl Fn(&Address) -> bool) -> Vec<AbortHandle> {
         let mut dormant = Vec::new();
         for Connection { server, abort, traffic } in self.lock().open.values() {
             let drain = &traffic.drain;
@@ -154,7 +154,7 @@ impl ConnectionTable {
     }
 
     /// Starts or stops draining all connections.
-    pub fn set_draining(&self, draining: bool) {
+    pub(crate) fn set_draining(&self, draining: bool) {
         self.lock().open.values().for_each(|connection| connection.traffic.drain.request(draining));
     }
 
@@ -173,12 +173,12 @@ impl ConnectionTable {
     }
 
     /// Returns the number of connections to this server.
-    pub fn count_for(&self, server: &Address) -> usize {
+    pub(crate) fn count_for(&self, server: &Address) -> usize {
         self.lock().servers.get(server).copied().unwrap_or_default()
     }
 
     /// Returns the total bytes from and to clients, including closed connections.
-    pub fn total_bytes(&self) -> (u64, u64) {
+    pub(crate) fn total_bytes(&self) -> (u64, u64) {
         let inner = self.lock();
         let open = inner.open.values().map(|connection| connection.traffic.read());
         open.fold(inner.closed_bytes, |(up, down), (more_up, more_down)| (up + more_up, down + more_down))

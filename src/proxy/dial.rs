@@ -69,7 +69,7 @@ impl Drop for Dial {
 }
 
 /// Looks up the names of all members, so that a new primary can be reached while the name servers are down.
-pub fn prefetch_members(resolver: &Resolver, cluster: &ClusterSnapshot) {
+pub(crate) fn prefetch_members(resolver: &Resolver, cluster: &ClusterSnapshot) {
     let replicas = cluster.replicas.iter().map(|replica| &replica.address);
     cluster.primary.iter().chain(replicas).for_each(|member| resolver.prefetch(&member.host));
 }

@@ -107,7 +107,7 @@ pub struct ClusterView {
 
 impl ClusterView {
     /// Returns whether a promotion is in progress, so that neither the old nor the new primary may be used.
-    pub fn is_promoting(&self) -> bool {
+    pub(crate) fn is_promoting(&self) -> bool {
         self.promoting_index > self.settled_index
     }
 
@@ -133,7 +133,7 @@ impl ClusterView {
     }
 
     /// Replaces the replicas that a snapshot's node could not reach with their last known state.
-    pub fn fill_gaps(&self, snapshot: &mut ClusterSnapshot) {
+    pub(crate) fn fill_gaps(&self, snapshot: &mut ClusterSnapshot) {
         for replica in snapshot.replicas.iter_mut().filter(|replica| !replica.is_reachable) {
             if let Some(known) = self.replicas.iter().find(|known| known.address == replica.address) {
                 *replica = Replica { in_service: replica.in_service, ..known.clone() };
@@ -146,7 +146,11 @@ impl ClusterView {
     /// For a linearizable read, `linearizable_after` is the highest index known when the read was sent. If
     /// such a read returns an older index, the Raft group has been restored or recreated, and the view starts
     /// over.
-    pub fn apply_snapshot(&mut self, snapshot: ClusterSnapshot, linearizable_after: Option<u64>) -> bool {
+    pub(crate) fn apply_snapshot(
+        &mut self,
+        snapshot: ClusterSnapshot,
+        linearizable_after: Option<u64>,
+    ) -> bool {
         if snapshot.index < self.index {
             if linearizable_after != Some(self.index) {
                 return false;

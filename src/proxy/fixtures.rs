@@ -35,7 +35,7 @@ pub fn snapshot(index: u64, epoch: u64, primary_port: u16) -> ClusterSnapshot {
 }
 
 /// Returns a view at log index 10 and epoch 1, whose primary is `db(1)`.
-pub fn view_with(replicas: Vec<Replica>) -> ClusterView {
+pub(crate) fn view_with(replicas: Vec<Replica>) -> ClusterView {
     let mut view = ClusterView::default();
     view.apply_snapshot(ClusterSnapshot { replicas, ..snapshot(10, 1, 1) }, None);
     view

@@ -22,7 +22,7 @@ use super::connection_table::Traffic;
 const BUFFER_SIZE: usize = 64 << 10;
 /// The time within which a server starts to run a request. Setting `read_only` waits for statements that are
 /// running.
-pub const REQUEST_STARTS_WITHIN: Duration = Duration::from_millis(100);
+pub(crate) const REQUEST_STARTS_WITHIN: Duration = Duration::from_millis(100);
 
 thread_local! {
     static BUFFER_OF_THREAD: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_SIZE]);

@@ -99,7 +99,7 @@ pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes
 }
 
 /// Like [`run_with`], and reports the expiry of the client certificate that `nodes` reads.
-pub async fn run_with_certificate(
+pub(crate) async fn run_with_certificate(
     options: Options,
     nodes: impl Fn() -> anyhow::Result<Nodes>,
     certificate: Option<PathBuf>,

@@ -93,7 +93,7 @@ impl Listener {
 
     /// Sets the route for new connections, and closes existing connections to servers that it no longer
     /// allows.
-    pub fn set_route(&self, route: Route) {
+    pub(crate) fn set_route(&self, route: Route) {
         let changed = self.route.send_if_modified(|old| {
             let changed = *old != route;
             if let Some(sessions) = self.sessions.as_ref().filter(|_| changed && !old.groups.is_empty()) {

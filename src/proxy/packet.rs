@@ -6,9 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 /// The first byte of an error packet.
 pub const ERROR: u8 = 0xff;
 /// The MySQL error "Too many connections".
-pub const ER_CON_COUNT_ERROR: u16 = 1040;
+pub(crate) const ER_CON_COUNT_ERROR: u16 = 1040;
 /// The MySQL error that is sent when no server is available. Drivers reconnect after it.
-pub const ER_SERVER_SHUTDOWN: u16 = 1053;
+pub(crate) const ER_SERVER_SHUTDOWN: u16 = 1053;
 
 /// Returns an error packet to send instead of a greeting. It has no SQLSTATE, because the client has not
 /// announced protocol 4.1 yet.

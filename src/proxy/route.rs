@@ -32,17 +32,17 @@ impl Route {
     }
 
     /// Returns whether new connections may go to this server.
-    pub fn routes_to(&self, server: &Address) -> bool {
+    pub(crate) fn routes_to(&self, server: &Address) -> bool {
         self.groups.iter().flatten().any(|address| address == server)
     }
 
     /// Returns whether another server is the primary, or is about to be.
-    pub fn has_primary_other_than(&self, old: &Address) -> bool {
+    pub(crate) fn has_primary_other_than(&self, old: &Address) -> bool {
         self.draining || self.groups.iter().flatten().chain(&self.candidate).any(|address| address != old)
     }
 
     /// Returns whether existing connections to this server stay open.
-    pub fn keeps_connections_to(&self, server: &Address) -> bool {
+    pub(crate) fn keeps_connections_to(&self, server: &Address) -> bool {
         self.keep_open.as_ref().is_none_or(|servers| servers.contains(server))
     }
 

@@ -41,7 +41,7 @@ use super::{
 use quorate_model::address::Address;
 
 /// How long after the start of a hold a session may take to reach a transaction boundary.
-pub const BOUNDARY_DEADLINE: Duration = Duration::from_millis(350);
+pub(crate) const BOUNDARY_DEADLINE: Duration = Duration::from_millis(350);
 /// How long a client that is being closed has to take its last response.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -48,7 +48,7 @@ impl ProxyState {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn set_client_expiry(&self, expiry: Option<SystemTime>) {
+    pub(crate) fn set_client_expiry(&self, expiry: Option<SystemTime>) {
         self.lock().client_expiry = expiry;
     }
 
@@ -71,7 +71,7 @@ impl ProxyState {
     }
 
     /// Returns the primary epoch of each cluster.
-    pub fn epochs(&self) -> Vec<(String, u64)> {
+    pub(crate) fn epochs(&self) -> Vec<(String, u64)> {
         self.lock().clusters.iter().map(|(name, view)| (name.clone(), view.epoch)).collect()
     }
 
@@ -81,13 +81,13 @@ impl ProxyState {
     }
 
     /// Records a node's health. Returns whether the node changed between reachable and unreachable.
-    pub fn set_node_health(&self, node: &str, health: NodeHealth) -> bool {
+    pub(crate) fn set_node_health(&self, node: &str, health: NodeHealth) -> bool {
         let before = self.lock().nodes.insert(node.to_owned(), health).unwrap_or(NodeHealth::Unreachable);
         (before == NodeHealth::Unreachable) != (health == NodeHealth::Unreachable)
     }
 
     /// Marks a node that is slow to respond as degraded, so that the other nodes are preferred.
-    pub fn mark_slow(&self, node: &str) {
+    pub(crate) fn mark_slow(&self, node: &str) {
         if let Some(health) = self.lock().nodes.get_mut(node) {
             *health = NodeHealth::Degraded.max(*health);
         }
@@ -106,7 +106,7 @@ impl ProxyState {
 
     /// Returns the names of the clusters that have a listener, or only of those that have a listener for
     /// replicas.
-    pub fn cluster_names(&self, replicas_only: bool) -> Vec<String> {
+    pub(crate) fn cluster_names(&self, replicas_only: bool) -> Vec<String> {
         let inner = self.lock();
         let listeners = inner
             .listeners
@@ -119,7 +119,7 @@ impl ProxyState {
     }
 
     /// Returns the names, and the ids if they are known, of the clusters that have a listener for the primary.
-    pub fn primary_names_and_ids(&self) -> Vec<String> {
+    pub(crate) fn primary_names_and_ids(&self) -> Vec<String> {
         let inner = self.lock();
         let names = inner
             .listeners
@@ -159,7 +159,7 @@ impl ProxyState {
     }
 
     /// Records whether the proxy's own probe can reach a replica.
-    pub fn set_unreachable(&self, server: &Address, unreachable: bool) {
+    pub(crate) fn set_unreachable(&self, server: &Address, unreachable: bool) {
         if unreachable {
             let has_replica =
                 |_: &str, view: &ClusterView| view.replicas.iter().any(|replica| replica.address == *server);
@@ -180,7 +180,7 @@ impl ProxyState {
 
     /// Fills in the snapshot's entries for replicas that its node could not reach, using their last known
     /// state, which other nodes may have reported.
-    pub fn fill_gaps(&self, name: &str, snapshot: &mut ClusterSnapshot) {
+    pub(crate) fn fill_gaps(&self, name: &str, snapshot: &mut ClusterSnapshot) {
         if let Some(view) = self.lock().clusters.get(name) {
             view.fill_gaps(snapshot);
         }
@@ -195,14 +195,14 @@ impl ProxyState {
     }
 
     /// Returns the highest known log index and the id of the named cluster.
-    pub fn index_and_id(&self, name: &str) -> (u64, String) {
+    pub(crate) fn index_and_id(&self, name: &str) -> (u64, String) {
         let inner = self.lock();
         inner.clusters.get(name).map(|view| (view.index, view.cluster.clone())).unwrap_or_default()
     }
 
     /// Applies a node's snapshot of the named cluster. Returns whether it was accepted; see
     /// [`ClusterView::apply_snapshot`].
-    pub fn apply_snapshot(
+    pub(crate) fn apply_snapshot(
         &self,
         name: &str,
         snapshot: &ClusterSnapshot,

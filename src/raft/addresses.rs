@@ -22,7 +22,7 @@ pub async fn member_at(peers: &Peers, id: u64, member: &NodeInfo, address: &str)
 }
 
 /// Uses each of the offered addresses at which its member responds, unless the member responds at its recorded one.
-pub async fn look_for(peers: &Peers, members: &StoredMembership, offered: BTreeMap<u64, String>) {
+pub(crate) async fn look_for(peers: &Peers, members: &StoredMembership, offered: BTreeMap<u64, String>) {
     let look = async |id: u64, member: &NodeInfo| {
         let address = offered.get(&id).filter(|address| **address != member.node_addr)?;
         let (old, new) = tokio::join!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A node that lacks a committed entry for this long does not hold the log.
-pub const BEHIND_MAX: Duration = Duration::from_secs(5);
+pub(crate) const BEHIND_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CatchUp {

@@ -33,7 +33,7 @@ use quorate_proto::raft::v1::raft_client::RaftClient;
 use quorate_proto::raft::v1::{PollLeaderRequest, WatchLeaderRequest};
 
 /// How long the leader holds a follower's `WatchLeader` call.
-pub const WATCH_DURATION: Duration = Duration::from_secs(1);
+pub(crate) const WATCH_DURATION: Duration = Duration::from_secs(1);
 /// Delay before the second attempt to reconnect. The port of a dying process may accept the first.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(2);
 /// Minimum time for which a poll that has a majority waits for the remaining voters.

@@ -22,7 +22,7 @@ use quorate_core::mutant::{Mutant, is_injected};
 /// Metadata key of a rejection's reason code. The caller uses it to recognize a rejection by the gate.
 const REASON: &str = "quorate-reason";
 const RESTORED: &str = "RESTORED";
-pub const RESTORED_TEXT: &str =
+pub(crate) const RESTORED_TEXT: &str =
     "has lost log entries that it acknowledged: its data directory was restored from an older copy";
 
 /// This node's identity in calls between nodes.
@@ -43,7 +43,7 @@ pub struct LocalIdentity {
 
 impl LocalIdentity {
     /// Rejects a call of the consensus protocol if this node's directory is an older copy.
-    pub fn check_not_restored(&self) -> Result<(), Status> {
+    pub(crate) fn check_not_restored(&self) -> Result<(), Status> {
         match self.is_restored.load(Ordering::Relaxed) {
             true => Err(refuse(RESTORED, format!("node {} {RESTORED_TEXT}", self.node_id))),
             false => Ok(()),
@@ -275,7 +275,7 @@ pub fn is_refusal(status: &Status) -> bool {
 }
 
 /// Returns whether a status is the rejection of a node whose directory is an older copy.
-pub fn says_restored(status: &Status) -> bool {
+pub(crate) fn says_restored(status: &Status) -> bool {
     status.metadata().get(REASON).is_some_and(|reason| reason == RESTORED)
 }
 

@@ -31,7 +31,7 @@ use quorate_core::replicated::{
 
 /// Newest format of snapshots and backups. A newer format is rejected. When this number is raised, older formats
 /// must be converted on reading.
-pub const SNAPSHOT_FORMAT: u32 = 5;
+pub(crate) const SNAPSHOT_FORMAT: u32 = 5;
 
 /// The applied state, shared by the state machine and its readers.
 pub struct AppliedState {
@@ -100,7 +100,7 @@ impl AppliedState {
     }
 
     /// Returns the incarnation with which `node` is or was a member.
-    pub fn recorded_incarnation(&self, node: u64) -> Option<String> {
+    pub(crate) fn recorded_incarnation(&self, node: u64) -> Option<String> {
         self.pin().members_ever.get(&node).cloned()
     }
 
@@ -126,7 +126,7 @@ impl AppliedState {
 
     /// Enlarges the state by about 100 bytes for each fictitious member id from 1,000 to `count`.
     #[cfg(test)]
-    pub fn pad_for_test(&self, count: u64) {
+    pub(crate) fn pad_for_test(&self, count: u64) {
         self.copies.edit_for_test(|applied| {
             applied.members_ever.extend((1_000..=count).map(|id| (id, format!("{id:-<90}"))));
         });

@@ -30,7 +30,7 @@ impl AppendResponse {
     }
 
     /// Converts the validated response to a request that follows `previous` and ends at `last`.
-    pub fn into_result(self, previous: Option<LogId>, last: Option<LogId>) -> AppendResult<Types> {
+    pub(crate) fn into_result(self, previous: Option<LogId>, last: Option<LogId>) -> AppendResult<Types> {
         match self {
             Self::Success => Ok(last),
             Self::PartialSuccess(accepted) => Ok(accepted),
@@ -69,7 +69,7 @@ impl VoteMessage {
 
     /// Converts the message on a voter whose vote is `own`. A transfer that names no leader overrides the lease of
     /// whichever leader the voter follows. That is safe, because no read relies on a lease.
-    pub fn into_request(self, own: Vote) -> VoteRequest<Types> {
+    pub(crate) fn into_request(self, own: Vote) -> VoteRequest<Types> {
         let from = self.leadership_transfer_from.or(self.leadership_transfer.then_some(own));
         VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from: from }
     }

@@ -34,7 +34,7 @@ use quorate_proto::raft::v1::{Frame, SnapshotPart, snapshot_part};
 
 /// Largest message that a node accepts. A replication batch is cut off once it reaches 1 MiB, and one command
 /// is at most 1 MiB.
-pub const MESSAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Size of one part of a streamed snapshot.
 const PART_BYTES: usize = 256 * 1024;
 
@@ -243,7 +243,7 @@ fn shared_log(rpc: &VoteRequest<Types>, response: &VoteResponse<Types>) -> Optio
 }
 
 /// Formats a status as its code, its message and the chain of underlying transport errors.
-pub fn format_status(status: &Status) -> String {
+pub(crate) fn format_status(status: &Status) -> String {
     let mut text = format!("{:?}: {}", status.code(), status.message());
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {

@@ -124,7 +124,7 @@ impl Pace {
     }
 
     /// Runs the saving of a vote, and measures it.
-    pub async fn save_vote<T>(&self, vote: &Vote, save: impl Future<Output = T>) -> T {
+    pub(crate) async fn save_vote<T>(&self, vote: &Vote, save: impl Future<Output = T>) -> T {
         let began = Instant::now();
         {
             let mut measured = self.lock();
@@ -145,12 +145,12 @@ impl Pace {
     }
 
     /// Records how long this node took to store entries.
-    pub fn record_sync(&self, took: Duration) {
+    pub(crate) fn record_sync(&self, took: Duration) {
         self.lock().sync.add(took);
     }
 
     /// Records a message from a leader. One without a quorum must not hold back the election of its successor.
-    pub fn record_message(&self, vote: Vote, has_quorum: bool) {
+    pub(crate) fn record_message(&self, vote: Vote, has_quorum: bool) {
         let (mut measured, now) = (self.lock(), Instant::now());
         let previous = measured.last_message.replace((vote, now, has_quorum));
         if let Some((_, at, _)) = previous.filter(|(leader, at, _)| *leader == vote && now - *at <= GAP_MAX) {
@@ -162,7 +162,7 @@ impl Pace {
     }
 
     /// Records by how much a timer of this node was late. Its heartbeats are as late if it leads.
-    pub fn record_lateness(&self, late: Duration) {
+    pub(crate) fn record_lateness(&self, late: Duration) {
         if late <= GAP_MAX {
             self.add_gap(&mut self.lock(), late);
         }
@@ -176,7 +176,7 @@ impl Pace {
     }
 
     /// Records whether this node is a leader that a majority has acknowledged recently.
-    pub fn set_has_quorum(&self, is_leader: bool, has_quorum: bool) {
+    pub(crate) fn set_has_quorum(&self, is_leader: bool, has_quorum: bool) {
         let mut measured = self.lock();
         measured.has_quorum = has_quorum || !is_leader;
         if is_leader && has_quorum {
@@ -206,7 +206,7 @@ impl Pace {
     }
 
     /// Records the duration of a call that got a response, or with `None` that the call has timed out.
-    pub fn record_call(&self, peer: u64, call: Call, took: Option<Duration>) {
+    pub(crate) fn record_call(&self, peer: u64, call: Call, took: Option<Duration>) {
         let mut measured = self.lock();
         let times = measured.calls.entry((peer, call)).or_default();
         times.timeouts_in_a_row = if took.is_some() { 0 } else { times.timeouts_in_a_row.saturating_add(1) };
@@ -218,7 +218,7 @@ impl Pace {
     }
 
     /// Returns the timeout of a call, for which `usual` is enough in a healthy group.
-    pub fn call_timeout(&self, peer: u64, call: Call, usual: Duration) -> Duration {
+    pub(crate) fn call_timeout(&self, peer: u64, call: Call, usual: Duration) -> Duration {
         let measured = self.lock();
         let times = measured.calls.get(&(peer, call)).copied().unwrap_or_default();
         let expected = times.took.delay.max(match call {
@@ -235,7 +235,7 @@ impl Pace {
     }
 
     /// Returns the time that a heartbeat to a peer takes, if that is too long for the leader's lease.
-    pub fn slow_round_trip(&self, peer: u64) -> Option<Duration> {
+    pub(crate) fn slow_round_trip(&self, peer: u64) -> Option<Duration> {
         let took = self.lock().calls.get(&(peer, Call::Heartbeat))?.took.recent();
         self.is_slow(took).then_some(took)
     }
@@ -248,7 +248,7 @@ impl Pace {
     }
 
     /// Returns the time that this node's disk takes for a sync.
-    pub fn sync_time(&self) -> Duration {
+    pub(crate) fn sync_time(&self) -> Duration {
         self.lock().sync.recent()
     }
 
@@ -278,7 +278,7 @@ impl Pace {
     }
 
     /// Returns for how much longer this node must not start an election on a timeout.
-    pub fn election_hold(&self) -> Duration {
+    pub(crate) fn election_hold(&self) -> Duration {
         let measured = self.lock();
         let (patience, usual) = (self.patience_of(&measured), self.profile.election_timeout_max());
         if measured.is_saving_vote {

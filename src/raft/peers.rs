@@ -95,7 +95,7 @@ impl Peers {
     }
 
     /// Records the latest membership.
-    pub fn set_members(&self, nodes: HashMap<u64, NodeInfo>) {
+    pub(crate) fn set_members(&self, nodes: HashMap<u64, NodeInfo>) {
         let is_pending =
             |id: &u64, moved: &mut Moved| nodes.get(id).is_some_and(|node| node.node_addr == moved.from);
         self.moved.lock().unwrap_or_else(PoisonError::into_inner).retain(is_pending);
@@ -107,7 +107,7 @@ impl Peers {
     }
 
     /// Calls a member at its new address, until the membership has another than the old one.
-    pub fn record_move(&self, node_id: u64, moved: Moved) {
+    pub(crate) fn record_move(&self, node_id: u64, moved: Moved) {
         self.moved.lock().unwrap_or_else(PoisonError::into_inner).insert(node_id, moved);
     }
 
@@ -174,7 +174,7 @@ impl Peers {
     }
 
     /// Drops all connections, so that the next call to each peer reconnects with the current certificates.
-    pub fn reset_connections(&self) {
+    pub(crate) fn reset_connections(&self) {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
@@ -184,7 +184,7 @@ impl Peers {
     }
 
     /// Returns the results of recent calls to a node.
-    pub fn contact(&self, node_id: u64) -> Contact {
+    pub(crate) fn contact(&self, node_id: u64) -> Contact {
         let contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
         contacts.get(&node_id).cloned().unwrap_or_default()
     }

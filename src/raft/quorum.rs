@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 /// Returns whether `agrees` holds for a majority of each set of voters. There are two sets during joint consensus.
-pub fn is_quorum(voter_sets: &[BTreeSet<u64>], agrees: impl Fn(u64) -> bool) -> bool {
+pub(crate) fn is_quorum(voter_sets: &[BTreeSet<u64>], agrees: impl Fn(u64) -> bool) -> bool {
     let is_majority =
         |voters: &BTreeSet<u64>| voters.iter().filter(|id| agrees(**id)).count() > voters.len() / 2;
     !voter_sets.is_empty() && voter_sets.iter().all(is_majority)

@@ -64,7 +64,7 @@ where
 }
 
 /// Spawns a task in the given process.
-pub fn spawn_within<T>(process: Option<Arc<dyn Process>>, task: T) -> JoinHandle<T::Output>
+pub(crate) fn spawn_within<T>(process: Option<Arc<dyn Process>>, task: T) -> JoinHandle<T::Output>
 where
     T: Future + Send + 'static,
     T::Output: Send + 'static,
@@ -76,14 +76,16 @@ where
 }
 
 /// Runs blocking work on tokio's blocking pool. In a simulated process, which has one thread, runs it inline.
-pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
     match PROCESS.try_with(|_| ()) {
         Ok(()) => Ok(work()),
         Err(_) => tokio::task::spawn_blocking(work).await.map_err(io::Error::other),
     }
 }
 
-pub fn random_u64() -> u64 {
+pub(crate) fn random_u64() -> u64 {
     PROCESS.try_with(|process| process.chance()).unwrap_or_else(|_| rand::random())
 }
 

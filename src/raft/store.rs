@@ -81,7 +81,9 @@ impl Store {
     }
 
     /// Opens a store like [`Store::open`], on any backend.
-    pub fn with_backend(found: UnverifiedDatabase) -> Result<(Arc<Self>, oneshot::Receiver<()>), StoreError> {
+    pub(crate) fn with_backend(
+        found: UnverifiedDatabase,
+    ) -> Result<(Arc<Self>, oneshot::Receiver<()>), StoreError> {
         let UnverifiedDatabase { folder, base, mark, queue, guard } = found;
         let mark = HighWaterFile::open(mark)?;
         let (closed, ended) = oneshot::channel();
@@ -104,7 +106,7 @@ impl Store {
     }
 
     /// Saves the vote durably.
-    pub async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
+    pub(crate) async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
         let record = Batch::single(VOTE, record::encode(VOTE, vote)?);
         self.cache.set_vote(*vote);
         if is_injected(Mutant::VoteNotFlushed) {
@@ -119,7 +121,7 @@ impl Store {
     }
 
     /// Saves the generation durably.
-    pub async fn save_generation(&self, generation: u64) -> io::Result<()> {
+    pub(crate) async fn save_generation(&self, generation: u64) -> io::Result<()> {
         let record = Batch::single(GENERATION, record::encode(GENERATION, &generation)?);
         self.flusher.flush(Some(Work::Write(Tree::Meta, record))).await
     }
@@ -130,7 +132,7 @@ impl Store {
     }
 
     /// Durably records that this directory is an older copy.
-    pub async fn save_restored(&self) -> io::Result<()> {
+    pub(crate) async fn save_restored(&self) -> io::Result<()> {
         let record = Batch::single(RESTORED, record::encode(RESTORED, &true)?);
         self.flusher.flush(Some(Work::Write(Tree::Meta, record))).await
     }
@@ -141,15 +143,15 @@ impl Store {
     }
 
     /// Durably records that the log starts after `upto`, and removes the entries up to there.
-    pub async fn save_purged(&self, upto: LogId) -> io::Result<()> {
+    pub(crate) async fn save_purged(&self, upto: LogId) -> io::Result<()> {
         self.flusher.flush(Some(Work::Purge(upto))).await
     }
 
-    pub fn flusher(&self) -> &Flusher {
+    pub(crate) fn flusher(&self) -> &Flusher {
         &self.flusher
     }
 
-    pub fn bytes_on_disk(&self) -> io::Result<u64> {
+    pub(crate) fn bytes_on_disk(&self) -> io::Result<u64> {
         self.backend.bytes()
     }
 

@@ -107,7 +107,7 @@ fn load(files: &NodeTls, name: &str) -> Result<(LoadedCertificates, Arc<ServerCo
 
 /// Returns whether a certificate names node `node_id` of `group`. The handshake has already verified its
 /// chain.
-pub fn certifies(certificate: &CertificateDer<'_>, node_id: u64, group: &str) -> bool {
+pub(crate) fn certifies(certificate: &CertificateDer<'_>, node_id: u64, group: &str) -> bool {
     EndEntityCert::try_from(certificate)
         .is_ok_and(|certificate| is_named(&certificate, &certificate_name(node_id, group)))
 }

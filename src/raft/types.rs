@@ -101,7 +101,7 @@ impl Proposal {
     }
 
     /// Returns whether this same Quorate version proposed the command, in which case it must be decodable.
-    pub fn is_of_this_version(&self) -> bool {
+    pub(crate) fn is_of_this_version(&self) -> bool {
         self.version == env!("CARGO_PKG_VERSION")
     }
 
@@ -118,7 +118,7 @@ impl Proposal {
 }
 
 /// Sanitizes a version string from another node for display.
-pub fn sanitize_version(text: &str) -> String {
+pub(crate) fn sanitize_version(text: &str) -> String {
     text.chars().filter(char::is_ascii_graphic).take(40).collect()
 }
 

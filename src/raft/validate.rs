@@ -46,7 +46,7 @@ pub enum InvalidMessage {
 }
 
 /// Validates log entries or a heartbeat from the leader `from`.
-pub fn append_request(rpc: &AppendEntriesRequest<Types>, from: u64, own_term: u64) -> Validation {
+pub(crate) fn append_request(rpc: &AppendEntriesRequest<Types>, from: u64, own_term: u64) -> Validation {
     let term = leader_term(&rpc.vote, from, own_term)?;
     for (label, id) in [("the previous entry", rpc.prev_log_id), ("the committed entry", rpc.leader_commit)] {
         id.map_or(Ok(()), |id| check_log_id(label, id, term))?;
@@ -68,7 +68,7 @@ pub fn append_request(rpc: &AppendEntriesRequest<Types>, from: u64, own_term: u6
 }
 
 /// Validates a vote or pre-vote request.
-pub fn vote_request(rpc: &VoteRequest<Types>, from: u64, own_term: u64) -> Validation {
+pub(crate) fn vote_request(rpc: &VoteRequest<Types>, from: u64, own_term: u64) -> Validation {
     let term = sender_term(&rpc.vote, from, own_term)?;
     if rpc.vote.is_committed() {
         return Err(InvalidMessage::AlreadyElected);
@@ -77,13 +77,13 @@ pub fn vote_request(rpc: &VoteRequest<Types>, from: u64, own_term: u64) -> Valid
 }
 
 /// Validates a request to transfer leadership.
-pub fn transfer_request(rpc: &TransferLeaderRequest<Types>, from: u64, own_term: u64) -> Validation {
+pub(crate) fn transfer_request(rpc: &TransferLeaderRequest<Types>, from: u64, own_term: u64) -> Validation {
     let term = leader_term(rpc.from_leader(), from, own_term)?;
     rpc.last_log_id().map_or(Ok(()), |id| check_log_id("the last entry", *id, term))
 }
 
 /// Validates the header of a snapshot. `committed` is the last entry that this node knows to be committed.
-pub fn snapshot_header(
+pub(crate) fn snapshot_header(
     vote: &Vote,
     meta: &SnapshotMeta,
     from: u64,
@@ -115,7 +115,7 @@ pub fn snapshot_header(
 }
 
 /// Validates a follower's response to `rpc`.
-pub fn append_response(rpc: &AppendEntriesRequest<Types>, response: &AppendResponse) -> Validation {
+pub(crate) fn append_response(rpc: &AppendEntriesRequest<Types>, response: &AppendResponse) -> Validation {
     let sent = rpc.entries.last().map(RaftEntry::log_id).or(rpc.prev_log_id);
     match response {
         AppendResponse::Success => Ok(()),
@@ -133,13 +133,13 @@ pub fn append_response(rpc: &AppendEntriesRequest<Types>, response: &AppendRespo
 }
 
 /// Validates a voter's response to `rpc`.
-pub fn vote_response(rpc: &VoteRequest<Types>, response: &VoteResponse<Types>) -> Validation {
+pub(crate) fn vote_response(rpc: &VoteRequest<Types>, response: &VoteResponse<Types>) -> Validation {
     plausible_term(&response.vote, rpc.vote.leader_id.term)?;
     response.last_log_id.map_or(Ok(()), |id| check_log_id("the last entry", id, u64::MAX))
 }
 
 /// Validates a follower's response to a snapshot that was sent with the vote `sent`.
-pub fn snapshot_response(sent: &Vote, response: &SnapshotResponse<Types>) -> Validation {
+pub(crate) fn snapshot_response(sent: &Vote, response: &SnapshotResponse<Types>) -> Validation {
     if response.vote == *sent { Ok(()) } else { check_higher_vote(&response.vote, sent) }
 }
 

@@ -14,7 +14,7 @@ use quorate_wire::{CertificateFiles, Pems, ReloadableTls, accept::RELOAD_INTERVA
 const ALPN_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// Returns the TLS configuration in `files`, and starts a task that reloads it when the files change.
-pub fn reloading_config(files: CertificateFiles) -> anyhow::Result<ReloadableTls> {
+pub(crate) fn reloading_config(files: CertificateFiles) -> anyhow::Result<ReloadableTls> {
     let pems = files.read()?;
     let current = ReloadableTls::new(server_config(&pems).map_err(anyhow::Error::msg)?);
     tokio::spawn(reload_on_change(files, pems, current.clone()));

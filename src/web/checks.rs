@@ -19,7 +19,7 @@ use quorate_api::backend::{Backend, SharedLiveServer, read_state};
 use quorate_core::{
     analysis::observation::ProbeResult,
     replicated::State,
-    structure::{Cluster, Member, MemberState},
+    structure::{Cluster, Member},
 };
 use quorate_model::{
     address::Address,
@@ -165,7 +165,7 @@ fn is_replica(
         .map(|own_lag| sources.iter().filter_map(|(_, status)| (*status)?.lag_s).fold(own_lag, u64::max));
     match (stopped, lag_s) {
         _ if cluster.primary.as_ref() == Some(&member.server) => fail("the primary"),
-        _ if member.state != MemberState::Normal => {
+        _ if !member.is_in_service() => {
             fail("quarantined, replaced or its identity changed; see `quorate topology`")
         }
         _ if state.downtimes.contains_key(&member.server) => fail("in downtime"),

@@ -73,7 +73,7 @@ pub fn admit(
 
 /// Returns whether a browser addressed another host than the request names, which shows that a reverse proxy
 /// passed it on.
-pub fn is_rewritten(request: &Parts) -> bool {
+pub(crate) fn is_rewritten(request: &Parts) -> bool {
     let text = |name| request.headers.get(name).and_then(|value| value.to_str().ok());
     let host = text(header::HOST).or(request.uri.authority().map(|authority| authority.as_str()));
     text(header::ORIGIN).is_some_and(|origin| origin.split_once("://").map(|(_, site)| site) != host)

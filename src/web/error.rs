@@ -89,7 +89,7 @@ impl IntoResponse for HttpError {
 
 /// Responds with 404 to a path below `/api/v1` that names no method. The route of orchestrator's endpoints
 /// would otherwise take it.
-pub async fn reject_unknown_api_path(request: Request, next: Next) -> Response {
+pub(crate) async fn reject_unknown_api_path(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     if path.split('/').nth(2) != Some("v1") {
         return next.run(request).await;

@@ -61,7 +61,10 @@ pub fn read(message: MessageDescriptor, body: &[u8]) -> Result<DynamicMessage, S
 
 /// Parses a request from query parameters: `name=value` or `outer.inner=value`. A repeated field is given by
 /// repeating its name.
-pub fn read_query(message: MessageDescriptor, pairs: &[(String, String)]) -> Result<DynamicMessage, String> {
+pub(crate) fn read_query(
+    message: MessageDescriptor,
+    pairs: &[(String, String)],
+) -> Result<DynamicMessage, String> {
     let mut fields = Map::new();
     for (name, text) in pairs {
         insert_field(&mut fields, &message, name, text).map_err(|why| format!("`{name}`: {why}"))?;

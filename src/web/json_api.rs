@@ -69,7 +69,7 @@ fn not_allowed(method: &MethodDescriptor) -> HttpError {
 }
 
 /// Rejects a GET request that has a body, because the fields in the body would be ignored.
-pub fn refuse_body(body: &Body) -> Result<(), HttpError> {
+pub(crate) fn refuse_body(body: &Body) -> Result<(), HttpError> {
     match body.size_hint().lower() {
         0 => Ok(()),
         _ => Err(HttpError::invalid(

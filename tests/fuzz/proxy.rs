@@ -206,7 +206,7 @@ proptest! {
             let mut analyzer = Analyzer::new(true);
             analyzer.feed(&snapshot.restore_settings(true).pop().unwrap().body);
             let effects = analyzer.finish();
-            prop_assert!(effects.statements == 1 && !effects.is_unterminated && !effects.runs_stored_programs);
+            prop_assert!(effects.statements == 1 && !effects.doubts.is_unterminated && !effects.uses.stored_programs);
         }
     }
 }

@@ -11,7 +11,7 @@ use std::{
 /// Returns each module with the modules or submodules that the table allows it to import.
 fn allowed_imports() -> Vec<(String, Vec<String>)> {
     let page = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("the page");
-    let table = page.split("| module | responsibility | may import |\n").nth(1).expect("the table of parts");
+    let table = page.split("| crate | responsibility | depends on |\n").nth(1).expect("the table of parts");
     let rows = table.lines().skip(1).take_while(|line| line.starts_with('|'));
     let names = |cell: &str| cell.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
     rows.map(|row| {
@@ -76,9 +76,10 @@ const DAEMON_ONLY: &[&str] = &["daemon/exchange/peer/service"];
 const NEVER_IN_ACTORS: &[&str] = &[
     "Raft",
     "PeerClient",
-    "proto",
+    "quorate_proto",
     "tonic",
     "Executor",
+    "quorate_probe::spawn",
     "probe::spawn",
     "read_once",
     "Session",
@@ -140,11 +141,9 @@ fn sources() -> Vec<Source> {
         .into_iter()
         .map(|path| {
             let inside = path.strip_prefix(&src).expect("found there").to_string_lossy().replace(".rs", "");
-            let part =
-                inside.replace("core/mutant", "mutant").split('/').next().unwrap_or_default().to_owned();
+            let part = inside.split('/').next().unwrap_or_default().to_owned();
             let text = fs::read_to_string(&path).expect("a source file");
-            // The crates are modules of `quorate` too.
-            let code = without_comments(&text).replace("quorate_model::", "crate::model::");
+            let code = without_comments(&text);
             Source { code, part, path, text }
         })
         .collect();
@@ -222,31 +221,42 @@ fn use_trees_are_read() {
 }
 
 #[test]
-fn imports_match_the_architecture_table() {
-    let (table, mut broken, mut used) = (allowed_imports(), Vec::new(), BTreeSet::new());
-    let parts: BTreeSet<&str> = table.iter().map(|(part, _)| part.as_str()).chain(["proto"]).collect();
-    for source in sources().iter().filter(|s| !["lib", "compat", "stamp"].contains(&s.part.as_str())) {
-        let Some((part, allowed)) = table.iter().find(|(part, _)| *part == source.part) else {
-            broken.push(format!("{}: `{}` is not a module in the table", source.path.display(), source.part));
-            continue;
-        };
-        let name = if source.part == "main" { "quorate" } else { "crate" };
-        for path in crate_paths(&source.code, name) {
-            let to = path.split("::").next().unwrap_or_default();
-            // In the crate `core`, `crate::publish` is its own module.
-            if to == part || !parts.contains(to) || (part == "core" && to == "publish") {
-                continue;
-            }
-            match allowed.iter().find(|import| path == **import || path.starts_with(&format!("{import}::"))) {
-                Some(import) => drop(used.insert((part.clone(), import.clone()))),
-                None => broken.push(format!("{} imports {path}", source.path.display())),
-            }
+fn dependencies_match_the_architecture_table() {
+    let table = allowed_imports();
+    let is_listed = |name: &str| name == "proto" || table.iter().any(|(part, _)| part == name);
+    for source in sources().iter().filter(|source| !["main", "stamp"].contains(&source.part.as_str())) {
+        assert!(is_listed(&source.part), "`{}` is not in the table of docs/ARCHITECTURE.md", source.part);
+    }
+    for (part, allowed) in &table {
+        let manifest = fs::read_to_string(root().join(format!("src/{part}/Cargo.toml"))).expect("a crate");
+        let section = manifest.split("[dependencies]").nth(1).and_then(|rest| rest.split("\n[").next());
+        let names = section
+            .unwrap_or_default()
+            .lines()
+            .filter_map(|line| line.strip_prefix("quorate-")?.split(['.', ' ']).next());
+        assert_eq!(
+            names.filter(|name| is_listed(name)).collect::<Vec<_>>(),
+            *allowed,
+            "the dependencies of `{part}`"
+        );
+    }
+}
+
+/// Only the declaration of a file of `compat` may name it.
+#[test]
+fn the_living_code_has_no_released_names() {
+    for source in sources() {
+        for word in [
+            "released::",
+            "released_core",
+            "released_model",
+            "#[deprecated",
+            "#[doc(hidden)]",
+            "use quorate::",
+        ] {
+            assert!(!source.code.contains(word), "{} has `{word}`", source.path.display());
         }
     }
-    assert!(broken.is_empty(), "not in the table of docs/ARCHITECTURE.md:\n{}", broken.join("\n"));
-    let all = table.iter().flat_map(|(part, to)| to.iter().map(move |to| (part.clone(), to.clone())));
-    let unused: Vec<_> = all.filter(|import| !used.contains(import)).collect();
-    assert!(unused.is_empty(), "docs/ARCHITECTURE.md allows imports that do not occur: {unused:?}");
 }
 
 /// docs/ARCHITECTURE.md lists the layers of `core` from the lowest up.
@@ -266,7 +276,7 @@ fn core_layers_import_only_lower_layers() {
         let Some(layer_name) = inside.iter().next().map(|name| name.to_string_lossy().into_owned()) else {
             continue;
         };
-        if ["samples", "lib", "compat", "legacy"].contains(&layer_name.as_str())
+        if ["samples", "lib", "mutant", "legacy"].contains(&layer_name.as_str())
             || inside.iter().any(|name| name == "tests")
         {
             continue;
@@ -299,12 +309,12 @@ fn daemon_folders_import_only_earlier_folders() {
             continue;
         };
         let folder = inside.iter().next().unwrap_or_default().to_string_lossy();
-        if folder == "tests" {
+        if ["lib", "tests"].contains(&&*folder) {
             continue;
         }
         let own = layer(&folder).unwrap_or_else(|| panic!("`daemon::{folder}` is not a listed folder"));
         let paths = crate_paths(&source.code, "crate");
-        let imported = paths.iter().filter_map(|path| path.strip_prefix("daemon::"));
+        let imported = paths.iter().filter_map(|path| path.split("::").next());
         let wrong = imported.filter(|to| layer(to).is_none_or(|at| at > own));
         broken.extend(wrong.map(|to| format!("{} imports daemon::{to}", source.path.display())));
     }
@@ -362,6 +372,10 @@ fn uses(code: &str, name: &str) -> bool {
 fn the_core_is_pure() {
     let mut broken = Vec::new();
     for source in sources().iter().filter(|s| s.part == "core" || s.part == "model") {
+        // A mutant is chosen by the environment, and one reads the clock.
+        if source.path.ends_with("core/mutant.rs") {
+            continue;
+        }
         for word in NEVER_IN_CORE.iter().filter(|word| source.code.contains(*word)) {
             broken.push(format!("{} has `{word}`", source.path.display()));
         }
@@ -418,8 +432,7 @@ fn files_have_a_module_comment_and_stay_short() {
             broken.push(format!("{} does not begin with `//!`", source.path.display()));
         }
         let lines = source.text.lines().count();
-        // `compat` is one flat list of forwarding methods, which splitting would not make clearer.
-        if lines > MAX_LINES && !source.path.ends_with("compat.rs") {
+        if lines > MAX_LINES {
             broken.push(format!("{} has {lines} lines", source.path.display()));
         }
         if source.path.ends_with("mod.rs") {

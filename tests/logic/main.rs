@@ -5,5 +5,6 @@ mod analysis_cases;
 mod answers;
 mod borders;
 mod docs;
+mod released_log;
 mod released_paths;
 mod state_properties;

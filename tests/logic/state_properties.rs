@@ -261,7 +261,7 @@ fn the_logs_reach_every_phase_and_most_refusals() {
     let mut runner = TestRunner::new(fixed_seed_config(1));
     let mut seen: BTreeSet<String> = BTreeSet::new();
     let (mut entries, mut at_current_level) = (0, 0);
-    for _ in 0..300 {
+    for _ in 0..600 {
         let draws = draws(150).new_tree(&mut runner).expect("a value").current();
         let mut state = State::default();
         for (at, draw) in draws.iter().enumerate() {

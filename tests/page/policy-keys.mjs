@@ -3,7 +3,7 @@
 //   node policy-keys.mjs --check    fails if it is out of date
 import { readFileSync, writeFileSync } from 'node:fs'
 
-const source = ['policy.rs', 'policy/added.rs', 'policy/choices.rs'].map(file => readFileSync(new URL(`../../src/model/${file}`, import.meta.url), 'utf8')).join('')
+const source = ['policy.rs', 'policy/environment.rs', 'policy/choices.rs'].map(file => readFileSync(new URL(`../../src/model/${file}`, import.meta.url), 'utf8')).join('')
 const target = new URL('../../src/web/page/policy-keys.js', import.meta.url)
 
 /** Returns the fields or variants of a type, or nothing if these files do not define it. @param {string} declaration */
@@ -23,7 +23,7 @@ const text = `// The description of each policy key. Generated from src/model/po
 
 /** @type {Record<string, string>} */
 export const DESCRIPTIONS = {
-${[...items('struct Policy'), ...items('struct AddedPolicy')].map(field => `  ${field.name}: ${JSON.stringify(describe(field))},\n`).join('')}}
+${[...items('struct Policy'), ...items('struct EnvironmentPolicy')].map(field => `  ${field.name}: ${JSON.stringify(describe(field))},\n`).join('')}}
 `
 
 if (!process.argv.includes('--check')) writeFileSync(target, text)

@@ -77,8 +77,9 @@ fn summary(results: &[SeedResult], checks: &[&str]) -> serde_json::Value {
 
 /// Prints the mutants that this build can enable.
 pub fn list() -> ExitCode {
-    let row = |row: mutant::Description| serde_json::json!({"name": row.name, "promise": row.promise, "wrong": row.wrong});
-    let rows: Vec<_> = mutant::all().map(row).collect();
+    let row =
+        |row: &mutant::Row| serde_json::json!({"name": row.name, "promise": row.promise, "wrong": row.wrong});
+    let rows: Vec<_> = mutant::TABLE.iter().map(row).collect();
     println!("{}", serde_json::json!({"compiled_in": mutant::COMPILED_IN, "mistakes": rows}));
     ExitCode::SUCCESS
 }

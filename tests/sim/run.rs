@@ -13,7 +13,7 @@ use quorate_core::{
     },
 };
 use quorate_model::{
-    policy::{AddedPolicy, WholePolicy},
+    policy::{EnvironmentPolicy, WholePolicy},
     server::{ClusterId, Flavor, ServerId},
 };
 
@@ -266,7 +266,7 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
     let policy = match scenario.holds_upgrade || sim.with(|world| world.seed) % 4 == 2 {
         true => Change::SetPolicy { version: 1, policy: Box::new(scenario.policy.clone()) },
         false => {
-            let policy = Box::new(WholePolicy::new(scenario.policy.clone(), AddedPolicy::upgraded()));
+            let policy = Box::new(WholePolicy::new(scenario.policy.clone(), EnvironmentPolicy::upgraded()));
             Change::SetWholePolicy { version: 1, policy }
         }
     };

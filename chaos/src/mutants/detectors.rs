@@ -49,8 +49,8 @@ impl Detector {
     }
 }
 
-const fn lib(name: &'static str) -> Detector {
-    Detector::Test { target: "lib", name }
+const fn unit(target: &'static str, name: &'static str) -> Detector {
+    Detector::Test { target, name }
 }
 
 const fn core(name: &'static str) -> Detector {
@@ -71,7 +71,7 @@ pub const MUTANTS: &[MutantEntry] = &[
     entry(
         "permit-outlives-pause",
         &[
-            lib("executor::stall_detector::tests::stall_is_detected_before_and_after_the_next_heartbeat"),
+            unit("executor", "stall_detector::tests::stall_is_detected_before_and_after_the_next_heartbeat"),
             live("executor::bounds::mysql::a_permit_from_before_a_pause_sends_nothing"),
         ],
     ),
@@ -81,18 +81,21 @@ pub const MUTANTS: &[MutantEntry] = &[
     ),
     entry(
         "session-not-confirmed",
-        &[lib("daemon::tests::leadership_is_confirmed_again_after_opening_a_session")],
+        &[unit("daemon", "tests::leadership_is_confirmed_again_after_opening_a_session")],
     ),
     entry(
         "foreign-driver-goes-on",
-        &[lib("daemon::tests::a_driver_stops_as_soon_as_another_node_owns_the_recovery")],
+        &[unit("daemon", "tests::a_driver_stops_as_soon_as_another_node_owns_the_recovery")],
     ),
     entry(
         "delegation-not-checked",
         &[
-            lib("daemon::tests::delegations::a_fence_is_refused_if_the_requester_does_not_own_the_recovery"),
-            lib("daemon::tests::delegations::a_fence_is_refused_for_an_aborted_or_finished_recovery"),
-            lib("daemon::tests::delegations::a_fence_is_refused_if_the_recovery_is_aborted_meanwhile"),
+            unit(
+                "daemon",
+                "tests::delegations::a_fence_is_refused_if_the_requester_does_not_own_the_recovery",
+            ),
+            unit("daemon", "tests::delegations::a_fence_is_refused_for_an_aborted_or_finished_recovery"),
+            unit("daemon", "tests::delegations::a_fence_is_refused_if_the_recovery_is_aborted_meanwhile"),
         ],
     ),
     entry("quorum-counts-reporters", &[Detector::Sim]),
@@ -122,7 +125,7 @@ pub const MUTANTS: &[MutantEntry] = &[
     entry("late-start-executed", &[Detector::Sim]),
     entry(
         "foreign-recovery-begun",
-        &[lib("daemon::tests::a_retried_request_does_not_resume_a_recovery_before_its_takeover")],
+        &[unit("daemon", "tests::a_retried_request_does_not_resume_a_recovery_before_its_takeover")],
     ),
     entry(
         "decided-anew-by-successor",
@@ -213,15 +216,15 @@ pub const MUTANTS: &[MutantEntry] = &[
     entry("returned-primary-left-writable", &[Detector::Sim]),
     entry(
         "vote-not-flushed",
-        &[lib("raft::node::durability_tests::every_answered_append_and_vote_survives_a_power_cut")],
+        &[unit("raft", "node::durability_tests::every_answered_append_and_vote_survives_a_power_cut")],
     ),
     entry(
         "applied-index-ahead-of-state",
-        &[lib("raft::node::edge_case_tests::a_node_stops_before_a_command_it_does_not_understand")],
+        &[unit("raft", "node::edge_case_tests::a_node_stops_before_a_command_it_does_not_understand")],
     ),
     entry(
         "incarnation-not-checked",
-        &[lib("raft::node::edge_case_tests::calls_with_a_mismatched_identity_are_rejected")],
+        &[unit("raft", "node::edge_case_tests::calls_with_a_mismatched_identity_are_rejected")],
     ),
     entry(
         "request-id-not-deduplicated",
@@ -296,7 +299,7 @@ pub const MUTANTS: &[MutantEntry] = &[
     entry("failed-promotion-not-resumed", &[core("reconcile::tests::each_rule_acts_as_its_table_says")]),
     entry(
         "only-leader-unfences",
-        &[lib("daemon::tests::delegations::the_fence_is_lifted_for_the_leader_only_in_a_rollback")],
+        &[unit("daemon", "tests::delegations::the_fence_is_lifted_for_the_leader_only_in_a_rollback")],
     ),
     entry(
         "rollback-crosses-rewind",

@@ -47,7 +47,11 @@ fn content_of(field: &str) -> Option<Content> {
 /// Refuses a request that names a cluster outside the grant, no cluster at all, or something unknown.
 /// Requests of callers whose role covers all clusters are left as they are, except for a reseed: a new server
 /// receives all data and Quorate's password, so only an admin may name one.
-pub fn resolve_and_authorize<R: Rpc>(grant: &Grant, request: &mut R, state: &State) -> Result<(), Status> {
+pub(crate) fn resolve_and_authorize<R: Rpc>(
+    grant: &Grant,
+    request: &mut R,
+    state: &State,
+) -> Result<(), Status> {
     let may_add_server = R::PATH == proto::v1::StartReseedRequest::PATH;
     if grant.role >= if may_add_server { Some(Role::Admin) } else { Role::needed(R::PATH) } {
         return Ok(());

@@ -59,13 +59,13 @@ pub fn block(state: &State, block: &Cooldown, now_ms: u64) -> pb::Block {
 }
 
 /// Returns the active recovery cooldowns of a cluster.
-pub fn active_blocks(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Block> {
+pub(crate) fn active_blocks(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Block> {
     let is_active = |b: &&Cooldown| b.cluster == cluster.id && b.lifted.is_none() && b.until_ms > now_ms;
     state.blocks.values().filter(is_active).map(|b| block(state, b, now_ms)).collect()
 }
 
 /// Returns the suspensions and rate limits that currently prevent an automatic failover.
-pub fn failover_obstacles(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Refusal> {
+pub(crate) fn failover_obstacles(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Refusal> {
     let paused = state.suspension_refusal(cluster);
     let rated = state.automatic_rate_refusal(cluster, Class::Primary);
     let doubt = state.primary_in_doubt(cluster).map(|text| pb::Refusal {
@@ -130,7 +130,7 @@ pub fn problem(cluster: &Cluster, problem: &ProblemView) -> pb::Problem {
 }
 
 /// Converts a problem that concerns neither a cluster nor a server.
-pub fn node_problem(problem: &ProblemView) -> pb::Problem {
+pub(crate) fn node_problem(problem: &ProblemView) -> pb::Problem {
     pb::Problem {
         code: problem.code.to_string(),
         class: problem.class.name().to_owned(),
@@ -163,7 +163,7 @@ pub fn summary(state: &State, cluster: &Cluster, problems: Vec<String>) -> pb::C
 }
 
 /// Returns the full description of a cluster, except for its problems and its readiness.
-pub fn cluster_details(
+pub(crate) fn cluster_details(
     state: &State,
     cluster: &Cluster,
     live: &BTreeMap<ServerId, SharedLiveServer>,
@@ -221,7 +221,7 @@ fn with_observed_sources<'a>(
 
 /// Returns the members of a cluster that may not have been adopted yet, in tree order and without probe
 /// results.
-pub fn discovered_members(cluster: &Cluster) -> Vec<pb::Member> {
+pub(crate) fn discovered_members(cluster: &Cluster) -> Vec<pb::Member> {
     let addresses = Addresses::from_cluster(Some(cluster));
     MemberView { state: None, cluster, addresses: &addresses, live: &BTreeMap::new(), now_ms: 0 }.all()
 }
@@ -371,7 +371,7 @@ impl MemberView<'_> {
                     self.state.is_some_and(|it| it.from_outside(self.cluster, primary_facts, ahead) == *ahead)
                 };
                 // Heartbeats too can be the reason for a quarantine.
-                let is_in_service = member.state == MemberState::Normal;
+                let is_in_service = member.is_in_service();
                 ahead_of(facts, primary_facts)
                     .filter(|ahead| !is_fed(ahead))
                     .filter(|ahead| !(is_in_service && heartbeats::explain(ahead, primary_facts, inspected)))

@@ -17,7 +17,7 @@ use quorate_proto::v1 as pb;
 const AGE_AT_LEADER: &str = "only the leader knows the verdict's age";
 
 /// Converts one node's verdict.
-pub fn node_verdict(verdict: &Verdict, voter: bool, addresses: &Addresses) -> pb::Witness {
+pub(crate) fn node_verdict(verdict: &Verdict, voter: bool, addresses: &Addresses) -> pb::Witness {
     let mut message = pb::Witness {
         node: verdict.node,
         voter,
@@ -92,7 +92,7 @@ pub fn agreement(
 
 /// Returns why a forced failover would be refused now unless the verdict is waived, or `None` if a majority
 /// agrees.
-pub fn missing_agreement(
+pub(crate) fn missing_agreement(
     state: &State,
     cluster: &Cluster,
     dated_verdicts: &[DatedVerdict],

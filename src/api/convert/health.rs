@@ -56,7 +56,7 @@ impl<'a> MemberHealth<'a> {
 
 /// Returns the figures that an overview shows. `is_stalled` tells whether a replica receives nothing although
 /// it reports running replication.
-pub fn cluster_figures(
+pub(crate) fn cluster_figures(
     state: &State,
     cluster: &Cluster,
     live: &BTreeMap<ServerId, SharedLiveServer>,

@@ -171,7 +171,7 @@ fn waiver(waiver: Waiver) -> pb::Waiver {
 }
 
 /// Converts a waiver from a request. Returns `None` if it is unspecified or unknown.
-pub fn waiver_from(number: i32) -> Option<Waiver> {
+pub(crate) fn waiver_from(number: i32) -> Option<Waiver> {
     match pb::Waiver::try_from(number).ok()? {
         pb::Waiver::Unspecified => None,
         pb::Waiver::Block => Some(Waiver::Block),

@@ -50,7 +50,7 @@ fn current_key(state: &State, key: &str) -> String {
     }
 }
 
-pub async fn start_or_follow(
+pub(crate) async fn start_or_follow(
     dispatcher: &Dispatcher,
     request: &Request,
     selection: &Selection,

@@ -13,7 +13,7 @@ use crate::{
     dispatcher::Dispatcher,
 };
 use quorate_core::{
-    analysis::{Class, node::AddedCode},
+    analysis::{Class, node::UnstoredCode},
     plan::{
         channels::{Channels, WriteObstacle},
         outage,
@@ -78,7 +78,7 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
             .collect();
         let mut joined = merge(local.remove(&id.0).unwrap_or_default(), &remote);
         // The log has these, so they are the same on every node.
-        joined.retain(|problem| AddedCode::ALL.iter().all(|code| code.name() != problem.code));
+        joined.retain(|problem| UnstoredCode::ALL.iter().all(|code| code.name() != problem.code));
         joined.extend(dispatcher.read_state(|state| channel_problems(state, id)).unwrap_or_default());
         joined.sort_by_key(|problem| rank(&problem.severity));
         // A node that queries this one merges the raw problems itself, so they are not folded for it.
@@ -95,7 +95,7 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
     all
 }
 
-fn added_problem(code: AddedCode, text: String) -> pb::Problem {
+fn unstored_problem(code: UnstoredCode, text: String) -> pb::Problem {
     pb::Problem {
         code: code.name().to_owned(),
         class: Class::None.name().to_owned(),
@@ -109,7 +109,7 @@ fn added_problem(code: AddedCode, text: String) -> pb::Problem {
 fn lacks_log((node, evidence): (u64, String)) -> pb::Problem {
     pb::Problem {
         nodes: vec![node],
-        ..added_problem(AddedCode::NodeLacksLog, format!("node {node} {evidence}"))
+        ..unstored_problem(UnstoredCode::NodeLacksLog, format!("node {node} {evidence}"))
     }
 }
 
@@ -122,14 +122,14 @@ fn channel_problems(state: &State, id: &ClusterId) -> Option<Vec<pb::Problem>> {
         Some(WriteObstacle::Replica(why)) => Some(format!("Quorate writes nothing to the cluster: {why}")),
         _ => None,
     };
-    let found = [(AddedCode::OutsideChannelDown, outside), (AddedCode::OwnWritesSuspended, suspended)];
-    let of_cluster = |(code, text): (AddedCode, Option<String>)| {
+    let found = [(UnstoredCode::OutsideChannelDown, outside), (UnstoredCode::OwnWritesSuspended, suspended)];
+    let of_cluster = |(code, text): (UnstoredCode, Option<String>)| {
         Some(pb::Problem {
             cluster: id.0.clone(),
             alias: cluster.alias.clone().unwrap_or_default(),
             server: primary.address.to_string(),
             nodes: state.voters.keys().copied().collect(),
-            ..added_problem(code, text?)
+            ..unstored_problem(code, text?)
         })
     };
     Some(found.into_iter().filter_map(of_cluster).collect())

@@ -183,7 +183,7 @@ pub fn parser() -> clap::Command {
 }
 
 /// Returns the parser with every subcommand in its help.
-pub fn listing_all(parser: clap::Command) -> clap::Command {
+pub(crate) fn listing_all(parser: clap::Command) -> clap::Command {
     let template = template(&grouped_subcommands(&parser, GROUPS));
     parser.help_template(template)
 }

@@ -6,9 +6,6 @@ use clap::{Arg, ArgMatches, Args, Subcommand, ValueEnum, parser::ValueSource};
 
 /// The id of `--credentials`.
 const CREDENTIALS: &str = "credentials";
-/// The released [`InitArgs`] gains no field, so the value of `--credentials` travels in `nodes` after this character,
-/// which no command line can contain.
-const CREDENTIALS_PREFIX: char = '\0';
 
 /// Arguments of `quorate init`.
 #[derive(Debug, Clone, Args)]
@@ -62,18 +59,13 @@ fn credentials_flag() -> Arg {
 }
 
 impl InitArgs {
-    /// Takes `--credentials` from the matches of `init`. It changes the default of `--replication-user`.
-    pub(crate) fn read_credentials(&mut self, matches: &ArgMatches) {
-        let Some(name) = matches.get_one::<String>(CREDENTIALS) else { return };
-        self.nodes = vec![format!("{CREDENTIALS_PREFIX}{name}")];
+    /// Returns `--credentials` from the matches of `init`. It changes the default of `--replication-user`.
+    pub(crate) fn read_credentials(&mut self, matches: &ArgMatches) -> Option<String> {
+        let name = matches.get_one::<String>(CREDENTIALS)?;
         if matches.value_source("replication_user") != Some(ValueSource::CommandLine) {
             self.replication_user = format!("repl_{name}");
         }
-    }
-
-    /// Returns the value of `--credentials`.
-    pub(crate) fn credentials(&self) -> Option<&str> {
-        self.nodes.first()?.strip_prefix(CREDENTIALS_PREFIX)
+        Some(name.clone())
     }
 }
 

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use crate::error::{CliError, EXIT_NO_LEADER, EXIT_UNREACHABLE};
 
 /// The timeout of one long poll.
-pub const POLL_MS: u32 = 2_000;
+pub(crate) const POLL_MS: u32 = 2_000;
 /// The client stops following if no poll succeeds for this long. The work itself continues.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);

@@ -30,7 +30,7 @@ pub fn waiver(waive: Waive) -> pb::Waiver {
 }
 
 /// Returns the API's numbers for the waivers of a switchover.
-pub fn switchover_waivers(waive: &[SwitchoverWaive]) -> Vec<i32> {
+pub(crate) fn switchover_waivers(waive: &[SwitchoverWaive]) -> Vec<i32> {
     let convert = |waive: &SwitchoverWaive| match waive {
         SwitchoverWaive::PreparedXa => pb::Waiver::PreparedXa,
         SwitchoverWaive::OlderReplicas => pb::Waiver::OlderReplicas,
@@ -39,7 +39,7 @@ pub fn switchover_waivers(waive: &[SwitchoverWaive]) -> Vec<i32> {
 }
 
 /// Adds a hint to a refusal that `--waive` can override.
-pub fn with_waiver(error: CliError) -> CliError {
+pub(crate) fn with_waiver(error: CliError) -> CliError {
     let rule = match error.reason.as_str() {
         "NO_MAJORITY_VERDICT" | "PRIMARY_STILL_ANSWERS" => "verdict",
         "CLUSTER_BLOCKED" => "block",

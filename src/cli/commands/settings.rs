@@ -16,7 +16,7 @@ use quorate_model::suggest::similar_names;
 use quorate_proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient};
 
 /// The policy keys that refer to commands, webhooks or stores in the nodes' files.
-pub const HOOK_KEYS: [&str; 3] = ["sinks", "pre_hooks", "ask_first"];
+pub(crate) const HOOK_KEYS: [&str; 3] = ["sinks", "pre_hooks", "ask_first"];
 
 pub fn operations(channel: Channel) -> OperationsClient<Channel> {
     OperationsClient::new(channel)
@@ -161,7 +161,7 @@ fn sets_hooks(verb: &PolicyCommand) -> bool {
 
 /// Warns about each command, webhook or store that the policy refers to and a node does not define. The
 /// policy is already set, so a failure of this check is not an error.
-pub async fn warn_of_undefined_hooks(session: &mut Session) {
+pub(crate) async fn warn_of_undefined_hooks(session: &mut Session) {
     let request = pb::CheckRequest { target: String::new(), own: false };
     let Ok(checked) = ask!(session, topology, check, request) else { return };
     for finding in checked.findings {

@@ -249,7 +249,7 @@ impl Command {
 
     /// Returns the output format of the `orchestrator` binary, which can differ from that of the client
     /// script.
-    pub fn binary_output_format(&self) -> OutputFormat {
+    pub(crate) fn binary_output_format(&self) -> OutputFormat {
         match self.name {
             "clusters-alias" => Aliases('\t'),
             "forget" => Key,
@@ -260,7 +260,7 @@ impl Command {
     }
 
     /// Returns whether the command acts on the server given by `-i`, which may then list several servers.
-    pub fn takes_server(&self) -> bool {
+    pub(crate) fn takes_server(&self) -> bool {
         self.template.contains("/{instance}")
     }
 

@@ -15,7 +15,7 @@ use quorate_proto::{self as proto, Rpc as _, v1 as pb};
 
 /// The error reason with which a dry run stops at its first change. The error's text says what would have
 /// been done.
-pub const DRY_RUN: &str = "DRY_RUN";
+pub(crate) const DRY_RUN: &str = "DRY_RUN";
 /// The largest response that is accepted.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 

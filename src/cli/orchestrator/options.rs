@@ -113,7 +113,7 @@ impl Options {
     }
 
     /// Sets the value that an option has unless the command line gives it.
-    pub fn set_default(&mut self, name: &'static str, value: String) {
+    pub(crate) fn set_default(&mut self, name: &'static str, value: String) {
         self.defaults.insert(name, value);
     }
 
@@ -188,12 +188,12 @@ impl Options {
     }
 
     /// Returns whether the user asked for help.
-    pub fn wants_help(&self) -> bool {
+    pub(crate) fn wants_help(&self) -> bool {
         self.command() == "help"
     }
 
     /// Returns a copy of the options for each server listed in `-i`, if the command acts on a server.
-    pub fn per_server(&self, command: &Command) -> Vec<Self> {
+    pub(crate) fn per_server(&self, command: &Command) -> Vec<Self> {
         let instance = self.get("instance").filter(|_| command.takes_server());
         let servers: Vec<&str> = instance
             .map(|all| all.split([',', ' ', '\n', '\r', '\t']).filter(|server| !server.is_empty()).collect())

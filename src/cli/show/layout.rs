@@ -12,12 +12,12 @@ pub const TABLE: char = '\u{1d}';
 /// Separates two columns with a gap of two spaces.
 pub const COLUMN: char = '\u{1f}';
 /// Separates two columns with a gap of one space.
-pub const NARROW_COLUMN: char = '\u{1e}';
+pub(crate) const NARROW_COLUMN: char = '\u{1e}';
 /// Ends the heading of a column that is left out if its table does not fit.
 const OPTIONAL: char = '\u{1c}';
 
 /// All layout markers. They must be removed from any text that is put into a cell.
-pub const MARKERS: [char; 3] = [TABLE, COLUMN, NARROW_COLUMN];
+pub(crate) const MARKERS: [char; 3] = [TABLE, COLUMN, NARROW_COLUMN];
 
 /// A run of similar lines is collapsed if it is longer than this.
 const SIMILAR_LINES_MAX: usize = 8;

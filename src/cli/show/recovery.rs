@@ -158,6 +158,23 @@ pub fn details(record: &pb::RecoveryRecord, paint: Style) -> String {
     details_in(record, &pb::RecoveryContext::default(), paint)
 }
 
+fn steps_table(steps: &[pb::StepRecord], paint: Style) -> String {
+    let row = |step: &pb::StepRecord| {
+        let outcome =
+            if step.outcome.starts_with("done") { step.outcome.clone() } else { paint.bad(&step.outcome) };
+        vec![
+            format!("  +{} ms", step.at_ms),
+            step.step.clone(),
+            step.server.clone(),
+            step.node.to_string(),
+            format!("{} ms", step.took_ms),
+            outcome,
+        ]
+    };
+    let rows: Vec<Vec<String>> = steps.iter().map(row).collect();
+    table(&["  AT", "STEP", "SERVER", &optional("NODE"), "TOOK", "OUTCOME"], &rows)
+}
+
 /// Like [`details`], with what was wrong before and what is wrong now.
 pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryContext, paint: Style) -> String {
     let mut text = format!(
@@ -245,23 +262,7 @@ pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryCont
     }
     text.push_str(&candidates(&record.considered, paint));
     if !record.steps.is_empty() {
-        let row = |step: &pb::StepRecord| {
-            let outcome = if step.outcome.starts_with("done") {
-                step.outcome.clone()
-            } else {
-                paint.bad(&step.outcome)
-            };
-            vec![
-                format!("  +{} ms", step.at_ms),
-                step.step.clone(),
-                step.server.clone(),
-                step.node.to_string(),
-                format!("{} ms", step.took_ms),
-                outcome,
-            ]
-        };
-        let rows: Vec<Vec<String>> = record.steps.iter().map(row).collect();
-        text.push_str(&table(&["  AT", "STEP", "SERVER", &optional("NODE"), "TOOK", "OUTCOME"], &rows));
+        text.push_str(&steps_table(&record.steps, paint));
     }
     text
 }

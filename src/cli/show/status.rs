@@ -38,7 +38,7 @@ pub fn text(status: &Status<'_>, paint: Style) -> String {
 
 /// Returns whether a failure of the primary would start an automatic failover now: `on`, or the reason why not
 /// (`running`, `observe`, `off`, `maintenance`, `downtime`, `cooldown`, `backoff` or `rate-limited`).
-pub fn recovery_mode(cluster: &pb::Cluster, settings: &pb::Settings) -> &'static str {
+pub(crate) fn recovery_mode(cluster: &pb::Cluster, settings: &pb::Settings) -> &'static str {
     match cluster.paused.first().map(|refusal| refusal.reason.as_str()) {
         _ if cluster.recovery.is_some() => "running",
         _ if is_observed(settings, &cluster.cluster) => "observe",

@@ -37,7 +37,7 @@ impl Style {
     }
 
     /// Dim, for secondary details.
-    pub fn dim(self, text: &str) -> String {
+    pub(crate) fn dim(self, text: &str) -> String {
         self.with("2", text)
     }
 

@@ -13,7 +13,7 @@ use quorate_orchestrator::pseudo_gtid;
 use quorate_proto::v1 as pb;
 
 /// The deepest level that is still indented further.
-pub const DEPTH_MAX: u32 = 100;
+pub(crate) const DEPTH_MAX: u32 = 100;
 
 /// Formats a summary line, the servers as a tree or a table, and the cluster's problems and cooldowns.
 /// `has_markers` says whether its policy writes Pseudo-GTID markers.

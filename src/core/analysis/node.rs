@@ -20,16 +20,16 @@ pub const CODES: [CodeInfo; 2] = [
     },
 ];
 
-/// The codes that were added after [`Code`] was released. They are never stored in the log.
+/// The codes of problems that are derived when they are listed, and never stored. [`Code`] is part of the stored records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum AddedCode {
+pub enum UnstoredCode {
     NodeLacksLog,
     OutsideChannelDown,
     OwnWritesSuspended,
 }
 
-impl AddedCode {
+impl UnstoredCode {
     pub const ALL: &[Self] = &[Self::NodeLacksLog, Self::OutsideChannelDown, Self::OwnWritesSuspended];
 
     pub fn name(self) -> &'static str {

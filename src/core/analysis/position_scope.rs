@@ -36,7 +36,7 @@ pub(crate) enum Unmet {
 impl Unmet {
     /// Returns whether the replica must be expected to stay stopped. The other conditions matter only after a rotation, a
     /// crash or its own promotion.
-    pub fn strands(&self) -> bool {
+    pub(crate) fn strands(&self) -> bool {
         matches!(self, Self::SeveralSources | Self::NoMarker | Self::LongDelay(_) | Self::IgnoresErrors)
     }
 }

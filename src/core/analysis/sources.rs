@@ -7,7 +7,7 @@ use super::{
     members::server::{ServerReachability, ServerView},
     problem::View,
 };
-use crate::structure::{Member, MemberState};
+use crate::structure::Member;
 use quorate_model::server::ServerId;
 
 /// Returns the intermediate sources that do not respond and from which no reachable replica receives.
@@ -24,7 +24,7 @@ fn is_dead(view: &View<'_>, member: &Member) -> bool {
     let server = ServerView::new(view, None, member);
     // A rejoin task on the source is no obstacle: it waits for the source to return, and the replicas should
     // not. Neither is a downtime, because the replicas still need transactions.
-    let is_left_alone = server.recovery_runs || member.state != MemberState::Normal;
+    let is_left_alone = server.recovery_runs || !member.is_in_service();
     if is_left_alone || !matches!(server.presence, ServerReachability::Away { .. }) {
         return false;
     }

@@ -58,7 +58,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::repeat::Interrupted;
 use crate::{
-    mutant::AddedMutant,
+    mutant::{Mutant, is_injected},
     operation::promotion::{
         ackers::AckersState,
         drain::DrainState,
@@ -337,7 +337,7 @@ impl PromotionMachine {
         let cluster = context.state.clusters.get(&self.recovery.cluster);
         let is_requested = context.state.feature_level >= READINESS_LEVEL
             && cluster.is_some_and(Cluster::is_read_only_by_request)
-            && !AddedMutant::ReadOnlyRequestIgnored.is_injected();
+            && !is_injected(Mutant::ReadOnlyRequestIgnored);
         is_requested || self.decision.as_ref().is_some_and(Decision::lacks_ackers)
     }
 

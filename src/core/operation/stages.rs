@@ -1,9 +1,6 @@
 //! Derives an operation's next jobs from its replicated record alone, so that a new leader can continue it.
 
-use crate::{
-    replicated::{Job, JobKind, Operation, OperationStatus, State},
-    structure::MemberState,
-};
+use crate::replicated::{Job, JobKind, Operation, OperationStatus, State};
 use quorate_model::server::ServerId;
 
 /// The next piece of work for an operation.
@@ -50,8 +47,7 @@ fn rollback_job(state: &State, operation: &Operation, job: &Job) -> Option<Job> 
     let JobKind::Follow { to, .. } = &mut reverse.deed else { return Some(reverse) };
     let in_service = |server: &ServerId| {
         let member = cluster.members.get(server);
-        member.is_some_and(|member| member.state == MemberState::Normal)
-            && state.rejoin_task_of(server).is_none()
+        member.is_some_and(|member| member.is_in_service()) && state.rejoin_task_of(server).is_none()
     };
     let mut later_recoveries = state.recoveries.range(operation.id..).map(|(_, recovery)| recovery);
     if !in_service(to) || later_recoveries.any(|recovery| recovery.old_primary.server == *to) {

@@ -3,7 +3,7 @@
 
 use crate::{
     replicated::{State, state::READINESS_LEVEL},
-    structure::{Cluster, Member, MemberState, desired::SemiSyncGoal},
+    structure::{Cluster, Member, desired::SemiSyncGoal},
 };
 use quorate_model::{policy::Ackers, server::ServerId};
 
@@ -22,7 +22,7 @@ pub(crate) fn is_allowed(state: &State, cluster: &Cluster, primary: &Member, rep
 
 /// Returns whether a drain takes this server out of the record of ackers. That is safe only if the server
 /// cannot acknowledge after the restart that usually follows.
-pub fn leaves_when_drained(state: &State, cluster: &Cluster, server: &ServerId) -> bool {
+pub(crate) fn leaves_when_drained(state: &State, cluster: &Cluster, server: &ServerId) -> bool {
     state.feature_level >= READINESS_LEVEL
         && state.policy_of(&cluster.id).semi_sync_ackers != Ackers::AsTheyAre
         && cluster.starts_without_acknowledging(server)
@@ -39,9 +39,7 @@ pub(crate) fn advice(state: &State, cluster: &Cluster, acks: u32) -> Option<(Str
     let primary = cluster.primary_member().filter(|_| state.feature_level >= READINESS_LEVEL)?;
     let home = state.datacenter_of_member(primary)?;
     let is_remote = |replica: &&Member| {
-        replica.state == MemberState::Normal
-            && !replica.is_binlog_server()
-            && !may_be_local(state, primary, replica)
+        replica.is_in_service() && !replica.is_binlog_server() && !may_be_local(state, primary, replica)
     };
     let remote = cluster.members.values().filter(is_remote).count() as u32;
     let acks_option = match acks.min(remote) {

@@ -175,7 +175,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns whether a replica should not acknowledge while others can.
-    pub fn is_useless(&self, replica: &Replica<'_>) -> bool {
+    pub(crate) fn is_useless(&self, replica: &Replica<'_>) -> bool {
         self.policy() != Ackers::AsTheyAre && replica.is_dead_end
     }
 

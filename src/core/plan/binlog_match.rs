@@ -17,7 +17,10 @@ use std::{
 };
 
 pub use self::domains::GtidStates;
-use crate::{mutant::AddedMutant, step::Coordinates};
+use crate::{
+    mutant::{Mutant, is_injected},
+    step::Coordinates,
+};
 use quorate_model::gtid::GtidSet;
 
 /// The number of transactions before the marker that are compared. MySQL's parallel applier reorders at most 512.
@@ -94,11 +97,6 @@ impl Tail {
     /// Returns whether `name` is one of the markers shortly before the last.
     pub fn has_earlier_marker(&self, name: &str) -> bool {
         self.earlier_markers.iter().any(|earlier| earlier == name)
-    }
-
-    /// Returns the transactions after the last marker.
-    pub fn after_marker(&self) -> impl Iterator<Item = &Fingerprint> {
-        self.transactions.iter().skip(self.marker.as_ref().map_or(usize::MAX, |(_, index)| index + 1))
     }
 
     /// Returns whether it has a transaction of the server with this `server_id`.
@@ -238,7 +236,7 @@ impl<'a> Search<'a> {
         }
         let expected = self.expected[self.matched];
         self.matched += 1;
-        match fingerprint == expected || AddedMutant::TransactionsOnlyCounted.is_injected() {
+        match fingerprint == expected || is_injected(Mutant::TransactionsOnlyCounted) {
             true => Ok(()),
             false => Err(Mismatch::Different),
         }
@@ -271,7 +269,7 @@ impl<'a> Search<'a> {
         }
         let is_local = fingerprint.writer == self.writers.source
             && !self.is_source_primary
-            && !AddedMutant::DonorsOwnWritesCopied.is_injected();
+            && !is_injected(Mutant::DonorsOwnWritesCopied);
         match (self.writers.is_donor, is_local) {
             (true, true) => Err(Mismatch::LocalWrites),
             (is_donor, _) if is_donor || old_source.is_some() => Ok(ControlFlow::Continue(())),

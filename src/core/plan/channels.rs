@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::guard;
 use crate::{
     replicated::{Decision, RecoveryKind, State},
-    structure::{Cluster, Member, MemberState},
+    structure::{Cluster, Member},
 };
 use quorate_model::{
     access::{Access, Login},
@@ -45,8 +44,7 @@ impl Channels<'_> {
         let setup =
             Some(setup).filter(|setup| !is_primary || self.cluster.member_at(&setup.source).is_some())?;
         let is_known = self.state.channel_setup(&member.server).is_some();
-        (guard::in_service(member).is_ok() || !is_known && member.state == MemberState::Replaced)
-            .then_some(setup)
+        (member.is_in_service() || !is_known && member.is_replaced()).then_some(setup)
     }
 
     /// Returns the options of the member's own channel, or of the last one that it had.
@@ -107,10 +105,8 @@ impl Channels<'_> {
         let obstacles = replicas.filter_map(|replica| match self.own(replica) {
             Some(setup) => applier_obstacle(replica, &setup, (self.inspected)(replica), format.as_deref())
                 .map(WriteObstacle::Replica),
-            None => (replica.channels > 0
-                && guard::in_service(replica).is_ok()
-                && (self.inspected)(replica).is_none())
-            .then(|| WriteObstacle::Unknown(replica.address.to_string())),
+            None => (replica.channels > 0 && replica.is_in_service() && (self.inspected)(replica).is_none())
+                .then(|| WriteObstacle::Unknown(replica.address.to_string())),
         });
         obstacles.min_by_key(|obstacle| matches!(obstacle, WriteObstacle::Unknown(_)))
     }

@@ -44,14 +44,14 @@ use super::{
     watermarks::{self, Watermarks},
 };
 use crate::{
-    mutant::{AddedMutant, Mutant, is_injected},
+    mutant::{Mutant, is_injected},
     refusal::{Considered, Refusal},
     replicated::{
         recovery::{CatchUp, Decision, Recovery, RecoveryKind, Revoked, SpecialCases},
         state::{DESIRED_STATE_LEVEL, State},
     },
     step::StepEnd,
-    structure::{Cluster, Member, MemberState},
+    structure::{Cluster, Member},
 };
 use quorate_model::{
     facts::{Channel, ServerFacts},
@@ -260,14 +260,8 @@ pub(crate) fn decide_after(
     let positions = Positions::read(state, cluster, recovery, (inputs, setbacks.leading.as_ref()));
     let inputs = &*second_tier::as_replicas(cluster, recovery, inputs);
     let mut considered = resumed.set_aside.clone();
-    let mut candidates = Vec::new();
-    for member in cluster.members.values().filter(|m| m.server != recovery.old_primary.server) {
-        match eligible(state, cluster, recovery, member, inputs, positions.is_some()) {
-            Ok(candidate) => candidates
-                .push(Candidate { is_overdue: setbacks.overdue.contains(&member.server), ..candidate }),
-            Err(why) => considered.push(not_chosen(member, why.to_string())),
-        }
-    }
+    let mut candidates =
+        eligible_members(state, cluster, recovery, (inputs, setbacks), positions.is_some(), &mut considered);
     // `held` is what the candidate should have, if it can get it: all transactions of the replicas that count.
     let held = union(state, cluster, recovery, inputs, |member| {
         let is_first_tier =
@@ -293,7 +287,7 @@ pub(crate) fn decide_after(
     let required = union(state, cluster, recovery, inputs, |member| {
         is_acker(recovery, inputs, member)
             || candidates.iter().any(|c| c.member.server == member.server)
-            || AddedMutant::UnacknowledgedCommitRequired.is_injected()
+            || is_injected(Mutant::UnacknowledgedCommitRequired)
     });
     let margin = loss::check_semi_sync(
         state,
@@ -332,35 +326,13 @@ pub(crate) fn decide_after(
     if positions.is_none() && inputs.old_primary.is_some() && !is_injected(Mutant::LossNotNamed) {
         known.merge(&errant::held_by_old_primary(state, recovery, inputs));
     }
-    let mut catch_ups = recovery.decision.as_ref().map(|d| d.special.catch_ups.clone()).unwrap_or_default();
-    // A donor that has died since then is no longer among the inputs.
-    catch_ups.iter().for_each(|earlier| known.merge(&earlier.missing));
-    let mut must_hold = best.reported.clone();
-    if let Some(catch_up) = &best.catch_up {
-        must_hold.merge(&catch_up.missing);
-        must_hold.merge(&catch_up.skipped);
-        catch_ups.push(catch_up.clone());
-    }
-    // A switchover waits until the candidate has caught up with the fenced old primary, so nothing is lost.
-    if recovery.kind == RecoveryKind::Switchover && !is_injected(Mutant::SwitchoverWithoutEquality) {
-        must_hold.merge(&known);
-    }
-    let lost = known.subtract(&must_hold).subtract(&best.held);
+    let (must_hold, lost, catch_ups) = outcome_for(recovery, best, known);
     loss::check_loss(state, recovery, &lost)?;
     loss::check_protected_history(state, cluster, recovery, best, &lost)?;
     loss::check_lag(state, recovery, best)?;
-    let (mut others, mut left_alone) = (Vec::new(), Vec::new());
-    for member in cluster.members.values() {
-        // A failed candidate that is not chosen again is left to its rejoin task.
-        let is_set_apart =
-            member.server == best.member.server || resumed.candidates.contains_key(&member.server);
-        if !is_set_apart && is_sibling(cluster, recovery, member) {
-            match left_alone::reason(state, cluster, recovery, inputs, (member, &best.member.server)) {
-                Some(why) => left_alone.push((member.server.clone(), why)),
-                None => others.push(member),
-            }
-        }
-    }
+    // A failed candidate that is not chosen again is left to its rejoin task.
+    let is_set_apart = |server: &ServerId| resumed.candidates.contains_key(server);
+    let (others, left_alone) = siblings_of(state, cluster, recovery, inputs, best, is_set_apart);
     assert!(
         best.member.server != recovery.old_primary.server
             && cluster.members.contains_key(&best.member.server),
@@ -404,6 +376,73 @@ pub(crate) fn decide_after(
     Ok(decision)
 }
 
+/// Returns the members that are pointed at the candidate, and those that are left alone, with the reason.
+fn siblings_of<'a>(
+    state: &State,
+    cluster: &'a Cluster,
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+    best: &Candidate<'_>,
+    is_set_apart: impl Fn(&ServerId) -> bool,
+) -> (Vec<&'a Member>, Vec<(ServerId, String)>) {
+    let (mut others, mut left_alone) = (Vec::new(), Vec::new());
+    for member in cluster.members.values() {
+        if member.server != best.member.server
+            && !is_set_apart(&member.server)
+            && is_sibling(cluster, recovery, member)
+        {
+            match left_alone::reason(state, cluster, recovery, inputs, (member, &best.member.server)) {
+                Some(why) => left_alone.push((member.server.clone(), why)),
+                None => others.push(member),
+            }
+        }
+    }
+    (others, left_alone)
+}
+
+/// Returns what the candidate must hold, which of the `known` transactions are lost, and all catch-ups of the recovery.
+fn outcome_for(
+    recovery: &Recovery,
+    best: &Candidate<'_>,
+    mut known: GtidSet,
+) -> (GtidSet, GtidSet, Vec<CatchUp>) {
+    let mut catch_ups = recovery.decision.as_ref().map(|d| d.special.catch_ups.clone()).unwrap_or_default();
+    // A donor that has died since then is no longer among the inputs.
+    catch_ups.iter().for_each(|earlier| known.merge(&earlier.missing));
+    let mut must_hold = best.reported.clone();
+    if let Some(catch_up) = &best.catch_up {
+        must_hold.merge(&catch_up.missing);
+        must_hold.merge(&catch_up.skipped);
+        catch_ups.push(catch_up.clone());
+    }
+    // A switchover waits until the candidate has caught up with the fenced old primary, so nothing is lost.
+    if recovery.kind == RecoveryKind::Switchover && !is_injected(Mutant::SwitchoverWithoutEquality) {
+        must_hold.merge(&known);
+    }
+    let lost = known.subtract(&must_hold).subtract(&best.held);
+    (must_hold, lost, catch_ups)
+}
+
+/// Returns the members that could be promoted, and adds the others to `considered`.
+fn eligible_members<'a>(
+    state: &State,
+    cluster: &'a Cluster,
+    recovery: &Recovery,
+    (inputs, setbacks): (&'a DecisionInputs, &Setbacks),
+    is_by_position: bool,
+    considered: &mut Vec<Considered>,
+) -> Vec<Candidate<'a>> {
+    let mut candidates = Vec::new();
+    for member in cluster.members.values().filter(|m| m.server != recovery.old_primary.server) {
+        match eligible(state, cluster, recovery, member, inputs, is_by_position) {
+            Ok(candidate) => candidates
+                .push(Candidate { is_overdue: setbacks.overdue.contains(&member.server), ..candidate }),
+            Err(why) => considered.push(not_chosen(member, why.to_string())),
+        }
+    }
+    candidates
+}
+
 fn not_chosen(member: &Member, why: String) -> Considered {
     Considered { server: member.server.clone(), address: member.address.to_string(), chosen: false, why }
 }
@@ -419,8 +458,7 @@ fn union(
 ) -> GtidSet {
     let mut held = GtidSet::empty(cluster.flavor);
     let old_primary = errant::held_by_old_primary(state, recovery, inputs);
-    let is_in_service =
-        |m: &&Member| m.state == MemberState::Normal && m.server != recovery.old_primary.server;
+    let is_in_service = |m: &&Member| m.is_in_service() && m.server != recovery.old_primary.server;
     for (server, facts) in &inputs.facts {
         let Some(member) = cluster.members.get(server).filter(is_in_service).filter(|m| include(m)) else {
             continue;
@@ -547,7 +585,7 @@ fn is_sibling(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
     let was_detached = recovery.kind != RecoveryKind::Switchover
         && member.source.is_none()
         && recovery.revoked.iter().any(|read| read.target.server == member.server);
-    (follows || was_detached || is_old_primary && member.channels <= 1) && member.state == MemberState::Normal
+    (follows || was_detached || is_old_primary && member.channels <= 1) && member.is_in_service()
 }
 
 /// Returns the member and its replication channel, in the form in which a recovery lists a replica.

@@ -21,7 +21,7 @@ pub(super) enum Incompatibility {
 impl Incompatibility {
     /// Returns whether replication is certain to stop. An older version often goes on working, and so does
     /// a pair in which either server has the format `MIXED`.
-    pub fn stops_replication(&self) -> bool {
+    pub(crate) fn stops_replication(&self) -> bool {
         match self {
             Self::GtidMode => true,
             Self::Format { replica, of_source } => {

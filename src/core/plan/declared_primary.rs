@@ -14,7 +14,7 @@ use crate::{
         ServerCommand,
         position::{self, Junction, order},
     },
-    structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinCause},
+    structure::{Cluster, Member, rejoin_tasks::RejoinCause},
 };
 use quorate_model::{
     facts::{Channel, Receiver, ServerFacts},
@@ -60,18 +60,7 @@ pub fn plan(
 }
 
 /// Plans the declaration as a recovery, which repoints the replicas itself and leaves the old channel to the reconciler. A group whose upgrade is held gets the
-/// rejoin tasks of [`plan`] instead.
-pub fn plan_recovery(
-    state: &State,
-    cluster: &Cluster,
-    new: &Member,
-    facts: &BTreeMap<ServerId, ServerFacts>,
-    accepts_loss: bool,
-) -> Result<Declaration, Refusal> {
-    plan_with_history(state, cluster, new, (facts, &LastSeen::default()), accepts_loss)
-}
-
-/// Like [`plan_recovery`], and also counts what the members that do not respond are known to have.
+/// rejoin tasks of [`plan`] instead. It also counts what the members that do not respond are known to have.
 pub fn plan_with_history(
     state: &State,
     cluster: &Cluster,
@@ -95,7 +84,7 @@ pub fn plan_with_history(
         let channels = facts.get(&member.server).into_iter().flat_map(|facts| &facts.channels);
         let mut sources = channels.filter_map(|channel| cluster.source_of(channel));
         let source = sources.next().map(|source| &source.server).or(member.source.as_ref());
-        member.server != new.server && guard::in_service(member).is_ok() && source == cluster.primary.as_ref()
+        member.server != new.server && member.is_in_service() && source == cluster.primary.as_ref()
     };
     for member in cluster.members.values().filter(is_behind) {
         let channel = facts.get(&member.server).and_then(|facts| facts.channel(&member.channel));
@@ -197,7 +186,7 @@ fn positions(
             old.address, new.address
         ));
     }
-    for member in cluster.members.values().filter(|member| guard::in_service(member).is_ok()) {
+    for member in cluster.members.values().filter(|member| member.is_in_service()) {
         let Some(received) = channel(member).filter(|channel| !channel.by_gtid).map(position::received)
         else {
             continue;
@@ -239,6 +228,54 @@ fn attachment_obstacle(
     compatibility::certain_failure(facts?, new_facts).map(|why| why.to_string())
 }
 
+/// Returns the transactions that the new primary lacks, with a warning for each holder. Refuses unless `accepts_loss`.
+fn given_up(
+    cluster: &Cluster,
+    (old, new): (&Member, &Member),
+    new_facts: &ServerFacts,
+    (facts, last_seen): (&BTreeMap<ServerId, ServerFacts>, &LastSeen),
+    accepts_loss: bool,
+) -> Result<(GtidSet, Vec<String>), Refusal> {
+    let name = &new.address;
+    let mut warnings = Vec::new();
+    let unapplied = new_facts.executed.lost_since(&new_facts.executed_or_received());
+    let mut lost = unapplied.clone();
+    if !unapplied.is_empty() {
+        let why = format!("{name} has received {unapplied}, but has not applied them");
+        match accepts_loss {
+            true => warnings.push(why),
+            false => return Err(Refusal::PossibleDataLoss { why: format!("{why}; see --accept-loss") }),
+        }
+    }
+    for member in
+        cluster.members.values().filter(|member| member.is_in_service() && member.server != new.server)
+    {
+        let held = facts.get(&member.server).map(ServerFacts::executed_or_received).or_else(|| {
+            warnings.push(format!(
+                "{} does not respond, and may have transactions that {name} lacks",
+                member.address
+            ));
+            last_seen.watermarks.get(&member.server).map(|watermark| watermark.held.clone())
+        });
+        let Some(held) = held else { continue };
+        // The servers are read at slightly different times, and the new primary is taking writes.
+        let mut only_there = new_facts.executed.lost_since(&held);
+        only_there = only_there.subtract(&only_there.written_by(&new.identity));
+        if member.server != old.server {
+            only_there = only_there.subtract(&only_there.written_by(&member.identity));
+        }
+        lost.merge(&only_there);
+        if !only_there.is_empty() {
+            let why = format!("{} has {only_there}, which {name} lacks", member.address);
+            match accepts_loss {
+                true => warnings.push(format!("{why}; it will be quarantined")),
+                false => return Err(Refusal::PossibleDataLoss { why: format!("{why}; see --accept-loss") }),
+            }
+        }
+    }
+    Ok((lost, warnings))
+}
+
 /// Returns the declaration, and the transactions that the operator gives up.
 fn plan_with_loss(
     cluster: &Cluster,
@@ -265,44 +302,10 @@ fn plan_with_loss(
         let old = &old.address;
         return refuse(format!("{old} is writable too. Run `quorate read-only on {old}` first"));
     }
-    let in_service = || cluster.members.values().filter(|member| member.state == MemberState::Normal);
-    let mut warnings = Vec::new();
-    let unapplied = new_facts.executed.lost_since(&new_facts.executed_or_received());
-    let mut lost = unapplied.clone();
-    if !unapplied.is_empty() {
-        let why = format!("{name} has received {unapplied}, but has not applied them");
-        match accepts_loss {
-            true => warnings.push(why),
-            false => return Err(Refusal::PossibleDataLoss { why: format!("{why}; see --accept-loss") }),
-        }
-    }
-    for member in in_service().filter(|member| member.server != new.server) {
-        let held = facts.get(&member.server).map(ServerFacts::executed_or_received).or_else(|| {
-            warnings.push(format!(
-                "{} does not respond, and may have transactions that {name} lacks",
-                member.address
-            ));
-            last_seen.watermarks.get(&member.server).map(|watermark| watermark.held.clone())
-        });
-        let Some(held) = held else { continue };
-        // The servers are read at slightly different times, and the new primary is taking writes.
-        let mut only_there = new_facts.executed.lost_since(&held);
-        only_there = only_there.subtract(&only_there.written_by(&new.identity));
-        if member.server != old.server {
-            only_there = only_there.subtract(&only_there.written_by(&member.identity));
-        }
-        lost.merge(&only_there);
-        if !only_there.is_empty() {
-            let why = format!("{} has {only_there}, which {name} lacks", member.address);
-            match accepts_loss {
-                true => warnings.push(format!("{why}; it will be quarantined")),
-                false => return Err(Refusal::PossibleDataLoss { why: format!("{why}; see --accept-loss") }),
-            }
-        }
-    }
+    let (lost, mut warnings) = given_up(cluster, (old, new), new_facts, (facts, last_seen), accepts_loss)?;
     warnings.extend(cluster.rewind_warning());
     let stays_behind = |member: &&Member| {
-        member.server != new.server
+        member.is_in_service() && member.server != new.server
             && member.source.as_ref() == Some(&old.server)
             && member.channels <= 1
             && manual::recorded(cluster, &member.server).is_none()
@@ -345,7 +348,7 @@ fn plan_with_loss(
         (Change::StartOperation(Box::new(StartOperation { epoch: cluster.epoch + 1, ..start })), why)
     };
     let removals = new_facts.channels.iter().filter(has_lost_relay_log).map(remove);
-    let repoints = removals.chain(in_service().filter(stays_behind).map(repoint)).collect();
+    let repoints = removals.chain(cluster.members.values().filter(stays_behind).map(repoint)).collect();
     Ok((Declaration { change, repoints, warnings }, lost))
 }
 
@@ -357,6 +360,16 @@ mod tests {
         samples::{self, id},
     };
     use quorate_model::server::Flavor;
+
+    fn plan_recovery(
+        state: &State,
+        cluster: &Cluster,
+        new: &Member,
+        facts: &BTreeMap<ServerId, ServerFacts>,
+        accepts_loss: bool,
+    ) -> Result<Declaration, Refusal> {
+        plan_with_history(state, cluster, new, (facts, &LastSeen::default()), accepts_loss)
+    }
 
     #[test]
     fn only_a_writable_server_that_lacks_nothing_is_declared() {

@@ -2,7 +2,7 @@
 
 use super::guard::{self, Chosen, Use};
 use crate::{
-    mutant::AddedMutant,
+    mutant::{Mutant, is_injected},
     replicated::State,
     structure::{Cluster, Durability, Member},
 };
@@ -17,9 +17,11 @@ impl State {
         let mut policy = Cow::Borrowed(self.policy_of(&cluster.id));
         // A failover by position cannot prove that it loses nothing, so such a cluster is shown as unprotected.
         let is_protected = self.stays_protected_in_failover(cluster) && !policy.failover_by_position;
-        if !is_protected && !AddedMutant::PauseTakenForDeath.is_injected() {
-            let more_ms =
-                self.added_policy_of(&cluster.id).unprotected_silence_ms.saturating_sub(policy.silence_ms);
+        if !is_protected && !is_injected(Mutant::PauseTakenForDeath) {
+            let more_ms = self
+                .environment_policy_of(&cluster.id)
+                .unprotected_silence_ms
+                .saturating_sub(policy.silence_ms);
             if more_ms > policy.soft_confirm_for_ms {
                 policy.to_mut().soft_confirm_for_ms = more_ms;
             }

@@ -301,7 +301,7 @@ pub fn rehearse(
 }
 
 /// Returns the warning about a drained server that has not left the record of ackers.
-pub fn still_an_acker(address: &impl std::fmt::Display) -> String {
+pub(crate) fn still_an_acker(address: &impl std::fmt::Display) -> String {
     format!(
         "{address} still counts as a semi-sync replica. If its host is switched off now, it blocks failovers until \
          you run `quorate retire {address}`"

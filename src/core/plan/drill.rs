@@ -9,15 +9,16 @@ mod verify;
 use std::collections::BTreeMap;
 
 pub use self::verify::{Verification, summarize};
+use super::guard::{self, Chosen, Use};
 use crate::{
     refusal::format_seconds,
     replicated::{
         Ending, OperationStatus, Recovery, RecoveryKind, State,
         drill::{DrillPhase, DrillVerdict, PhaseResult, RunningDrill},
     },
-    structure::{Cluster, MemberState},
+    structure::Cluster,
 };
-use quorate_model::{facts::ServerFacts, policy::PromotionRule, server::ServerId};
+use quorate_model::{facts::ServerFacts, server::ServerId};
 
 /// The time that a drill may take in addition to its waits. After that it stops where it is, because nobody
 /// expects another switchover.
@@ -55,7 +56,7 @@ pub fn obstacles(state: &State, cluster: &Cluster, facts: &BTreeMap<ServerId, Se
         let address = &member.address;
         if let Some(downtime) = state.downtimes.get(&member.server) {
             found.push(format!("{address} is in downtime (set by {}): {}", downtime.by, downtime.why));
-        } else if member.state != MemberState::Normal {
+        } else if !member.is_in_service() {
             found.push(format!("{address} is out of service"));
         } else if !facts.contains_key(&member.server) {
             found.push(format!("{address} does not respond"));
@@ -63,12 +64,14 @@ pub fn obstacles(state: &State, cluster: &Cluster, facts: &BTreeMap<ServerId, Se
     }
     let Some(primary) = cluster.primary_member() else { return found };
     let Some(facts) = facts.get(&primary.server) else { return found };
-    let obstacle = if state.rule_of(&primary.server) == PromotionRule::MustNot {
-        "its promotion rule is must_not"
+    let obstacle = if let Err(hold) =
+        guard::may(state, cluster, (primary, Some(facts)), Use::Promote, Chosen::ByOperator)
+    {
+        hold.to_string()
     } else if !facts.log_replica_updates {
-        "log_replica_updates is off"
+        "log_replica_updates is off".to_owned()
     } else if facts.channels.len() > usize::from(cluster.co_primary().is_some()) {
-        "it replicates from another source"
+        "it replicates from another source".to_owned()
     } else {
         return found;
     };

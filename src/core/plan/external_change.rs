@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::structure::{Cluster, Member, MemberState};
+use crate::structure::{Cluster, Member};
 use quorate_model::{
     facts::{Receiver, ServerFacts},
     server::ServerId,
@@ -62,7 +62,7 @@ pub fn detect(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<ServerFacts>>) -
             return unclear(format!("{} are writable and have no source", names.join(" and ")));
         }
     };
-    if new.state != MemberState::Normal {
+    if !new.is_in_service() {
         return unclear(format!("{} is writable but out of service; confirm it first", new.address));
     }
     let old_follows = follows(cluster, facts, old, new);
@@ -85,7 +85,7 @@ pub fn detect(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<ServerFacts>>) -
             new.address, old.address
         ));
     }
-    let in_service = |m: &&Member| m.server != new.server && m.state == MemberState::Normal;
+    let in_service = |m: &&Member| m.server != new.server && m.is_in_service();
     if let Some(stray) = others().filter(in_service).find(|m| !follows(cluster, facts, m, new)) {
         return unclear(format!(
             "{} is writable, and {} is not seen replicating from it",
@@ -120,8 +120,7 @@ pub(crate) fn replacement<'a>(
     let reachable = || cluster.members.values().filter(|member| facts.contains_key(&member.server));
     let writable: Vec<&Member> = reachable().filter(|member| facts[&member.server].writable()).collect();
     let [new] = writable[..] else { return None };
-    let mut others =
-        reachable().filter(|m| m.server != new.server && m.state == MemberState::Normal).peekable();
+    let mut others = reachable().filter(|m| m.server != new.server && m.is_in_service()).peekable();
     let is_primary = is_promoted_by_hand(cluster, new, &facts[&new.server]) && others.peek().is_some();
     (is_primary && others.all(|other| follows(cluster, facts, other, new))).then_some(new)
 }
@@ -129,7 +128,7 @@ pub(crate) fn replacement<'a>(
 /// Returns whether a former replica looks as if an operator has promoted it.
 pub fn is_promoted_by_hand(cluster: &Cluster, member: &Member, facts: &ServerFacts) -> bool {
     cluster.primary.as_ref() != Some(&member.server)
-        && member.state == MemberState::Normal
+        && member.is_in_service()
         && facts.alliance.is_none()
         && is_writable_without_source(facts)
         && !cluster.was_found_writable(&member.server)

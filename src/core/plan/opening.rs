@@ -87,8 +87,7 @@ fn open_failures<'a>(
 ) -> impl Iterator<Item = (&'a Recovery, &'a Decision)> {
     state.failed_promotions(cluster).filter(|(failed, decision)| {
         let candidate = cluster.members.get(&decision.candidate.server);
-        let is_quarantined =
-            candidate.is_some_and(|member| matches!(member.state, MemberState::Quarantined { .. }));
+        let is_quarantined = candidate.is_some_and(|member| member.is_quarantined());
         !(is_quarantined && state.has_reopened_since(failed))
     })
 }
@@ -244,7 +243,7 @@ pub(crate) fn check_candidates_writes<'a>(
         };
         // The candidate had no such write when it rejoined, so only its ackers can have one. Any other is errant.
         let has_rejoined =
-            is_past && cluster.members.get(&candidate.server).is_some_and(|it| guard::in_service(it).is_ok());
+            is_past && cluster.members.get(&candidate.server).is_some_and(|it| it.is_in_service());
         let may_hold = |holder: &Member| {
             !has_rejoined || ackers.iter().any(|acker| acker.target.server == holder.server)
         };
@@ -295,9 +294,8 @@ pub(crate) fn check_positions<'a>(
     (primary, ends): (&Member, &[Coordinates]),
     read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
 ) -> Result<(), Obstacle> {
-    let counts = |member: &&Member| {
-        guard::in_service(member).is_ok() || cluster.durability.ackers().contains(&member.server)
-    };
+    let counts =
+        |member: &&Member| member.is_in_service() || cluster.durability.ackers().contains(&member.server);
     let mut replicas: Vec<_> = (cluster.members.values().filter(counts))
         .filter_map(|member| {
             let facts = read(&member.server)?;

@@ -2,7 +2,6 @@
 //! and a replica that a change of the primary left behind. Each gets a rejoin task, which fences and repoints
 //! it. The log calls such a task an order (`Change::IssueOrder`).
 
-use super::guard;
 use crate::{
     replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State, state::READINESS_LEVEL},
     structure::{Cluster, Member, MemberState, Target, rejoin_tasks::RejoinCause, starts::WriteMode},
@@ -43,9 +42,8 @@ pub fn writable_replica(state: &State, server: &ServerId, facts: &ServerFacts) -
     let detached = facts.channels.iter().all(|channel| channel.receiver == Receiver::Stopped);
     // A replica that is out of service is not repointed in a change of the primary, and is not listed as left
     // behind.
-    let was_placed_by_operator = |replica: &Member| {
-        replica.state == MemberState::Normal && !were_left_behind(state, server, &replica.server)
-    };
+    let was_placed_by_operator =
+        |replica: &Member| replica.is_in_service() && !were_left_behind(state, server, &replica.server);
     let is_exempt = state.policy_of(&cluster.id).on_writable_replica == OnWritableReplica::Tell
         // The record of its role may be wrong: it could be another application's primary.
         || state.feature_level >= READINESS_LEVEL
@@ -54,7 +52,7 @@ pub fn writable_replica(state: &State, server: &ServerId, facts: &ServerFacts) -
         || facts.alliance.is_some()
         // A server that has replicas and no source was promoted by an operator, so the two primaries are only
         // reported. That is not assumed of a server whose identity is in doubt.
-        || detached && member.state == MemberState::Normal && cluster.replicas_of(server).any(was_placed_by_operator);
+        || detached && member.is_in_service() && cluster.replicas_of(server).any(was_placed_by_operator);
     let needs_fence = facts.writable() && member.identity.matches(&facts.identity) && !is_exempt;
     (needs_fence && state.rejoin_task_of(server).is_none()).then(|| WritableReplica {
         cluster: cluster.id.clone(),
@@ -87,7 +85,7 @@ pub(crate) fn displaced(state: &State, id: &ClusterId, epoch: u64) -> Vec<Server
                 Some(Ending::Failed) => {
                     is_below_candidate
                         && state.may_have_moved_early(recovery, &member.server)
-                        && cluster.members.get(candidate).is_some_and(|m| m.state != MemberState::Normal)
+                        && cluster.members.get(candidate).is_some_and(|m| !m.is_in_service())
                 }
                 _ => {
                     (is_below_candidate || member.channels == 0)
@@ -96,7 +94,7 @@ pub(crate) fn displaced(state: &State, id: &ClusterId, epoch: u64) -> Vec<Server
             };
             is_away && !was_moved(state, &member.server, recovery.id)
         };
-        member.state == MemberState::Normal
+        member.is_in_service()
             && cluster.primary.as_ref() != Some(&member.server)
             && member.source != cluster.primary
             && state.recoveries_of(id).filter(|recovery| recovery.epoch == epoch).any(by)
@@ -116,7 +114,7 @@ pub(crate) fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
 /// `offline_mode`. Its applier may be inside an incomplete transaction, which blocks read-only until it is removed.
 pub fn channel_blocking_fence(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<String> {
     let (cluster, [channel]) = (state.cluster_of(server)?, &facts.channels[..]) else { return None };
-    let may_block = cluster.members.get(server)?.state == MemberState::Replaced
+    let may_block = cluster.members.get(server)?.is_replaced()
         && facts.offline_mode == Some(true)
         && !facts.read_only
         && channel.receiver == Receiver::Stopped
@@ -205,7 +203,7 @@ pub fn left_behind_in(state: &State, cluster: &ClusterId) -> Vec<Change> {
 pub(crate) fn why_left_behind(state: &State, cluster: &Cluster, member: &Member) -> Option<String> {
     let server = &member.server;
     if !state.policy_of(&cluster.id).rejoin
-        || guard::in_service(member).is_err()
+        || !member.is_in_service()
         || member.channels > 1
         || cluster.primary.as_ref() == Some(server)
     {
@@ -224,7 +222,7 @@ pub(crate) fn why_left_behind(state: &State, cluster: &Cluster, member: &Member)
         let was_replaced = state
             .rejoin_task_of(&source.server)
             .is_some_and(|task| task.cause == RejoinCause::Replaced && task.epoch < cluster.epoch);
-        let is_below_failed_candidate = guard::in_service(source).is_ok()
+        let is_below_failed_candidate = source.is_in_service()
             && state.was_acker_of_failed_promotion(cluster, member)
             && state.failed_promotions(cluster).all(|(failed, _)| !was_moved(state, server, failed.id));
         (was_replaced || is_below_failed_candidate)

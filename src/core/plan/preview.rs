@@ -19,6 +19,7 @@ use crate::{
     step::{Action, ServerCommand, SourceOptions, Step},
     structure::{Cluster, Durability, Member, Target},
 };
+use quorate_model::policy::Policy;
 use quorate_model::server::{Flavor, ServerId};
 
 /// The failover or switchover to preview.
@@ -163,74 +164,11 @@ pub fn stages(
     decision: &Decision,
 ) -> Vec<(String, Vec<Step>)> {
     let Some(old) = cluster.primary_member().map(|m| m.target()) else { return Vec::new() };
-    let step = |target: &Target, action| Step::new(target.clone(), action);
     let candidate = &decision.candidate;
     let policy = state.policy_of(&cluster.id);
-    let mut stages = Vec::new();
-    if request.kind == RecoveryKind::Switchover {
-        let lock_wait_s = policy.read_only_wait_ms(request.kill_writers).div_ceil(1_000).max(1);
-        let mut steps =
-            request.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)).collect::<Vec<_>>();
-        if let Some(channel) = channel_from_co_primary(cluster, request.to.as_ref()) {
-            steps.push(step(&old, Action::StopReceiver { channel }));
-        }
-        steps.push(step(&old, Action::MakeReadOnly { lock_wait_s }));
-        stages.push(("fence".into(), steps));
-        if request.kill_writers {
-            stages.push(("only if clients block the fence".into(), vec![step(&old, Action::KillWriters)]));
-        }
-    } else {
-        let mut steps = vec![step(&old, Action::Fence)];
-        steps.extend(request.revoked.iter().map(|r| {
-            let source = cluster
-                .members
-                .get(&r.target.server)
-                .and_then(|m| cluster.intermediate_source(&old.server, m));
-            match source.is_some_and(Member::is_binlog_server) {
-                true => step(&r.target, Action::ReadFacts),
-                false => step(&r.target, Action::StopReceiver { channel: r.channel.clone() }),
-            }
-        }));
-        stages.push(("revoke and fence".into(), steps));
-    }
+    let mut stages = fence_stages(cluster, request, policy, &old);
+    stages.extend(fetch_stages(request, decision, policy, &old));
     let (channel, until) = (decision.channel.clone(), decision.must_hold.clone());
-    if let Some(found) = &decision.special.by_position {
-        let drain = |target, channel: &str| {
-            step(target, Action::DrainByPosition { channel: channel.to_owned(), until: None })
-        };
-        let mut steps = Vec::from_iter(
-            (request.kind == RecoveryKind::Switchover).then(|| step(&old, Action::ReadPosition)),
-        );
-        if let Some(donor) = &found.donor {
-            let options = SourceOptions::for_address(&donor.target.address, policy);
-            let point =
-                Action::Point { channel: channel.clone(), options, semi_sync_replica: None, wait: true };
-            steps.extend([drain(&donor.target, &donor.channel), step(candidate, point)]);
-        }
-        steps.push(drain(candidate, &channel));
-        stages.extend(steps.into_iter().map(|step| ("find positions".into(), vec![step])));
-    }
-    if let Some(catch_up) = decision.catch_up() {
-        let (donor, missing) = (&catch_up.donor, &catch_up.missing);
-        let apply =
-            |channel: &str| Action::ApplyRelayLog { channel: channel.to_owned(), until: missing.clone() };
-        let restore = |seconds| Action::RestoreDelay { channel: catch_up.donor_channel.clone(), seconds };
-        let skip = Action::Tend(ServerCommand::CommitEmpty { set: catch_up.skipped.clone() });
-        let options = SourceOptions::for_address(&donor.address, policy);
-        let point = Action::Point { channel: channel.clone(), options, semi_sync_replica: None, wait: true };
-        let apply_own_relay_log =
-            Action::Drain { channel: channel.clone(), until: decision.held_without_catch_up() };
-        let steps = [
-            Some(step(candidate, apply_own_relay_log)),
-            Some(step(donor, apply(&catch_up.donor_channel))),
-            catch_up.restore_delay_s.map(|seconds| step(donor, restore(seconds))),
-            (!catch_up.skipped.is_empty()).then(|| step(candidate, skip)),
-            Some(step(candidate, point)),
-            Some(step(candidate, apply(&channel))),
-            Some(step(candidate, Action::StopReceiver { channel: channel.clone() })),
-        ];
-        stages.extend(steps.into_iter().flatten().map(|step| ("catch up".into(), vec![step])));
-    }
     stages.push((
         "drain".into(),
         vec![step(candidate, Action::Drain { channel: channel.clone(), until: until.clone() })],
@@ -290,6 +228,95 @@ pub fn stages(
     let repoint: Vec<Step> = following.flat_map(steps).collect();
     if !repoint.is_empty() {
         stages.push(("re-point".into(), repoint));
+    }
+    stages
+}
+
+fn step(target: &Target, action: Action) -> Step {
+    Step::new(target.clone(), action)
+}
+
+/// Returns the stages that stop the writes and the receivers.
+fn fence_stages(
+    cluster: &Cluster,
+    request: &PreviewRequest,
+    policy: &Policy,
+    old: &Target,
+) -> Vec<(String, Vec<Step>)> {
+    let mut stages = Vec::new();
+    if request.kind == RecoveryKind::Switchover {
+        let lock_wait_s = policy.read_only_wait_ms(request.kill_writers).div_ceil(1_000).max(1);
+        let mut steps =
+            request.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)).collect::<Vec<_>>();
+        if let Some(channel) = channel_from_co_primary(cluster, request.to.as_ref()) {
+            steps.push(step(old, Action::StopReceiver { channel }));
+        }
+        steps.push(step(old, Action::MakeReadOnly { lock_wait_s }));
+        stages.push(("fence".into(), steps));
+        if request.kill_writers {
+            stages.push(("only if clients block the fence".into(), vec![step(old, Action::KillWriters)]));
+        }
+    } else {
+        let mut steps = vec![step(old, Action::Fence)];
+        steps.extend(request.revoked.iter().map(|r| {
+            let source = cluster
+                .members
+                .get(&r.target.server)
+                .and_then(|m| cluster.intermediate_source(&old.server, m));
+            match source.is_some_and(Member::is_binlog_server) {
+                true => step(&r.target, Action::ReadFacts),
+                false => step(&r.target, Action::StopReceiver { channel: r.channel.clone() }),
+            }
+        }));
+        stages.push(("revoke and fence".into(), steps));
+    }
+    stages
+}
+
+/// Returns the stages in which the candidate finds its position, and fetches what a donor has.
+fn fetch_stages(
+    request: &PreviewRequest,
+    decision: &Decision,
+    policy: &Policy,
+    old: &Target,
+) -> Vec<(String, Vec<Step>)> {
+    let (candidate, channel, mut stages) = (&decision.candidate, decision.channel.clone(), Vec::new());
+    if let Some(found) = &decision.special.by_position {
+        let drain = |target, channel: &str| {
+            step(target, Action::DrainByPosition { channel: channel.to_owned(), until: None })
+        };
+        let mut steps = Vec::from_iter(
+            (request.kind == RecoveryKind::Switchover).then(|| step(old, Action::ReadPosition)),
+        );
+        if let Some(donor) = &found.donor {
+            let options = SourceOptions::for_address(&donor.target.address, policy);
+            let point =
+                Action::Point { channel: channel.clone(), options, semi_sync_replica: None, wait: true };
+            steps.extend([drain(&donor.target, &donor.channel), step(candidate, point)]);
+        }
+        steps.push(drain(candidate, &channel));
+        stages.extend(steps.into_iter().map(|step| ("find positions".into(), vec![step])));
+    }
+    if let Some(catch_up) = decision.catch_up() {
+        let (donor, missing) = (&catch_up.donor, &catch_up.missing);
+        let apply =
+            |channel: &str| Action::ApplyRelayLog { channel: channel.to_owned(), until: missing.clone() };
+        let restore = |seconds| Action::RestoreDelay { channel: catch_up.donor_channel.clone(), seconds };
+        let skip = Action::Tend(ServerCommand::CommitEmpty { set: catch_up.skipped.clone() });
+        let options = SourceOptions::for_address(&donor.address, policy);
+        let point = Action::Point { channel: channel.clone(), options, semi_sync_replica: None, wait: true };
+        let apply_own_relay_log =
+            Action::Drain { channel: channel.clone(), until: decision.held_without_catch_up() };
+        let steps = [
+            Some(step(candidate, apply_own_relay_log)),
+            Some(step(donor, apply(&catch_up.donor_channel))),
+            catch_up.restore_delay_s.map(|seconds| step(donor, restore(seconds))),
+            (!catch_up.skipped.is_empty()).then(|| step(candidate, skip)),
+            Some(step(candidate, point)),
+            Some(step(candidate, apply(&channel))),
+            Some(step(candidate, Action::StopReceiver { channel: channel.clone() })),
+        ];
+        stages.extend(steps.into_iter().flatten().map(|step| ("catch up".into(), vec![step])));
     }
     stages
 }

@@ -38,7 +38,7 @@ use crate::{
     },
     refusal::{Considered, Refusal},
     replicated::{Decision, RecoveryKind, State, command::StartRecovery},
-    structure::{Cluster, Member, MemberState, starts::WriteMode},
+    structure::{Cluster, Member, starts::WriteMode},
 };
 use quorate_model::{
     address::Address,
@@ -154,9 +154,10 @@ pub fn promotion_refusal(state: &State, cluster: &Cluster, probes: &Probes) -> O
 /// Returns a refusal if no replica's host name resolves any more. The nodes remember the addresses, but the servers do
 /// not, so no replica could connect to a new primary.
 pub fn unresolved_refusal(cluster: &Cluster, is_unresolved: impl Fn(&Address) -> bool) -> Option<Refusal> {
-    let replicas = cluster.members.values().filter(|member| {
-        super::guard::in_service(member).is_ok() && cluster.primary.as_ref() != Some(&member.server)
-    });
+    let replicas = cluster
+        .members
+        .values()
+        .filter(|member| member.is_in_service() && cluster.primary.as_ref() != Some(&member.server));
     let rule_out = |member: &Member| Considered {
         server: member.server.clone(),
         address: member.address.to_string(),
@@ -173,7 +174,7 @@ pub fn unresolved_refusal(cluster: &Cluster, is_unresolved: impl Fn(&Address) ->
 /// a failover that is refused would then do harm.
 pub fn would_strand_a_replica(state: &State, cluster: &Cluster, probes: &Probes) -> bool {
     let present = aftermath::Present { cluster, policy: state.policy_of(&cluster.id), probes };
-    let in_service = cluster.members.values().filter(|member| member.state == MemberState::Normal);
+    let in_service = cluster.members.values().filter(|member| member.is_in_service());
     in_service.filter_map(|member| present.facts(member)).any(|facts| {
         let mut receiving = facts.channels.iter().filter(|channel| channel.receiver != Receiver::Stopped);
         receiving.any(|channel| super::applied::stop_would_strand(facts, channel).is_some())
@@ -298,9 +299,10 @@ fn unmatchable(
         return Vec::new();
     }
     let is_direct = |member: &Member| member.source == cluster.primary;
-    let replicas = cluster.members.values().filter(|member| {
-        super::guard::in_service(member).is_ok() && cluster.primary.as_ref() != Some(&member.server)
-    });
+    let replicas = cluster
+        .members
+        .values()
+        .filter(|member| member.is_in_service() && cluster.primary.as_ref() != Some(&member.server));
     let replicas: Vec<_> = replicas
         .filter_map(|member| {
             let seen = probes.observations.get(&member.server)?;

@@ -18,7 +18,7 @@ use crate::{
         reseed::{ReseedEnding, ReseedOptions, ReseedStage, StartReseed},
         state::{READINESS_LEVEL, RESEED_LEVEL},
     },
-    structure::{Cluster, Member, MemberState, listing::member_of, recognise},
+    structure::{Cluster, Member, listing::member_of, recognise},
 };
 use quorate_model::{
     address::Address,
@@ -132,8 +132,8 @@ pub fn plan(
     );
     let earlier = state.reseeds.values().rev().find(|earlier| earlier.server == member.server);
     // After an unfinished reseed the server has no channel, or that of its donor.
-    let earlier = earlier
-        .filter(|earlier| earlier.ending != Some(ReseedEnding::Done) && member.state != MemberState::Normal);
+    let earlier =
+        earlier.filter(|earlier| earlier.ending != Some(ReseedEnding::Done) && !member.is_in_service());
     let current_delay_s = facts.and_then(|facts| facts.channels.first()).map(|channel| channel.delay_s);
     let has_replica_side = facts.is_some_and(durability::has_replica_side);
     let options = ReseedOptions {
@@ -460,8 +460,7 @@ fn reused_gtids_text(address: &Address) -> String {
 fn unnoticed_reuse(cluster: &Cluster, start: &StartReseed) -> Option<String> {
     let member = &start.member;
     let may_have_reused = cluster.starts.servers.get(&member.server)?.wrote_unsynced
-        && (matches!(member.state, MemberState::Quarantined { .. })
-            || !start.errant.written_by(&member.identity).is_empty())
+        && (member.is_quarantined() || !start.errant.written_by(&member.identity).is_empty())
         && !cluster.rewinds.contains_key(&member.server);
     may_have_reused.then(|| {
         format!(
@@ -513,8 +512,8 @@ fn warnings(
 ) -> Vec<String> {
     let (member, address) = (&start.member, &start.member.address);
     let is_filtered = facts.is_some_and(|facts| facts.channels.iter().any(|channel| channel.filtered));
-    let is_second_tier = member.state == MemberState::Normal
-        && member.source.as_ref().is_some_and(|source| *source != primary.server);
+    let is_second_tier =
+        member.is_in_service() && member.source.as_ref().is_some_and(|source| *source != primary.server);
     [
         (!unsaved.is_empty()).then(|| format!("{unsaved} cannot be saved and will be lost")),
         (donor.server == primary.server)

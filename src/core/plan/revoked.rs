@@ -25,9 +25,8 @@ pub fn select(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoke
     let Some(primary) = &cluster.primary else { return Vec::new() };
     let in_service = |m: &Member| !matches!(m.state, MemberState::Quarantined { .. } | MemberState::Replaced);
     let is_second_tier_candidate = |member: &Member| {
-        let source =
-            cluster.intermediate_source(primary, member).filter(|source| source.state == MemberState::Normal);
-        member.state == MemberState::Normal
+        let source = cluster.intermediate_source(primary, member).filter(|source| source.is_in_service());
+        member.is_in_service()
             && source.is_some_and(|source| source.is_binlog_server() || gone(&source.server))
     };
     let is_stray_acker = |m: &Member| {
@@ -36,7 +35,7 @@ pub fn select(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoke
             .as_ref()
             .and_then(|source| cluster.members.get(source))
             .map_or(m.source.is_none(), |source| !in_service(source));
-        (m.state == MemberState::Normal && has_no_source_in_service || m.state == MemberState::Replaced)
+        (m.is_in_service() && has_no_source_in_service || m.is_replaced())
             && m.server != *primary
             && cluster.durability.ackers().contains(&m.server)
     };

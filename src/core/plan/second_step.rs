@@ -57,7 +57,14 @@ pub fn preferred_replica<'a>(
     let primary = cluster.primary_member()?;
     let can_take_over = |member: &&Member| {
         let is_free = candidates.contains(&member.server)
-            && guard::may(state, cluster, (member, None), Use::Promote, Chosen::Automatically).is_ok()
+            && guard::may(
+                state,
+                cluster,
+                (member, facts.get(&member.server)),
+                Use::Promote,
+                Chosen::Automatically,
+            )
+            .is_ok()
             && state.rejoin_task_of(&member.server).is_none()
             && !state.downtimes.contains_key(&member.server);
         is_free && facts.get(&member.server).is_some_and(|facts| is_ready(member, facts))
@@ -109,11 +116,10 @@ fn is_ready(member: &Member, facts: &ServerFacts) -> bool {
     let keeps_up = follows.is_some_and(|channel| {
         channel.receiver == Receiver::Running
             && channel.applier_running
-            && !channel.filtered
             && channel.delay_s == 0
             && channel.lag_s == Some(0)
     });
-    keeps_up && facts.log_bin && facts.log_replica_updates
+    keeps_up && guard::passes_everything_on(facts)
 }
 
 /// Returns the failover that promoted the current primary, if a second step may follow it now. `own_name` is

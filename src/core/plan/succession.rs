@@ -15,7 +15,7 @@ use super::{
     watermarks::Watermarks,
 };
 use crate::{
-    mutant::AddedMutant,
+    mutant::{Mutant, is_injected},
     refusal::Refusal,
     replicated::{Decision, Ending, Recovery, RecoveryKind, State, recovery::Waiver},
     structure::{Cluster, Durability, Member, starts::WriteMode},
@@ -65,7 +65,7 @@ pub(crate) fn is_due(
     // By position, the junction is known to hold only for a candidate that was detached there.
     let is_intact = |failed: &Decision| failed.special.by_position.is_none() || facts.channels.is_empty();
     let is_resumable = state.unfinished_promotion(cluster, member).is_some_and(is_intact)
-        && !AddedMutant::FailedPromotionNotResumed.is_injected()
+        && !is_injected(Mutant::FailedPromotionNotResumed)
         && cluster.unresolved_rewind().is_none()
         && facts.read_only;
     let may_lose = may_lose(state, cluster, member);

@@ -11,7 +11,7 @@ use quorate_model::{
 /// Returns each such entry with its key. An entry that `cluster` sets itself must match in that cluster, and any other
 /// anywhere in the fleet.
 pub fn entries(state: &State, cluster: &Cluster) -> Vec<(&'static str, String)> {
-    let (policy, added) = (state.policy_of(&cluster.id), state.added_policy_of(&cluster.id));
+    let (policy, environment) = (state.policy_of(&cluster.id), state.environment_policy_of(&cluster.id));
     let scope = |key: &str| {
         let is_own = state.cluster_policies.get(&cluster.id).is_some_and(|it| it.overrides.contains_key(key));
         state.clusters.values().filter(move |other| !is_own || other.id == cluster.id)
@@ -40,9 +40,10 @@ pub fn entries(state: &State, cluster: &Cluster) -> Vec<(&'static str, String)> 
         let filters = filters.iter().filter(|filter| !scope(key).any(|it| selects(filter, it)));
         unused.extend(filters.map(|filter| (key, filter.text().to_owned())));
     }
-    for (key, pattern) in
-        [("datacenter_pattern", &added.datacenter_pattern), ("region_pattern", &added.region_pattern)]
-    {
+    for (key, pattern) in [
+        ("datacenter_pattern", &environment.datacenter_pattern),
+        ("region_pattern", &environment.region_pattern),
+    ] {
         let is_unused =
             |it: &&Filter| servers(key).all(|at| it.capture(&at.host, state.capitals()).is_none());
         unused.extend(pattern.iter().filter(is_unused).map(|pattern| (key, pattern.text().to_owned())));

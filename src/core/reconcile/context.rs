@@ -159,7 +159,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns whether automatic repairs are allowed in this cluster.
-    pub fn may_repair(&self) -> bool {
+    pub(crate) fn may_repair(&self) -> bool {
         self.state.feature_level >= OPERATIONS_LEVEL
             && self.state.recoveries_switch.enabled
             && self.cluster.recoveries.enabled
@@ -168,7 +168,7 @@ impl<'a> Context<'a> {
 
     /// Returns whether semi-sync may be set up again on a server that has restarted. Servers start without it,
     /// so that is allowed even while repairs are not, except in observe mode.
-    pub fn may_complete_restarts(&self) -> bool {
+    pub(crate) fn may_complete_restarts(&self) -> bool {
         self.may_repair() || !self.state.recoveries_switch.observe && !self.cluster.recoveries.observe
     }
 
@@ -214,7 +214,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns whether a server trims its binlog after a crash, and was read-only when it was first read after its start.
-    pub fn has_restarted_trimming(&self, server: &ServerId) -> bool {
+    pub(crate) fn has_restarted_trimming(&self, server: &ServerId) -> bool {
         self.trims_binlog(server)
             && self.observation(server).and_then(|seen| seen.boot).is_some_and(|boot| boot.read_only)
     }
@@ -226,7 +226,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the facts of the members that answered their last probe, however long ago.
-    pub fn answering(&self) -> &BTreeMap<ServerId, ServerFacts> {
+    pub(crate) fn answering(&self) -> &BTreeMap<ServerId, ServerFacts> {
         self.answering.get_or_init(|| self.view.answering())
     }
 
@@ -254,13 +254,13 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the servers on which the leader itself sees a repairable problem with this code.
-    pub fn servers_with_problem(&self, code: Code) -> impl Iterator<Item = &ServerId> {
+    pub(crate) fn servers_with_problem(&self, code: Code) -> impl Iterator<Item = &ServerId> {
         let problems = self.problems.get_or_init(|| repairable::find(&self.analysis()));
         problems.iter().filter(move |(found, _)| *found == code).map(|(_, server)| server)
     }
 
     /// Returns the task that asks the other nodes for the problems they see in this cluster.
-    pub fn ask_nodes(&self) -> Task {
+    pub(crate) fn ask_nodes(&self) -> Task {
         Task::AskProblems(vec![self.cluster.id.clone()])
     }
 
@@ -289,7 +289,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the task that starts an automatic operation of these jobs.
-    pub fn repair_with(&self, jobs: Vec<Job>, description: String, agreed: Vec<Agreement>) -> Task {
+    pub(crate) fn repair_with(&self, jobs: Vec<Job>, description: String, agreed: Vec<Agreement>) -> Task {
         let plan = Plan { stages: vec![jobs], ..Plan::default() };
         self.repair((plan, description), agreed).into()
     }
@@ -311,7 +311,7 @@ impl<'a> Context<'a> {
 
     /// Returns a value for `Finding::version` that changes when the primary changes, or when a member becomes
     /// reachable or unreachable or restarts. A failed repair is then retried at once.
-    pub fn reachability_version(&self) -> String {
+    pub(crate) fn reachability_version(&self) -> String {
         let run = |observation: &Observation| observation.boot.map(|boot| boot.started_at_s);
         let runs: Vec<_> = self
             .view

@@ -60,7 +60,7 @@ impl Silent<'_> {
 fn restart(cx: &Context<'_>, member: &Member, action: Action) -> Task {
     Task::Run {
         warrant: Authorization::Replica(cx.cluster.id.clone(), member.server.clone()),
-        step: Step::new(member.target(), action.into()),
+        step: Step::new(member.target(), action),
         timeout_ms: RESTART_TIMEOUT_MS,
         then: AfterStep::Refresh,
     }
@@ -224,7 +224,7 @@ fn start(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), action: Act
         && has_sent(cx.fresh.get(&source.server)?, &facts.executed.written_by(&source.identity))
         && may_attach(cx, (member, facts), source)
         && has_no_rival(cx, cx.primary()?);
-    let finding = Finding::new(cx.run(member, action.into(), AfterStep::Refresh));
+    let finding = Finding::new(cx.run(member, action, AfterStep::Refresh));
     is_due.then(|| finding.about(&member.address).version(cx.reachability_version()))
 }
 
@@ -273,7 +273,7 @@ fn may_attach(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), source
 fn is_free_to_attach(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), source: &Member) -> bool {
     let (server, attach) = (&member.server, Use::Attach { source: &source.server });
     !cx.is_primary(server)
-        && guard::in_service(source).is_ok()
+        && source.is_in_service()
         && guard::may(cx.state, cx.cluster, (member, Some(facts)), attach, Chosen::Automatically).is_ok()
         && !cx.view.moving.contains(server)
         && cx.cluster.witness.as_ref().is_none_or(|canary| canary.settled || canary.target.server != *server)

@@ -10,7 +10,7 @@ use crate::{
     operation::authorization::Authorization,
     replicated::{Change, lazy_redo::TableDoubt, returns::ReplicaRecord},
     step::{Action, Step, position::binlog_number},
-    structure::{Member, MemberState},
+    structure::Member,
 };
 use quorate_model::facts::ServerFacts;
 
@@ -22,7 +22,7 @@ pub(super) fn restarted(cx: &Context<'_>) -> Vec<Finding> {
         let (cluster, server) = (cx.cluster.id.clone(), member.server.clone());
         let record = cx.state.replica_record(&server);
         let started_at_s = record.lazy_redo_in.filter(|_| cx.state.reseed_holding(&server).is_none())?;
-        let is_replica = member.state == MemberState::Normal && !cx.is_primary(&server);
+        let is_replica = member.is_in_service() && !cx.is_primary(&server);
         let task = match cx.state.table_doubt(&server, Some(facts))? {
             TableDoubt::Unchecked => Task::Run {
                 warrant: match cx.is_primary(&server) {

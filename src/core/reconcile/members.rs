@@ -54,8 +54,7 @@ fn other_identity_seen<'a>(cx: &Context<'a>, member: &Member) -> Option<&'a Stri
 /// Returns `None` for the primary and for a member that is already out of service.
 fn mark_changed(cx: &Context<'_>, member: &Member, seen: &str) -> Option<Member> {
     let state = MemberState::Changed { what: format!("bound to {}, now {seen}", member.identity) };
-    (member.state == MemberState::Normal && !cx.is_primary(&member.server))
-        .then(|| Member { state, ..member.clone() })
+    (member.is_in_service() && !cx.is_primary(&member.server)).then(|| Member { state, ..member.clone() })
 }
 
 /// Finds members whose source, version or identity differs from the record.
@@ -83,7 +82,7 @@ fn differences(cx: &Context<'_>, of_detached: bool) -> Vec<Finding> {
             left_by
                 .and_then(|id| cx.state.recoveries.get(&id))
                 .is_some_and(|it| it.old_primary.server == *source)
-                || cluster.members.get(source).is_some_and(|it| it.state == MemberState::Replaced)
+                || cluster.members.get(source).is_some_and(|it| it.is_replaced())
         };
         let is_detached = !cx.is_primary(&member.server)
             && (member.channels > 0 && observed.channels == 0
@@ -107,7 +106,7 @@ fn as_observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Member
     let source =
         channel.and_then(|channel| cx.cluster.source_of(channel)).map(|source| source.server.clone());
     // A primary's channel, or a copy of it, may lead out of the cluster.
-    let is_replica = !cx.is_primary(&member.server) && member.state == MemberState::Normal;
+    let is_replica = !cx.is_primary(&member.server) && member.is_in_service();
     let is_own = |channel: &&Channel| is_replica || cx.cluster.source_of(channel).is_some();
     let was_never_replica = member.channel.is_empty() && cx.state.channel_setup(&member.server).is_none();
     let name_for_new_channel = || {
@@ -166,7 +165,7 @@ pub(super) fn channel_options(cx: &Context<'_>) -> Vec<Finding> {
         return Vec::new();
     }
     let change = Change::RecordChannels { cluster: cx.cluster.id.clone(), setups: setups.clone() };
-    vec![Finding::new(Task::Propose(change.into())).version(setups)]
+    vec![Finding::new(Task::Propose(change)).version(setups)]
 }
 
 /// Finds members whose binlogs have another gap than the one on record.
@@ -178,7 +177,7 @@ pub(super) fn binlog_gaps(cx: &Context<'_>) -> Vec<Finding> {
         let gap = binlog_gap::observe(cx.state, cx.cluster, recorded, facts, all);
         (gap.as_ref() != recorded && cx.state.feature_level >= RESUME_LEVEL).then(|| {
             let change = Change::RecordGap { cluster: cx.cluster.id.clone(), server: server.clone(), gap };
-            Finding::new(Task::Propose(change.into())).about(server).version(recorded)
+            Finding::new(Task::Propose(change)).about(server).version(recorded)
         })
     };
     cx.fresh.iter().map(|(server, facts)| (server, facts.as_ref())).filter_map(changed).collect()

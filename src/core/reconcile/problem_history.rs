@@ -15,7 +15,6 @@ use crate::{
         State,
         problems::{ProblemChange, RecordedProblem, Transition, is_outage},
     },
-    structure::MemberState,
 };
 use quorate_model::{
     server::{ClusterId, ServerId},
@@ -154,7 +153,7 @@ fn can_end(view: &View<'_>, server: &ServerId, code: Code) -> bool {
             | Code::LeftBehindReplica
             | Code::HistoryRewritten
             | Code::FailingSink => true,
-            _ if !server.is_primary && member.state != MemberState::Normal => true,
+            _ if !server.is_primary && !member.is_in_service() => true,
             Code::ErrantReplica => is_read && server.primary.is_some(),
             Code::BrokenReplica | Code::LaggingReplica | Code::StalledReplica => {
                 is_read && (server.source_answers || server.is_primary)
@@ -167,7 +166,7 @@ fn can_end(view: &View<'_>, server: &ServerId, code: Code) -> bool {
 pub fn unverifiable<'a>(state: &'a State, view: &'a View<'_>) -> impl Iterator<Item = &'a RecordedProblem> {
     state.open_problems(&view.cluster.id).iter().filter(|problem| {
         matches!(problem.code, Code::ErrantReplica | Code::BrokenReplica)
-            && view.cluster.members.get(&problem.server).is_some_and(|it| it.state == MemberState::Normal)
+            && view.cluster.members.get(&problem.server).is_some_and(|it| it.is_in_service())
             && !view.downtimes.contains_key(&problem.server)
             && !view.moving.contains(&problem.server)
             && !can_end(view, &problem.server, problem.code)

@@ -26,7 +26,7 @@ use crate::{
     },
     step::Action,
     structure::{
-        Durability, Member, MemberState,
+        Durability, Member,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
 };
@@ -148,7 +148,7 @@ pub(super) fn stopped_by_recovery(cx: &Context<'_>) -> Vec<Finding> {
             && facts.channels.iter().all(|channel| {
                 (channel.applier_running || has_failed(channel)) && !channel.has_until_condition
             })
-            && member.state == MemberState::Normal
+            && member.is_in_service()
             && manual::recorded(cluster, &member.server).is_none()
             && !state.downtimes.contains_key(&member.server)
     };
@@ -294,7 +294,7 @@ pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
         .get(&partner.server)
         .and_then(|facts| facts.channel_from(&primary.identity, &primary.address, ""));
     let is_ready = channel.is_some_and(|channel| channel.replicates())
-        && partner.state == MemberState::Normal
+        && partner.is_in_service()
         && cx.state.rejoin_task_of(&partner.server).is_none()
         && !cx.state.downtimes.contains_key(&partner.server);
     if !is_ready {

@@ -28,7 +28,7 @@ const CHECKPOINT_INTERVAL_S: u64 = 300;
 pub(super) fn propose(cx: &Context<'_>, replicas: BTreeMap<ServerId, ReplicaRecord>) -> Finding {
     let version = replicas.clone();
     let change = Change::RecordReplicas { cluster: cx.cluster.id.clone(), replicas };
-    Finding::new(Task::Propose(change.into())).version(version)
+    Finding::new(Task::Propose(change)).version(version)
 }
 
 /// Returns whether a replica receives and applies all of the primary's transactions, without much delay.

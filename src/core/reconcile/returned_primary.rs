@@ -157,7 +157,7 @@ pub(super) fn replace(cx: &Context<'_>) -> Vec<Finding> {
                 executed: facts.executed.clone(),
             };
             let record = Change::RecordReturnedPrimary { cluster: cluster.id.clone(), returned };
-            Some(Finding::new(Task::Propose(record.into())))
+            Some(Finding::new(Task::Propose(record)))
         }
         None => promote(cx, None, RecoveryKind::Forced, vec![Waiver::Block, Waiver::Verdict]),
     };

@@ -19,7 +19,7 @@ use crate::{
     plan::rejoin::FATAL_SOURCE_ERRORS,
     replicated::{Change, state::READINESS_LEVEL},
     step::{Coordinates, position::next_binlog_name},
-    structure::{Member, MemberState, rewinds::Rewind},
+    structure::{Member, rewinds::Rewind},
 };
 use quorate_model::{
     facts::{Receiver, ServerFacts},
@@ -112,7 +112,7 @@ fn restarted_servers<'a>(cx: &'a Context<'_>) -> Vec<(&'a Member, &'a ServerFact
         let seen = cx.observation(server)?.discontinuity.as_deref()?;
         let facts = &**cx.fresh.get(server)?;
         let is_recent = seen.noticed_ms.is_some_and(|at_ms| cx.view.now_ms < at_ms + REJOINED_CHECK_MS);
-        let is_suspect = (is_recent || member.state != MemberState::Normal)
+        let is_suspect = (is_recent || !member.is_in_service())
             && cx.primary().is_some_and(|(primary, _)| primary.server != *server)
             && !facts.writable()
             && cx.state.feature_level >= READINESS_LEVEL
@@ -213,7 +213,7 @@ fn read_event(server: &Member, file: &str, index: u32) -> Option<Task> {
 /// Returns whether a replica in service is not receiving, so that nothing in its set is still on its way.
 fn is_cut_off(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> bool {
     !cx.is_primary(&member.server)
-        && member.state == MemberState::Normal
+        && member.is_in_service()
         && facts.channels.len() <= 1
         && facts.channels.iter().all(|channel| channel.receiver != Receiver::Running)
 }

@@ -63,7 +63,7 @@ fn facts_of<'a>(response: &'a Response, member: &Member) -> Option<&'a ServerFac
 
 impl<'a> Evidence<'a> {
     /// Returns the latest facts of a member.
-    pub fn facts_of(&self, member: &Member) -> Option<&'a ServerFacts> {
+    pub(crate) fn facts_of(&self, member: &Member) -> Option<&'a ServerFacts> {
         facts_of(self.last, member)
     }
 
@@ -73,7 +73,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// Returns whether every reading shows that a member does not acknowledge.
-    pub fn has_stopped_acknowledging(&self, member: &Member) -> bool {
+    pub(crate) fn has_stopped_acknowledging(&self, member: &Member) -> bool {
         [self.first, self.last].into_iter().all(|reading| {
             facts_of(reading, member).is_some_and(|facts| !durability::acknowledges(facts, self.primary))
         })

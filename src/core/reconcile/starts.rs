@@ -103,7 +103,7 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Se
 fn is_split_off(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> bool {
     let mut left_behind = cx.state.recoveries_of(&cx.cluster.id).flat_map(|recovery| &recovery.left_behind);
     facts.channels.is_empty()
-        && member.state == MemberState::Normal
+        && member.is_in_service()
         && cx.cluster.replicas_of(&member.server).next().is_some()
         && cx.primary().is_some_and(|(_, primary)| primary.writable())
         && cx.state.rejoin_task_of(&member.server).is_none()

@@ -5,7 +5,7 @@ use super::{context::Context, intent::Task, rules::Finding};
 use crate::{
     analysis::replica_evidence::is_source_unavailable,
     replicated::{Change, state::READINESS_LEVEL},
-    structure::{Member, MemberState, desired::StoppedThreads},
+    structure::{Member, desired::StoppedThreads},
 };
 use quorate_model::facts::{Channel, Receiver, ServerFacts};
 
@@ -43,7 +43,7 @@ pub(super) fn ended_while_reconnecting(channel: &Channel) -> bool {
 /// Returns the member's threads that are stopped, and were either recorded so or stopped during a downtime.
 fn on_purpose(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> StoppedThreads {
     let server = &member.server;
-    if cx.is_primary(server) || member.state != MemberState::Normal {
+    if cx.is_primary(server) || !member.is_in_service() {
         return StoppedThreads::default();
     }
     let (now, recorded) = (StoppedThreads::observed(facts), cx.cluster.desired.stopped.get(server));

@@ -71,7 +71,7 @@ pub(super) fn fence(cx: &Context<'_>, _: &str, responses: &[Response]) -> Option
         }
         [_, _, again] => (held_by_all(again, primary, &replicas)?.0 == held).then(|| {
             let action = Action::FenceStopping { held: held.to_string() };
-            cx.run(primary, action.into(), AfterStep::Nothing)
+            cx.run(primary, action, AfterStep::Nothing)
         }),
         _ => None,
     }

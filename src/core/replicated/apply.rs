@@ -237,7 +237,7 @@ impl State {
             Change::StartDrain(start) => self.start_drain(context, start),
             Change::UpdateDrain { drain, update } => self.update_drain(context, *drain, update),
             Change::SetWholePolicy { version, policy } => {
-                self.set_policy(context, *version, &policy.released, Some(&policy.added))
+                self.set_policy(context, *version, &policy.failover, Some(&policy.environment))
             }
             Change::DeclarePrimary { cluster, epoch, decision, accepts_loss, why } => {
                 let start = self.declaration(cluster, *epoch, decision, *accepts_loss)?;

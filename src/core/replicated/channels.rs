@@ -157,11 +157,11 @@ impl OutsideChannel {
 impl State {
     /// Returns the options of the last channel that a member had within its cluster.
     pub fn channel_setup(&self, server: &ServerId) -> Option<&ChannelSetup> {
-        self.indexes.extension().channels.get(server)
+        self.records().channels.get(server)
     }
 
     pub fn binlog_gap(&self, server: &ServerId) -> Option<&BinlogGap> {
-        self.indexes.extension().gaps.get(server)
+        self.records().gaps.get(server)
     }
 
     /// Returns the channel that feeds a cluster.
@@ -171,12 +171,12 @@ impl State {
 
     /// Returns the record of an outside channel, even if only former primaries still have it.
     pub fn outside_record(&self, cluster: &ClusterId) -> Option<&OutsideChannel> {
-        self.indexes.extension().outside.get(cluster)
+        self.records().outside.get(cluster)
     }
 
     /// Returns the clusters that have an outside channel.
     pub fn fed_clusters(&self) -> impl Iterator<Item = &ClusterId> {
-        self.indexes.extension().outside.keys()
+        self.records().outside.keys()
     }
 
     pub fn last_recovery_id(&self, cluster: &ClusterId) -> Option<u64> {

@@ -10,10 +10,10 @@ use crate::{refusal::Refusal, structure::Suspension};
 use quorate_model::server::{ClusterId, ServerId};
 
 /// The maximum number of running drains. As many ended ones are kept for their clients.
-pub const DRAINS_MAX: usize = 256;
+pub(crate) const DRAINS_MAX: usize = 256;
 
 /// After this long without progress a drain stops, because a later switchover would be unexpected.
-pub const IDLE_LIMIT_MS: u64 = 600_000;
+pub(crate) const IDLE_LIMIT_MS: u64 = 600_000;
 
 /// What is to happen to the servers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -139,7 +139,7 @@ impl Drain {
     }
 
     /// Returns whether the drain has been held up for too long, at this log time and wall time.
-    pub fn is_stale_at(&self, now_ms: u64, wall_ms: u64) -> bool {
+    pub(crate) fn is_stale_at(&self, now_ms: u64, wall_ms: u64) -> bool {
         let idle_ms =
             now_ms.saturating_sub(self.updated_ms).max(wall_ms.saturating_sub(self.updated_wall_ms));
         self.is_stale || idle_ms > IDLE_LIMIT_MS

@@ -16,17 +16,17 @@ use serde::{Deserialize, Serialize};
 
 use self::changes::ChangeFeed;
 pub use self::changes::Changed;
-use super::{State, extension::Extension};
+use super::{State, records::Records};
 use quorate_model::{
     address::Address,
     server::{ClusterId, ServerId},
 };
 
-/// The private part of a [`State`]: its indexes, if they are enabled, and its extension. Only the extension is
+/// The private part of a [`State`]: its indexes, if they are enabled, and its [`Records`]. Only the records are
 /// serialized, hashed and compared.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Indexes(#[serde(skip)] Option<Box<Enabled>>, Extension);
+pub struct Indexes(#[serde(skip)] Option<Box<Enabled>>, Records);
 
 #[derive(Clone)]
 struct Enabled {
@@ -92,17 +92,24 @@ impl fmt::Debug for Indexes {
     }
 }
 
-impl Indexes {
-    pub(super) fn extension(&self) -> &Extension {
-        &self.1
+impl State {
+    pub(super) fn records(&self) -> &Records {
+        &self.indexes.1
     }
 
-    pub(super) fn extension_mut(&mut self) -> &mut Extension {
+    pub(super) fn records_mut(&mut self) -> &mut Records {
+        &mut self.indexes.1
+    }
+}
+
+impl Indexes {
+    /// Like [`State::records_mut`], for a caller that reads other fields of the state meanwhile.
+    pub(super) fn records_mut(&mut self) -> &mut Records {
         &mut self.1
     }
 
-    pub(super) fn has_empty_extension(&self) -> bool {
-        self.1 == Extension::default()
+    pub(super) fn has_no_records(&self) -> bool {
+        self.1 == Records::default()
     }
 
     fn tables(&self) -> Option<&Tables> {

@@ -12,7 +12,7 @@ use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
 
 /// The name of the step that says whether writes were lost. Its result is `done` if none was that a client saw commit,
 /// `failed` if one was, and otherwise `unknown`.
-pub const COMPARE_STEP: &str = "compare";
+pub(crate) const COMPARE_STEP: &str = "compare";
 pub(super) const MAY_HAVE_BEEN_RELEASED: &str =
     "MariaDB confirms a waiting commit that KILL QUERY interrupts, which only the old primary can rule out";
 
@@ -56,7 +56,7 @@ impl State {
     }
 
     fn fence_reading(&self, recovery: u64) -> Option<&FenceReading> {
-        self.indexes.extension().notes.get(&recovery)?.fence.as_ref()
+        self.records().notes.get(&recovery)?.fence.as_ref()
     }
 
     /// Returns whether the old primary has written transactions since a fence read it.
@@ -79,7 +79,7 @@ impl State {
     /// Returns the transactions of the old primary that the new one is known to lack.
     pub fn lost_by(&self, recovery: &Recovery) -> Option<GtidSet> {
         let mut lost = recovery.decision.as_ref()?.lost.clone();
-        let notes = self.indexes.extension().notes.get(&recovery.id);
+        let notes = self.records().notes.get(&recovery.id);
         notes.iter().flat_map(|notes| &notes.missing).for_each(|missing| lost.merge(missing));
         Some(lost).filter(|lost| !lost.is_empty())
     }

@@ -118,16 +118,16 @@ pub(crate) fn is_outage(code: Code) -> bool {
 impl State {
     /// Returns the recorded problems of a cluster that have not ended, oldest first.
     pub fn open_problems(&self, cluster: &ClusterId) -> &[RecordedProblem] {
-        self.indexes.extension().problems.open.get(cluster).map_or(&[], Vec::as_slice)
+        self.records().problems.open.get(cluster).map_or(&[], Vec::as_slice)
     }
 
     pub fn problem_events(&self) -> &VecDeque<ProblemEvent> {
-        &self.indexes.extension().problems.events
+        &self.records().problems.events
     }
 
     /// Returns the problems that a cluster had when a recovery started.
     pub fn problems_before(&self, recovery: &Recovery) -> &[RecordedProblem] {
-        self.indexes.extension().notes.get(&recovery.id).map_or(&[], |notes| &notes.problems)
+        self.records().notes.get(&recovery.id).map_or(&[], |notes| &notes.problems)
     }
 
     /// Returns the wall time at which a node first missed the primary that a failover was to replace.

@@ -143,10 +143,10 @@ impl State {
             outages: self.outages.clone(),
             ..Self::default()
         };
-        excerpt.indexes.extension_mut().policy.clone_from(&self.indexes.extension().policy);
-        excerpt.indexes.extension_mut().reopened.clone_from(&self.indexes.extension().reopened);
-        excerpt.indexes.extension_mut().unconfirmed.clone_from(&self.indexes.extension().unconfirmed);
-        excerpt.indexes.extension_mut().outside = entries(&self.indexes.extension().outside, [id]);
+        excerpt.records_mut().policy.clone_from(&self.records().policy);
+        excerpt.records_mut().reopened.clone_from(&self.records().reopened);
+        excerpt.records_mut().unconfirmed.clone_from(&self.records().unconfirmed);
+        excerpt.records_mut().outside = entries(&self.records().outside, [id]);
         excerpt
     }
 
@@ -315,7 +315,7 @@ impl State {
 
     /// Returns the policy's `datacenter_pattern` and `region_pattern`.
     fn location_patterns(&self) -> (Option<&Filter>, Option<&Filter>) {
-        let Some(added) = &self.indexes.extension().policy else { return (None, None) };
+        let Some(added) = &self.records().policy else { return (None, None) };
         (added.datacenter_pattern.as_ref(), added.region_pattern.as_ref())
     }
 
@@ -533,10 +533,10 @@ mod tests {
         let mut state = samples::state();
         state.clusters.insert(cluster.id.clone(), cluster.clone());
         let mut policy = state.whole_policy();
-        policy.released.datacenters = [("db8.fra.eu".to_owned(), "listed".to_owned())].into();
-        policy.added.datacenter_pattern = Some("[.]([^.]+)[.]".into());
-        policy.added.region_pattern = Some("[.]([^.]+)$".into());
-        let change = Change::from(Change::SetWholePolicy { version: 1, policy: Box::new(policy) });
+        policy.failover.datacenters = [("db8.fra.eu".to_owned(), "listed".to_owned())].into();
+        policy.environment.datacenter_pattern = Some("[.]([^.]+)[.]".into());
+        policy.environment.region_pattern = Some("[.]([^.]+)$".into());
+        let change = Change::SetWholePolicy { version: 1, policy: Box::new(policy) };
         state.apply_entry(
             1,
             &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },

@@ -2,7 +2,7 @@
 //! doubt until an operator enables recoveries again.
 
 use super::State;
-use crate::structure::{Cluster, Member, MemberState};
+use crate::structure::{Cluster, Member};
 
 /// The name under which Quorate itself acts.
 pub const SYSTEM_USER: &str = "quorate";
@@ -17,7 +17,7 @@ impl State {
         let mut detached = cluster
             .members
             .values()
-            .filter(|m| m.server != primary.server && m.state == MemberState::Normal && m.channels == 0);
+            .filter(|m| m.server != primary.server && m.is_in_service() && m.channels == 0);
         match detached.find(is_unconfirmed) {
             Some(Member { address, .. }) => Some(format!(
                 "the restored record names {} as the primary, but {address} has no source and has not been seen \

@@ -68,7 +68,7 @@ pub const RESEED_LEVEL: u32 = 10;
 pub const READINESS_LEVEL: u32 = 11;
 
 /// From this level on a failover can choose its ackers again, a promotion that has failed can be resumed, and the
-/// commands and the state of [`super::extension`] exist.
+/// commands and the state of [`super::records`] exist.
 pub const RESUME_LEVEL: u32 = 12;
 
 /// From this level on the log has the records of [`super::returns`], and a forgotten acker stays retired.
@@ -193,7 +193,7 @@ pub struct State {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drains: BTreeMap<u64, Drain>,
     /// Derived data that speeds up lookups, and the state that was added after this type was released.
-    #[serde(rename = "extension", default, skip_serializing_if = "Indexes::has_empty_extension")]
+    #[serde(rename = "extension", default, skip_serializing_if = "Indexes::has_no_records")]
     pub indexes: Indexes,
 }
 

@@ -48,12 +48,12 @@ impl State {
 
     /// Returns whether the primary has been seen writable since a recovery failed.
     pub(crate) fn has_reopened_since(&self, failed: &Recovery) -> bool {
-        self.indexes.extension().reopened.contains(&failed.id)
+        self.records().reopened.contains(&failed.id)
     }
 
     /// Returns whether a recovery has proved, as it failed, that no acker had a write of its candidate.
     pub(crate) fn has_confirmed_nothing(&self, failed: &Recovery) -> bool {
-        self.indexes.extension().unconfirmed.contains(&failed.id)
+        self.records().unconfirmed.contains(&failed.id)
     }
 
     /// Returns whether `server` may have acknowledged a write of the candidate of an unfinished promotion. It must
@@ -123,7 +123,7 @@ impl State {
 
     /// Returns whether a failed recovery has put a replica in service below its present source.
     pub(crate) fn was_acker_of_failed_promotion(&self, cluster: &Cluster, replica: &Member) -> bool {
-        replica.state == MemberState::Normal
+        replica.is_in_service()
             && replica.channels == 1
             && self.failed_promotions(cluster).any(|(failed, decision)| {
                 replica.source.as_ref() == Some(&decision.candidate.server)

@@ -81,7 +81,7 @@ impl Cluster {
         rewind.is_accepted = true;
         let mut quarantined = Vec::new();
         for member in self.members.values_mut().filter(|member| rewind.holders.contains(&member.server)) {
-            if member.state == MemberState::Normal {
+            if member.is_in_service() {
                 let why = "the primary lost them, and this server may hold the only copy".to_owned();
                 member.state = MemberState::Quarantined { errant: rewind.lost.to_string(), why };
                 quarantined.push(member.server.clone());

@@ -67,7 +67,11 @@ async fn commit(context: &NodeContext, term: u64, note: Change) {
 }
 
 /// Returns the `failure_detected` event, if a sink selects it. Otherwise it would only lengthen the failover.
-pub fn detection_event(context: &NodeContext, cluster: &Cluster, detection: &HookTrigger) -> Option<Change> {
+pub(crate) fn detection_event(
+    context: &NodeContext,
+    cluster: &Cluster,
+    detection: &HookTrigger,
+) -> Option<Change> {
     let kind = EventKind::FailureDetected;
     let is_selected = context.read(|state| {
         state.feature_level >= DESIRED_STATE_LEVEL

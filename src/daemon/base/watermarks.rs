@@ -11,7 +11,7 @@ use quorate_model::server::ClusterId;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Queries all other voters concurrently. Voters that do not respond in time are left out.
-pub fn fetch_from_peers(
+pub(crate) fn fetch_from_peers(
     context: &NodeContext,
     cluster: &ClusterId,
 ) -> impl Future<Output = Vec<Watermarks>> + Send + use<> {

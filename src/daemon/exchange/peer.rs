@@ -17,7 +17,7 @@ use crate::{
 };
 use quorate_core::{
     analysis::{Verdict, repairable::RepairableProblems},
-    mutant::{AddedMutant, Mutant, is_injected},
+    mutant::{Mutant, is_injected},
     plan::watermarks::Watermarks,
     replicated::{Change, Outcome, State},
     step::{Action, StepEnd},
@@ -168,7 +168,7 @@ fn check_delegation(state: &State, delegation: &Delegation) -> Result<(), String
     let recovery = state.recoveries.get(id).filter(|r| r.running());
     let recovery = recovery.ok_or_else(|| format!("recovery {id} is not running"))?;
     let lifts_fence = matches!(step.action, Action::KillPredecessors | Action::Unfence { .. })
-        && !AddedMutant::OnlyLeaderUnfences.is_injected();
+        && !is_injected(Mutant::OnlyLeaderUnfences);
     if recovery.is_rolling_back() && !lifts_fence {
         return Err(format!("recovery {id} was aborted"));
     }

@@ -44,7 +44,7 @@ fn describe(node: u64, health: ProbeHealth) -> Vec<(Code, String)> {
 }
 
 /// Logs each problem when it begins and when it ends.
-pub async fn log_changes(context: NodeContext) {
+pub(crate) async fn log_changes(context: NodeContext) {
     let mut logged: Vec<Code> = Vec::new();
     loop {
         context.sleep(CHECK_INTERVAL).await;

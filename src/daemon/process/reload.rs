@@ -10,7 +10,7 @@ use quorate_authorization::SharedRules;
 use quorate_config::{Config, CredentialSet};
 
 /// Reloads at each signal. A file with an error changes nothing.
-pub async fn on_hangup(
+pub(crate) async fn on_hangup(
     mut hangups: Signal,
     started_with: Config,
     sink_endpoints: Arc<SinkEndpoints>,

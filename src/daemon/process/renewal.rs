@@ -19,7 +19,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(86_400);
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Starts the tasks that watch the files.
-pub fn watch_files(raft: &Raft, client_cert: Option<PathBuf>) {
+pub(crate) fn watch_files(raft: &Raft, client_cert: Option<PathBuf>) {
     tokio::spawn(poll_for_changes(raft.clone()));
     let node_raft = raft.clone();
     let node = "THE CERTIFICATE OF THE NODE PORT (key `tls.node_cert`), or one in its chain,";

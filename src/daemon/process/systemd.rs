@@ -32,7 +32,7 @@ struct Notifier {
 }
 
 /// Starts notifying systemd, if `NOTIFY_SOCKET` is set.
-pub fn start_notifications(raft: &Raft, actors: &Actors) {
+pub(crate) fn start_notifications(raft: &Raft, actors: &Actors) {
     let Some(notifier) = Notifier::connect(std::env::var_os("NOTIFY_SOCKET")) else { return };
     let limit = watchdog_timeout(|name| std::env::var(name).ok(), std::process::id());
     let (raft, actors) = (raft.clone(), actors.clone());

@@ -45,7 +45,7 @@ pub fn canonical(peers: &[PeerAddress]) -> Vec<String> {
 }
 
 /// Runs until this node is a member of a group, or is known to have lost its data directory.
-pub async fn form_group(raft: Raft, backend: Arc<dyn Backend>, peers: Vec<PeerAddress>) {
+pub(crate) async fn form_group(raft: Raft, backend: Arc<dyn Backend>, peers: Vec<PeerAddress>) {
     if peers.is_empty() {
         return;
     }

@@ -65,7 +65,7 @@ impl Progress {
 }
 
 /// Runs until the node stops. `list` changes when the configuration is reloaded.
-pub async fn adopt_listed(backend: Arc<NodeBackend>, mut list: watch::Receiver<Config>) {
+pub(crate) async fn adopt_listed(backend: Arc<NodeBackend>, mut list: watch::Receiver<Config>) {
     let mut leadership = backend.raft.leadership();
     loop {
         let mut servers = list.borrow_and_update().listed_servers();

@@ -43,7 +43,7 @@ use quorate_raft::{Committed, Leadership, Membership, NodeInfo, ProposeError, Re
 use quorate_session as session;
 
 /// The id of the node under test.
-pub const ME: u64 = 1;
+pub(crate) const ME: u64 = 1;
 /// How long a test waits for an expected event, in virtual time.
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -121,22 +121,22 @@ impl FakePorts {
     }
 
     /// Makes this node the leader in `term`.
-    pub fn become_leader(&self, term: u64) {
+    pub(crate) fn become_leader(&self, term: u64) {
         self.set_leader(ME, term);
     }
 
     /// Makes `node` the leader in `term`.
-    pub fn set_leader(&self, node: u64, term: u64) {
+    pub(crate) fn set_leader(&self, node: u64, term: u64) {
         self.leadership.send_replace(Leadership { term, leader: Some(node), is_leader: node == ME });
     }
 
     /// Simulates a suspension of the machine.
-    pub fn suspend_machine(&self, for_ms: u64) {
+    pub(crate) fn suspend_machine(&self, for_ms: u64) {
         self.suspended_ms.fetch_add(for_ms, Ordering::Relaxed);
     }
 
     /// Makes every step open a new session, which takes a moment.
-    pub fn require_new_sessions(&self) {
+    pub(crate) fn require_new_sessions(&self) {
         *lock(&self.opens_new_sessions) = true;
     }
 
@@ -164,7 +164,7 @@ impl FakePorts {
 
     /// Makes node 2 commit `change` in term 2 right after the next command called `name`, before its proposer
     /// gets the result. With the name `read_barrier`, it commits before the next barrier returns.
-    pub fn commit_after(&self, name: &'static str, change: Change) {
+    pub(crate) fn commit_after(&self, name: &'static str, change: Change) {
         *lock(&self.injected) = Some((name, command(2, 2, change)));
     }
 
@@ -176,7 +176,7 @@ impl FakePorts {
 
     /// Returns everything started for recoveries so far, and the part of it for recoveries that this node did
     /// not own.
-    pub fn started_work(&self) -> (Vec<String>, Vec<String>) {
+    pub(crate) fn started_work(&self) -> (Vec<String>, Vec<String>) {
         let begun = lock(&self.begun);
         let foreign = begun.iter().filter(|(_, is_owned)| !is_owned);
         (
@@ -191,7 +191,7 @@ impl FakePorts {
     }
 
     /// Waits until a step or driver has started whose description begins with `what`.
-    pub async fn wait_for_start(&self, what: &str) {
+    pub(crate) async fn wait_for_start(&self, what: &str) {
         let seen = async {
             loop {
                 let notified = self.step_started.notified();
@@ -213,12 +213,12 @@ impl FakePorts {
     }
 
     /// Returns an operation's status.
-    pub fn operation_status(&self, id: u64) -> OperationStatus {
+    pub(crate) fn operation_status(&self, id: u64) -> OperationStatus {
         lock(&self.state).operations[&id].course.clone()
     }
 
     /// Waits until an operation has ended, and returns its status.
-    pub async fn wait_for_operation(&self, id: u64) -> OperationStatus {
+    pub(crate) async fn wait_for_operation(&self, id: u64) -> OperationStatus {
         let mut applied = self.applied.subscribe();
         let over = applied.wait_for(|_| self.operation_status(id).ended());
         assert!(matches!(timeout(DEADLINE, over).await, Ok(Ok(_))), "{:?}", self.operation_status(id));
@@ -480,7 +480,7 @@ impl Servers for FakePorts {
 }
 
 /// The command that every server refuses.
-pub const REFUSED_COMMAND: ServerCommand = ServerCommand::FlushLogs;
+pub(crate) const REFUSED_COMMAND: ServerCommand = ServerCommand::FlushLogs;
 
 /// Returns the result of a successful `stop_receiver` step.
 fn revoked(step: &Step) -> StepEnd {

@@ -23,7 +23,7 @@ impl TestLeader {
     }
 
     /// Delivers a fresh verdict from `node` that the primary is dead.
-    pub async fn report_dead(&self, node: u64, sequence: u64) {
+    pub(crate) async fn report_dead(&self, node: u64, sequence: u64) {
         self.report(Verdict { sequence, ..samples::dead(node).verdict }).await;
     }
 

@@ -107,7 +107,18 @@ pub(super) async fn point(
         }
         None => facts = protect_relay_log(run, &syntax, name, facts).await?,
     }
+    change_source(run, (name, options), (semi_sync, wait), (&profile, settings), facts).await
+}
 
+/// Stops the channel, changes its source and starts it, once its relay log is safe.
+async fn change_source(
+    run: &mut StepRun<'_>,
+    (name, options): (&str, &SourceOptions),
+    (semi_sync, wait): (Option<bool>, bool),
+    (profile, mut settings): (&Profile, ChannelSettings),
+    mut facts: ServerFacts,
+) -> Result<StepEnd, StepEnd> {
+    let (syntax, is_mariadb) = (run.syntax()?, run.flavor() == Flavor::MariaDb);
     let before = channel(&facts, name);
     // A running applier keeps its relay log across CHANGE (MySQL 8.4 manual, 15.4.2.2). SOURCE_AUTO_POSITION
     // can only be set while the applier is stopped, and can be omitted if it is already on.
@@ -122,12 +133,12 @@ pub(super) async fn point(
     if before.is_some() {
         statements.push(syntax.control("STOP", if keep_applier { "IO_THREAD" } else { "" }, name));
     }
-    statements.extend(semi_sync_replica(&profile, semi_sync));
+    statements.extend(semi_sync_replica(profile, semi_sync));
     let becomes_replica = before.is_none() || options.gtid_slave_pos.is_some();
-    statements.extend(admin_lockout::admit(&profile).filter(|_| becomes_replica));
+    statements.extend(admin_lockout::admit(profile).filter(|_| becomes_replica));
     statements.extend(gtid_slave_pos(run.flavor(), options, &facts));
-    statements.push(settings.change_by_gtid(&profile, name, keep_applier));
-    statements.extend(settings.restore_filters(&profile, name));
+    statements.push(settings.change_by_gtid(profile, name, keep_applier));
+    statements.extend(settings.restore_filters(profile, name));
     statements.extend(transactions_writable(run));
     statements.push(syntax.control("START", "", name));
     if wait {

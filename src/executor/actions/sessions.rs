@@ -13,7 +13,7 @@ use crate::{
     start_lock,
 };
 use quorate_core::{
-    mutant::{AddedMutant, Mutant, is_injected},
+    mutant::{Mutant, is_injected},
     step::{Blocker, PREPARED_XA, SESSIONLESS_TRANSACTIONS, StepEnd, StepReport, UNSEEN_EVENTS},
 };
 use quorate_model::{facts::ServerFacts, server::Flavor};
@@ -155,7 +155,7 @@ fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
         host: text("host"),
         command: text("command"),
         is_disconnected: text("command").eq_ignore_ascii_case("Killed")
-            && (flavor == Flavor::MySql || AddedMutant::InterruptedSessionSpared.is_injected()),
+            && (flavor == Flavor::MySql || is_injected(Mutant::InterruptedSessionSpared)),
         statement: row.redacted("statement", STATEMENT_MAX),
         in_state,
         transaction: row.get("transaction_id").map(str::to_owned).zip(in_transaction),

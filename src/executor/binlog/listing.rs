@@ -46,7 +46,7 @@ impl<'a> Event<'a> {
         })
     }
 
-    pub fn starts_transaction(&self) -> bool {
+    pub(crate) fn starts_transaction(&self) -> bool {
         matches!(self.kind, "Gtid" | "Anonymous_Gtid") || self.kind.starts_with("Gtid_tagged")
     }
 }

@@ -100,7 +100,10 @@ impl<'a> Reader<'a> {
     }
 
     /// Runs queries. The inner result is theirs, and the outer one is that of the login.
-    pub async fn try_query(&mut self, sql: &str) -> Result<Result<Vec<ResultSet>, SessionError>, LogError> {
+    pub(crate) async fn try_query(
+        &mut self,
+        sql: &str,
+    ) -> Result<Result<Vec<ResultSet>, SessionError>, LogError> {
         let mut session = self.take_session().await?;
         let result = session.run(sql, self.time_left()?).await;
         self.session = result.as_ref().err().is_none_or(SessionError::keeps_session).then_some(session);
@@ -118,7 +121,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the log that shows what the server has applied.
-    pub async fn applied_log(&mut self) -> Result<LogKind, LogError> {
+    pub(crate) async fn applied_log(&mut self) -> Result<LogKind, LogError> {
         let has_filters = self.facts.log_bin && self.has_binlog_filters().await?;
         let reason = relay_log_reason(&self.facts, self.settings, has_filters);
         Ok(match reason.and(self.facts.channels.first()) {
@@ -180,7 +183,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns MariaDB's GTID state at the start of a binlog.
-    pub async fn state_before(&mut self, file: &str) -> Result<GtidSet, LogError> {
+    pub(crate) async fn state_before(&mut self, file: &str) -> Result<GtidSet, LogError> {
         let (session, time_left) = (self.take_session().await?, self.time_left()?);
         Ok(self.session.insert(session).preceding_gtids(file, time_left).await?)
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{AddedPolicy, Policy};
+use super::{EnvironmentPolicy, Policy};
 
 /// Keys that describe the group of nodes or the whole fleet. A cluster cannot override them.
 pub const GROUP_WIDE_KEYS: &[&str] = &[
@@ -50,7 +50,7 @@ impl ClusterPolicy {
                     "policy key `{key}` applies to the whole group and cannot be set for one cluster"
                 ));
             }
-            if AddedPolicy::has_key(key) {
+            if EnvironmentPolicy::has_key(key) {
                 continue;
             }
             let value: Value =

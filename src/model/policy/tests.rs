@@ -22,8 +22,8 @@ fn every_number_has_an_upper_bound() {
 #[test]
 fn added_keys_are_serialized_only_when_set() {
     let written = serde_json::to_value(Policy::default()).unwrap();
-    assert_eq!(written.as_object().unwrap().len(), 35, "a new key must be listed in ADDED_KEYS");
-    for (key, default, level) in ADDED_KEYS {
+    assert_eq!(written.as_object().unwrap().len(), 35, "a new key must be listed in OPTIONAL_KEYS");
+    for (key, default, level) in OPTIONAL_KEYS {
         assert!(written.get(key).is_none(), "{key}");
         let one = Map::from_iter([((*key).to_owned(), serde_json::from_str(default).unwrap())]);
         assert_eq!(serde_json::from_value::<Policy>(one.into()).unwrap(), Policy::default(), "{key}");

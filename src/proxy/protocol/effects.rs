@@ -140,23 +140,10 @@ pub struct Effects {
     pub obstacle: Option<Reason>,
     /// The session variables that the request sets, other than those that every snapshot has.
     pub variables: Vec<String>,
-    /// The request changes something that a snapshot holds.
-    pub changes_settings: bool,
-    /// The request changes the schema, or a variable that may apply when a statement is prepared.
-    pub changes_context: bool,
-    /// The request changes the schema or the role, which outlast a reset of the session.
-    pub changes_schema_or_role: bool,
     /// The number of statements that change a setting or the schema.
     pub expected_changes: u32,
     /// `true` after `LOCK TABLES`, and `false` after `UNLOCK TABLES`.
     pub locks_tables: Option<bool>,
-    /// The request ends with characteristics set for the next transaction only.
-    pub sets_next_transaction: bool,
-    pub takes_named_locks: bool,
-    pub uses_user_variables: bool,
-    pub runs_stored_programs: bool,
-    /// The request may use a table, and thus a trigger, a view or a sequence.
-    pub uses_tables: bool,
     pub inserts: bool,
     /// The request calls `LAST_INSERT_ID` with an argument.
     pub sets_insert_id: bool,
@@ -166,31 +153,74 @@ pub struct Effects {
     /// The results that this request replaces.
     pub replaces: Results,
     pub kill: Option<Kill>,
+    pub access: Access,
+    pub counts: Counts,
+    /// The request takes a lock with `FLUSH`, which only `UNLOCK TABLES` releases.
+    pub flushes_with_lock: bool,
+    /// The first table that the last statement reads or changes.
+    pub table: Option<TableName>,
+    pub changes: Changes,
+    pub uses: Uses,
+    pub transaction: Transaction,
+    pub doubts: Doubts,
+    pub replay: Replay,
+}
+
+/// What a request changes in its session.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// The request changes something that a snapshot holds.
+    pub settings: bool,
+    /// The request changes the schema, or a variable that may apply when a statement is prepared.
+    pub context: bool,
+    /// The request changes the schema or the role, which outlast a reset of the session.
+    pub schema_or_role: bool,
+    pub schema: bool,
+    pub role: bool,
+}
+
+/// What a request uses that may leave state behind.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Uses {
+    pub named_locks: bool,
+    pub user_variables: bool,
+    pub stored_programs: bool,
+    /// The request may use a table, and thus a trigger, a view or a sequence.
+    pub tables: bool,
+    pub sequences: bool,
+}
+
+/// What a request does to the transaction.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Transaction {
+    /// The request ends with characteristics set for the next transaction only.
+    pub sets_next: bool,
+    /// The request has a `BEGIN`, which releases the locks of `LOCK TABLES`.
+    pub begins: bool,
+    pub ends: bool,
+}
+
+/// Why the text of a request may have been misread.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Doubts {
     /// The text ends inside a string or a comment, so the server must reject it.
     pub is_unterminated: bool,
     /// The text may have been misread if its character set is GBK or a similar one.
     pub depends_on_charset: bool,
     /// The text may have been misread under `ANSI_QUOTES`.
     pub depends_on_quotes: bool,
-    pub access: Access,
-    pub counts: Counts,
     /// The request has a kind of statement that the proxy does not know.
     pub is_unknown: bool,
+}
+
+/// What matters if the request is run again on another server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Replay {
     /// Running the request again could give other settings, or have other effects.
     pub is_unrepeatable: bool,
     /// The new settings depend on the earlier ones.
     pub reads_settings: bool,
     pub has_several_assignments: bool,
-    pub changes_schema: bool,
-    pub changes_role: bool,
-    /// The request has a `BEGIN`, which releases the locks of `LOCK TABLES`.
-    pub begins_transaction: bool,
-    pub ends_transaction: bool,
-    /// The request takes a lock with `FLUSH`, which only `UNLOCK TABLES` releases.
-    pub flushes_with_lock: bool,
-    pub advances_sequences: bool,
-    /// The first table that the last statement reads or changes.
-    pub table: Option<TableName>,
 }
 
 impl Effects {
@@ -202,8 +232,8 @@ impl Effects {
     }
 
     fn change_schema(&mut self) {
-        (self.changes_settings, self.changes_context, self.changes_schema_or_role) = (true, true, true);
-        self.changes_schema = true;
+        (self.changes.settings, self.changes.context, self.changes.schema_or_role) = (true, true, true);
+        self.changes.schema = true;
         self.expected_changes = self.expected_changes.saturating_add(1);
     }
 
@@ -253,17 +283,13 @@ impl Analyzer {
         if effects.statements > 1 && effects.kill.is_some() {
             effects.kill = Some(Kill::Computed);
         }
-        Effects {
-            is_unterminated: !is_terminated,
-            depends_on_charset: self.lexer.depends_on_charset,
-            depends_on_quotes: self.lexer.depends_on_quotes,
-            uses_tables: effects.access >= Access::Reads,
-            runs_stored_programs: effects.access == Access::Calls,
-            is_unrepeatable: effects.is_unrepeatable
-                || effects.statements > 1
-                || effects.access >= Access::Reads,
-            ..effects
-        }
+        effects.doubts.is_unterminated = !is_terminated;
+        effects.doubts.depends_on_charset = self.lexer.depends_on_charset;
+        effects.doubts.depends_on_quotes = self.lexer.depends_on_quotes;
+        effects.uses.tables = effects.access >= Access::Reads;
+        effects.uses.stored_programs = effects.access == Access::Calls;
+        effects.replay.is_unrepeatable |= effects.statements > 1 || effects.uses.tables;
+        effects
     }
 }
 

@@ -5,7 +5,7 @@
 
 use super::{
     Reason, command,
-    effects::Effects,
+    effects::{Changes, Effects},
     snapshot::{Request, Snapshot},
 };
 
@@ -68,19 +68,19 @@ impl Journal {
 
     /// Records a request that has changed settings.
     pub fn record(&mut self, effects: &Effects, request: Option<Request>) {
-        let request = request.filter(|_| !effects.is_unrepeatable);
-        if effects.changes_role {
+        let request = request.filter(|_| !effects.replay.is_unrepeatable);
+        if effects.changes.role {
             (self.role, self.is_role_unknown) = (request.clone(), request.is_none());
         }
-        let kind = match effects {
-            _ if effects.changes_schema_or_role && request.is_none() => Kind::Unknown,
-            Effects { changes_role: true, changes_context: true, .. } => Kind::Unknown,
-            Effects { changes_schema: true, .. } => Kind::Schema,
-            Effects { changes_role: true, .. } => Kind::Role,
-            Effects { changes_context: true, .. } => Kind::Context,
+        let kind = match effects.changes {
+            Changes { schema_or_role: true, .. } if request.is_none() => Kind::Unknown,
+            Changes { role: true, context: true, .. } => Kind::Unknown,
+            Changes { schema: true, .. } => Kind::Schema,
+            Changes { role: true, .. } => Kind::Role,
+            Changes { context: true, .. } => Kind::Context,
             _ => Kind::Other,
         };
-        self.push(kind, request, effects.reads_settings || effects.changes_role);
+        self.push(kind, request, effects.replay.reads_settings || effects.changes.role);
     }
 
     /// Records that any setting may have changed.

@@ -255,7 +255,7 @@ impl Relay {
         Some(match code {
             command::QUERY | command::INIT_DB => {
                 let is_kept =
-                    head.len() <= COMMAND_MAX && text.effects().is_some_and(|it| it.changes_settings);
+                    head.len() <= COMMAND_MAX && text.effects().is_some_and(|it| it.changes.settings);
                 (Kind::Statement(is_kept.then(|| Request { code, body: head[1..].to_vec() })), Shape::Results)
             }
             command::PREPARE => {
@@ -405,8 +405,8 @@ impl Relay {
     }
 
     fn record_statement(&mut self, effects: &Effects, summary: &Summary, request: Option<Request>) {
-        if effects.changes_settings && summary.error.is_none() {
-            if effects.changes_role && (request.is_none() || self.journal.role().as_ref() != Ok(&request)) {
+        if effects.changes.settings && summary.error.is_none() {
+            if effects.changes.role && (request.is_none() || self.journal.role().as_ref() != Ok(&request)) {
                 self.state.on_role_change(effects);
             }
             self.journal.record(effects, request);

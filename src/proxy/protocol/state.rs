@@ -140,14 +140,16 @@ impl SessionState {
     /// Records a request and its response.
     pub(super) fn on_request(&mut self, effects: &Effects, summary: &Summary) {
         let has_failed = summary.error.is_some();
-        let may_have_assigned = effects.has_several_assignments
+        let may_have_assigned = effects.replay.has_several_assignments
             && !matches!(summary.error_code, Some(ER_PARSE_ERROR | ER_UNKNOWN_SYSTEM_VARIABLE));
         let may_have_run = !has_failed || effects.statements > 1 || may_have_assigned;
         if let Some(reason) = effects.obstacle {
             self.obstruct(reason);
         }
         if may_have_run
-            && (effects.is_unknown || effects.is_unterminated || has_failed && effects.changes_settings)
+            && (effects.doubts.is_unknown
+                || effects.doubts.is_unterminated
+                || has_failed && effects.changes.settings)
         {
             self.obstruct(Reason::UnknownState);
         }
@@ -176,16 +178,16 @@ impl SessionState {
     fn update_history(&mut self, effects: &Effects, has_failed: bool) {
         let history = &mut self.history;
         history.access = history.access.max(effects.access);
-        history.mentioned |= Results::NAMED_LOCKS.when(effects.takes_named_locks)
-            | Results::USER_VARIABLES.when(effects.uses_user_variables)
-            | Results::SEQUENCES.when(effects.advances_sequences);
-        history.has_taken_lock = effects.takes_named_locks
+        history.mentioned |= Results::NAMED_LOCKS.when(effects.uses.named_locks)
+            | Results::USER_VARIABLES.when(effects.uses.user_variables)
+            | Results::SEQUENCES.when(effects.uses.sequences);
+        history.has_taken_lock = effects.uses.named_locks
             || history.has_taken_lock && !effects.reads.intersects(Results::NAMED_LOCKS);
-        history.depends_on_charset |= effects.depends_on_charset;
-        history.depends_on_quotes |= effects.depends_on_quotes;
+        history.depends_on_charset |= effects.doubts.depends_on_charset;
+        history.depends_on_quotes |= effects.doubts.depends_on_quotes;
         // The settings under which such a text was read can no longer be checked, so it may have done anything.
         let may_be_misread = history.depends_on_charset || history.depends_on_quotes;
-        if may_be_misread && effects.changes_context && effects.counts.sets > 0 {
+        if may_be_misread && effects.changes.context && effects.counts.sets > 0 {
             history.access = Access::Calls;
         }
         if !has_failed {
@@ -249,7 +251,7 @@ impl SessionState {
             .map_or(Results::NONE, |catalog| catalog.reads(effects.access, is_after_query));
         // Another role may reach other stored code.
         self.lost
-            & (effects.reads | hidden | (Results::SEQUENCES | Results::INSERT_ID).when(effects.changes_role))
+            & (effects.reads | hidden | (Results::SEQUENCES | Results::INSERT_ID).when(effects.changes.role))
     }
 
     /// Returns whether the request may ask for a result that the server does not have.

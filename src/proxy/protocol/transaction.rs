@@ -69,16 +69,16 @@ impl Transaction {
             return;
         }
         self.on_response(summary);
-        self.holds_table_locks &= !effects.begins_transaction;
+        self.holds_table_locks &= !effects.transaction.begins;
         if let Some(locks) = effects.locks_tables {
             self.holds_table_locks = locks;
             self.holds_flush_lock = locks && (self.holds_flush_lock || effects.flushes_with_lock);
         }
-        if effects.begins_transaction || effects.ends_transaction {
+        if effects.transaction.begins || effects.transaction.ends {
             self.pending = Pending::Nothing;
         }
         if !self.is_open()
-            && (effects.sets_next_transaction || effects.counts.savepoints > 0 && !self.autocommit())
+            && (effects.transaction.sets_next || effects.counts.savepoints > 0 && !self.autocommit())
         {
             self.pending = Pending::Settings;
         }

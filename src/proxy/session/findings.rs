@@ -58,11 +58,11 @@ impl SharedFindings {
         *self.lock() = Inner::default();
     }
 
-    pub fn on_new_passwords(&self) {
+    pub(crate) fn on_new_passwords(&self) {
         self.lock().first_logins.clear();
     }
 
-    pub fn on_timeout(&self, server: &Address) {
+    pub(crate) fn on_timeout(&self, server: &Address) {
         *self.lock().timeouts.entry(server.clone()).or_default() += 1;
     }
 

@@ -137,7 +137,7 @@ impl SessionId {
     }
 
     /// Returns whether a `KILL` of this session has been passed on since the last call.
-    pub fn take_interruption(&self) -> bool {
+    pub(crate) fn take_interruption(&self) -> bool {
         self.is_interrupted.swap(false, Ordering::SeqCst)
     }
 

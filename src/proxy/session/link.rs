@@ -79,21 +79,21 @@ impl Link {
     }
 
     /// Returns the stream, to start TLS on it or to finish its handshake.
-    pub fn into_stream(self) -> Box<dyn Stream> {
+    pub(crate) fn into_stream(self) -> Box<dyn Stream> {
         self.stream
     }
 
-    pub fn start_compression(&mut self) {
+    pub(crate) fn start_compression(&mut self) {
         self.frames.insert(Box::default()).received = std::mem::take(&mut self.buffers.inbox);
     }
 
     /// Notes that what is sent from now on responds to a new command.
-    pub fn begin_response(&mut self) {
+    pub(crate) fn begin_response(&mut self) {
         self.frames.iter_mut().for_each(|frames| frames.begin_response());
     }
 
     /// Reads once into the inbox. Returns the number of bytes, which is 0 once the link has ended.
-    pub fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<usize> {
+    pub(crate) fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<usize> {
         while !self.has_ended {
             let Some(frames) = &mut self.frames else { return self.poll_read(context) };
             match frames.decode(&mut self.buffers.inbox) {
@@ -127,7 +127,7 @@ impl Link {
     }
 
     /// Writes the outbox, and empties it once TLS has passed on the last byte.
-    pub fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let outbox = &mut self.buffers.outbox;
         if outbox.is_empty() {
             return Poll::Ready(Ok(()));
@@ -154,14 +154,19 @@ impl Link {
     }
 
     /// Serves a waiting client: sends its last response and collects its next commands. Returns when it leaves.
-    pub fn poll_disconnect(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_disconnect(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let has_failed = matches!(self.poll_send(context), Poll::Ready(Err(_)));
         while self.has_room() && self.poll_receive(context).is_ready() {}
         if has_failed || self.has_ended { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Copies this link's input to another link, and counts it. Returns when either link fails or ends.
-    pub fn poll_forward(&mut self, context: &mut Context<'_>, to: &mut Self, bytes: &AtomicU64) -> Poll<()> {
+    pub(crate) fn poll_forward(
+        &mut self,
+        context: &mut Context<'_>,
+        to: &mut Self,
+        bytes: &AtomicU64,
+    ) -> Poll<()> {
         loop {
             to.buffers.outbox.extend_from_slice(&self.buffers.inbox);
             self.buffers.inbox.clear();
@@ -173,7 +178,7 @@ impl Link {
     }
 
     /// Frees the memory that a large command or result has left.
-    pub fn shrink(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         if self.buffers.inbox.is_empty() && std::mem::take(&mut self.has_large_inbox) {
             self.buffers.inbox = BytesMut::new();
         }
@@ -192,7 +197,7 @@ impl Link {
     }
 
     /// Waits until the inbox starts with a whole packet of a login, and returns its sequence number.
-    pub async fn peek_packet(&mut self) -> io::Result<u8> {
+    pub(crate) async fn peek_packet(&mut self) -> io::Result<u8> {
         loop {
             if let Some((length, sequence)) = header(&self.buffers.inbox)
                 && self.buffers.inbox.len() >= HEADER + checked_length(length)?
@@ -206,7 +211,7 @@ impl Link {
     }
 
     /// Reads a packet of a login. Nothing is lost if the future is dropped.
-    pub async fn read_packet(&mut self) -> io::Result<Packet> {
+    pub(crate) async fn read_packet(&mut self) -> io::Result<Packet> {
         let sequence = self.peek_packet().await?;
         let inbox = &mut self.buffers.inbox;
         let length = header(inbox).map_or(0, |(length, _)| length);
@@ -216,7 +221,7 @@ impl Link {
     }
 
     /// Reads a client's first packet and no further, because a TLS handshake may follow it.
-    pub async fn read_first_packet(&mut self) -> io::Result<Packet> {
+    pub(crate) async fn read_first_packet(&mut self) -> io::Result<Packet> {
         let mut start = [0; HEADER];
         self.stream.read_exact(&mut start).await?;
         let (length, sequence) = header(&start).unwrap_or_default();

@@ -60,7 +60,7 @@ pub struct LoggedIn {
 /// Relays a client's login. The client knows its session by `id`.
 ///
 /// Drivers take a Unix socket for secure and may send the password itself, so TLS carries such a session on.
-pub async fn relay_first(
+pub(crate) async fn relay_first(
     mut client: Link,
     is_local: bool,
     mut server: Link,

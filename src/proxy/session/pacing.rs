@@ -49,7 +49,7 @@ impl Pacing {
 }
 
 /// Tells dormant sessions that their server was replaced, once the others have continued.
-pub async fn wake_gradually(sessions: Vec<AbortHandle>, mut route: watch::Receiver<Route>) {
+pub(crate) async fn wake_gradually(sessions: Vec<AbortHandle>, mut route: watch::Receiver<Route>) {
     drop(timeout(PROMOTION_WAIT, route.wait_for(|route| !route.groups.is_empty())).await);
     sleep(HEAD_START).await;
     for batch in sessions.chunks(WAKE_BATCH) {

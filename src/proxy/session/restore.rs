@@ -31,7 +31,7 @@ impl Failure {
     }
 
     /// Names the grant with which the session might have moved.
-    pub fn with_advice(self, checks: Checks) -> Self {
+    pub(crate) fn with_advice(self, checks: Checks) -> Self {
         let advice = "stored code may have left user variables in it; to let the proxy check that, grant its account \
                       SELECT on performance_schema.user_variables_by_thread";
         let was_denied = checks.named_locks.is_some() && checks.user_variables.is_none();

@@ -70,7 +70,7 @@ impl Settings {
         Ok(Self { passwords: load_passwords(&spec.passwords)?, tls, allows_any_version })
     }
 
-    pub fn check_version(&self, dialect: Dialect) -> Result<(), &'static str> {
+    pub(crate) fn check_version(&self, dialect: Dialect) -> Result<(), &'static str> {
         (self.allows_any_version || dialect.is_covered()).then_some(()).ok_or(
             "the server's version may have session state that this proxy does not know; upgrade the proxy, or add \
              the listener option any-version",
@@ -182,12 +182,12 @@ impl Sessions {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub fn replace_settings(&self, settings: Settings) {
+    pub(crate) fn replace_settings(&self, settings: Settings) {
         *self.settings.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
         self.findings.on_new_passwords();
     }
 
-    pub fn count_unmoved(&self, reason: Reason) {
+    pub(crate) fn count_unmoved(&self, reason: Reason) {
         self.unmoved[reason as usize].fetch_add(1, Relaxed);
     }
 
@@ -197,7 +197,7 @@ impl Sessions {
     }
 
     /// Returns whether a warning may be logged now.
-    pub fn may_warn(&self) -> bool {
+    pub(crate) fn may_warn(&self) -> bool {
         let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = warned_at.is_none_or(|then| then.elapsed() >= WARNING_INTERVAL);
         if is_due {

@@ -56,7 +56,7 @@ impl LeaderFinding {
     }
 
     /// Records whether this node's disk allows it to lead.
-    pub fn set_electable(&self, electable: bool) {
+    pub(crate) fn set_electable(&self, electable: bool) {
         self.electable.store(electable, Ordering::Relaxed);
     }
 
@@ -77,13 +77,13 @@ impl LeaderFinding {
     }
 
     /// Records that the leader has been silent for too long, and where this node's log ends.
-    pub fn record_silence(&self, leader: Vote, last_log: Option<LogId>) {
+    pub(crate) fn record_silence(&self, leader: Vote, last_log: Option<LogId>) {
         let silent = Port::Silent { leader, standing: self.standing(last_log) };
         self.replace_if(silent, |port| port.standing_against(leader).is_none());
     }
 
     /// Returns whether a message has arrived since the last call.
-    pub fn take_message(&self) -> bool {
+    pub(crate) fn take_message(&self) -> bool {
         self.has_message.swap(false, Ordering::Relaxed)
     }
 
@@ -93,12 +93,12 @@ impl LeaderFinding {
     }
 
     /// Records a failure that does not show whether the leader's process is alive.
-    pub fn record_other_failure(&self) {
+    pub(crate) fn record_other_failure(&self) {
         self.replace_if(Port::NotRefusing, |port| matches!(port, Port::Refusing { .. }));
     }
 
     /// Records that an append or a heartbeat has arrived from the leader of `vote`.
-    pub fn record_message(&self, vote: Vote) {
+    pub(crate) fn record_message(&self, vote: Vote) {
         self.has_message.store(true, Ordering::Relaxed);
         self.replace_if(Port::NotRefusing, |port| matches!(port, Port::Silent { .. }));
         let contradicts = |port: &Port| matches!(port, Port::Refusing { leader, since, .. } if *leader == vote && since.elapsed() > IN_TRANSIT);
@@ -113,12 +113,12 @@ impl LeaderFinding {
     }
 
     /// Returns whether the leader of `vote` refuses this node or is silent.
-    pub fn has_lost(&self, vote: Vote) -> bool {
+    pub(crate) fn has_lost(&self, vote: Vote) -> bool {
         self.port.borrow().standing_against(vote).is_some()
     }
 
     /// Waits until the leader of `vote` refuses this node or is silent.
-    pub async fn wait_for_loss(&self, vote: Vote) -> Standing {
+    pub(crate) async fn wait_for_loss(&self, vote: Vote) -> Standing {
         let mut port = self.port.subscribe();
         loop {
             let standing = port.borrow_and_update().standing_against(vote);

@@ -17,12 +17,12 @@ pub struct Standing {
 
 impl Standing {
     /// Returns the standing in a response, or `None` if the leader does not refuse that follower.
-    pub fn from_response(response: &PollLeaderResponse) -> Option<Self> {
+    pub(crate) fn from_response(response: &PollLeaderResponse) -> Option<Self> {
         let last_log = (response.last_term, response.last_index);
         response.refused.then_some(Standing { last_log, electable: response.electable })
     }
 
-    pub fn to_response(self) -> PollLeaderResponse {
+    pub(crate) fn to_response(self) -> PollLeaderResponse {
         let (last_term, last_index) = self.last_log;
         PollLeaderResponse { refused: true, last_term, last_index, electable: self.electable }
     }
@@ -30,7 +30,11 @@ impl Standing {
 
 /// Returns how many of the refused followers come before `node`: those with a newer log, or with an equal log and a
 /// lower id. Returns `None` if the refused followers could not elect `node`.
-pub fn rank_of(node: u64, refused: &BTreeMap<u64, Standing>, voter_sets: &[BTreeSet<u64>]) -> Option<usize> {
+pub(crate) fn rank_of(
+    node: u64,
+    refused: &BTreeMap<u64, Standing>,
+    voter_sets: &[BTreeSet<u64>],
+) -> Option<usize> {
     let can_win = |candidate: &Standing| {
         let would_vote = |id| refused.get(&id).is_some_and(|voter| voter.last_log <= candidate.last_log);
         candidate.electable && is_quorum(voter_sets, would_vote)

@@ -97,7 +97,7 @@ impl<T: Replay> Copies<T> {
 
     /// Edits both copies while the writer waits, so that no concurrent change is lost.
     #[cfg(test)]
-    pub fn edit_for_test(&self, edit: impl FnOnce(&mut T)) {
+    pub(crate) fn edit_for_test(&self, edit: impl FnOnce(&mut T)) {
         let mut pair = self.lock();
         let mut value = T::clone(&pair.current);
         edit(&mut value);

@@ -205,7 +205,7 @@ impl LeaderEligibility {
     }
 
     /// Holds the election timer back, or releases it.
-    pub fn set_held(&self, is_held: bool) {
+    pub(crate) fn set_held(&self, is_held: bool) {
         if self.is_held.swap(is_held, Ordering::Relaxed) != is_held {
             self.apply();
         }

@@ -66,7 +66,7 @@ impl Raft {
 }
 
 /// Puts the addresses at which members were found into the membership, whenever this node leads.
-pub async fn record_moves(raft: Openraft, peers: Arc<Peers>) {
+pub(crate) async fn record_moves(raft: Openraft, peers: Arc<Peers>) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let nodes: BTreeMap<u64, NodeInfo> =

@@ -51,7 +51,7 @@ impl TestEnv {
     }
 
     /// Sets the identities of caller and receiver for later calls.
-    pub fn set_identities(&mut self, caller: LocalIdentity, callee: u64, incarnation: &str) {
+    pub(crate) fn set_identities(&mut self, caller: LocalIdentity, callee: u64, incarnation: &str) {
         self.stamp = IdentityInterceptor::new(Arc::new(caller), callee, incarnation).expect("ASCII names");
     }
 
@@ -108,7 +108,7 @@ impl TestEnv {
 }
 
 /// Returns node 2's identity as node 1 knows it.
-pub fn node_two() -> LocalIdentity {
+pub(crate) fn node_two() -> LocalIdentity {
     LocalIdentity {
         node_id: 2,
         group: "test".to_owned(),
@@ -121,7 +121,7 @@ pub fn node_two() -> LocalIdentity {
 }
 
 /// Builds an entry with a command that only a much newer version could decode.
-pub fn unknown_entry(id: LogId) -> Entry {
+pub(crate) fn unknown_entry(id: LogId) -> Entry {
     Entry::new(id, EntryPayload::Normal(Proposal::raw("77.7.7", b"from the future")))
 }
 

@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the connections of each membership open, until Raft stops.
-pub async fn keep_connections_open(raft: Openraft, peers: Arc<Peers>) {
+pub(crate) async fn keep_connections_open(raft: Openraft, peers: Arc<Peers>) {
     let mut metrics = raft.server_metrics();
     loop {
         let members = metrics.borrow_and_update().membership_config.clone();

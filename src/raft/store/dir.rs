@@ -135,7 +135,7 @@ impl DataDir {
 
     /// Reads the identity and checks that it matches the configured node and group. Returns `None` if the
     /// directory is unused.
-    pub fn checked_identity(&self, options: &Options) -> Result<Option<Identity>, OpenError> {
+    pub(crate) fn checked_identity(&self, options: &Options) -> Result<Option<Identity>, OpenError> {
         let Some(identity) = self.identity()? else { return Ok(None) };
         let path = self.path.clone();
         if identity.group != options.group {
@@ -150,7 +150,7 @@ impl DataDir {
     }
 
     /// Creates an empty database for `identity`. It becomes valid with [`DataDir::commit`].
-    pub fn make_database(&self, identity: &Identity) -> Result<PathBuf, OpenError> {
+    pub(crate) fn make_database(&self, identity: &Identity) -> Result<PathBuf, OpenError> {
         let folder = self.path.join(&identity.database);
         if folder.exists() {
             fs::remove_dir_all(&folder)
@@ -181,7 +181,7 @@ impl DataDir {
 
     /// Opens the database that `identity` names. The caller must keep this directory locked while the store
     /// is open.
-    pub fn open_store(
+    pub(crate) fn open_store(
         &self,
         identity: &Identity,
         options: &Options,
@@ -251,7 +251,12 @@ impl Disk for LocalDisk {
 }
 
 /// Converts a failure to open the database in `folder` to an [`OpenError`].
-pub fn to_open_error(disk: &dyn Disk, options: &Options, folder: &Path, error: StoreError) -> OpenError {
+pub(crate) fn to_open_error(
+    disk: &dyn Disk,
+    options: &Options,
+    folder: &Path,
+    error: StoreError,
+) -> OpenError {
     classify_store_error(&options.data_dir, folder, error, disk.free_bytes().unwrap_or(0))
 }
 

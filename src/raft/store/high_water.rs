@@ -26,12 +26,12 @@ pub struct HighWater {
 
 impl HighWater {
     /// Returns the fields of a log id that the high-water mark stores.
-    pub fn log_fields(id: &LogId) -> (u64, u64) {
+    pub(crate) fn log_fields(id: &LogId) -> (u64, u64) {
         (id.committed_leader_id().term, id.index())
     }
 
     /// Returns the fields of a vote that the high-water mark stores.
-    pub fn vote_fields(vote: &Vote) -> (u64, u64, bool) {
+    pub(crate) fn vote_fields(vote: &Vote) -> (u64, u64, bool) {
         (vote.leader_id.term, vote.leader_id.voted_for, vote.committed)
     }
 

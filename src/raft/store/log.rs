@@ -45,7 +45,7 @@ impl LogStore {
     }
 
     /// Reports the saving of votes to `pace`.
-    pub fn reporting_to(self, pace: Arc<Pace>) -> Self {
+    pub(crate) fn reporting_to(self, pace: Arc<Pace>) -> Self {
         Self { pace: Some(pace), ..self }
     }
 }

@@ -62,7 +62,7 @@ impl LogCache {
     }
 
     /// Caches a vote that is about to be written.
-    pub fn set_vote(&self, vote: Vote) {
+    pub(crate) fn set_vote(&self, vote: Vote) {
         self.lock().vote = Some(vote);
     }
 

@@ -45,7 +45,7 @@ pub fn insert(batch: &mut Batch, index: u64, content: &[u8]) -> io::Result<()> {
 }
 
 /// Returns whether `key` is the key of an entry rather than of a part.
-pub fn is_entry(key: &[u8]) -> bool {
+pub(crate) fn is_entry(key: &[u8]) -> bool {
     key.len() == size_of::<u64>()
 }
 

@@ -10,18 +10,18 @@ use serde::de::DeserializeOwned;
 /// Largest value, in bytes, that is passed to sled. A sled page holds about 16 to 20 values whatever their
 /// size, and a page above 128 KiB (a quarter of the segment size used here) is written to a separate file
 /// that is never synced.
-pub const VALUE_BYTES_MAX: usize = 4 * 1024;
+pub(crate) const VALUE_BYTES_MAX: usize = 4 * 1024;
 
 /// Size limit for the few values with fixed keys, such as the vote and the snapshot header.
 const NAMED_BYTES_MAX: usize = 24 * 1024;
 
 /// Largest content that fits into one value.
-pub const CONTENT_BYTES_MAX: usize = VALUE_BYTES_MAX - CHECKSUM_BYTES;
+pub(crate) const CONTENT_BYTES_MAX: usize = VALUE_BYTES_MAX - CHECKSUM_BYTES;
 
 const CHECKSUM_BYTES: usize = 4;
 
 /// Prefixes `content` with its checksum, for storage under `key`.
-pub fn seal(key: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {
+pub(crate) fn seal(key: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {
     seal_up_to(VALUE_BYTES_MAX, key, content)
 }
 
@@ -38,7 +38,7 @@ fn seal_up_to(limit: usize, key: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 /// Verifies a stored value's checksum and returns its content.
-pub fn unseal<'a>(key: &[u8], value: &'a [u8]) -> io::Result<&'a [u8]> {
+pub(crate) fn unseal<'a>(key: &[u8], value: &'a [u8]) -> io::Result<&'a [u8]> {
     let Some((sum, content)) = value.split_first_chunk::<CHECKSUM_BYTES>() else {
         return Err(damaged(key, "is too short"));
     };

@@ -54,7 +54,7 @@ pub fn create(folder: &Path) -> Result<(), StoreError> {
 }
 
 /// Opens a database made by [`create`]. `guard` is kept for as long as the database is open.
-pub fn open_existing(
+pub(crate) fn open_existing(
     folder: &Path,
     disk: Arc<dyn DurableSync>,
     guard: Box<dyn Send + Sync>,

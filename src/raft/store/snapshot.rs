@@ -31,7 +31,7 @@ struct SnapshotHeader {
 impl Store {
     /// Durably replaces this node's snapshot. Does nothing if the stored one is at least as new, which can
     /// happen because building and receiving a snapshot may overlap.
-    pub async fn save_snapshot(self: &Arc<Self>, meta: &SnapshotMeta, data: &Bytes) -> io::Result<()> {
+    pub(crate) async fn save_snapshot(self: &Arc<Self>, meta: &SnapshotMeta, data: &Bytes) -> io::Result<()> {
         let _one_at_a_time = self.saving.lock().await;
         let (store, meta, content) = (self.clone(), meta.clone(), data.clone());
         let Some(head) = runtime::run_blocking(move || store.write_chunks(meta, &content)).await?? else {

@@ -166,7 +166,7 @@ impl Flusher {
         self.push(Some(work), Waiter::Detached).await.map_err(|_| stopped())
     }
 
-    pub fn stats(&self) -> SyncStats {
+    pub(crate) fn stats(&self) -> SyncStats {
         SyncStats {
             count: self.counters.count.load(Ordering::Relaxed),
             last_us: self.counters.last_us.load(Ordering::Relaxed),

@@ -71,7 +71,7 @@ export const refreshCaller = () => request('api/v1/caller').then(caller.set)
 /** Makes the browser prompt for a password. The request has no timeout, because it lasts while the user types. */
 export const signIn = () => fetch('api/v1/caller?login=true').then(refreshCaller)
 
-// These checks mirror `Grant` in src/authorization.rs. They only decide what is offered; the node enforces the roles.
+// These checks mirror `Grant` in src/authorization/lib.rs. They only decide what is offered; the node enforces the roles.
 
 export const isAdmin = () => caller.get()?.role === 'admin'
 

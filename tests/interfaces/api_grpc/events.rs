@@ -115,7 +115,7 @@ async fn problems_are_merged_into_the_events_and_push_out_none() {
         let change = json!({
             "cluster": cluster_id(), "server": server(2), "code": "BrokenReplica", "ago_ms": 0, "transition": transition
         });
-        Change::from(Change::RecordProblems { changes: vec![serde_json::from_value(change).unwrap()] })
+        Change::RecordProblems { changes: vec![serde_json::from_value(change).unwrap()] }
     };
     log.apply(note("first"));
     for _ in 0..200 {

@@ -97,7 +97,7 @@ fn default_of(key: &Item) -> String {
 
 #[test]
 fn the_configuration_keys_are_current() {
-    let (source, sinks) = (read("src/config.rs"), read("src/config/sinks.rs"));
+    let (source, sinks) = (read("src/config/lib.rs"), read("src/config/sinks.rs"));
     let mut sections = sections(&source);
     sections.push(("webhooks.NAME".to_owned(), items(&sinks, "Webhook")));
     sections.push(("stores.NAME".to_owned(), items(&sinks, "Store")));
@@ -117,7 +117,7 @@ fn the_policy_keys_are_current() {
     let source = read("src/model/policy.rs") + &read("src/model/policy/choices.rs");
     let defaults = WholePolicy::default().keys();
     let mut fields = items(&source, "Policy");
-    fields.extend(items(&read("src/model/policy/added.rs"), "AddedPolicy"));
+    fields.extend(items(&read("src/model/policy/environment.rs"), "EnvironmentPolicy"));
     assert_eq!(fields.len(), defaults.len(), "each key is a field");
     let mut text = String::new();
     for (topic, names) in [&("Keys to decide", DECISIONS)].into_iter().chain(TOPICS) {
@@ -147,7 +147,7 @@ fn the_policy_keys_are_current() {
 #[test]
 fn the_sample_file_has_every_key() {
     let sample = read("deploy/quorate.toml");
-    for (section, keys) in sections(&read("src/config.rs")) {
+    for (section, keys) in sections(&read("src/config/lib.rs")) {
         for Item { name, .. } in keys {
             assert!(
                 sample.contains(&format!("{name} = ")),

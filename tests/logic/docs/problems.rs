@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use quorate_core::analysis::{Code, Repair, node::AddedCode, rows, unrepaired};
+use quorate_core::analysis::{Code, Repair, node::UnstoredCode, rows, unrepaired};
 
 use crate::docs::{generated, read};
 
@@ -46,7 +46,7 @@ fn runbooks_and_problem_codes_match() {
     let codes: Vec<String> = Code::ALL
         .iter()
         .map(Code::to_string)
-        .chain(AddedCode::ALL.iter().map(|code| code.name().to_owned()))
+        .chain(UnstoredCode::ALL.iter().map(|code| code.name().to_owned()))
         .collect();
     for code in &codes {
         let runbooks = named.iter().filter(|name| *name == code).count();
@@ -75,7 +75,7 @@ fn the_table_of_problem_codes_is_current() {
         let anchor = code.to_string().to_lowercase();
         writeln!(table, "| [`{code}`](#{anchor}) | {severity} | {repaired} | {} |", row.describes).unwrap();
     }
-    for code in AddedCode::ALL {
+    for code in UnstoredCode::ALL {
         let (name, severity) = (code.name(), serde_json::to_value(code.severity()).unwrap());
         let (anchor, severity) = (name.to_lowercase(), severity.as_str().unwrap());
         writeln!(table, "| [`{name}`](#{anchor}) | {severity} | no | {} |", code.describes()).unwrap();

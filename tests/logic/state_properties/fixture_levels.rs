@@ -14,11 +14,13 @@ const BEGIN_AT_FIRST_LEVEL: &[&str] = &[
     // It tests the snapshot's format at each level.
     "src/raft/machine.rs",
     // These need a new group, whose policy differs from that of an upgraded one.
-    "src/core/replicated/extension.rs",
+    "src/core/replicated/records.rs",
     "src/daemon/observe/observer/record.rs",
     // These replay whole logs, which raise the level themselves.
     "tests/fuzz/log.rs",
+    "tests/logic/released_log.rs",
     "tests/logic/state_properties.rs",
+    "tests/outside/main.rs",
     "tests/sim/raft.rs",
     "tests/support/commands.rs",
     // These fix the output of a group at level 1. A test that needs a later feature raises the level.

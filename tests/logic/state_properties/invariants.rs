@@ -150,8 +150,12 @@ impl Transition<'_> {
     fn recoveries_make_only_legal_transitions(&self, entry: &Entry) -> CheckResult {
         for (id, new) in &self.after.recoveries {
             let Some(old) = self.before.recoveries.get(id) else {
+                // An operator's declaration of the primary begins at the publication.
+                let is_declared =
+                    matches!(entry, Entry::Command(Command { change: Change::DeclarePrimary { .. }, .. }));
                 ensure(
-                    new.phase == Phase::Started && *id == self.index,
+                    new.phase == if is_declared { Phase::Published } else { Phase::Started }
+                        && *id == self.index,
                     format!("new recovery {id} has the wrong id or initial phase"),
                 )?;
                 continue;

@@ -210,7 +210,7 @@ impl Input<'_> {
 
     fn whole_policy(&self) -> WholePolicy {
         let mut policy = self.state.whole_policy();
-        policy.added.end_sessions_after_ms = if self.flag() { 5_000 } else { 0 };
+        policy.environment.end_sessions_after_ms = if self.flag() { 5_000 } else { 0 };
         policy
     }
 

@@ -74,7 +74,7 @@ pub async fn evacuate(
 }
 
 /// Returns all servers of a datacenter to service.
-pub async fn return_datacenter(
+pub(crate) async fn return_datacenter(
     session: &mut Session,
     out: &Printer,
     datacenter: &str,

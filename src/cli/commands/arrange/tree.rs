@@ -126,7 +126,7 @@ pub fn edited(cluster: &pb::Cluster) -> Result<String, CliError> {
 }
 
 /// Formats the tree as it will be after the operation, with the current source of each server that moves.
-pub fn planned_tree(cluster: &pb::Cluster, planned: &pb::Operation) -> String {
+pub(crate) fn planned_tree(cluster: &pb::Cluster, planned: &pb::Operation) -> String {
     let moved: BTreeMap<&str, &pb::operation::Job> =
         planned.jobs.iter().filter(|job| !job.to.is_empty()).map(|job| (job.server.as_str(), job)).collect();
     let mut below: BTreeMap<&str, Vec<&str>> = BTreeMap::new();

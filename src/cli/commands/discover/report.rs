@@ -47,7 +47,7 @@ impl Report {
     }
 
     /// Counts the server as done if an earlier response has named it, and returns whether one has.
-    pub fn record_if_named(&mut self, server: &ListedServer) -> bool {
+    pub(crate) fn record_if_named(&mut self, server: &ListedServer) -> bool {
         let Some(membership) = self.clusters.get(&server.address.to_string()).cloned() else { return false };
         self.record_member(server, &membership);
         true
@@ -93,7 +93,7 @@ impl Report {
     }
 
     /// Returns whether any server has a result.
-    pub fn has_results(&self) -> bool {
+    pub(crate) fn has_results(&self) -> bool {
         self.done > 0
     }
 

@@ -7,13 +7,13 @@ use rustls_pki_types::DnsName;
 use crate::args::{InitArgs, ServersTls};
 use quorate_model::{address::Address, text::is_printable};
 
-pub const DEFAULT_DIR: &str = "quorate-setup";
-pub const DEFAULT_GROUP: &str = "main";
+pub(crate) const DEFAULT_DIR: &str = "quorate-setup";
+pub(crate) const DEFAULT_GROUP: &str = "main";
 const GROUP_MAX: usize = 40;
 /// The most nodes that `peers` may list.
 const NODES_MAX: usize = 7;
 /// The longest user name on MySQL.
-pub const USER_MAX: usize = 32;
+pub(crate) const USER_MAX: usize = 32;
 /// Quorate's account in the default credentials.
 pub const USER: &str = "quorate";
 
@@ -92,7 +92,7 @@ impl Setup {
     }
 
     /// Returns the host names and IP addresses under which clients reach a node.
-    pub fn hosts_of(&self, node: &Node) -> Vec<String> {
+    pub(crate) fn hosts_of(&self, node: &Node) -> Vec<String> {
         let own = &node.peer.host;
         std::iter::once(own).chain(self.names.iter().filter(|name| *name != own)).cloned().collect()
     }
@@ -110,7 +110,7 @@ impl Setup {
 }
 
 /// Parses the nodes. Nodes that share a loopback address get consecutive ports.
-pub fn parse_nodes(args: &InitArgs, group: &str) -> Result<Vec<Node>, String> {
+pub(crate) fn parse_nodes(args: &InitArgs, group: &str) -> Result<Vec<Node>, String> {
     let mut nodes: Vec<Node> = Vec::new();
     let mut taken = BTreeSet::new();
     for (text, id) in args.nodes.iter().zip(1..) {
@@ -153,7 +153,7 @@ pub fn parse_nodes(args: &InitArgs, group: &str) -> Result<Vec<Node>, String> {
 }
 
 /// Checks that the name of the replication account needs no escaping, and is not that of Quorate's account, `own_user`.
-pub fn check_replication_user(user: &str, own_user: &str) -> Result<(), String> {
+pub(crate) fn check_replication_user(user: &str, own_user: &str) -> Result<(), String> {
     let is_plain = user.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
     match is_plain && (1..=USER_MAX).contains(&user.len()) && user != own_user {
         true => Ok(()),
@@ -163,7 +163,7 @@ pub fn check_replication_user(user: &str, own_user: &str) -> Result<(), String> 
     }
 }
 
-pub fn parse_group(name: &str) -> Result<String, String> {
+pub(crate) fn parse_group(name: &str) -> Result<String, String> {
     let is_plain = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
     match is_plain && (1..=GROUP_MAX).contains(&name.len()) && name.trim_matches('-') == name {
         true => Ok(name.to_owned()),
@@ -174,7 +174,7 @@ pub fn parse_group(name: &str) -> Result<String, String> {
 }
 
 /// Parses names for a certificate: IP addresses, and host names that may start with `*.`.
-pub fn parse_names(names: &[String], group: &str) -> Result<Vec<String>, String> {
+pub(crate) fn parse_names(names: &[String], group: &str) -> Result<Vec<String>, String> {
     let parse = |name: &String| match name.strip_prefix("*.") {
         Some(domain) => Ok(parse_dns_name(&format!("node-1.{domain}"), group)
             .map_err(|_| format!("`{name}` is not a wildcard name that a certificate may have"))?
@@ -185,7 +185,7 @@ pub fn parse_names(names: &[String], group: &str) -> Result<Vec<String>, String>
 }
 
 /// Parses the name of a person or a program. `[rights]` compares it exactly, so it is not normalized.
-pub fn parse_client_name(name: &str, group: &str) -> Result<String, String> {
+pub(crate) fn parse_client_name(name: &str, group: &str) -> Result<String, String> {
     parse_dns_name(name, group).ok().filter(|parsed| parsed == name).ok_or_else(|| {
         format!("`{name}` cannot name a client: use a-z, 0-9, `-`, `_` and `.`, and not a node's name")
     })

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::format::Declared;
-use quorate_model::policy::{AddedPolicy, GROUP_WIDE_KEYS, WholePolicy};
+use quorate_model::policy::{EnvironmentPolicy, GROUP_WIDE_KEYS, WholePolicy};
 
 /// The feature level that introduced per-cluster overrides.
-pub const OVERRIDES_LEVEL: u32 = 8;
+pub(crate) const OVERRIDES_LEVEL: u32 = 8;
 /// The keys that an upgrade sets to 0, so that it changes no behaviour without the operator's consent.
 const OFF_AFTER_UPGRADE: [&str; 3] =
     ["failover_stalled_commits_ms", "unprotected_silence_ms", "end_sessions_after_ms"];
@@ -106,13 +106,13 @@ impl Plan {
     }
 
     /// Refuses a plan that a group at this feature level would refuse part of.
-    pub fn check_feature_level(&self, level: u32) -> Result<(), String> {
+    pub(crate) fn check_feature_level(&self, level: u32) -> Result<(), String> {
         for Difference { cluster, key, to, .. } in &self.differences {
             let (what, needed) = match (cluster, to) {
-                _ if AddedPolicy::has_key(key) => (format!("`{key}`"), AddedPolicy::LEVEL),
+                _ if let Some(level) = EnvironmentPolicy::level_of_key(key) => (format!("`{key}`"), level),
                 (None, Some(value)) => {
                     let alone = to_policy(Keys::from_iter([(key.clone(), value.clone())]))?;
-                    (format!("this value of `{key}`"), alone.released.level())
+                    (format!("this value of `{key}`"), alone.failover.level())
                 }
                 _ => (format!("a cluster's override of `{key}`"), OVERRIDES_LEVEL),
             };
@@ -137,7 +137,7 @@ impl Plan {
 }
 
 /// Returns the keys that only one side has, or that have different values.
-pub fn changed_keys<'a>(old: &'a Keys, new: &'a Keys) -> BTreeSet<&'a str> {
+pub(crate) fn changed_keys<'a>(old: &'a Keys, new: &'a Keys) -> BTreeSet<&'a str> {
     old.keys().chain(new.keys()).map(String::as_str).filter(|key| old.get(*key) != new.get(*key)).collect()
 }
 
@@ -146,7 +146,7 @@ fn to_policy(keys: Keys) -> Result<WholePolicy, String> {
 }
 
 /// Returns the values in force for a cluster, without the group-wide keys. Fails if they are invalid.
-pub fn cluster_values(group: &WholePolicy, overrides: &Keys) -> Result<Keys, String> {
+pub(crate) fn cluster_values(group: &WholePolicy, overrides: &Keys) -> Result<Keys, String> {
     let overrides = overrides.iter().map(|(key, value)| (key.clone(), value.to_string())).collect();
     Ok(overridable(group.with_overrides(&overrides)?.keys()))
 }

@@ -73,8 +73,8 @@ spared_accounts = ["ops%"]
 #[test]
 fn durations_take_the_unit_of_their_key_and_false_means_null() {
     let FullPolicy { group, clusters } = policy_of(FULL_FILE);
-    assert_eq!(group.added.end_sessions_after_ms, 40_000);
-    let group = group.released;
+    assert_eq!(group.environment.end_sessions_after_ms, 40_000);
+    let group = group.failover;
     assert_eq!((group.silence_ms, group.lag_s, group.block_for_ms), (2_000, 60, 0));
     assert_eq!((group.pre_hooks[0].timeout_ms, group.sinks["chat"].give_up_after_ms), (3_000, 3_600_000));
     assert_eq!(group.datacenters["db_s"], "dc2");

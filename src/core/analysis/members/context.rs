@@ -4,10 +4,7 @@ use super::{
     replication,
     server::{ServerReachability, ServerView, format_duration},
 };
-use crate::{
-    analysis::{Code, problem::View},
-    structure::MemberState,
-};
+use crate::analysis::{Code, problem::View};
 use quorate_model::facts::Receiver;
 
 /// How long commits that ended without an acknowledgement stay a problem.
@@ -22,8 +19,7 @@ pub(super) fn problems<'a>(view: &View<'a>, server: &ServerView<'a>) -> impl Ite
 
 /// Describes a replica that looks healthy, but gets nothing through one of the intermediate sources above it.
 fn cut_off<'a>(view: &View<'a>, server: &ServerView<'a>) -> Option<String> {
-    let is_replica =
-        !server.is_primary && server.member.state == MemberState::Normal && server.order.is_none();
+    let is_replica = !server.is_primary && server.member.is_in_service() && server.order.is_none();
     if !is_replica || view.recoveries_running || replication::is_halted(server) {
         return None;
     }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     analysis::{Class, Code, Repair, Severity},
-    structure::{Member, MemberState},
+    structure::Member,
 };
 use quorate_model::ownership::OwnershipMarker;
 
@@ -77,7 +77,7 @@ fn changed(s: &ServerView<'_>) -> String {
 
 /// Returns another member in service that has the same `server_id`.
 fn twin<'a>(s: &ServerView<'a>) -> Option<&'a Member> {
-    let is_in_service = |member: &Member| member.state == MemberState::Normal && !member.is_binlog_server();
+    let is_in_service = |member: &Member| member.is_in_service() && !member.is_binlog_server();
     s.cluster.members.values().find(|other| {
         other.identity.server_id == s.member.identity.server_id
             && other.server != s.member.server

@@ -26,7 +26,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "a former primary is still down, or is being fenced and rejoined",
-        applies: |s| s.member.state == MemberState::Replaced,
+        applies: |s| s.member.is_replaced(),
         says: replaced,
     },
 ];

@@ -4,10 +4,7 @@ use super::{
     MemberRow,
     server::{ServerReachability, ServerView, format_duration},
 };
-use crate::{
-    analysis::{Class, Code, Repair, Severity},
-    structure::MemberState,
-};
+use crate::analysis::{Class, Code, Repair, Severity};
 
 pub(super) const ROWS: &[MemberRow] = &[
     // Without this row, a node that has just started or become leader would report that all is well.
@@ -140,7 +137,7 @@ pub(super) const ROWS: &[MemberRow] = &[
 /// Returns whether the server is a former primary. It is reported as `ReplacedPrimary` instead of by these
 /// rows.
 fn is_replaced(s: &ServerView<'_>) -> bool {
-    s.member.state == MemberState::Replaced
+    s.member.is_replaced()
 }
 
 fn is_unreachable(s: &ServerView<'_>) -> bool {

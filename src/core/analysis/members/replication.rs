@@ -4,13 +4,10 @@ use super::{
     MemberRow,
     server::{ServerView, format_duration},
 };
-use crate::{
-    analysis::{
-        Class, Code, Repair, Severity,
-        receiver::STALLED_AFTER_MS,
-        replica_evidence::{is_connection_error, is_source_unavailable},
-    },
-    structure::MemberState,
+use crate::analysis::{
+    Class, Code, Repair, Severity,
+    receiver::STALLED_AFTER_MS,
+    replica_evidence::{is_connection_error, is_source_unavailable},
 };
 use quorate_model::facts::{Channel, Receiver};
 
@@ -125,7 +122,7 @@ fn error_cause(number: u32) -> Option<&'static str> {
 /// Describes what is stopped on a server that should replicate. Members that are out of service or have a
 /// rejoin task are covered by other rows.
 fn stopped(s: &ServerView<'_>) -> Option<String> {
-    let in_service = s.member.state == MemberState::Normal && s.order.is_none();
+    let in_service = s.member.is_in_service() && s.order.is_none();
     let expected = !s.is_primary && in_service && s.cluster.primary.is_some();
     let facts = s.facts.filter(|_| expected)?;
     let Some(channel) = s.channel else {

@@ -3,7 +3,7 @@
 use super::{MemberRow, server::ServerView};
 use crate::{
     analysis::{Class, Code, Repair, Severity, heartbeats, problem::View},
-    structure::{Member, MemberState, rejoin_tasks::RejoinCause},
+    structure::{Member, rejoin_tasks::RejoinCause},
 };
 use quorate_model::{gtid::GtidSet, policy::OnWritableReplica};
 
@@ -34,10 +34,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         describes: "a replica has errant transactions, which the primary lacks",
         // An operation can wait for minutes, so it must not hide that the data has diverged.
         applies: |s| {
-            !s.is_primary
-                && !s.primary_may_change
-                && s.member.state == MemberState::Normal
-                && !errant(s).is_empty()
+            !s.is_primary && !s.primary_may_change && s.member.is_in_service() && !errant(s).is_empty()
         },
         says: |s| format!("{} has errant transactions, which the primary lacks: {}", s.title(), errant(s)),
     },
@@ -49,7 +46,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         describes: "the last failover or switchover did not point a replica at the new primary",
         applies: |s| {
             is_settled_non_primary(s)
-                && s.member.state == MemberState::Normal
+                && s.member.is_in_service()
                 && (s.order.is_some_and(|order| order.cause == RejoinCause::LeftBehind)
                     || dead_end(s).is_some())
         },
@@ -103,12 +100,10 @@ fn dead_end<'a>(s: &ServerView<'a>) -> Option<&'a Member> {
         members.get(member.source.as_ref()?)
     });
     // A ring has no end, so the walk is limited.
-    sources.take(members.len()).take_while(|member| s.cluster.primary.as_ref() != Some(&member.server)).find(
-        |member| {
-            matches!(member.state, MemberState::Quarantined { .. })
-                || member.state == MemberState::Replaced && !s.policy.rejoin
-        },
-    )
+    sources
+        .take(members.len())
+        .take_while(|member| s.cluster.primary.as_ref() != Some(&member.server))
+        .find(|member| member.is_quarantined() || member.is_replaced() && !s.policy.rejoin)
 }
 
 /// Returns the primary's desired co-primary, if the primary has no channel from it.

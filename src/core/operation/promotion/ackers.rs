@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     agreement::{self, DatedVerdict},
-    mutant::{AddedMutant, Mutant, is_injected},
+    mutant::{Mutant, is_injected},
     operation::promotion::{
         Context, Effect, PromotionMachine, Stage, StepPurpose,
         stages::{POINT_TIMEOUT_MS, SHORT_TIMEOUT_MS},
@@ -19,7 +19,7 @@ use crate::{
     plan::next_candidate,
     replicated::recovery::{Decision, Recovery, Waiver},
     step::{Action, StepEnd},
-    structure::{MemberState, Target},
+    structure::Target,
 };
 use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet, server::ServerId};
 
@@ -59,7 +59,7 @@ impl PromotionMachine {
         ackers.iter().filter(|acker| **acker != decision.candidate.server).find_map(|acker| {
             let (member, facts) = (members.get(acker)?, self.inputs.facts.get(acker)?);
             let received = unexpected_transactions(decision, &decision.must_hold, facts);
-            let counts = member.state == MemberState::Normal && !received.is_empty();
+            let counts = member.is_in_service() && !received.is_empty();
             counts.then(|| format!("{} received {received} after the candidate was chosen", member.address))
         })
     }
@@ -170,7 +170,7 @@ impl PromotionMachine {
     fn decide_again(&mut self, why: &str, context: &Context<'_>) -> Option<Effect> {
         if self.is_switchover()
             || self.old_primary_is_back(context)
-            || AddedMutant::FailedAckerRetried.is_injected()
+            || is_injected(Mutant::FailedAckerRetried)
         {
             return None;
         }

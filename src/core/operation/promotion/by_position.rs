@@ -27,7 +27,7 @@ use crate::{
         Action, CoordinatePair, Coordinates, StepEnd, StepReport,
         position::{order, received},
     },
-    structure::{Cluster, Member, MemberState, Target},
+    structure::{Cluster, Member, Target},
 };
 use quorate_model::{
     facts::{ServerFacts, is_same_start},
@@ -355,9 +355,7 @@ impl PromotionMachine {
                 source.is_some_and(|(_, at)| order(&channel.executed_position) > order(at))
             });
             let more = beyond(&facts.executed_or_received());
-            if member.is_some_and(|m| m.state == MemberState::Normal)
-                && (has_applied_more || !more.is_empty())
-            {
+            if member.is_some_and(|m| m.is_in_service()) && (has_applied_more || !more.is_empty()) {
                 found.loses_received = true;
                 is_confirmed |= !leads.contains(server)
                     && self.recovery.semi_sync.as_ref().is_none_or(|(_, ackers)| ackers.contains(server));

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    mutant::AddedMutant,
+    mutant::{Mutant, is_injected},
     operation::promotion::{
         Context, Effect, PromotionMachine, Stage, StepPurpose, catch_up::Progress, latecomers::Latecomers,
         stages::SHORT_TIMEOUT_MS,
@@ -185,7 +185,7 @@ impl PromotionMachine {
             true => self.setbacks.unresponsive.insert(candidate.server.clone()),
             false => self.setbacks.unresponsive.remove(&candidate.server),
         };
-        let is_awaited = end.facts().is_none() && AddedMutant::DeadCandidateAwaited.is_injected();
+        let is_awaited = end.facts().is_none() && is_injected(Mutant::DeadCandidateAwaited);
         let Some(Failure { how, is_final }) = self.candidate_failure(end, context).filter(|_| !is_awaited)
         else {
             // A drain ends shortly before its deadline, and much earlier only if it is refused or interrupted.

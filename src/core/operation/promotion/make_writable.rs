@@ -18,7 +18,7 @@ use crate::{
         Context, Effect, PromotionMachine, Stage, StepPurpose, abandon::Abandonment, direct::DirectPromotion,
         stages::SHORT_TIMEOUT_MS,
     },
-    plan::{applied::is_drained, guard, preview::removes_channel_late, watermarks},
+    plan::{applied::is_drained, preview::removes_channel_late, watermarks},
     replicated::{
         Change,
         command::TAKE_BACK_LEVEL,
@@ -431,7 +431,7 @@ impl PromotionMachine {
         let candidate = self.current_decision().candidate;
         let members = context.state.clusters.get(&self.recovery.cluster)?.members.values();
         let mut replicas = members.filter(|member| {
-            guard::in_service(member).is_ok()
+            member.is_in_service()
                 && ![&candidate.server, &self.recovery.old_primary.server].contains(&&member.server)
         });
         let holder = replicas.find(|replica| {

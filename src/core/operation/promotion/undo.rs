@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    mutant::{AddedMutant, Mutant, is_injected},
+    mutant::{Mutant, is_injected},
     operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
     plan::{
         guard::{self, Chosen, Hold, Use},
@@ -19,7 +19,7 @@ use crate::{
         recovery::{ByPosition, Ending, Revoked},
     },
     step::{Action, SourceOptions, Step, StepEnd},
-    structure::{Member, MemberState, Target},
+    structure::{Member, Target},
 };
 use quorate_model::{gtid::GtidSet, server::ServerId};
 
@@ -102,7 +102,7 @@ impl PromotionMachine {
         match guard::may(context.state, cluster, (member, None), attach, Chosen::ByOperator) {
             // Its rejoin task compares it with the primary first.
             Err(Hold::NotRejoined) => return None,
-            Err(hold @ Hold::Disputed(_)) if !AddedMutant::RollbackCrossesRewind.is_injected() => {
+            Err(hold @ Hold::Disputed(_)) if !is_injected(Mutant::RollbackCrossesRewind) => {
                 self.undo.not_undone.push(format!("{} stays stopped, because {hold}", member.address));
                 return None;
             }
@@ -221,7 +221,7 @@ impl PromotionMachine {
         let cluster = context.state.clusters.get(&self.recovery.cluster);
         let in_service = |server: &ServerId| {
             let member = cluster.and_then(|cluster| cluster.members.get(server));
-            server == old || member.is_some_and(|member| member.state == MemberState::Normal)
+            server == old || member.is_some_and(|member| member.is_in_service())
         };
         let held = self.inputs.facts.iter().filter(|(server, _)| in_service(server));
         let held = held.map(|(_, facts)| facts.executed_or_received());

@@ -76,7 +76,7 @@ impl World {
     }
 
     fn is_in_service(&mut self) -> bool {
-        self.fixture.member(4).state == MemberState::Normal
+        self.fixture.member(4).is_in_service()
     }
 
     fn confirm(&mut self) -> Result<(), String> {

@@ -13,13 +13,13 @@ use super::{
     job::{CATCH_UP_MS, MoveSpec},
 };
 use crate::{
-    plan::{arrange::rules::CATCH_UP_S, guard, rejoin::is_rejected},
+    plan::{arrange::rules::CATCH_UP_S, rejoin::is_rejected},
     replicated::{State, recovery::ByPosition},
     step::{
         Action, Coordinates, ServerCommand, SourceOptions,
         position::{UNKNOWN, order},
     },
-    structure::{MemberState, Target},
+    structure::Target,
 };
 use quorate_model::facts::{Channel, Receiver, ServerFacts};
 
@@ -92,13 +92,9 @@ impl PositionMove {
         Self {
             spec,
             old_source: old_source
-                .filter(|member| {
-                    found.delay_s == 0 && !is_rejected(found) && guard::in_service(member).is_ok()
-                })
+                .filter(|member| found.delay_s == 0 && !is_rejected(found) && member.is_in_service())
                 .map(|member| member.target()),
-            abandoned_source: old_source
-                .filter(|member| member.state == MemberState::Replaced)
-                .map(|member| member.target()),
+            abandoned_source: old_source.filter(|member| member.is_replaced()).map(|member| member.target()),
             is_orphan: found.receiver != Receiver::Running,
             phase,
         }

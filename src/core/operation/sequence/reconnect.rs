@@ -99,7 +99,7 @@ impl Sequence for Reconnection {
                     true => Action::Reconnect { channel: self.channel.clone(), only_start },
                     false => self.restart.clone(),
                 };
-                NextAction::run(&self.target, action.into(), RESTART_TIMEOUT_MS)
+                NextAction::run(&self.target, action, RESTART_TIMEOUT_MS)
             }
             (Phase::Sent, Ok(_)) if was_stopped => self.record_start(),
             (Phase::Sent, Err(failure)) if was_stopped => return Err(failure.why),
@@ -129,7 +129,7 @@ mod tests {
     fn actions_of(first: Action, failures: &[bool], fails_over: bool) -> String {
         let (mut state, recovery) = (samples::state(), samples::recovery(Flavor::MySql));
         state.clusters.insert(recovery.cluster.clone(), samples::cluster(Flavor::MySql, 2));
-        let step = Step::new(samples::member(Flavor::MySql, 2).target(), first.into());
+        let step = Step::new(samples::member(Flavor::MySql, 2).target(), first);
         let mut sequence = of(&state, &recovery.cluster, &step).unwrap();
         if fails_over {
             state.recoveries.insert(recovery.id, recovery);

@@ -21,7 +21,7 @@ use crate::{
     },
     step::{Action, SourceOptions, StepReport, position::UNKNOWN},
     structure::{
-        MemberState, Target,
+        Target,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
 };
@@ -196,7 +196,7 @@ impl Rejoin {
             let source = cluster.and_then(|cluster| Some((cluster, cluster.source_of(channel)?)));
             // A source that was left behind too may not have its own task yet.
             let is_in_service = source.is_some_and(|(cluster, source)| {
-                source.state == MemberState::Normal
+                source.is_in_service()
                     && state.rejoin_task_of(&source.server).is_none()
                     && placement::why_left_behind(state, cluster, source).is_none()
             });

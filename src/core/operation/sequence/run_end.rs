@@ -48,7 +48,7 @@ impl Sequence for RunEnd {
                     started_at_s: self.started_at_s,
                     has_crashed: last?.unmatched.is_some(),
                 };
-                NextAction::Commit(record.into())
+                NextAction::Commit(record)
             }
             Phase::Recorded => last.map(|_| NextAction::Done(String::new()))?,
         })

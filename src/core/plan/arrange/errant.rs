@@ -11,7 +11,7 @@ use crate::{
     refusal::Refusal,
     replicated::{Job, JobKind},
     step::ServerCommand,
-    structure::{Member, MemberState},
+    structure::Member,
 };
 use quorate_model::{
     gtid::GtidSet,
@@ -23,7 +23,10 @@ const ADOPTED_MAX: u64 = 1_000;
 
 /// Plans committing empty transactions with the errant GTIDs on the primary, so that these GTIDs are no
 /// longer errant.
-pub fn plan_adopt(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> Result<Vec<Job>, Refusal> {
+pub(crate) fn plan_adopt(
+    topology: &ClusterTopology<'_>,
+    entry: &TopologyEntry<'_>,
+) -> Result<Vec<Job>, Refusal> {
     let (primary, set) = primary_and_errant(topology, entry)?;
     check_origin(topology, entry, &set)?;
     match GtidSet::empty(Flavor::MySql).count_missing(&set) {
@@ -49,12 +52,10 @@ fn check_origin(
 ) -> Result<(), Refusal> {
     let (cluster, address) = (topology.cluster, &entry.member.address);
     let others = || cluster.members.values().filter(|it| it.server != entry.member.server);
-    let writer =
-        others().find(|it| guard::in_service(it).is_err() && !set.written_by(&it.identity).is_empty());
+    let writer = others().find(|it| !it.is_in_service() && !set.written_by(&it.identity).is_empty());
     let may_hold_them = |it: &&Member| {
         let facts = topology.entry(&it.server).ok().and_then(|other| other.facts);
-        !matches!(it.state, MemberState::Quarantined { .. })
-            && facts.is_none_or(|facts| set.subtract(&facts.executed_or_received()) != *set)
+        !it.is_quarantined() && facts.is_none_or(|facts| set.subtract(&facts.executed_or_received()) != *set)
     };
     let is_lost = guard::in_service(entry.member).is_err() && !set.is_empty();
     let has_other_source = topology.is_fed || entry.member.channels > 1;
@@ -75,7 +76,7 @@ fn check_origin(
 
 /// Plans resetting the server's executed GTID set to one without the errant GTIDs. This deletes its binlogs.
 /// "Rebuild" here refers to the GTID set only; no backup is restored and no data changes.
-pub fn plan_rebuild(
+pub(crate) fn plan_rebuild(
     topology: &ClusterTopology<'_>,
     entry: &TopologyEntry<'_>,
     channel: String,

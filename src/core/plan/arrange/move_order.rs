@@ -89,13 +89,13 @@ impl<'a> MoveOrder<'a> {
 
     /// Returns the stage in which the server moves, or `None` if it does not move or would be in or
     /// downstream of a loop.
-    pub fn stage_of(&self, server: &ServerId) -> Option<usize> {
+    pub(crate) fn stage_of(&self, server: &ServerId) -> Option<usize> {
         self.stages.get(server).copied()
     }
 
     /// Returns the source that `other` has throughout the move of `server`, or `None` if both move in the
     /// same stage.
-    pub fn source_meanwhile(&self, other: &ServerId, server: &ServerId) -> Option<&'a ServerId> {
+    pub(crate) fn source_meanwhile(&self, other: &ServerId, server: &ServerId) -> Option<&'a ServerId> {
         match self.stage_of(other).zip(self.stage_of(server)) {
             Some((other_stage, stage)) if other_stage < stage => self.moves.get(other).copied(),
             Some((other_stage, stage)) if other_stage == stage => None,

@@ -8,7 +8,7 @@ use quorate_model::{facts::Channel, server::ServerId};
 
 /// Returns the server whose coordinates translate the replica's position: the new source if it is the
 /// replica's sibling, or the old source if it replicates from the new one.
-pub fn reference_server<'a>(
+pub(crate) fn reference_server<'a>(
     order: &MoveOrder<'a>,
     replica: &TopologyEntry<'a>,
     source: &TopologyEntry<'a>,

@@ -8,7 +8,7 @@ use quorate_model::gtid::GtidSet;
 
 /// Returns the server's first binlog to keep: `until`, or if that is empty the oldest one that a replica
 /// still needs.
-pub fn first_kept(
+pub(crate) fn first_kept(
     topology: &ClusterTopology<'_>,
     entry: &TopologyEntry<'_>,
     until: &str,
@@ -42,7 +42,10 @@ pub fn first_kept(
 /// executor to compare with the binlogs. File names do not show what such a replica needs: it may have to
 /// replicate from the purged server after a failover, and after a move its applier's position refers to the
 /// files of its former source.
-pub fn delayed_replicas(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> Vec<(String, GtidSet)> {
+pub(crate) fn delayed_replicas(
+    topology: &ClusterTopology<'_>,
+    entry: &TopologyEntry<'_>,
+) -> Vec<(String, GtidSet)> {
     let others = topology.cluster.members.keys().filter(|server| **server != entry.member.server);
     let delayed = others.filter_map(|server| topology.entry(server).ok()).filter(|other| {
         other.cluster_channel().is_some_and(|channel| channel.delay_s > 0 && channel.by_gtid)

@@ -17,7 +17,7 @@ use crate::{
         guard::{self, Hold},
         manual,
     },
-    structure::{Cluster, MemberState},
+    structure::Cluster,
 };
 use quorate_model::{
     binlog_export::ExportSelection,
@@ -39,9 +39,7 @@ pub fn required_on_source(cluster: &Cluster, facts: &ServerFacts, source: &Serve
     let first = facts.channels.first().and_then(|channel| cluster.source_of(channel));
     let between = iter::successors(first, |member| cluster.members.get(member.source.as_ref()?))
         .take(cluster.members.len())
-        .take_while(|member| {
-            member.state == MemberState::Normal && cluster.primary.as_ref() != Some(&member.server)
-        });
+        .take_while(|member| member.is_in_service() && cluster.primary.as_ref() != Some(&member.server));
     let writers = between
         .map(|member| &member.identity)
         .filter(|writer| !writer.matches_ignoring_uid(&source.identity));
@@ -89,8 +87,8 @@ pub fn unshared_selection(
         selection.wanted.merge(&facts.executed.of_origins_in(&disputed).subtract(&rewind.kept));
         selection.shared = selection.shared.intersection(&rewind.kept);
     }
-    let is_apart = facts.channels.is_empty()
-        || cluster.members.get(server).is_some_and(|it| guard::in_service(it).is_err());
+    let is_apart =
+        facts.channels.is_empty() || cluster.members.get(server).is_some_and(|it| !it.is_in_service());
     if let Some(evidence) = cluster.unconfirmed.get(server).filter(|_| is_apart) {
         // Transactions of other servers would show that it has been rebuilt since.
         let gained = evidence.gained(&facts.executed);

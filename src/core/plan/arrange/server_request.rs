@@ -17,7 +17,6 @@ use crate::{
         state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
     step::{ServerCommand, SourceOptions},
-    structure::MemberState,
 };
 use quorate_model::{facts::Receiver, policy::OnWritableReplica, server::ServerId};
 
@@ -275,7 +274,7 @@ fn check_has_candidates_writes(
 ) -> Result<(), Refusal> {
     let cluster = topology.cluster;
     let candidate = cluster.members.values().find(|member| {
-        let is_quarantined = matches!(member.state, MemberState::Quarantined { .. })
+        let is_quarantined = member.is_quarantined()
             && state.failed_promotions(cluster).any(|(_, failed)| failed.candidate.server == member.server);
         (is_quarantined || state.unfinished_promotion(cluster, member).is_some())
             && !state.has_reopened_after(cluster, member)

@@ -35,24 +35,7 @@ pub(super) fn assign(
 ) -> Result<(), Refusal> {
     let Some((acks, _)) = recovery.semi_sync else { return Ok(()) };
     if recovery.kind != RecoveryKind::Switchover && state.feature_level >= READINESS_LEVEL {
-        let start = cluster.starts.servers.get(&recovery.old_primary.server);
-        decision.special.old_primary_starts_read_only = start.is_some_and(|start| start.starts_read_only());
-        let file = &candidate.channel.read_position.0;
-        // The acker of a failed candidate counts as a direct replica, but has read that candidate's binlogs.
-        let mut failed = state.failed_promotions(cluster).map(|(_, failed)| &failed.candidate);
-        let is_direct = candidate.intermediate_source.is_none()
-            && !failed.any(|source| candidate.channel.source == source.address);
-        decision.special.last_binlog = (is_direct && !file.is_empty()).then(|| file.clone());
-        // One that has restarted may have lost what it acknowledged, so its reading proves nothing.
-        let is_unproven = |member: &&Member| {
-            inputs.facts.get(&member.server).is_none_or(|facts| {
-                let implied = implied_by_position(state, recovery, facts, inputs);
-                watermarks::possible_loss(inputs.marks.get(&member.server), facts, &implied).is_some()
-                    || facts.may_overstate_position()
-            })
-        };
-        let unread = cluster.silent_retired().filter(is_unproven);
-        decision.special.unread_retired = unread.map(|member| member.address.clone()).collect();
+        record_evidence(state, cluster, recovery, inputs, candidate, decision);
     }
     let is_placed = |member: &Member| acker_placement::is_allowed(state, cluster, candidate.member, member);
     // Pointing such a replica fails, so every attempt that needs it would be rolled back.
@@ -130,6 +113,35 @@ pub(super) fn assign(
     decision.semi_sync_acks = Some(acks);
     decision.ackers = ackers.into_iter().map(|member| revoked(member, recovery)).collect();
     Ok(())
+}
+
+/// Adds what the later comparison of the old primary needs to know.
+fn record_evidence(
+    state: &State,
+    cluster: &Cluster,
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+    candidate: &Candidate<'_>,
+    decision: &mut Decision,
+) {
+    let start = cluster.starts.servers.get(&recovery.old_primary.server);
+    decision.special.old_primary_starts_read_only = start.is_some_and(|start| start.starts_read_only());
+    let file = &candidate.channel.read_position.0;
+    // The acker of a failed candidate counts as a direct replica, but has read that candidate's binlogs.
+    let mut failed = state.failed_promotions(cluster).map(|(_, failed)| &failed.candidate);
+    let is_direct = candidate.intermediate_source.is_none()
+        && !failed.any(|source| candidate.channel.source == source.address);
+    decision.special.last_binlog = (is_direct && !file.is_empty()).then(|| file.clone());
+    // One that has restarted may have lost what it acknowledged, so its reading proves nothing.
+    let is_unproven = |member: &&Member| {
+        inputs.facts.get(&member.server).is_none_or(|facts| {
+            let implied = implied_by_position(state, recovery, facts, inputs);
+            watermarks::possible_loss(inputs.marks.get(&member.server), facts, &implied).is_some()
+                || facts.may_overstate_position()
+        })
+    };
+    let unread = cluster.silent_retired().filter(is_unproven);
+    decision.special.unread_retired = unread.map(|member| member.address.clone()).collect();
 }
 
 /// Returns a warning if the `left` remaining ackers are too few for semi-sync to stay on, or a refusal if

@@ -23,8 +23,8 @@ use crate::{
         applier::ApplierSettings,
         position_scope::{self, Unmet},
     },
-    mutant::{AddedMutant, Mutant, is_injected},
-    plan::{guard, opening, rejoin::is_rejected},
+    mutant::{Mutant, is_injected},
+    plan::{opening, rejoin::is_rejected},
     refusal::{Considered, Refusal},
     replicated::{
         Decision, Recovery, RecoveryKind, State,
@@ -118,7 +118,7 @@ pub(crate) fn unordered(
         && (recovery.semi_sync.is_none() || recovery.waived.contains(&Waiver::Loss));
     let Some(cluster) = state.clusters.get(&recovery.cluster).filter(|_| matters) else { return Vec::new() };
     let counts = |member: &&Member| {
-        guard::in_service(member).is_ok()
+        member.is_in_service()
             && recovery.revoked.iter().any(|read| read.target.server == member.server)
             && left_alone::manual_state(state, recovery, inputs, &member.server).is_none()
     };
@@ -139,7 +139,7 @@ pub(crate) fn unordered(
         furthest.into_values().filter(|replica| replica.source.server != *origin && !is_listed(replica));
     // The replicas below a dead filtering or delayed source were not read, so each of them may have the most.
     let unread = cluster.members.values().filter(|member| {
-        guard::in_service(member).is_ok()
+        member.is_in_service()
             && !inputs.facts.contains_key(&member.server)
             && state
                 .relay_above(cluster, member)
@@ -187,7 +187,7 @@ fn as_replica<'a>(
         // Until it has connected, a channel still reports its previous source's identity.
         let is_repointed =
             cluster.member_at(&channel.source).is_some_and(|other| other.server != source.server);
-        let source = if AddedMutant::BinlogsOfTwoServersCompared.is_injected() { primary } else { source };
+        let source = if is_injected(Mutant::BinlogsOfTwoServersCompared) { primary } else { source };
         (!is_repointed).then_some(Replica { member, source, channel })
     })
 }
@@ -303,7 +303,7 @@ impl<'a> Positions<'a> {
 
     /// Returns the inputs and the candidates without their GTID sets, which lack what is in the relay logs and so
     /// must not rank the candidates.
-    pub fn without_gtids(
+    pub(crate) fn without_gtids(
         inputs: &DecisionInputs,
         empty: &GtidSet,
         candidates: &mut [Candidate<'_>],
@@ -389,7 +389,7 @@ impl<'a> Positions<'a> {
 
     /// Keeps the candidates that have received the most, and the one that the operator has named. The candidate of a
     /// failed promotion, if `resumed` has one, is further than any: no other replica could fetch its writes.
-    pub fn keep_furthest(
+    pub(crate) fn keep_furthest(
         &self,
         resumed: &BTreeMap<ServerId, &Decision>,
         candidates: &mut Vec<Candidate<'_>>,
@@ -425,7 +425,7 @@ impl<'a> Positions<'a> {
     }
 
     /// Finds the donor of each candidate that another replica is ahead of.
-    pub fn assign_donors(
+    pub(crate) fn assign_donors(
         &self,
         cluster: &Cluster,
         (inputs, setbacks): (&DecisionInputs, &Setbacks),

@@ -275,7 +275,7 @@ impl Donor<'_> {
 
     /// Checks that the donor can apply all that it has received, and pass it on by position. Whether an errant
     /// transaction that GTIDs cannot place would be sent too is found when the binlogs are matched.
-    pub fn check_by_position(
+    pub(crate) fn check_by_position(
         &self,
         cluster: &Cluster,
         recovery: &Recovery,

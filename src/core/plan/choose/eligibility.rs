@@ -10,7 +10,7 @@ use crate::{
     mutant::{Mutant, is_injected},
     plan::{
         applied,
-        guard::{self, Hold, Use},
+        guard::{Hold, Use},
         watermarks,
     },
     replicated::{
@@ -19,7 +19,11 @@ use crate::{
     },
     structure::{Cluster, Member, Target},
 };
-use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
+use quorate_model::{
+    facts::{Channel, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
+};
 
 /// Why a server cannot be promoted.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +72,30 @@ fn has_innodb_binlog(facts: &ServerFacts) -> bool {
         && facts.semi_sync.source_enabled.is_none()
 }
 
+/// Checks that a replica has, and passes on, everything that it receives.
+fn check_settings(
+    recovery: &Recovery,
+    (facts, channel): (&ServerFacts, &Channel),
+    is_by_position: bool,
+) -> Result<(), Ineligible> {
+    if (!facts.gtid_on || !channel.by_gtid) && !is_by_position {
+        return Err(Ineligible::NoGtid);
+    }
+    if !facts.log_bin || !facts.log_replica_updates {
+        return Err(Ineligible::NotLogging);
+    }
+    if recovery.semi_sync.is_some() && has_innodb_binlog(facts) {
+        return Err(Ineligible::NoSemiSync);
+    }
+    if channel.filtered {
+        return Err(Ineligible::Filtered);
+    }
+    if let Some((number, text)) = applied::applier_failure(facts, channel) {
+        return Err(Ineligible::ApplierFailed { number: number.to_owned(), text: text.to_owned() });
+    }
+    Ok(())
+}
+
 /// Checks the conditions that every candidate must meet.
 pub(super) fn eligible<'a>(
     state: &State,
@@ -81,7 +109,7 @@ pub(super) fn eligible<'a>(
         return Err(Ineligible::PassedOver(passed.why.clone()));
     }
     let facts = inputs.facts.get(&member.server);
-    if guard::in_service(member).is_ok() || !is_injected(Mutant::ChangedServerPromoted) {
+    if member.is_in_service() || !is_injected(Mutant::ChangedServerPromoted) {
         left_alone::may(state, cluster, recovery, (member, facts), Use::Promote)?;
     }
     // A recovery does not read most indirect replicas, so for these, missing facts do not mean that they are down.
@@ -101,21 +129,7 @@ pub(super) fn eligible<'a>(
     if !is_direct && let Some(why) = second_tier::obstacle(cluster, recovery, member, inputs) {
         return Err(Ineligible::NotDirect(why));
     }
-    if (!facts.gtid_on || !channel.by_gtid) && !is_by_position {
-        return Err(Ineligible::NoGtid);
-    }
-    if !facts.log_bin || !facts.log_replica_updates {
-        return Err(Ineligible::NotLogging);
-    }
-    if recovery.semi_sync.is_some() && has_innodb_binlog(facts) {
-        return Err(Ineligible::NoSemiSync);
-    }
-    if channel.filtered {
-        return Err(Ineligible::Filtered);
-    }
-    if let Some((number, text)) = applied::applier_failure(facts, channel) {
-        return Err(Ineligible::ApplierFailed { number: number.to_owned(), text: text.to_owned() });
-    }
+    check_settings(recovery, (facts, channel), is_by_position)?;
     if let (RecoveryKind::Switchover, Some(why)) = (recovery.kind, inputs.held_off.get(&member.server)) {
         return Err(Ineligible::WritesBlocked(why.clone()));
     }

@@ -2,7 +2,7 @@
 
 use super::{DecisionInputs, is_sibling};
 use crate::{
-    mutant::AddedMutant,
+    mutant::{Mutant, is_injected},
     plan::{
         binlog_gap,
         compatibility::{self, Incompatibility},
@@ -25,7 +25,7 @@ pub(super) fn incompatible<'a>(
     let obstacle =
         |m: &'a Member| Some((m, compatibility::check(inputs.facts.get(&m.server)?, facts).err()?));
     followers
-        .filter(|m| !m.is_binlog_server() && !AddedMutant::FollowersNotChecked.is_injected())
+        .filter(|m| !m.is_binlog_server() && !is_injected(Mutant::FollowersNotChecked))
         .filter_map(obstacle)
         .collect()
 }

@@ -58,7 +58,7 @@ impl Drawbacks {
     }
 
     /// Returns whether errant transactions are the server's only drawback.
-    pub fn is_only_errant(&self) -> bool {
+    pub(crate) fn is_only_errant(&self) -> bool {
         self.errant.is_some()
             && self.downtime.is_none()
             && self.binlog_filters.is_none()

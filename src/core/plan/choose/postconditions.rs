@@ -9,7 +9,7 @@ use crate::{
         State,
         recovery::{Decision, Recovery, RecoveryKind, Waiver},
     },
-    structure::{Cluster, Member, MemberState},
+    structure::{Cluster, Member},
 };
 use quorate_model::{policy::PromotionRule, server::ServerId};
 
@@ -26,7 +26,7 @@ pub(super) fn check(
     }
     let (candidate, address) = (&decision.candidate.server, &decision.candidate.address);
     invariant!(
-        chosen.member.state == MemberState::Normal
+        chosen.member.is_in_service()
             && state.rule_of(candidate) != PromotionRule::MustNot
             && recovery.passed_over.iter().all(|passed| passed.server != *candidate),
         "the candidate {address} is out of service, must not be promoted, or was passed over (P11)"
@@ -82,7 +82,7 @@ fn check_transactions(
         invariant!(lost.is_empty(), "a switchover loses {lost}");
         return;
     }
-    let counts = |member: &&Member| member.state == MemberState::Normal && is_acker(recovery, inputs, member);
+    let counts = |member: &&Member| member.is_in_service() && is_acker(recovery, inputs, member);
     let is_ahead = |acker: &&Member| {
         let facts = &inputs.facts[&acker.server];
         let received = facts.executed_or_received().written_by(&recovery.old_primary.identity);

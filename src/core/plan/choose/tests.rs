@@ -8,6 +8,7 @@ mod second_tier;
 mod switchover;
 
 use super::*;
+use crate::structure::MemberState;
 use crate::{
     replicated::{
         recovery::{PassedOver, Waiver},

@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::samples::{self, id};
+use crate::structure::MemberState;
 use quorate_model::{
     facts::{Channel, Receiver},
     server::Flavor,

@@ -71,7 +71,7 @@ impl Returned<'_> {
 
     /// Returns the obstacle that stops an operator too. The operator may know more than the evidence that is missing,
     /// so that does not count.
-    pub fn check_request(&self) -> Result<(), Obstacle> {
+    pub(crate) fn check_request(&self) -> Result<(), Obstacle> {
         let cluster = self.cluster;
         if cluster.rewinds.get(&self.primary.0.server).is_some_and(|rewind| !rewind.is_accepted) {
             return Err(Obstacle::Rewind);
@@ -79,7 +79,7 @@ impl Returned<'_> {
         super::check_own_writes(cluster, self.primary, self.read(), self.watermarks)?;
         // Without GTIDs, a loss shows in a replica whose position the primary has rejected.
         let is_rejected = |member: &&Member| {
-            guard::in_service(member).is_ok()
+            member.is_in_service()
                 && self.facts.get(&member.server).is_some_and(|facts| facts.channels.iter().any(is_rejected))
         };
         let mut replicas = cluster.replicas_of(&self.primary.0.server);
@@ -106,7 +106,7 @@ impl Returned<'_> {
             return Ok(());
         }
         let cluster = self.cluster;
-        let in_service = cluster.members.values().filter(|member| guard::in_service(member).is_ok());
+        let in_service = cluster.members.values().filter(|member| member.is_in_service());
         let mut replicas = in_service.map(|member| &member.server).chain(cluster.durability.ackers());
         // A replica that this node could not reach may have gone on receiving.
         let is_excused = |server| self.down_earlier.contains(server) && !self.looks_restored();
@@ -145,7 +145,7 @@ impl Returned<'_> {
         !self.is_behind_checkpoint()
             && self.cluster.replicas_of(&self.primary.0.server).any(|member| {
                 self.state.replica_record(&member.server).keeps_up
-                    && guard::in_service(member).is_ok()
+                    && member.is_in_service()
                     && self.facts.contains_key(&member.server)
             })
     }

@@ -67,7 +67,7 @@ impl Fixture {
         self.state.clusters.values().next().expect("the fixture is well formed")
     }
 
-    pub fn cluster_mut(&mut self) -> &mut Cluster {
+    pub(crate) fn cluster_mut(&mut self) -> &mut Cluster {
         self.state.clusters.values_mut().next().expect("the fixture is well formed")
     }
 

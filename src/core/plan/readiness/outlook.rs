@@ -12,7 +12,7 @@ use crate::{
     },
     replicated::{Change, Command, Decision, Job, JobKind, State},
     step::ServerCommand,
-    structure::{Cluster, Durability, MemberState},
+    structure::{Cluster, Durability},
 };
 use quorate_model::{
     facts::{Channel, Receiver, ServerFacts},
@@ -74,7 +74,7 @@ impl Outlook {
 
     /// Notes that a server will be shut down, if it is a member in service.
     pub fn take_out_of_service(&mut self, server: &ServerId) {
-        if self.cluster().members.get(server).is_some_and(|member| member.state == MemberState::Normal) {
+        if self.cluster().members.get(server).is_some_and(|member| member.is_in_service()) {
             self.leaving.push(server.clone());
         }
     }

@@ -1,6 +1,7 @@
 //! Tables of cases for the plan of a reseed and for the choice of its donor.
 
 use super::*;
+use crate::structure::MemberState;
 use crate::{
     samples::{self, address, id},
     structure::{Durability, Suspension},
@@ -77,7 +78,7 @@ impl Fixture {
     }
 
     /// Gives server `n` transactions of its own, up to number 12.
-    pub fn diverge(&mut self, n: u32) {
+    pub(crate) fn diverge(&mut self, n: u32) {
         let flavor = self.cluster().flavor;
         self.facts(n).executed.merge(&written(flavor, n, 12));
     }

@@ -61,11 +61,11 @@ pub const TABLES: &[Table] = &[
     ]),
     ("report an unclear primary", &[("two are writable", |w| { promoted_by_hand(w); w.set_read_only(1, false); w.facts(1).channels.clear(); }, "Alert")]),
     ("record the options of the channels", &[
-        ("a replica has been inspected", |w| inspect_channel(w, ""), "record_channels"),
+        ("a replica has been inspected", |w| inspect_channel(w, ""), "RecordChannels"),
         ("the channel leads to another cluster", |w| inspect_channel(w, "west"), NOTHING),
     ]),
     ("record a gap in a server's binlogs", &[
-        ("a MariaDB replica does not log", |w| { w.cluster().flavor = Flavor::MariaDb; w.facts(3).log_replica_updates = false; }, "record_gap"),
+        ("a MariaDB replica does not log", |w| { w.cluster().flavor = Flavor::MariaDb; w.facts(3).log_replica_updates = false; }, "RecordGap"),
         ("MySQL lists such transactions as purged", |w| w.facts(3).log_replica_updates = false, NOTHING),
     ]),
     ("record changed members", &[

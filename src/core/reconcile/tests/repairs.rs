@@ -99,7 +99,7 @@ fn old_channel(w: &mut World) {
 }
 
 /// Records a recovery that failed after it had chosen server 2, which is back and fenced. The primary is read-only.
-pub fn failed_promotion(w: &mut World) {
+pub(crate) fn failed_promotion(w: &mut World) {
     rolled_back(w);
     let recovery = w.state.recoveries.get_mut(&5).unwrap();
     (recovery.ending, recovery.left_behind) = (Some(Ending::Failed), Vec::new());
@@ -113,7 +113,7 @@ pub fn failed_promotion(w: &mut World) {
 }
 
 /// Gives server `n` a write of the failed candidate.
-pub fn with_candidates_write(w: &mut World, n: u32) {
+pub(crate) fn with_candidates_write(w: &mut World, n: u32) {
     w.facts(n).executed.merge(&samples::set(&format!("{}:1", id(2))));
 }
 
@@ -134,7 +134,7 @@ fn stopped_by_failed_failover(w: &mut World) {
     w.facts(3).channels[0].receiver = Receiver::Stopped;
 }
 
-pub fn out_of_retries(w: &mut World) {
+pub(crate) fn out_of_retries(w: &mut World) {
     let channel = &mut w.facts(3).channels[0];
     (channel.receiver, channel.receiver_error) = (Receiver::Stopped, Some((2003, String::new())));
 }
@@ -146,7 +146,7 @@ fn diverged(w: &mut World) {
 }
 
 /// Leaves a candidate with a write that its acker does not have. The acker has a later write of the primary instead.
-pub fn acker_follows_primary(w: &mut World) {
+pub(crate) fn acker_follows_primary(w: &mut World) {
     diverged(w);
     with_acker(w, 3);
     w.state.recoveries.get_mut(&5).unwrap().decision.as_mut().unwrap().semi_sync_acks = Some(1);
@@ -155,13 +155,13 @@ pub fn acker_follows_primary(w: &mut World) {
 }
 
 /// Adds that the failed recovery has itself pointed that acker back.
-pub fn overtaken(w: &mut World) {
+pub(crate) fn overtaken(w: &mut World) {
     acker_follows_primary(w);
     w.state.record_returned_ackers(5, &[id(3)]);
 }
 
 /// Records that the primary was writable, and has restarted read-only since.
-pub fn was_writable(w: &mut World) {
+pub(crate) fn was_writable(w: &mut World) {
     for mode in [WriteMode::Writable, WriteMode::RestartedReadOnly] {
         let (cluster, run) = (w.cluster().id.clone(), PrimaryRun { epoch: 2, started_at_s: 1, mode });
         let change = Change::RecordPrimaryRun { cluster, run };
@@ -181,7 +181,7 @@ fn acker_of_failed_promotion_down(w: &mut World) {
 }
 
 /// Records that the failed recovery has pointed server `n` at its candidate.
-pub fn with_acker(w: &mut World, n: u32) {
+pub(crate) fn with_acker(w: &mut World, n: u32) {
     let acker = Revoked { target: samples::member(Flavor::MySql, n).target(), channel: String::new() };
     w.state.recoveries.get_mut(&5).unwrap().decision.as_mut().unwrap().ackers = vec![acker];
 }

@@ -60,7 +60,7 @@ pub struct World {
 }
 
 /// Returns the primary's transactions 1 to `last`.
-pub fn primary_gtids(last: u32) -> GtidSet {
+pub(crate) fn primary_gtids(last: u32) -> GtidSet {
     samples::set(&format!("{}:1-{last}", id(1)))
 }
 
@@ -170,7 +170,7 @@ impl World {
         Arc::make_mut(self.observation(n).facts.as_mut().unwrap())
     }
 
-    pub fn semi_sync_of(&mut self, n: u32) -> &mut SemiSync {
+    pub(crate) fn semi_sync_of(&mut self, n: u32) -> &mut SemiSync {
         &mut self.facts(n).semi_sync
     }
 
@@ -192,12 +192,12 @@ impl World {
     }
 
     /// Switches the source side of semi-sync on or off.
-    pub fn set_semi_sync_source(&mut self, n: u32, on: bool) {
+    pub(crate) fn set_semi_sync_source(&mut self, n: u32, on: bool) {
         (self.semi_sync_of(n).source_enabled, self.semi_sync_of(n).source_status) = (Some(on), Some(on));
     }
 
     /// Switches a replica's acknowledgements off, and removes it from the primary's count.
-    pub fn disable_acks(&mut self, n: u32) {
+    pub(crate) fn disable_acks(&mut self, n: u32) {
         (self.semi_sync_of(n).replica_enabled, self.semi_sync_of(n).replica_status) =
             (Some(false), Some(false));
         self.semi_sync_of(1).source_clients = self.semi_sync_of(1).source_clients.map(|clients| clients - 1);
@@ -255,7 +255,7 @@ impl World {
     }
 
     /// Gives a replica relay log that it has not applied, and lets the leader see that from `since_ms` on.
-    pub fn block_applier(&mut self, n: u32, since_ms: u64) {
+    pub(crate) fn block_applier(&mut self, n: u32, since_ms: u64) {
         self.facts(n).channels[0].received = primary_gtids(9_000);
         let mut history = std::mem::take(&mut self.history);
         history.stuck_appliers.update(&self.view(since_ms));
@@ -292,7 +292,7 @@ impl World {
     }
 
     /// Takes the GTIDs from the primary, and puts its replicas at the end of its binlog.
-    pub fn without_gtids(&mut self) {
+    pub(crate) fn without_gtids(&mut self) {
         self.facts(1).gtid_on = false;
         (2..=3).for_each(|n| self.facts(n).channels[0].read_position = ("binlog.2".into(), 900));
     }
@@ -337,7 +337,7 @@ impl World {
 
     /// Runs the named rule and returns the task of its first finding. Tasks that only read are answered,
     /// until the rule produces another kind.
-    pub fn task_of(&self, name: &str) -> Option<Task> {
+    pub(crate) fn task_of(&self, name: &str) -> Option<Task> {
         if let Some(rule) = CLUSTER_RULES.iter().find(|rule| rule.pacing.name == name) {
             let view = self.view(NOW_MS);
             let cx = Context::new(&self.state, &view, &self.history);

@@ -7,7 +7,7 @@ use crate::{
     analysis::Class,
     refusal::{EPOCH, Refusal},
     replicated::{audit::EventKind, command::StartCanaryCheck, recovery::RecoveryKind, state::State},
-    structure::{CanaryCheck, Cluster, MemberState},
+    structure::{CanaryCheck, Cluster},
 };
 use quorate_model::server::{ClusterId, ServerId};
 
@@ -121,7 +121,7 @@ impl State {
         if member.source.is_none() || member.source != cluster.primary {
             return Err("it is not a direct replica of the primary".into());
         }
-        if member.state != MemberState::Normal || member.channels != 1 {
+        if !member.is_in_service() || member.channels != 1 {
             return Err("it is not in service, or has several sources".into());
         }
         if self.downtimes.contains_key(replica) {

@@ -29,9 +29,10 @@ impl State {
             });
         }
         let after = self.whole_policy().with_overrides(overrides).map_err(Refusal::Invalid)?;
-        let changes =
-            WholePolicy::new(self.policy_of(id).clone(), self.added_policy_of(id)).changes(&after).join(", ");
-        let own = ClusterPolicy { overrides: overrides.clone(), effective: after.released };
+        let changes = WholePolicy::new(self.policy_of(id).clone(), self.environment_policy_of(id))
+            .changes(&after)
+            .join(", ");
+        let own = ClusterPolicy { overrides: overrides.clone(), effective: after.failover };
         self.cluster_mut(id)?.generation += 1;
         match overrides.is_empty() {
             true => self.cluster_policies.remove(id),

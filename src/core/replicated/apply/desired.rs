@@ -17,7 +17,7 @@ use crate::{
     },
 };
 use quorate_model::{
-    policy::AddedPolicy,
+    policy::EnvironmentPolicy,
     server::{ClusterId, ServerId},
 };
 
@@ -34,8 +34,8 @@ impl State {
         let age_ms =
             self.audit.front().map_or(0, |first| context.command.wall_ms.saturating_sub(first.wall_ms));
         let is_new = before == FIRST_FEATURE_LEVEL && age_ms <= NEW_GROUP_FOR_MS;
-        if is_new && level >= AddedPolicy::LEVEL {
-            self.indexes.extension_mut().policy = Some(AddedPolicy::default());
+        if is_new && level >= EnvironmentPolicy::LEVEL {
+            self.records_mut().policy = Some(EnvironmentPolicy::default());
         }
         if before >= DESIRED_STATE_LEVEL || level < DESIRED_STATE_LEVEL {
             return;

@@ -15,7 +15,7 @@ impl State {
     /// Keeps the earliest reading, because the kills of one node's fence commit transactions that another then sees.
     pub(super) fn record_fence(&mut self, id: u64, reading: &FenceReading) -> Result<Applied, Refusal> {
         self.recoveries.get(&id).ok_or_else(|| unknown("recovery", &id.to_string()))?;
-        let kept = &mut self.indexes.extension_mut().notes.entry(id).or_default().fence;
+        let kept = &mut self.records_mut().notes.entry(id).or_default().fence;
         let is_later = |kept: &FenceReading| match reading.written.flavor() {
             Flavor::MySql => reading.written.contains(&kept.written),
             Flavor::MariaDb => kept.written == reading.written && reading.committed.contains(&kept.committed),
@@ -75,7 +75,7 @@ impl State {
             result: Some(result),
         });
         if missing.is_some_and(|set| set.flavor() == recovery.old_primary.identity.flavor) {
-            self.indexes.extension_mut().notes.entry(id).or_default().missing = missing.cloned();
+            self.records_mut().notes.entry(id).or_default().missing = missing.cloned();
         }
         Ok(Applied::default())
     }

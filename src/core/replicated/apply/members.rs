@@ -174,7 +174,7 @@ impl State {
         let Some(member) = cluster.members.get(primary) else {
             return Err(unknown("server", &primary.0));
         };
-        if member.state != MemberState::Normal {
+        if !member.is_in_service() {
             return Err(Refusal::Invalid(format!("{} is not in service", member.address)));
         }
         let address = member.address.to_string();
@@ -276,7 +276,7 @@ impl State {
         self.rules.remove(server);
         self.tags.remove(server);
         self.confirmed.remove(server);
-        self.indexes.extension_mut().forget(server);
+        self.records_mut().forget(server);
         let address = member.address.to_string();
         let text = format!("removed {address} from the cluster");
         self.audit(context, EventKind::Forgotten, Some(id), Some(address), None, text);
@@ -302,15 +302,15 @@ impl State {
         self.cluster_tags.remove(id);
         self.cluster_policies.remove(id);
         self.drills.forget(id);
-        self.indexes.extension_mut().problems.open.remove(id);
-        self.indexes.extension_mut().outside.remove(id);
-        self.indexes.extension_mut().returned.remove(id);
+        self.records_mut().problems.open.remove(id);
+        self.records_mut().outside.remove(id);
+        self.records_mut().returned.remove(id);
         for server in servers {
             self.downtimes.remove(&server);
             self.rules.remove(&server);
             self.tags.remove(&server);
             self.confirmed.remove(&server);
-            self.indexes.extension_mut().forget(&server);
+            self.records_mut().forget(&server);
         }
         self.audit(context, EventKind::Forgotten, Some(id), None, None, text);
         Ok(Applied::default())

@@ -20,7 +20,7 @@ use crate::{
         state::State,
     },
     step::ServerCommand,
-    structure::{Cluster, Durability, MemberState},
+    structure::{Cluster, Durability},
 };
 use crate::{
     legacy::{OPERATION, SWITCHING_SEMI_SYNC},
@@ -289,7 +289,7 @@ impl State {
         };
         for member in revoked.iter().filter_map(|server| cluster.members.get(server)) {
             let is_listed = recovery.revoked.iter().any(|listed| listed.target.server == member.server);
-            if !is_listed && member.state == MemberState::Normal && member.channels <= 1 {
+            if !is_listed && member.is_in_service() && member.channels <= 1 {
                 recovery.revoked.push(Revoked { target: member.target(), channel: member.channel.clone() });
             }
         }

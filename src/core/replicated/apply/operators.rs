@@ -13,7 +13,7 @@ use crate::{
     structure::{Suspension, Switch},
 };
 use quorate_model::{
-    policy::{AddedPolicy, Policy, PromotionRule, WholePolicy},
+    policy::{EnvironmentPolicy, Policy, PromotionRule, WholePolicy},
     server::{ClusterId, ServerId},
 };
 
@@ -220,7 +220,7 @@ impl State {
         context: &mut Context<'_>,
         version: u64,
         policy: &Policy,
-        added: Option<&AddedPolicy>,
+        environment: Option<&EnvironmentPolicy>,
     ) -> Result<Applied, Refusal> {
         if version != self.policy_version {
             return Err(Refusal::Outdated {
@@ -230,13 +230,13 @@ impl State {
             });
         }
         let before = self.whole_policy();
-        let after = WholePolicy::new(policy.clone(), added.unwrap_or(&before.added).clone());
+        let after = WholePolicy::new(policy.clone(), environment.unwrap_or(&before.environment).clone());
         after.check().map_err(Refusal::Invalid)?;
         self.cluster_policies = self.cluster_policies_over(policy)?;
         let changes = before.changes(&after).join(", ");
-        let is_new_pattern = before.added.datacenter_pattern != after.added.datacenter_pattern;
-        if added.is_some() {
-            self.indexes.extension_mut().policy = Some(after.added);
+        let is_new_pattern = before.environment.datacenter_pattern != after.environment.datacenter_pattern;
+        if environment.is_some() {
+            self.records_mut().policy = Some(after.environment);
         }
         if policy.datacenter_query.is_none() {
             self.sites.clear();
@@ -254,7 +254,7 @@ impl State {
             _ => format!("policy version {}: {changes}", self.policy_version),
         };
         self.audit(context, EventKind::Policy, None, None, None, text);
-        self.update_cursors(context, &before.released.sinks);
+        self.update_cursors(context, &before.failover.sinks);
         Ok(Applied::default())
     }
 }

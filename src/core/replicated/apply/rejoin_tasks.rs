@@ -56,7 +56,7 @@ impl State {
         }
         let may_be_fenced =
             cause == RejoinCause::Writable && matches!(member.state, MemberState::Changed { .. });
-        if member.state != MemberState::Normal && !may_be_fenced {
+        if !member.is_in_service() && !may_be_fenced {
             return Err(Refusal::Invalid(format!("{} is not in service", member.address)));
         }
         let task = RejoinTask {

@@ -52,9 +52,9 @@ impl State {
         }
         let is_resume_level = self.feature_level >= RESUME_LEVEL;
         let stays_in_service = (is_acker || is_resume_level)
-            && known.is_some_and(|m| m.state == MemberState::Normal && m.identity == start.member.identity);
+            && known.is_some_and(|m| m.is_in_service() && m.identity == start.member.identity);
         let is_plain_replica = known.is_some_and(|member| {
-            (member.state == MemberState::Normal && member.identity == start.member.identity)
+            (member.is_in_service() && member.identity == start.member.identity)
                 && (member.source == cluster.primary || is_resume_level && member.source.is_some())
                 && start.options.delay_s == 0
                 && !cluster.desired.stopped.contains_key(server)
@@ -401,7 +401,7 @@ impl State {
         let Some(member) = cluster.members.get(&reseed.server) else { return };
         let is_rejoining =
             reseed.stage > ReseedStage::LeavingSemiSync && reseed.ending != Some(ReseedEnding::Done);
-        if member.state != MemberState::Normal || member.source.is_none() || is_rejoining {
+        if !member.is_in_service() || member.source.is_none() || is_rejoining {
             return;
         }
         let chore = ServerCommand::Acknowledge { channel: member.channel.clone(), on: true };

@@ -68,7 +68,7 @@ impl State {
         while self.audit.len() as u64 > self.policy.audit_keep {
             self.audit.pop_front();
         }
-        let problem_events = &mut self.indexes.extension_mut().problems.events;
+        let problem_events = &mut self.indexes.records_mut().problems.events;
         problem_events.drain(..problem_events.len().saturating_sub(self.policy.audit_keep as usize));
         let count = |state: &Self| state.operations.len() + state.recoveries.len() + state.blocks.len();
         let (before, keep) = (count(self), self.policy.recoveries_keep as usize);
@@ -108,7 +108,7 @@ impl State {
                 && let Some(recovery) = self.recoveries.remove(&id)
             {
                 self.blocks.remove(&id);
-                self.indexes.extension_mut().notes.remove(&id);
+                self.indexes.records_mut().notes.remove(&id);
                 self.indexes.touch(&recovery.cluster);
             }
         }

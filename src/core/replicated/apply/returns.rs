@@ -22,7 +22,7 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let (mut replicas, members) = (replicas.clone(), &self.cluster_mut(cluster)?.members);
         replicas.retain(|server, _| members.contains_key(server));
-        self.indexes.extension_mut().replicas.extend(replicas);
+        self.records_mut().replicas.extend(replicas);
         Ok(Applied::default())
     }
 
@@ -35,7 +35,7 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let member = self.cluster_mut(cluster)?.members.get(server);
         let address = member.ok_or_else(|| unknown("server", &server.0))?.address.to_string();
-        let limits = &mut self.indexes.extension_mut().raised_limits;
+        let limits = &mut self.records_mut().raised_limits;
         let text = match raised {
             Some(raised) => {
                 limits.insert(server.clone(), raised);
@@ -67,19 +67,21 @@ impl State {
         }
         let is_primary = cluster.primary.as_ref() == Some(server);
         let member = cluster.members.get(server).ok_or_else(|| unknown("server", &server.0))?.clone();
-        let records = &mut self.indexes.extension_mut().replicas;
+        let records = &mut self.records_mut().replicas;
         let Some(record) = records.get_mut(server).filter(|it| it.lazy_redo_in == Some(started_at_s)) else {
             return Ok(Applied::default());
         };
         (record.lazy_redo_in, record.has_crashed) = (has_crashed.then_some(started_at_s), has_crashed);
         record.lazy_binlog = record.lazy_binlog.filter(|_| has_crashed);
+        let cluster = self.cluster_mut(id)?;
         if let Some(Member { state: MemberState::Quarantined { why, .. }, .. }) =
-            self.cluster_mut(id)?.members.get_mut(server).filter(|_| has_crashed)
+            cluster.members.get_mut(server).filter(|_| has_crashed)
         {
             *why = format!("{why}. Since then it {}", TableDoubt::Crashed);
+            cluster.generation += 1;
         }
         // A rejoin task quarantines its server itself.
-        if !has_crashed || member.state != MemberState::Normal || self.rejoin_task_of(server).is_some() {
+        if !has_crashed || !member.is_in_service() || self.rejoin_task_of(server).is_some() {
             return Ok(Applied::default());
         }
         let (address, why) = (member.address.to_string(), TableDoubt::Crashed);
@@ -103,7 +105,7 @@ impl State {
         if self.replica_record(server).lazy_redo_in.is_none() {
             return false;
         }
-        self.indexes.extension_mut().replicas.get_mut(server).is_some_and(|record| {
+        self.records_mut().replicas.get_mut(server).is_some_and(|record| {
             (record.lazy_redo_in, record.lazy_binlog) = (None, None);
             std::mem::take(&mut record.has_crashed)
         })
@@ -118,7 +120,7 @@ impl State {
         if returned.epoch != now {
             return Err(Refusal::Outdated { what: EPOCH.into(), then: returned.epoch, now });
         }
-        self.indexes.extension_mut().returned.insert(id.clone(), returned.clone());
+        self.records_mut().returned.insert(id.clone(), returned.clone());
         Ok(Applied::default())
     }
 }

@@ -28,10 +28,10 @@ impl State {
             return;
         };
         let failed: Vec<u64> = self.failed_promotions(cluster).map(|(recovery, _)| recovery.id).collect();
-        let reopened = &mut self.indexes.extension_mut().reopened;
+        let reopened = &mut self.indexes.records_mut().reopened;
         reopened.retain(|id| self.recoveries.contains_key(id));
         reopened.extend(failed);
-        self.indexes.extension_mut().returned.remove(id);
+        self.indexes.records_mut().returned.remove(id);
     }
 
     /// Notes that a failed recovery has pointed all of its ackers back, which it does only if they have acknowledged
@@ -43,7 +43,7 @@ impl State {
         let are_back =
             !ackers.is_empty() && ackers.iter().all(|acker| repointed.contains(&acker.target.server));
         if are_back && self.feature_level >= RESUME_LEVEL {
-            let unconfirmed = &mut self.indexes.extension_mut().unconfirmed;
+            let unconfirmed = &mut self.indexes.records_mut().unconfirmed;
             unconfirmed.retain(|id| self.recoveries.contains_key(id));
             unconfirmed.insert(id);
         }

@@ -77,8 +77,8 @@ impl Change {
             | Self::RecordUnconfirmed(_)
             | Self::StartAutomaticReseed(_)
             | Self::RecordUnprotectedWrites { .. } => READINESS_LEVEL,
-            Self::SetWholePolicy { .. }
-            | Self::DeclarePrimary { .. }
+            Self::SetWholePolicy { policy, .. } => policy.level(),
+            Self::DeclarePrimary { .. }
             | Self::SettleSessions { .. }
             | Self::RecordProblems { .. }
             | Self::RecordFence { .. }

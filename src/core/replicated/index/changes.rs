@@ -31,7 +31,7 @@ pub(super) struct ChangeFeed {
 }
 
 impl ChangeFeed {
-    pub fn starting_at(log_index: u64) -> Self {
+    pub(crate) fn starting_at(log_index: u64) -> Self {
         Self { complete_after: log_index, changes: VecDeque::new() }
     }
 

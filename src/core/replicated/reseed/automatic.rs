@@ -7,7 +7,7 @@ use crate::{
     refusal::Refusal,
     replicated::State,
     structure::{
-        Cluster, MemberState,
+        Cluster,
         rejoin_tasks::{RejoinTask, RejoinTaskStage, Unconfirmed},
     },
 };
@@ -54,10 +54,7 @@ impl State {
         let (cluster, server) =
             (self.clusters.get(&task.cluster).ok_or(Hold::Unproven)?, &task.target.server);
         let is_quarantined = matches!(task.stage, RejoinTaskStage::Quarantined { .. })
-            && cluster
-                .members
-                .get(server)
-                .is_some_and(|m| matches!(m.state, MemberState::Quarantined { .. }));
+            && cluster.members.get(server).is_some_and(|m| m.is_quarantined());
         // A node that finds the server writable without semi-sync clears `task.semi_sync`.
         let is_valid = |evidence: &&Unconfirmed| {
             evidence.is_proof() && evidence.task == task.id && task.semi_sync && is_quarantined

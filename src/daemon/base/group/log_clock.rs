@@ -43,13 +43,13 @@ impl LogClock {
     }
 
     /// Records the log time that this node presumes after its start.
-    pub fn presume(&mut self, presumed_ms: u64, boot_ms: u64) {
+    pub(crate) fn presume(&mut self, presumed_ms: u64, boot_ms: u64) {
         self.own = Some(Dated(Reading { presumed_ms: Some(presumed_ms), ..self.reading(boot_ms) }, boot_ms));
     }
 
     /// Records the time of the last applied command. The estimate restarts from each, because a deadline in it is relative to
     /// the clock of its leader, which may have lost time.
-    pub fn record_entry(&mut self, entry_ms: u64, boot_ms: u64) {
+    pub(crate) fn record_entry(&mut self, entry_ms: u64, boot_ms: u64) {
         let own = self.reading(boot_ms);
         if self.own.is_none() || entry_ms > own.entry_ms {
             self.own = Some(Dated(Reading { entry_ms, now_ms: entry_ms, ..own }, boot_ms));
@@ -57,7 +57,7 @@ impl LogClock {
     }
 
     /// Records another node's reading, and adopts what that node knows better.
-    pub fn record_peer(&mut self, node: u64, reading: Reading, boot_ms: u64) {
+    pub(crate) fn record_peer(&mut self, node: u64, reading: Reading, boot_ms: u64) {
         self.peers.insert(node, Dated(reading, boot_ms));
         let own = self.reading(boot_ms);
         if reading.entry_ms == own.entry_ms && reading.presumed_ms.is_none() {
@@ -66,7 +66,7 @@ impl LogClock {
     }
 
     /// Returns whether this node has heard enough to start a term's clock.
-    pub fn is_informed(&self, voters: &[u64]) -> bool {
+    pub(crate) fn is_informed(&self, voters: &[u64]) -> bool {
         let is_certain = self.own.is_none_or(|own| own.0.presumed_ms.is_none() || own.0.entry_ms == 0);
         is_certain || self.of_voters(voters).count() >= voters.len() / 2
     }

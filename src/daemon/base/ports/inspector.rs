@@ -62,7 +62,7 @@ impl Default for Inspections {
 }
 
 impl Inspections {
-    pub fn set_server_count(&self, servers: usize) {
+    pub(crate) fn set_server_count(&self, servers: usize) {
         self.factor.store(servers.div_ceil(SERVERS_PER_STEP).clamp(1, MAX_FACTOR) as u32, Ordering::Relaxed);
     }
 
@@ -230,12 +230,12 @@ impl Inspector {
     }
 
     /// Inspects now.
-    pub fn inspect_now(&self) {
+    pub(crate) fn inspect_now(&self) {
         self.trigger.notify_one();
     }
 
     /// Changes the inspection interval.
-    pub fn set_interval(&self, interval: Duration) {
+    pub(crate) fn set_interval(&self, interval: Duration) {
         self.interval.send_if_modified(|current| std::mem::replace(current, interval) != interval);
     }
 }

@@ -66,7 +66,7 @@ impl Outbox {
     }
 
     /// Queues every verdict, for a leader that has none of them.
-    pub fn queue_all(&mut self, now_ms: u64) {
+    pub(crate) fn queue_all(&mut self, now_ms: u64) {
         for (cluster, (verdict, judged_ms)) in &self.newest {
             let is_healthy = verdict.finding == Finding::Healthy;
             if !is_healthy {
@@ -80,7 +80,7 @@ impl Outbox {
     }
 
     /// Queues every healthy verdict, for a leader that does not understand renewals.
-    pub fn queue_healthy(&mut self) {
+    pub(crate) fn queue_healthy(&mut self) {
         let healthy = self.newest.iter().filter(|(_, (verdict, _))| verdict.finding == Finding::Healthy);
         self.backlog.extend(healthy.map(|(cluster, _)| cluster.clone()));
     }

@@ -70,7 +70,7 @@ impl Runner {
         };
         let authorization = authorization(self.cluster.clone(), member.server.clone());
         let driver = Driver::new(&self.leading.node, self.leading.term, authorization);
-        match driver.step(Step::new(member.target(), action.into()), STEP_TIMEOUT).await {
+        match driver.step(Step::new(member.target(), action), STEP_TIMEOUT).await {
             Ok(StepEnd::Done(report)) => Ok(report.note),
             Ok(StepEnd::Refused { why } | StepEnd::Unknown { why }) => Err(why),
             Err(error) => Err(error.to_string()),
@@ -80,7 +80,7 @@ impl Runner {
     async fn record(&self, channel: Option<OutsideChannel>, text: String) -> Turn {
         let (cluster, channel) = (self.cluster.clone(), channel.map(Box::new));
         let change = Change::RecordOutside { cluster, channel, is_standby: false, text };
-        self.leading.commit(change.into(), SYSTEM_USER, None).await.into()
+        self.leading.commit(change, SYSTEM_USER, None).await.into()
     }
 
     /// Reads the channel's options again from time to time, and as soon as it has another source or gets filters.

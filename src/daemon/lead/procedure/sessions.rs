@@ -31,7 +31,7 @@ impl Runner {
     async fn settle(&self, text: String) -> Turn {
         let change =
             Change::SettleSessions { server: self.server.clone(), demoted_ms: self.demoted_ms, text };
-        match self.leading.commit(change.into(), SYSTEM_USER, None).await {
+        match self.leading.commit(change, SYSTEM_USER, None).await {
             Ok(()) => Turn::Ended,
             Err(_) => Turn::Retry,
         }
@@ -40,7 +40,7 @@ impl Runner {
     /// Returns an error if the server was not listed. One that is down is reported elsewhere.
     async fn list_and_end(&self, cluster: ClusterId, member: &Member) -> Result<Option<Listing>, ()> {
         let (node, target, began_ms) = (&self.leading.node, member.target(), self.leading.node.now_ms());
-        let spared = node.read(|state| state.added_policy_of(&cluster).spared_accounts);
+        let spared = node.read(|state| state.environment_policy_of(&cluster).spared_accounts);
         let driver = Driver::new(
             node,
             self.leading.term,

@@ -133,19 +133,7 @@ impl RoleChanges {
                 refused_by.extend(live_primary::blocked_successor(decision, &inputs, &probes));
             }
         }
-        let (not_stopped_by_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
-            all_blockers.into_iter().partition(|b| b.kind == PREPARED_XA || b.kind == UNSEEN_EVENTS);
-        let refuses_xa =
-            request.kind == RecoveryKind::Switchover && !request.waived.contains(&Waiver::PreparedXa);
-        for Blocker { kind, statement, .. } in not_stopped_by_fence {
-            match refuses_xa && kind == PREPARED_XA {
-                true => refused_by.push(Refusal::PreparedXa { transactions: statement }),
-                false => warnings.push(statement),
-            }
-        }
-        if request.kind == RecoveryKind::Switchover && !request.kill_writers && !blockers.is_empty() {
-            refused_by.push(Refusal::LongStatement { sessions: describe_blockers(&blockers) });
-        }
+        refused_by.extend(blocker_refusals(all_blockers, request, &mut warnings));
         if let quorate_core::structure::Durability::Unprotected { why } = &cluster.durability {
             warnings.push(format!("unprotected: {why}"));
         }
@@ -163,15 +151,10 @@ impl RoleChanges {
         warnings.extend(decision.as_ref().ok().and_then(|d| d.unprotected.clone()));
         let (candidate, considered, lost) = match &decision {
             Ok(d) => (Some(d.candidate.server.clone()), d.considered.clone(), Some(d.lost.clone())),
-            Err(refusal) => {
-                let considered = match refusal {
-                    Refusal::NoSafeCandidate { considered } => considered.clone(),
-                    _ => Vec::new(),
-                };
-                refused_by.push(refusal.clone());
-                (None, considered, None)
-            }
+            Err(Refusal::NoSafeCandidate { considered }) => (None, considered.clone(), None),
+            Err(_) => (None, Vec::new(), None),
         };
+        refused_by.extend(decision.as_ref().err().cloned());
         Ok((
             PlanView { old_primary, candidate, considered, lost, stages, refused_by, warnings },
             decision.ok(),
@@ -448,6 +431,29 @@ fn replication_group_refusal(cluster: &Cluster, snapshot: &ProbeSnapshot) -> Opt
     let primary = cluster.primary_member()?;
     let facts = snapshot.observations.get(&primary.server)?.facts.as_ref()?;
     Some(Refusal::Invalid(replication_group_reason(facts.alliance.as_ref()?, primary)))
+}
+
+/// Returns the refusals for what would block the fence. What only deserves a warning is added to `warnings`.
+fn blocker_refusals(
+    all_blockers: Vec<Blocker>,
+    request: &RoleChange,
+    warnings: &mut Vec<String>,
+) -> Vec<Refusal> {
+    let mut refused_by = Vec::new();
+    let (not_stopped_by_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
+        all_blockers.into_iter().partition(|b| b.kind == PREPARED_XA || b.kind == UNSEEN_EVENTS);
+    let refuses_xa =
+        request.kind == RecoveryKind::Switchover && !request.waived.contains(&Waiver::PreparedXa);
+    for Blocker { kind, statement, .. } in not_stopped_by_fence {
+        match refuses_xa && kind == PREPARED_XA {
+            true => refused_by.push(Refusal::PreparedXa { transactions: statement }),
+            false => warnings.push(statement),
+        }
+    }
+    if request.kind == RecoveryKind::Switchover && !request.kill_writers && !blockers.is_empty() {
+        refused_by.push(Refusal::LongStatement { sessions: describe_blockers(&blockers) });
+    }
+    refused_by
 }
 
 fn no_primary(cluster: &Cluster) -> Failure {

@@ -104,7 +104,7 @@ impl ServerRun {
     /// Sets the goal from the primary's executed set, read at `began_ms`. An existing goal is kept unless the
     /// primary itself has lost part of it, so that a replica which lags for an hour still reaches it. Returns
     /// whether the goal is new, in which case the server should be probed at once.
-    pub fn set_goal(&mut self, executed: &GtidSet, began_ms: u64) -> bool {
+    pub(crate) fn set_goal(&mut self, executed: &GtidSet, began_ms: u64) -> bool {
         let is_valid = |goal: &GtidSet| executed.contains(goal);
         if self.has_passed_goal
             || self.goal.as_ref().is_some_and(is_valid)
@@ -118,17 +118,17 @@ impl ServerRun {
 
     /// Drops the goal after a change of primary, because it may contain transactions that no replica
     /// received.
-    pub fn forget_goal(&mut self) {
+    pub(crate) fn forget_goal(&mut self) {
         self.goal = None;
     }
 
     /// Returns whether the server was seen to hold all that the primary had executed.
-    pub fn has_passed_goal(&self) -> bool {
+    pub(crate) fn has_passed_goal(&self) -> bool {
         self.has_passed_goal
     }
 
     /// Returns the start time, in Unix seconds, of the run in which the server was seen to have caught up.
-    pub fn caught_up_since(&self) -> Option<u64> {
+    pub(crate) fn caught_up_since(&self) -> Option<u64> {
         (self.has_passed_goal && self.is_start_unambiguous).then_some(self.started_at_s)
     }
 }

@@ -178,7 +178,7 @@ impl ClusterWatch {
     }
 
     /// Stores the cluster's record, and restarts the measurement of lag if `lag_by` changed.
-    pub fn set_record(&mut self, record: Arc<ClusterRecord>) {
+    pub(crate) fn set_record(&mut self, record: Arc<ClusterRecord>) {
         let lag_by = record.policy.lag_by.as_ref();
         if lag_by != self.record.policy.lag_by.as_ref() {
             self.lags = Lags::default();
@@ -192,7 +192,7 @@ impl ClusterWatch {
 
     /// Stores the version of the topology. After a new primary or the end of a recovery or operation, earlier
     /// readings are outdated, so all servers are probed at once.
-    pub fn set_topology(&mut self, topology: TopologyVersion, now_ms: u64) {
+    pub(crate) fn set_topology(&mut self, topology: TopologyVersion, now_ms: u64) {
         if self.topology.as_ref().is_none_or(|before| !topology.only_began_operations(before)) {
             // Treat a server whose GTID set was rebuilt like a restarted one: transactions that it has lost
             // count against it until it has caught up with the primary (P6).
@@ -285,7 +285,7 @@ impl ClusterWatch {
 
     /// Updates the catch-up tracking from a probe response. A response from the primary also sets the other
     /// servers' goals.
-    pub fn track_catch_up(
+    pub(crate) fn track_catch_up(
         &mut self,
         server: &ServerId,
         facts: &ServerFacts,
@@ -311,7 +311,7 @@ impl ClusterWatch {
 
     /// Notes that a server's probe failed or used a new connection. `uptime` is what the server reported, in seconds,
     /// with the time of that response.
-    pub fn interrupt_catch_up(&mut self, server: &ServerId, uptime: Option<(u64, u64)>) {
+    pub(crate) fn interrupt_catch_up(&mut self, server: &ServerId, uptime: Option<(u64, u64)>) {
         if let Some(run) = self.servers.get_mut(server).and_then(|watched| watched.watch.life.as_mut())
             && !uptime.is_some_and(|(uptime_s, at_ms)| run.has_lasted(uptime_s, at_ms))
         {
@@ -320,7 +320,7 @@ impl ClusterWatch {
     }
 
     /// Records whether a replica that has just answered lacks transactions that it should have received.
-    pub fn compare_with_upstream(&mut self, cluster: &Cluster, server: &ServerId, at_ms: u64) {
+    pub(crate) fn compare_with_upstream(&mut self, cluster: &Cluster, server: &ServerId, at_ms: u64) {
         let idle = self.observations.get(server).and_then(|observation| observation.receiver_idle);
         // A receiver that has just got something needs no comparison.
         let (Some(mut idle), Some(member)) =
@@ -336,11 +336,11 @@ impl ClusterWatch {
     }
 
     /// Returns the primary's observation.
-    pub fn primary_observation(&self) -> Option<&Observation> {
+    pub(crate) fn primary_observation(&self) -> Option<&Observation> {
         self.observations.get(self.primary.as_ref()?)
     }
 
-    pub fn primary_probe(&self) -> Option<&dyn Probe> {
+    pub(crate) fn primary_probe(&self) -> Option<&dyn Probe> {
         self.servers.get(self.primary.as_ref()?).map(|w| w.probe.as_ref())
     }
 
@@ -350,7 +350,7 @@ impl ClusterWatch {
     }
 
     /// Probes all servers except the primary now.
-    pub fn reprobe_replicas(&self) {
+    pub(crate) fn reprobe_replicas(&self) {
         let replicas = self.servers.iter().filter(|(server, _)| self.primary.as_ref() != Some(*server));
         replicas.for_each(|(_, w)| w.probe.reprobe());
     }
@@ -379,7 +379,7 @@ impl ClusterWatch {
     }
 
     /// Returns the servers, other than the primary, that responded recently but failed their last probe.
-    pub fn recently_failed(&self, now_ms: u64) -> impl Iterator<Item = (&ServerId, &WatchedServer)> {
+    pub(crate) fn recently_failed(&self, now_ms: u64) -> impl Iterator<Item = (&ServerId, &WatchedServer)> {
         let failed = self.observations.iter().filter(move |(server, observation)| {
             !matches!(observation.last_attempt, Some((_, ProbeResult::Answered)))
                 && observation.answered_ms.is_some_and(|at| now_ms.saturating_sub(at) < SETTLED_MS)
@@ -389,7 +389,7 @@ impl ClusterWatch {
     }
 
     /// Returns the responses to probes that began at `since_ms` or later.
-    pub fn responses_since(&self, since_ms: u64) -> ProbeResponses {
+    pub(crate) fn responses_since(&self, since_ms: u64) -> ProbeResponses {
         let mut responses = ProbeResponses { is_whole: true, ..ProbeResponses::default() };
         for (server, observation) in &self.observations {
             let asked_ms = self.servers.get(server).and_then(|watched| watched.watch.asked_ms);

@@ -24,7 +24,7 @@ pub(super) enum EarlyProbe {
 
 impl EarlyProbe {
     /// Returns when the probe ended without a response, if that is recent enough to count.
-    pub fn unanswered_ms(self, now_ms: u64) -> Option<u64> {
+    pub(crate) fn unanswered_ms(self, now_ms: u64) -> Option<u64> {
         let Self::Unanswered { ended_ms } = self else { return None };
         (now_ms <= ended_ms + VALID_FOR_MS).then_some(ended_ms)
     }

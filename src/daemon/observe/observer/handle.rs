@@ -222,7 +222,7 @@ impl Snapshots {
     }
 
     /// Returns the cache of the problems that readers have derived from the snapshots.
-    pub fn problem_cache(&self) -> &ProblemCache {
+    pub(crate) fn problem_cache(&self) -> &ProblemCache {
         &self.0.problem_cache
     }
 

@@ -6,13 +6,13 @@ use tokio::time::Instant;
 
 use super::{
     Observer, ObserverEvent,
-    cluster_watch::ClusterWatch,
+    cluster_watch::{ClusterWatch, WatchedServer},
     inherited::add_inherited_gtids,
     suspicion::{has_answered, is_gone},
     watch,
 };
 use quorate_core::{
-    analysis::observation::ProbeResult,
+    analysis::observation::{Observation, ProbeResult},
     mutant::{Mutant, is_injected},
     plan::events,
     reconcile::{affects_rules, probe_affects_rules},
@@ -126,6 +126,30 @@ impl Observer {
         self.now_ms.saturating_sub(self.instant.saturating_duration_since(at).as_millis() as u64)
     }
 
+    /// Returns whether a probe says nothing about the server as it is now.
+    fn is_obsolete(
+        &self,
+        (watched, observation): (&WatchedServer, &Observation),
+        began_ms: u64,
+        result: &ProbeResult,
+        facts: Option<&ServerFacts>,
+    ) -> bool {
+        let is_discarded = began_ms < watched.valid_from_ms;
+        let is_own_stall = || {
+            matches!(result, ProbeResult::Silent { .. })
+                && watched.watch.overlaps_stall(began_ms)
+                && self.now_ms.saturating_sub(began_ms + self.stalls.since(began_ms)) < MIN_ATTENTIVE_MS
+        };
+        // Two probes can be under way at once. The older reading must not pass for a restart or for lost transactions.
+        let is_overtaken = || {
+            Some(began_ms) < observation.answered_ms
+                && facts.zip(observation.facts.as_deref()).is_some_and(|(now, last)| {
+                    now.uptime_s < last.uptime_s || !now.executed.contains(&last.executed)
+                })
+        };
+        is_discarded || is_own_stall() || is_overtaken()
+    }
+
     fn record_probe(&mut self, watch: &mut ClusterWatch, server: &ServerId, attempt: Attempt) {
         let Attempt { began_ms, at_ms, result, mut facts, commits } = attempt;
         let record = watch.record.clone();
@@ -147,21 +171,8 @@ impl Observer {
         {
             watched.watch.has_hung_up |= self.now_ms.saturating_sub(ago.as_millis() as u64) >= alive_ms;
         }
-        if began_ms < watched.valid_from_ms {
-            // The probe began before the observations were discarded. It also kept the next one from starting.
-            return watched.probe.reprobe();
-        }
-        if matches!(result, ProbeResult::Silent { .. })
-            && watched.watch.overlaps_stall(began_ms)
-            && self.now_ms.saturating_sub(began_ms + self.stalls.since(began_ms)) < MIN_ATTENTIVE_MS
-        {
-            return watched.probe.reprobe();
-        }
-        // Two probes can be under way at once. The older reading must not pass for a restart or for lost transactions.
-        if Some(began_ms) < observation.answered_ms
-            && let (Some(now), Some(last)) = (&facts, &observation.facts)
-            && (now.uptime_s < last.uptime_s || !now.executed.contains(&last.executed))
-        {
+        // Such a probe has also kept the next one from starting.
+        if self.is_obsolete((watched, observation), began_ms, &result, facts.as_deref()) {
             return watched.probe.reprobe();
         }
         // The previous facts may give up their lists only if the new facts are certain to replace them.

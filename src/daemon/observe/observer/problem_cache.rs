@@ -123,7 +123,7 @@ pub struct Evaluation {
 impl ProblemCache {
     /// Removes the entries of the clusters that log entries up to `log_index` have touched. `changed_since`
     /// returns the clusters that changed after a given index.
-    pub fn follow_log(&self, log_index: u64, changed_since: impl FnOnce(u64) -> Changed) {
+    pub(crate) fn follow_log(&self, log_index: u64, changed_since: impl FnOnce(u64) -> Changed) {
         let mut entries = self.lock();
         if log_index <= entries.log_index {
             return;

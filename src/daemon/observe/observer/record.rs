@@ -79,7 +79,7 @@ impl ClusterRecord {
     }
 
     /// Returns the policy by which the primary is judged. One that refuses connections has not merely paused.
-    pub fn policy_for(&self, primary: Option<&Observation>) -> &Policy {
+    pub(crate) fn policy_for(&self, primary: Option<&Observation>) -> &Policy {
         match primary.and_then(|primary| primary.last_attempt.as_ref()) {
             Some((_, ProbeResult::Refused | ProbeResult::ShuttingDown)) => &self.policy_when_gone,
             _ => &self.policy,
@@ -140,7 +140,7 @@ pub(super) struct TopologyVersion {
 impl TopologyVersion {
     /// Returns whether the only change since `before` is that operations began. Earlier readings stay valid
     /// until those end.
-    pub fn only_began_operations(&self, before: &Self) -> bool {
+    pub(crate) fn only_began_operations(&self, before: &Self) -> bool {
         (self.epoch, self.is_recovering, &self.rebuilt)
             == (before.epoch, before.is_recovering, &before.rebuilt)
             && self.last_ended == before.last_ended
@@ -198,7 +198,7 @@ impl MemberStatus {
 
     /// Returns whether the server may have a pending fence, so that each of its responses must go to the
     /// fencer.
-    pub fn may_need_fence(self) -> bool {
+    pub(crate) fn may_need_fence(self) -> bool {
         self != Self::InService
     }
 }
@@ -210,7 +210,7 @@ fn settings(member: &Member, is_primary: bool, policy: &Policy) -> ProbeSettings
             false => policy.replica_probe_interval_ms,
         }),
         inventory_interval: Duration::from_millis(policy.inventory_interval_ms),
-        mode: if member.state == MemberState::Replaced { Mode::Suspected } else { Mode::Steady },
+        mode: if member.is_replaced() { Mode::Suspected } else { Mode::Steady },
     }
 }
 

@@ -27,7 +27,7 @@ const SLOW_PROBE_INTERVAL_MS: u64 = 500;
 
 impl ClusterWatch {
     /// Returns whether the last verdict was healthy and the primary still responds and commits.
-    pub fn is_calm(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_calm(&self, now_ms: u64) -> bool {
         let healthy = VerdictKey::new(self.record.cluster.epoch, &Finding::Healthy);
         self.round.suspected_since_ms.is_none()
             && self.last_report.is_some_and(|(key, _)| key == healthy)
@@ -40,13 +40,13 @@ impl ClusterWatch {
     }
 
     /// Returns whether the primary has no probe result yet, because its first login is still queued.
-    pub fn awaits_first_probe(&self) -> bool {
+    pub(crate) fn awaits_first_probe(&self) -> bool {
         self.primary_observation()
             .is_some_and(|primary| primary.last_attempt.is_none() && primary.answered_ms.is_none())
     }
 
     /// Returns the earliest time at which the verdict can change without a probe result.
-    pub fn next_tick_ms(&self, now_ms: u64) -> Option<u64> {
+    pub(crate) fn next_tick_ms(&self, now_ms: u64) -> Option<u64> {
         if self.awaits_first_probe() {
             return self.is_withheld.then_some(now_ms + SLOW_PROBE_INTERVAL_MS);
         }
@@ -58,7 +58,7 @@ impl ClusterWatch {
     }
 
     /// Notes whether the primary is suspected, and probes the replicas that are due because of that.
-    pub fn follow_suspicion(&mut self, now_ms: u64) {
+    pub(crate) fn follow_suspicion(&mut self, now_ms: u64) {
         if self.awaits_first_probe() || !problem::suspected(&self.view(now_ms)) {
             self.round.suspected_since_ms = None;
             self.round.early = EarlyProbe::NotStarted;
@@ -115,7 +115,7 @@ impl ClusterWatch {
 
     /// Tells the probers how important their servers are. All members come first while a recovery runs, or
     /// while the primary or another source fails its probes.
-    pub fn update_priorities(&mut self) {
+    pub(crate) fn update_priorities(&mut self) {
         let cluster = &self.record.cluster;
         let mut failing = self.observations.iter().filter(|(_, observation)| {
             is_gone(observation) || matches!(observation.last_attempt, Some((_, ProbeResult::Silent { .. })))

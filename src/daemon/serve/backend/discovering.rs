@@ -12,12 +12,13 @@ use crate::{
     observe::discovery::{DiscoverError, DiscoveredTopology, Discovery, NotAdoptable},
 };
 use quorate_api::backend::{Backend, DiscoveryRequest, DiscoveryResult, Failure, ServerErrorKind};
+use quorate_core::structure::Cluster;
 use quorate_core::{
     analysis::checks::grants,
     refusal::Refusal,
     replicated::{Change, Outcome, State},
     structure::{
-        Member, MemberState,
+        Member,
         starts::{PrimaryRun, WriteMode},
     },
 };
@@ -67,7 +68,7 @@ impl NodeBackend {
         if let Some(node) = join_all(others.map(lacks_set)).await.into_iter().flatten().next() {
             return Err(Refusal::Invalid(format!("node {node}: {}", keyring::missing_set(name))).into());
         }
-        let members = || cluster.members.values().filter(|member| member.state == MemberState::Normal);
+        let members = || cluster.members.values().filter(|member| member.is_in_service());
         let reads = members().map(|member| self.context.ports.servers.read_as(&member.address, name));
         for (member, read) in members().zip(join_all(reads).await) {
             if let Err(
@@ -196,6 +197,45 @@ impl NodeBackend {
         }))
     }
 
+    /// Replaces the markers of other groups, and returns the warnings for the operator.
+    async fn complete_take_over(
+        &self,
+        cluster: &ClusterId,
+        current: Option<&Cluster>,
+        claims: Vec<OwnershipMarker>,
+        by: &str,
+    ) -> Result<Vec<String>, Failure> {
+        let mut warnings = Vec::new();
+        // The other group reads the markers only during an inventory.
+        warnings.extend((!claims.is_empty()).then(|| {
+            "the previous group stops managing this cluster when it reads the new ownership \
+                 marker, usually within a minute (`inventory_interval_ms`). Until then both groups \
+                 could fail it over, so stop the previous group's nodes if they are running"
+                .to_owned()
+        }));
+        let has_other_owner = !claims.is_empty();
+        match self.take_over(cluster, claims, by).await {
+            Err(why) if has_other_owner => {
+                let name = current.map_or(cluster.0.as_str(), |current| current.name());
+                return Err(Failure::Incomplete(format!(
+                    "cluster {name} was recorded with automatic recoveries off, but it was not \
+                         taken over: {why}"
+                )));
+            }
+            outcome => warnings.extend(outcome.err()),
+        }
+        let name_if_disabled = |s: &State| {
+            s.clusters.get(cluster).filter(|c| !c.recoveries.enabled).map(|c| c.name().to_owned())
+        };
+        warnings.extend(self.context.read(name_if_disabled).map(|name| {
+            format!(
+                "automatic recoveries are off; enable them with `quorate recoveries-enabled on \
+                     --cluster {name}`"
+            )
+        }));
+        Ok(warnings)
+    }
+
     /// Adopts the topology as a new cluster, or adds its new members to the cluster on record.
     pub(crate) async fn commit_found(
         &self,
@@ -217,25 +257,7 @@ impl NodeBackend {
             }
             None => None,
         };
-        let mut warnings: Vec<String> =
-            found.unread.iter().map(|(address, why)| format!("{address} could not be read: {why}")).collect();
-        warnings.extend(found.remarks.iter().cloned());
-        warnings.extend(
-            found
-                .others
-                .iter()
-                .map(|o| format!("binlog client {o} is not a member; it is listed but not managed")),
-        );
-        if request.take_over && request.dry_run {
-            let others = found.claims.iter().map(|claim| format!("{} (group {})", claim.says, claim.group));
-            warnings.extend(
-                others.map(|other| format!("would be taken over from another group of nodes: {other}")),
-            );
-        }
-        if found.primary.is_none() {
-            warnings
-                .push("no single primary was found; the cluster cannot be recovered until it has one".into());
-        }
+        let mut warnings = warnings_about(&found, request);
         let adopted = known.is_none();
         let cluster = known.unwrap_or_else(|| ClusterId(format!("c-{}", short_id())));
         let mut index = 0;
@@ -297,33 +319,9 @@ impl NodeBackend {
             ));
         }
         if request.take_over && !request.dry_run {
-            // The other group reads the markers only during an inventory.
-            warnings.extend((!found.claims.is_empty()).then(|| {
-                "the previous group stops managing this cluster when it reads the new ownership \
-                 marker, usually within a minute (`inventory_interval_ms`). Until then both groups \
-                 could fail it over, so stop the previous group's nodes if they are running"
-                    .to_owned()
-            }));
-            let has_other_owner = !found.claims.is_empty();
-            match self.take_over(&cluster, found.claims, &request.by).await {
-                Err(why) if has_other_owner => {
-                    let name = current.as_ref().map_or(cluster.0.as_str(), |current| current.name());
-                    return Err(Failure::Incomplete(format!(
-                        "cluster {name} was recorded with automatic recoveries off, but it was not \
-                         taken over: {why}"
-                    )));
-                }
-                outcome => warnings.extend(outcome.err()),
-            }
-            let name_if_disabled = |s: &State| {
-                s.clusters.get(&cluster).filter(|c| !c.recoveries.enabled).map(|c| c.name().to_owned())
-            };
-            warnings.extend(self.context.read(name_if_disabled).map(|name| {
-                format!(
-                    "automatic recoveries are off; enable them with `quorate recoveries-enabled on \
-                     --cluster {name}`"
-                )
-            }));
+            warnings.extend(
+                self.complete_take_over(&cluster, current.as_ref(), found.claims, &request.by).await?,
+            );
         }
         let (alias, primary, members) = match current {
             Some(c) => (c.alias.clone(), c.primary.clone(), c.members.values().cloned().collect()),
@@ -331,6 +329,28 @@ impl NodeBackend {
         };
         Ok(DiscoveryResult { cluster, alias, adopted, primary, members, warnings, index })
     }
+}
+
+/// Returns what the operator should know about the servers that were found.
+fn warnings_about(found: &DiscoveredTopology, request: &DiscoveryRequest) -> Vec<String> {
+    let mut warnings: Vec<String> =
+        found.unread.iter().map(|(address, why)| format!("{address} could not be read: {why}")).collect();
+    warnings.extend(found.remarks.iter().cloned());
+    warnings.extend(
+        found
+            .others
+            .iter()
+            .map(|o| format!("binlog client {o} is not a member; it is listed but not managed")),
+    );
+    if request.take_over && request.dry_run {
+        let others = found.claims.iter().map(|claim| format!("{} (group {})", claim.says, claim.group));
+        warnings
+            .extend(others.map(|other| format!("would be taken over from another group of nodes: {other}")));
+    }
+    if found.primary.is_none() {
+        warnings.push("no single primary was found; the cluster cannot be recovered until it has one".into());
+    }
+    warnings
 }
 
 fn adoption(

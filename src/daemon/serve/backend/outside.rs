@@ -79,7 +79,7 @@ impl NodeBackend {
         });
         let (channel, text) = (found.map(|found| Box::new(found.record.clone())), text.unwrap_or_default());
         let change = Change::RecordOutside { cluster: id.clone(), channel, is_standby, text };
-        match self.submit(change.into(), by, None).await? {
+        match self.submit(change, by, None).await? {
             (_, Outcome::Refused(refusal)) => Err(refusal.into()),
             _ => Ok(()),
         }

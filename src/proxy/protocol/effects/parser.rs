@@ -238,7 +238,7 @@ impl Parser {
             b"call" | b"execute" => Access::Calls,
             _ => Access::Writes,
         });
-        effects.is_unrepeatable |= !matches!(word, b"set" | b"use");
+        effects.replay.is_unrepeatable |= !matches!(word, b"set" | b"use");
         (self.statement.has_common_tables, self.statement.expects_table) =
             (word == b"with", word == b"update");
         let mut obstruct = |reason| {
@@ -267,7 +267,7 @@ impl Parser {
                 Verb::Assigning
             }
             b"begin" => {
-                (effects.sets_next_transaction, effects.begins_transaction) = (false, true);
+                (effects.transaction.sets_next, effects.transaction.begins) = (false, true);
                 Verb::Begin
             }
             b"commit" | b"rollback" => Verb::End,
@@ -296,7 +296,7 @@ impl Parser {
             | b"release" | b"xa" | b"signal" | b"truncate" | b"analyze" | b"check" | b"checksum"
             | b"optimize" | b"repair" => Verb::Other,
             _ => {
-                effects.is_unknown = true;
+                effects.doubts.is_unknown = true;
                 Verb::Other
             }
         };
@@ -321,7 +321,7 @@ impl Parser {
                 (effects.locks_tables, effects.flushes_with_lock) = (Some(true), true)
             }
             (Verb::Other, b"transaction") if is_second && statement.follows(b"start") => {
-                (effects.sets_next_transaction, effects.begins_transaction) = (false, true);
+                (effects.transaction.sets_next, effects.transaction.begins) = (false, true);
             }
             (Verb::End, b"to") => statement.verb = Verb::Other,
             (Verb::Create, b"table" | b"sequence") if is_second => effects.counts.created_tables += 1,
@@ -337,7 +337,7 @@ impl Parser {
                 effects.reach(Access::Writes);
                 statement.verb = Verb::Other;
             }
-            (_, b"call") if effects.is_unknown => effects.reach(Access::Calls),
+            (_, b"call") if effects.doubts.is_unknown => effects.reach(Access::Calls),
             (Verb::Create, b"temporary") if statement.words <= 4 => effects.obstruct(Reason::TemporaryTables),
             (Verb::Drop, b"database" | b"schema") if is_second => effects.change_schema(),
             (Verb::Show, b"warnings" | b"errors") => effects.read(Results::WARNINGS),
@@ -348,7 +348,7 @@ impl Parser {
             }
             (_, b"sql_calc_found_rows") => effects.calculates_found_rows = true,
             (_, b"value") if statement.follows(b"next") => {
-                (effects.advances_sequences, effects.is_unrepeatable) = (true, true)
+                (effects.uses.sequences, effects.replay.is_unrepeatable) = (true, true)
             }
             (_, b"value") if statement.follows(b"previous") => effects.read(Results::SEQUENCES),
             _ => {}
@@ -359,7 +359,7 @@ impl Parser {
     fn on_function_or_variable(&mut self, name: &[u8]) {
         match name {
             b"get_lock" => {
-                self.effects.takes_named_locks = true;
+                self.effects.uses.named_locks = true;
                 self.effects.replaces |= Results::NAMED_LOCKS;
             }
             b"release_lock" | b"release_all_locks" => self.effects.read(Results::NAMED_LOCKS),
@@ -367,7 +367,7 @@ impl Parser {
             | b"service_get_write_locks"
             | b"version_tokens_lock_shared"
             | b"version_tokens_lock_exclusive" => self.effects.obstruct(Reason::Locks),
-            b"nextval" => (self.effects.advances_sequences, self.effects.is_unrepeatable) = (true, true),
+            b"nextval" => (self.effects.uses.sequences, self.effects.replay.is_unrepeatable) = (true, true),
             // The views of this schema call its functions.
             b"sys" => self.effects.reach(Access::Calls),
             b"lastval" => self.effects.read(Results::SEQUENCES),
@@ -384,7 +384,7 @@ impl Parser {
             return Previous::Other;
         }
         let name = statement.word.as_bytes();
-        effects.is_unrepeatable |= !matches!(name, b"concat" | b"replace");
+        effects.replay.is_unrepeatable |= !matches!(name, b"concat" | b"replace");
         effects.reach(match name {
             _ if statement.previous != Previous::Word || !builtins::contains(name) => Access::Calls,
             b"default" => Access::Writes,
@@ -401,7 +401,7 @@ impl Parser {
         let statement = &mut self.statement;
         statement.expects_table = false;
         match symbol {
-            b'?' => self.effects.is_unrepeatable = true,
+            b'?' => self.effects.replay.is_unrepeatable = true,
             b'(' => {
                 statement.depth = statement.depth.saturating_add(1);
                 if matches!(statement.previous, Previous::Word | Previous::UserName) {
@@ -418,7 +418,7 @@ impl Parser {
             }
             b':' => statement.assigns_user_variable = true,
             b',' if statement.depth == 0 && statement.verb == Verb::Set(SetPosition::Value) => {
-                self.effects.has_several_assignments = true;
+                self.effects.replay.has_several_assignments = true;
                 (statement.verb, statement.prefix_scope) = (Verb::Set(SetPosition::Target), None);
             }
             _ => {}
@@ -447,7 +447,7 @@ impl Parser {
         if statement.verb == Verb::Missing {
             return;
         }
-        effects.uses_user_variables |= statement.has_user_variable;
+        effects.uses.user_variables |= statement.has_user_variable;
         effects.read(
             Results::USER_VARIABLES.when(statement.has_user_variable && !statement.assigns_user_variable),
         );
@@ -455,12 +455,12 @@ impl Parser {
             (Results::INSERT_ID | Results::LAST_GTID)
                 .when(matches!(statement.listing, Listing::All | Listing::Results)),
         );
-        effects.is_unrepeatable |= statement.has_user_variable || effects.reads != Results::NONE;
+        effects.replay.is_unrepeatable |= statement.has_user_variable || effects.reads != Results::NONE;
         effects.inserts |= statement.verb == Verb::Insert;
         effects.counts.sets += u64::from(statement.is_counted_as_set);
         effects.table = statement.table;
         if statement.verb == Verb::End {
-            (effects.sets_next_transaction, effects.ends_transaction) = (false, true);
+            (effects.transaction.sets_next, effects.transaction.ends) = (false, true);
         }
         if statement.depth > 0 && effects.kill.is_some() {
             effects.kill = Some(Kill::Computed);

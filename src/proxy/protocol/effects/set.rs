@@ -50,34 +50,34 @@ impl Parser {
             && (name != b"role" || self.is_mariadb);
         match name {
             b"names" | b"charset" | b"character" | b"char" => {
-                effects.reads_settings |= name != b"names";
-                (effects.changes_settings, effects.changes_context) = (true, true);
+                effects.replay.reads_settings |= name != b"names";
+                (effects.changes.settings, effects.changes.context) = (true, true);
             }
-            _ if scope == Scope::Global => effects.is_unrepeatable = true,
-            b"statement" | b"default" | b"password" => effects.is_unrepeatable = true,
+            _ if scope == Scope::Global => effects.replay.is_unrepeatable = true,
+            b"statement" | b"default" | b"password" => effects.replay.is_unrepeatable = true,
             // The status flags of each response have `autocommit`.
             b"autocommit" => {}
             b"role" => {
-                (effects.changes_settings, effects.changes_schema_or_role, effects.changes_role) =
+                (effects.changes.settings, effects.changes.schema_or_role, effects.changes.role) =
                     (true, true, true);
             }
-            b"transaction" if scope == Scope::Unnamed => effects.sets_next_transaction = true,
-            b"transaction" => effects.changes_settings = true,
+            b"transaction" if scope == Scope::Unnamed => effects.transaction.sets_next = true,
+            b"transaction" => effects.changes.settings = true,
             _ => self.on_set_variable(name),
         }
     }
 
     fn on_set_variable(&mut self, name: &[u8]) {
         let effects = &mut self.effects;
-        effects.changes_settings = true;
-        effects.changes_context |= may_apply_at_prepare(name);
+        effects.changes.settings = true;
+        effects.changes.context |= may_apply_at_prepare(name);
         let carried: &[u8] = match name {
             b"sql_mode" | b"character_set_client" | b"character_set_connection" | b"collation_connection" => {
                 return;
             }
             b"transaction_isolation" | b"tx_isolation" | b"transaction_read_only" | b"tx_read_only" => {
-                effects.sets_next_transaction |= self.statement.prefix_scope == Some(Scope::Unnamed);
-                effects.is_unrepeatable |= effects.sets_next_transaction;
+                effects.transaction.sets_next |= self.statement.prefix_scope == Some(Scope::Unnamed);
+                effects.replay.is_unrepeatable |= effects.transaction.sets_next;
                 return;
             }
             b"character_set_results" | b"time_zone" => return,
@@ -118,8 +118,8 @@ impl Parser {
 
     /// Handles a word in the value of an assignment. Only a value that any server computes alike can be repeated.
     pub fn on_set_value(&mut self, word: &[u8], is_variable: bool) {
-        self.effects.reads_settings |= is_variable;
-        self.effects.is_unrepeatable |= match is_variable {
+        self.effects.replay.reads_settings |= is_variable;
+        self.effects.replay.is_unrepeatable |= match is_variable {
             true => !matches!(word, b"session" | b"local" | b"global" | b"sql_mode"),
             false => ["current_", "utc_", "localtime", "sysdate"]
                 .iter()

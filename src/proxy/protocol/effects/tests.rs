@@ -25,11 +25,11 @@ fn ordinary_statements_leave_no_state() {
     ] {
         let effects = analyze(text);
         let has_state = effects.obstacle.is_some()
-            || effects.changes_settings
-            || effects.uses_user_variables
-            || effects.takes_named_locks
-            || effects.runs_stored_programs
-            || effects.is_unterminated;
+            || effects.changes.settings
+            || effects.uses.user_variables
+            || effects.uses.named_locks
+            || effects.uses.stored_programs
+            || effects.doubts.is_unterminated;
         assert!(!has_state, "{text}: {effects:?}");
     }
 }
@@ -39,12 +39,12 @@ fn state_is_found_wherever_the_server_would_run_it() {
     for text in
         ["SELECT @a:=1", "SELECT 1 /*!50000 , @a := 1 */", "SELECT 1--(@a := 1)", "DO 1; SET @`a` = 1"]
     {
-        assert!(analyze(text).uses_user_variables, "{text}");
+        assert!(analyze(text).uses.user_variables, "{text}");
     }
     for text in ["CALL p", "SELECT f(1)", "SELECT shop.now()", "SELECT `abs`(1)", "SET time_zone = f()"] {
-        assert!(analyze(text).runs_stored_programs, "{text}");
+        assert!(analyze(text).uses.stored_programs, "{text}");
     }
-    assert!(analyze("SELECT `GET_LOCK` /* wait */ ('a', 1)").takes_named_locks);
+    assert!(analyze("SELECT `GET_LOCK` /* wait */ ('a', 1)").uses.named_locks);
     for (text, reason) in [
         ("create or replace temporary table t (a int)", Reason::TemporaryTables),
         (
@@ -68,9 +68,9 @@ fn only_session_variables_are_carried() {
     let effects =
         analyze("SET a = IF(1, 2, 3), @@GLOBAL.b = 1, `c` = 'x,y', GLOBAL d = 1, e = 1, LOCAL f = 1");
     assert_eq!(effects.variables, ["a", "c", "f"]);
-    assert!(analyze("SET TRANSACTION READ ONLY").sets_next_transaction);
-    assert!(analyze("SET @@transaction_isolation = 'SERIALIZABLE'").sets_next_transaction);
-    assert!(!analyze("SET SESSION TRANSACTION READ ONLY").sets_next_transaction);
+    assert!(analyze("SET TRANSACTION READ ONLY").transaction.sets_next);
+    assert!(analyze("SET @@transaction_isolation = 'SERIALIZABLE'").transaction.sets_next);
+    assert!(!analyze("SET SESSION TRANSACTION READ ONLY").transaction.sets_next);
 }
 
 #[test]
@@ -99,11 +99,11 @@ fn only_constant_settings_can_be_repeated() {
     for text in
         ["SET NAMES utf8mb4, @@SESSION.sql_mode = CONCAT(@@sql_mode, ',ANSI')", "USE `shop`", "SET a = -1"]
     {
-        assert!(!analyze(text).is_unrepeatable, "{text}");
+        assert!(!analyze(text).replay.is_unrepeatable, "{text}");
     }
     for value in
         ["@b", "@@timestamp", "RAND()", "(SELECT b FROM t)", "CURRENT_DATE", "1, GLOBAL b = 2", "1; DO 1"]
     {
-        assert!(analyze(&format!("SET a = {value}")).is_unrepeatable, "{value}");
+        assert!(analyze(&format!("SET a = {value}")).replay.is_unrepeatable, "{value}");
     }
 }

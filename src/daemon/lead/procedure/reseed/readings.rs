@@ -8,7 +8,7 @@ use crate::base::ports::{Servers, copier::Copier};
 use quorate_core::{
     operation::reseed::ReadScope,
     plan::reseed::Readings,
-    structure::{Cluster, Member, MemberState},
+    structure::{Cluster, Member},
 };
 use quorate_model::{
     address::Address,
@@ -63,7 +63,7 @@ async fn read_with_errors(
     let is_primary = |member: &Member| cluster.primary.as_ref() == Some(&member.server);
     let others = || cluster.members.values().filter(|member| member.address != *recipient);
     let first: Vec<&Member> = match scope {
-        ReadScope::Cluster => others().filter(|m| m.state == MemberState::Normal && !is_primary(m)).collect(),
+        ReadScope::Cluster => others().filter(|m| m.is_in_service() && !is_primary(m)).collect(),
         ReadScope::Clone | ReadScope::Recipient => {
             others().filter(|member| Some(&member.address) == donor).collect()
         }
@@ -74,7 +74,7 @@ async fn read_with_errors(
         inspected.push(recipient);
     }
     if scope == ReadScope::Cluster {
-        inspected.extend(others().filter(|m| m.state == MemberState::Normal).map(|member| &member.address));
+        inspected.extend(others().filter(|m| m.is_in_service()).map(|member| &member.address));
     }
     let (mut member_reads, mut inspections) = (Vec::new(), Vec::new());
     for member in first {

@@ -1,7 +1,4 @@
-//! The commands and the state that were added after `Change` and `State` were released, which gain no variant or field.
-//!
-//! An added command travels inside a released one that is otherwise invalid, so the log, the ports and the messages
-//! between nodes need no second path. The added state is stored in the one opaque field of `State`.
+//! The part of the replicated state that is read only through methods of `State`. New records belong here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,17 +14,17 @@ use super::{
 use quorate_model::{
     channel_setup::ChannelSetup,
     gtid::GtidSet,
-    policy::{AddedPolicy, WholePolicy},
+    policy::{EnvironmentPolicy, WholePolicy},
     server::{ClusterId, ServerId},
 };
 
-/// The added part of the replicated state.
+/// A field is not stored while it is empty, so that it changes neither the snapshots nor the hash of an older group.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Extension {
+pub(super) struct Records {
     /// `None` in an upgraded group that has not set any of these keys.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy: Option<AddedPolicy>,
+    pub policy: Option<EnvironmentPolicy>,
     /// The former primaries on which the applications' sessions are still to be ended, each with the log time of its
     /// demotion.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -58,7 +55,7 @@ pub(super) struct Extension {
     pub returned: BTreeMap<ClusterId, ReturnedPrimary>,
 }
 
-impl Extension {
+impl Records {
     /// Removes the records of a server that is no longer a member.
     pub fn forget(&mut self, server: &ServerId) {
         self.channels.remove(server);
@@ -68,7 +65,7 @@ impl Extension {
     }
 }
 
-/// The added part of a recovery's record.
+/// What was known before a recovery, and learnt after it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct RecoveryNotes {
@@ -82,22 +79,22 @@ pub(super) struct RecoveryNotes {
 impl State {
     /// Returns all keys of the group's policy.
     pub fn whole_policy(&self) -> WholePolicy {
-        WholePolicy::new(self.policy.clone(), self.added_policy())
+        WholePolicy::new(self.policy.clone(), self.environment_policy())
     }
 
-    fn added_policy(&self) -> AddedPolicy {
-        self.indexes.extension().policy.clone().unwrap_or_else(AddedPolicy::upgraded)
+    fn environment_policy(&self) -> EnvironmentPolicy {
+        self.records().policy.clone().unwrap_or_else(EnvironmentPolicy::upgraded)
     }
 
-    /// Returns the added keys as they are in force for a cluster.
-    pub fn added_policy_of(&self, cluster: &ClusterId) -> AddedPolicy {
-        let (group, own) = (self.added_policy(), self.cluster_policies.get(cluster));
+    /// Returns the environment's keys as they are in force for a cluster.
+    pub fn environment_policy_of(&self, cluster: &ClusterId) -> EnvironmentPolicy {
+        let (group, own) = (self.environment_policy(), self.cluster_policies.get(cluster));
         own.and_then(|own| group.with_overrides(&own.overrides).ok()).unwrap_or(group)
     }
 
     /// Returns the former primaries whose sessions are still to be ended, each with the log time of its demotion.
     pub fn demoted(&self) -> &BTreeMap<ServerId, u64> {
-        &self.indexes.extension().demoted
+        &self.records().demoted
     }
 }
 
@@ -140,7 +137,7 @@ mod tests {
         for levels in [&[READINESS_LEVEL][..], &[READINESS_LEVEL, RESUME_LEVEL]] {
             let (upgraded, _) = group(levels);
             assert_eq!(silence_ms(&upgraded, &cluster), 1_200);
-            assert_eq!(upgraded.added_policy_of(&cluster.id).end_sessions_after_ms, 0);
+            assert_eq!(upgraded.environment_policy_of(&cluster.id).end_sessions_after_ms, 0);
         }
         cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![samples::id(2)] };
         assert_eq!(silence_ms(&new, &cluster), 5_000, "a failover would leave no acker");
@@ -151,11 +148,11 @@ mod tests {
     }
 
     #[test]
-    fn added_keys_are_set_overridden_hashed_and_stored() {
+    fn environment_keys_are_set_overridden_hashed_and_stored() {
         let (mut state, cluster) = group(&[READINESS_LEVEL, RESUME_LEVEL]);
         let mut policy = state.whole_policy();
-        (policy.added.unprotected_silence_ms, policy.released.lag_s) = (4_000, 3);
-        let change = Change::from(Change::SetWholePolicy { version: 1, policy: Box::new(policy.clone()) });
+        (policy.environment.unprotected_silence_ms, policy.failover.lag_s) = (4_000, 3);
+        let change = Change::SetWholePolicy { version: 1, policy: Box::new(policy.clone()) };
         assert_eq!((change.level(), change.name()), (RESUME_LEVEL, "set_policy"));
         apply(&mut state, change);
         assert_eq!((state.whole_policy(), silence_ms(&state, &cluster)), (policy, 4_000));

@@ -1,4 +1,4 @@
-//! The policy keys that were added after [`Policy`] was released, which gains no field.
+//! The policy keys that fit Quorate to a shop: its host names, its network, its applications and its outside sources.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -9,10 +9,21 @@ use crate::{address::Address, filters::Filter};
 /// The maximum number of patterns in `spared_accounts`, and of characters in each.
 const PATTERNS_MAX: usize = 100;
 
-/// The added keys. As in [`Policy`], the field comments are user documentation.
+/// Each key with its default as JSON, and the feature level that introduced it. A key above [`EnvironmentPolicy::LEVEL`]
+/// is not serialized while it has its default, so that older nodes can read the rest.
+const KEYS: &[(&str, &str, u32)] = &[
+    ("datacenter_pattern", "null", 12),
+    ("region_pattern", "null", 12),
+    ("unprotected_silence_ms", "5000", 12),
+    ("end_sessions_after_ms", "3000", 12),
+    ("spared_accounts", r#"["root","%admin%","dba%","%backup%","%dump%"]"#, 12),
+    ("outside_sources", "[]", 12),
+];
+
+/// As in [`Policy`], the field comments are user documentation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct AddedPolicy {
+pub struct EnvironmentPolicy {
     /// A regular expression whose first group captures the datacenter in a server's host name: `-(dc[0-9]+)[.]`.
     /// It takes precedence over `datacenter_query`, and `datacenters` over both. Default null.
     pub datacenter_pattern: Option<Filter>,
@@ -35,7 +46,7 @@ pub struct AddedPolicy {
     pub outside_sources: Vec<Address>,
 }
 
-impl Default for AddedPolicy {
+impl Default for EnvironmentPolicy {
     fn default() -> Self {
         Self {
             datacenter_pattern: None,
@@ -48,8 +59,8 @@ impl Default for AddedPolicy {
     }
 }
 
-impl AddedPolicy {
-    /// The feature level that introduced these keys.
+impl EnvironmentPolicy {
+    /// The feature level that introduced this part of the policy.
     pub const LEVEL: u32 = 12;
 
     /// Returns the values with which a group behaves as it did before these keys existed.
@@ -58,17 +69,30 @@ impl AddedPolicy {
     }
 
     pub fn has_key(key: &str) -> bool {
-        Self::default().keys().contains_key(key)
+        Self::level_of_key(key).is_some()
     }
 
-    fn keys(&self) -> Map<String, Value> {
+    pub fn level_of_key(key: &str) -> Option<u32> {
+        KEYS.iter().find(|(known, ..)| *known == key).map(|(.., level)| *level)
+    }
+
+    fn written_keys(&self) -> Map<String, Value> {
         let Ok(Value::Object(keys)) = serde_json::to_value(self) else {
             unreachable!("a policy is a plain struct")
         };
         keys
     }
 
-    /// Applies those of a cluster's overrides that name added keys.
+    fn keys(&self) -> Map<String, Value> {
+        let mut keys = self.written_keys();
+        for (key, default, _) in KEYS {
+            keys.entry(*key)
+                .or_insert_with(|| serde_json::from_str(default).expect("a default is valid JSON"));
+        }
+        keys
+    }
+
+    /// Applies those of a cluster's overrides that name these keys.
     pub fn with_overrides(&self, overrides: &Overrides) -> Result<Self, String> {
         let mut keys = self.keys();
         // Parsing would compile the patterns again.
@@ -119,37 +143,48 @@ impl AddedPolicy {
 /// All policy keys, as users see them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WholePolicy {
-    pub released: Policy,
-    pub added: AddedPolicy,
+    #[serde(rename = "released")]
+    pub failover: Policy,
+    #[serde(rename = "added")]
+    pub environment: EnvironmentPolicy,
 }
 
 impl WholePolicy {
-    pub fn new(released: Policy, added: AddedPolicy) -> Self {
-        Self { released, added }
+    pub fn new(failover: Policy, environment: EnvironmentPolicy) -> Self {
+        Self { failover, environment }
     }
 
     /// Parses keys with their values. A missing key has its default.
     pub fn from_keys(keys: Map<String, Value>) -> Result<Self, serde_json::Error> {
-        let (added, released): (Map<_, _>, Map<_, _>) =
-            keys.into_iter().partition(|(key, _)| AddedPolicy::has_key(key));
-        Ok(Self::new(serde_json::from_value(released.into())?, serde_json::from_value(added.into())?))
+        let (environment, failover): (Map<_, _>, Map<_, _>) =
+            keys.into_iter().partition(|(key, _)| EnvironmentPolicy::has_key(key));
+        Ok(Self::new(serde_json::from_value(failover.into())?, serde_json::from_value(environment.into())?))
     }
 
     /// Returns every key with its value.
     pub fn keys(&self) -> Map<String, Value> {
-        self.released.keys().into_iter().chain(self.added.keys()).collect()
+        self.failover.keys().into_iter().chain(self.environment.keys()).collect()
+    }
+
+    /// Returns the feature level that every voter needs in order to read this policy.
+    pub fn level(&self) -> u32 {
+        let written = self.environment.written_keys();
+        written
+            .keys()
+            .filter_map(|key| EnvironmentPolicy::level_of_key(key))
+            .fold(self.failover.level(), u32::max)
     }
 
     /// Validates the values. The error message names the key.
     pub fn check(&self) -> Result<(), String> {
-        self.released.check().and_then(|()| self.added.check())
+        self.failover.check().and_then(|()| self.environment.check())
     }
 
     /// Returns the validated policy of a cluster with these overrides.
     pub fn with_overrides(&self, overrides: &Overrides) -> Result<Self, String> {
-        let added = self.added.with_overrides(overrides)?;
-        added.check()?;
-        Ok(Self::new(ClusterPolicy::new(&self.released, overrides.clone())?.effective, added))
+        let environment = self.environment.with_overrides(overrides)?;
+        environment.check()?;
+        Ok(Self::new(ClusterPolicy::new(&self.failover, overrides.clone())?.effective, environment))
     }
 
     /// Describes each key whose value differs in `to`, such as `lag_s 10 -> 30`.
@@ -165,7 +200,7 @@ mod tests {
     #[test]
     fn added_and_released_keys_are_read_and_overridden_alike() {
         let overrides = |key: &str, value: &str| Overrides::from([(key.to_owned(), value.to_owned())]);
-        let group = WholePolicy::new(Policy { lag_s: 7, ..Policy::default() }, AddedPolicy::upgraded());
+        let group = WholePolicy::new(Policy { lag_s: 7, ..Policy::default() }, EnvironmentPolicy::upgraded());
         assert_eq!(WholePolicy::from_keys(group.keys()).unwrap(), group);
         let own = group.with_overrides(&overrides("end_sessions_after_ms", "40")).unwrap();
         assert_eq!(group.changes(&own), ["end_sessions_after_ms 0 -> 40"]);
@@ -178,5 +213,22 @@ mod tests {
         ] {
             assert!(group.with_overrides(&overrides(key, value)).unwrap_err().contains(key), "{key}={value}");
         }
+    }
+
+    #[test]
+    fn the_table_has_every_key_with_its_default() {
+        let listed =
+            KEYS.iter().map(|(key, default, _)| (key.to_string(), serde_json::from_str(default).unwrap()));
+        let listed: Map<String, Value> = listed.collect();
+        assert_eq!(EnvironmentPolicy::default().keys(), listed);
+        assert_eq!(
+            serde_json::from_value::<EnvironmentPolicy>(listed.into()).unwrap(),
+            EnvironmentPolicy::default()
+        );
+        assert_eq!(
+            WholePolicy::default().level(),
+            EnvironmentPolicy::LEVEL,
+            "a newer key is written with its default"
+        );
     }
 }
