@@ -2,7 +2,10 @@
 //!
 //! Records such as `State` have released methods that return these messages. Only the crate of a record can define its
 //! methods, so `quorate_core` compiles this file, as its module `released`.
-#![allow(clippy::useless_conversion)] // the macro converts every field
+
+#[macro_use]
+#[path = "../twin.rs"]
+mod twin;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -58,52 +61,6 @@ use quorate_model::{
     sinks::EventId,
     site::Site,
 };
-
-/// Defines a released enum, and converts it to and from the living one, variant by variant.
-///
-/// `wrap` turns a living variant that was never released into a released one, and `unwrap` turns that back. So a new
-/// variant needs no change here, unless the living enum has no `wrap` yet.
-macro_rules! twin {
-    (
-        $(#[$meta:meta])*
-        pub enum $name:ident {
-            $($variant:ident $({ $($(#[$field_meta:meta])* $field:ident: $field_type:ty),* $(,)? })? $(($($part:ident: $part_type:ty),*))?,)*
-        }
-        living: $living:path, $(wrap: $wrap:path,)? $(unwrap: $unwrap:path,)?
-    ) => {
-        $(#[$meta])*
-        pub enum $name {
-            $($variant $({ $($(#[$field_meta])* $field: $field_type),* })? $(($($part_type),*))?,)*
-        }
-
-        const _: () = {
-            use $living as Living;
-
-            impl From<Living> for $name {
-                fn from(living: Living) -> Self {
-                    match living {
-                        $(Living::$variant $({ $($field),* })? $(($($part),*))? => {
-                            Self::$variant $({ $($field: $field.into()),* })? $(($($part.into()),*))?
-                        })*
-                        $(other => $wrap(other),)?
-                    }
-                }
-            }
-
-            impl From<$name> for Living {
-                fn from(released: $name) -> Self {
-                    let living = match released {
-                        $($name::$variant $({ $($field),* })? $(($($part),*))? => {
-                            Self::$variant $({ $($field: $field.into()),* })? $(($($part.into()),*))?
-                        })*
-                    };
-                    $(let living = $unwrap(living);)?
-                    living
-                }
-            }
-        };
-    };
-}
 
 twin! {
     /// A change of the replicated state. One that this enum lacks appears as a `SetAlias` for the empty cluster id.

@@ -2,12 +2,17 @@
 
 #[doc(no_inline)]
 pub use quorate_cli::{
-    Cli, CliError, Color, Command, Connect, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE, EXIT_USAGE,
-    NodesCommand, Printer, ProxyArgs, channels, login, report,
+    CliError, Color, Connect, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE, EXIT_USAGE, NodesCommand,
+    Printer, ProxyArgs, channels, login, report,
 };
 #[doc(hidden)]
 #[deprecated = "renamed"]
-pub use quorate_cli::{Command as Verb, NodesCommand as NodesVerb, channels as ways};
+pub use {
+    crate::twins::cli::Command as Verb,
+    quorate_cli::{NodesCommand as NodesVerb, channels as ways},
+};
+
+pub use crate::twins::cli::{Cli, Command};
 
 /// The released `InitArgs` has no field for `--credentials`, so its value travels in `nodes` after this character, which
 /// no command line can contain.
@@ -16,10 +21,10 @@ const CREDENTIALS_PREFIX: char = '\0';
 /// Parses the command line. If it is invalid, prints an error and exits with code 2.
 pub fn parse() -> Cli {
     let quorate_cli::Invocation { mut cli, credentials } = quorate_cli::parse();
-    if let (Command::Init(init), Some(name)) = (&mut cli.verb, credentials) {
+    if let (quorate_cli::Command::Init(init), Some(name)) = (&mut cli.verb, credentials) {
         init.nodes = vec![format!("{CREDENTIALS_PREFIX}{name}")];
     }
-    cli
+    cli.into()
 }
 
 /// Runs a client subcommand and prints its result.
@@ -30,24 +35,29 @@ pub async fn run(cli: Cli) -> std::process::ExitCode {
         }
         _ => None,
     };
-    quorate_cli::run(quorate_cli::Invocation { cli, credentials }).await
+    quorate_cli::run(quorate_cli::Invocation { cli: cli.into(), credentials }).await
 }
 
 pub mod args {
     #[doc(no_inline)]
     pub use quorate_cli::args::{
-        ArrangeCommand, CertificateCommand, CertificateDirs, Cli, Color, Command, Connect, DrainArgs,
-        DrillArgs, DrillsArgs, EventArgs, ImportArgs, ImportCommand, InitArgs, LogFormat, NodesCommand,
-        PageArgs, PolicyCommand, ProxyArgs, RecoveryMode, ReplicaAction, ReseedArgs, ReseedsArgs, Rule,
-        RunFlags, ServersTls, SuspensionArgs, Switch, SwitchoverWaive, Waive,
+        ArrangeCommand, CertificateCommand, CertificateDirs, Color, Connect, DrainArgs, DrillArgs,
+        DrillsArgs, ImportArgs, ImportCommand, InitArgs, LogFormat, NodesCommand, PageArgs, PolicyCommand,
+        ProxyArgs, RecoveryMode, ReplicaAction, ReseedArgs, ReseedsArgs, Rule, RunFlags, ServersTls,
+        SuspensionArgs, Switch, SwitchoverWaive, Waive,
     };
     #[doc(hidden)]
     #[deprecated = "renamed"]
     pub use quorate_cli::args::{
-        ArrangeCommand as ArrangeVerb, Command as Verb, DrainArgs as WorkArgs, ImportCommand as ImportVerb,
+        ArrangeCommand as ArrangeVerb, DrainArgs as WorkArgs, ImportCommand as ImportVerb,
         NodesCommand as NodesVerb, PolicyCommand as PolicyVerb, RecoveryMode as OnOff,
         ReplicaAction as Threads, RunFlags as Way, SuspensionArgs as PauseArgs,
     };
+
+    #[doc(hidden)]
+    #[deprecated = "renamed"]
+    pub use crate::twins::cli::Command as Verb;
+    pub use crate::twins::cli::{Cli, Command, EventArgs};
 }
 
 pub mod orchestrator {

@@ -2,7 +2,12 @@
 //!
 //! A living implementation of a trait passes through the released one unchanged. Only an outside one gets an adapter.
 
+#[macro_use]
+#[path = "../twin.rs"]
+mod twin;
+
 pub(crate) mod backend;
+pub(crate) mod cli;
 pub(crate) mod log;
 pub(crate) mod peers;
 pub(crate) mod servers;

@@ -27,6 +27,7 @@ use self::show::{
 pub use self::{
     args::{Cli, Color, Command, Connect, NodesCommand, ProxyArgs},
     connect::{channels, login},
+    duration::DurationArg,
     error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE, EXIT_USAGE},
 };
 

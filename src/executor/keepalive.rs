@@ -14,7 +14,7 @@ use super::{
     ExecutorContext, NOT_POISONED,
     session_cache::{CacheState, SessionCache},
 };
-use quorate_session::{END_OF_STREAM, FileUsage, Pacer, next_tick_since};
+use quorate_session::{FileUsage, Pacer, next_tick_since};
 
 /// Idle sessions are pinged at this interval, so that a dead one is found before it is needed.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -98,7 +98,7 @@ impl Keepalive {
         while let Some(cache) = cache.upgrade() {
             let mut state = cache.lock().await;
             let session = state.current.as_mut().and_then(|opened| opened.session.as_session());
-            if session.and_then(|it| it.transport().close_reason()).as_deref() == Some(END_OF_STREAM) {
+            if session.is_some_and(|it| it.transport().has_hung_up()) {
                 *cache.hung_up_at.lock().expect(NOT_POISONED) = Some(Instant::now());
             }
             let wake = Box::pin(self.maintain(&cache, &mut state)).await;

@@ -77,6 +77,8 @@ pub(super) struct Connections {
     persistent: Persistent,
     /// Resolves when the persistent connection closes.
     closed: Option<BoxFuture<'static, String>>,
+    /// The socket of the persistent connection, or of the last one.
+    socket: Option<TransportHandle>,
     /// The running attempts on new connections: at most one scheduled and one urgent.
     fresh: Vec<FreshAttempt>,
 }
@@ -107,6 +109,10 @@ impl Connections {
             }
         }
         Poll::Pending
+    }
+
+    pub(super) fn has_hung_up(&self) -> bool {
+        self.socket.as_ref().is_some_and(TransportHandle::has_hung_up)
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -172,6 +178,7 @@ impl Connections {
         }
         if fresh {
             self.closed = Some(session.ended().boxed());
+            self.socket = Some(session.transport());
         }
         self.persistent = Persistent::Idle(session);
     }

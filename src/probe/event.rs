@@ -8,7 +8,7 @@ use quorate_model::{
     access::Access, address::Address, commits::CommitQueue, facts::ServerFacts, lag::LagReading,
     server::ServerId,
 };
-use quorate_session::{END_OF_STREAM, MissingGrant, ReadError, Resource, SessionError};
+use quorate_session::{MissingGrant, ReadError, Resource, SessionError};
 
 /// The server to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,10 +86,10 @@ pub struct ProbeEvent {
 
 impl ProbeEvent {
     /// Returns whether the server's own host has ended the session, or `None` if the event shows neither that nor a live
-    /// server. A firewall can reset and refuse connections, but does not close them in order.
-    pub fn has_hung_up(&self) -> Option<bool> {
+    /// server. `was_closed_in_order` is what the prober's handle says.
+    pub fn has_hung_up(&self, was_closed_in_order: impl FnOnce() -> bool) -> Option<bool> {
         match &self.outcome {
-            Outcome::Closed(why) => (!self.fresh && why.ends_with(END_OF_STREAM)).then_some(true),
+            Outcome::Closed(_) => (!self.fresh && was_closed_in_order()).then_some(true),
             Outcome::ShuttingDown(_) => Some(true),
             Outcome::Silent(silence) => (self.fresh && silence.greeted).then_some(false),
             Outcome::Answered { .. }

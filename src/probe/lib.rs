@@ -55,16 +55,24 @@ enum Command {
 #[derive(Debug)]
 pub struct ProbeHandle {
     commands: mpsc::Sender<Command>,
-    unacknowledged_commits: Arc<Mutex<Option<u64>>>,
+    findings: Arc<Mutex<Findings>>,
+}
+
+/// What a prober has found besides its events.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Findings {
+    /// MariaDB's count of the commits that have ended without an acknowledgement, as of the last response.
+    pub unacknowledged_commits: Option<u64>,
+    /// Whether the server's host closed the last persistent connection in order.
+    pub was_closed_in_order: bool,
 }
 
 /// The capacity of a prober's command queue. The prober takes one command per iteration of its loop.
 const COMMANDS_MAX: usize = 64;
 
 impl ProbeHandle {
-    /// Returns MariaDB's count of the commits that have ended without an acknowledgement, as of the last response.
-    pub fn unacknowledged_commits(&self) -> Option<u64> {
-        *self.unacknowledged_commits.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn findings(&self) -> Findings {
+        *self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Probes at once, over both a new connection and the persistent one. Resolves with the first response or
@@ -144,9 +152,9 @@ pub fn spawn_sharing(
 ) -> ProbeHandle {
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let prober = Box::new(prober::Prober::new(target, keyring, node, load, settings, events, receiver));
-    let unacknowledged_commits = prober.unacknowledged_commits.clone();
+    let findings = prober.findings.clone();
     tokio::spawn(prober.run());
-    ProbeHandle { commands, unacknowledged_commits }
+    ProbeHandle { commands, findings }
 }
 
 /// Reads a server's facts over a one-off connection, for discovery.

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::{
-    Command, Outcome, Priority, ProbeEvent, ProbeSettings, ProbeTarget, Silence,
+    Command, Findings, Outcome, Priority, ProbeEvent, ProbeSettings, ProbeTarget, Silence,
     attempt::{Attempt, Finished, Login},
     connections::{Activity, Connections, SILENT_AFTER},
     hung::HungProbes,
@@ -60,8 +60,7 @@ pub(super) struct Prober {
     hung: HungProbes,
     sampler: CommitSampler,
     server_run: ServerRun,
-    /// Shared with the handle, because an event has no place for it.
-    pub(super) unacknowledged_commits: Arc<Mutex<Option<u64>>>,
+    pub(super) findings: Arc<Mutex<Findings>>,
 }
 
 impl Prober {
@@ -79,7 +78,7 @@ impl Prober {
         Self {
             schedule: ProbeSchedule::new(settings, spread.finish(), Instant::now()).spreading_inventories(),
             reader: FactsReader::default(),
-            unacknowledged_commits: Arc::default(),
+            findings: Arc::default(),
             target,
             keyring,
             node,
@@ -115,6 +114,9 @@ impl Prober {
                 Wakeup::Timer => self.silence(now),
             };
             if let Some(event) = event {
+                if !event.fresh && matches!(event.outcome, Outcome::Closed(_)) {
+                    self.findings().was_closed_in_order = self.connections.has_hung_up();
+                }
                 self.urgents.settle(&event);
                 if self.events.send(event).await.is_err() {
                     break;
@@ -304,6 +306,10 @@ impl Prober {
         self.reserved_login = None;
     }
 
+    fn findings(&self) -> std::sync::MutexGuard<'_, Findings> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn on_closed(&mut self, why: String, now: Instant) -> ProbeEvent {
         self.seq += 1;
         let event = self.event(self.seq, now, now, false, Outcome::Closed(why));
@@ -331,8 +337,7 @@ impl Prober {
         let outcome = match result {
             Ok(reading) => {
                 self.reader = attempt.reader;
-                *self.unacknowledged_commits.lock().unwrap_or_else(PoisonError::into_inner) =
-                    self.reader.unacknowledged_commits();
+                self.findings().unacknowledged_commits = self.reader.unacknowledged_commits();
                 if attempt.scope.inventory {
                     self.schedule.inventoried(now);
                 }

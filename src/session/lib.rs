@@ -58,7 +58,6 @@ pub use self::{
     pacing::{Pacer, next_tick, next_tick_since},
     resources::FileUsage,
     rows::{identity_condition, literal},
-    socket::END_OF_STREAM,
 };
 pub use self::{
     facts::{Scope, parse_recorded},

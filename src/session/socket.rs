@@ -19,8 +19,27 @@ use tokio::{
 
 use super::resources::CountedFiles;
 
-/// The reason that stands for a FIN from the server, as opposed to a reset. The released errors have no other place for it.
-pub const END_OF_STREAM: &str = "end of stream";
+/// How a connection has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum End {
+    ByThisNode,
+    /// The server's host has closed it in order, with a FIN instead of a reset.
+    HungUp,
+    Failed(String),
+}
+
+impl End {
+    /// The description of [`End::HungUp`].
+    pub(super) const HUNG_UP: &str = "end of stream";
+
+    fn reason(&self) -> Option<String> {
+        match self {
+            Self::ByThisNode => None,
+            Self::HungUp => Some(Self::HUNG_UP.to_owned()),
+            Self::Failed(why) => Some(why.clone()),
+        }
+    }
+}
 
 /// A connected socket. Dropping it closes the connection.
 pub(super) struct Socket {
@@ -38,8 +57,7 @@ struct SocketFile {
 #[derive(Debug, Clone)]
 pub struct TransportHandle {
     file: Weak<SocketFile>,
-    /// Set when the connection ends: to the reason, or to `None` if this node closed it.
-    end: Arc<OnceLock<Option<String>>>,
+    end: Arc<OnceLock<End>>,
 }
 
 impl Socket {
@@ -67,26 +85,22 @@ impl SocketFile {
         poll(&mut [PollFd::new(&self.tcp, events)], Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
     }
 
-    fn close_reason(&self) -> String {
+    fn end(&self) -> End {
         // A reader may have taken the error already. After a reset, the socket has no peer either.
         let error = self.tcp.take_error().ok().flatten().or_else(|| self.tcp.peer_addr().err());
-        error.map_or_else(|| END_OF_STREAM.to_owned(), |e| e.to_string())
+        error.map_or(End::HungUp, |error| End::Failed(error.to_string()))
     }
 }
 
 impl TransportHandle {
     /// Closes the connection at once. A running statement may continue on the server.
     pub fn abort(&self) {
-        self.close(None);
+        self.close(End::ByThisNode);
     }
 
-    /// Closes the connection because of something that the server did.
-    pub(super) fn fail(&self, why: String) {
-        self.close(Some(why));
-    }
-
-    fn close(&self, why: Option<String>) {
-        let _ = self.end.set(why);
+    /// Closes the connection. Only the first `end` is kept.
+    pub(super) fn close(&self, end: End) {
+        let _ = self.end.set(end);
         if let Some(file) = self.file.upgrade() {
             // This fails only if the connection has already ended.
             let _ = shutdown(&file.tcp, Shutdown::Both);
@@ -95,7 +109,13 @@ impl TransportHandle {
 
     /// Returns why the connection was closed, or `None` if the server has not closed it.
     pub fn close_reason(&self) -> Option<String> {
-        self.is_closed().then(|| self.end.get().cloned().flatten()).flatten()
+        self.is_closed().then(|| self.end.get()?.reason()).flatten()
+    }
+
+    /// Returns whether the server's host has closed the connection in order. A firewall can reset and refuse connections,
+    /// but does not do that.
+    pub fn has_hung_up(&self) -> bool {
+        self.is_closed() && self.end.get() == Some(&End::HungUp)
     }
 
     /// Returns whether either side has closed the connection.
@@ -103,7 +123,7 @@ impl TransportHandle {
         if self.end.get().is_none()
             && let Some(file) = self.file.upgrade().filter(|file| file.has(PollFlags::RDHUP))
         {
-            let _ = self.end.set(Some(file.close_reason()));
+            let _ = self.end.set(file.end());
         }
         self.end.get().is_some()
     }
@@ -119,9 +139,9 @@ impl TransportHandle {
             // The socket is not registered for priority data, so only the end of the stream satisfies this
             // interest. Ordinary data does not.
             let _ = file.tcp.ready(Interest::PRIORITY).await;
-            self.end.get_or_init(|| Some(file.close_reason()));
+            self.end.get_or_init(|| file.end());
         }
-        self.end.get().cloned().flatten().unwrap_or_else(|| "closed by this node".to_owned())
+        self.end.get().and_then(End::reason).unwrap_or_else(|| "closed by this node".to_owned())
     }
 }
 
@@ -194,8 +214,8 @@ mod tests {
         assert!(handle.has_unread_data() && !handle.is_closed());
         assert_eq!(handle.ended().now_or_never(), None);
         drop(server);
-        assert_eq!(handle.ended().await, END_OF_STREAM);
-        assert_eq!(handle.close_reason().as_deref(), Some(END_OF_STREAM));
+        assert_eq!(handle.ended().await, End::HUNG_UP);
+        assert!(handle.has_hung_up());
     }
 
     #[tokio::test]

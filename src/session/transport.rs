@@ -11,7 +11,7 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
-use super::{SessionError, TransportHandle, socket::END_OF_STREAM};
+use super::{SessionError, TransportHandle, socket::End};
 
 thread_local! {
     /// The buffer into which all of a thread's sessions read.
@@ -39,7 +39,7 @@ impl Transport {
             Ok(()) => self.stream.flush().await,
             failed => failed,
         };
-        sent.map_err(|error| self.fail(stream_error(&error)))
+        sent.map_err(|error| self.fail(self.classify(&error)))
     }
 
     /// Waits for bytes from the server and passes them to `consume`. This is cancel-safe.
@@ -51,9 +51,11 @@ impl Transport {
             BUFFER.with_borrow_mut(|buffer| {
                 let mut buffer = ReadBuf::new(buffer);
                 Poll::Ready(match ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buffer)) {
-                    Ok(()) if buffer.filled().is_empty() => Err(SessionError::Closed(END_OF_STREAM.into())),
+                    Ok(()) if buffer.filled().is_empty() => {
+                        Err(self.classify(&io::ErrorKind::UnexpectedEof.into()))
+                    }
                     Ok(()) => consume(buffer.filled()),
-                    Err(error) => Err(stream_error(&error)),
+                    Err(error) => Err(self.classify(&error)),
                 })
             })
         });
@@ -69,11 +71,19 @@ impl Transport {
     }
 
     fn fail(&self, error: SessionError) -> SessionError {
-        self.handle.fail(match &error {
+        self.handle.close(End::Failed(match &error {
             SessionError::Closed(why) => why.clone(),
             other => other.to_string(),
-        });
+        }));
         error
+    }
+
+    /// Classifies an error of the stream, and records an orderly close in the handle.
+    fn classify(&self, error: &io::Error) -> SessionError {
+        if error.kind() == io::ErrorKind::UnexpectedEof {
+            self.handle.close(End::HungUp);
+        }
+        stream_error(error)
     }
 }
 
@@ -83,7 +93,7 @@ pub(super) fn stream_error(error: &io::Error) -> SessionError {
         // rustls reports a failed handshake or an invalid record as invalid data.
         io::ErrorKind::InvalidData => SessionError::Tls(describe_tls_error(error)),
         // Many servers close the socket without ending TLS first.
-        io::ErrorKind::UnexpectedEof => SessionError::Closed(END_OF_STREAM.to_owned()),
+        io::ErrorKind::UnexpectedEof => SessionError::Closed(End::HUNG_UP.to_owned()),
         _ => SessionError::from_open_socket(error),
     }
 }

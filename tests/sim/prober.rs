@@ -69,6 +69,7 @@ struct Prober {
     urgents: Vec<UrgentProbe>,
     wake_at: u64,
     sampler: CommitSampler,
+    findings: quorate_probe::Findings,
 }
 
 /// All probers, and what they saw.
@@ -114,6 +115,12 @@ impl Probe for SimProbe {
         self.sim.with(|world| world.reschedule(self.id, |schedule, now| schedule.set(settings, now)));
     }
 
+    fn findings(&self) -> quorate_probe::Findings {
+        self.sim
+            .with(|world| world.probers.probers.get(&self.id).map(|prober| prober.findings))
+            .unwrap_or_default()
+    }
+
     fn discard(&self) {
         self.sim.with(|world| world.discard_probes(self.id));
     }
@@ -144,6 +151,7 @@ impl World {
             urgents: Vec::new(),
             wake_at: u64::MAX,
             sampler: CommitSampler::default(),
+            findings: quorate_probe::Findings::default(),
         };
         self.probers.next += 1;
         let id = self.probers.next;
@@ -458,6 +466,12 @@ impl World {
     }
 
     fn emit_probe_events(&mut self, id: u64, events: &mut Vec<ProbeEvent>) {
+        for event in events.iter().filter(|event| !event.fresh) {
+            if let (Outcome::Closed(why), Some(prober)) = (&event.outcome, self.probers.probers.get_mut(&id))
+            {
+                prober.findings.was_closed_in_order = why.ends_with("end of stream");
+            }
+        }
         let now = self.now;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let mut silent_round = false;

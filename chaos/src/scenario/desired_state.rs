@@ -296,7 +296,7 @@ async fn refused_repair(env: &mut TestEnv<'_>) -> Result<()> {
 
 /// Counts the warnings in the logs of all nodes, except those that an overloaded machine causes.
 fn warnings(env: &TestEnv<'_>) -> Result<usize> {
-    let is_about_load = |line: &str| line.contains("this node paused") || line.contains(" quorate::raft::");
+    let is_about_load = |line: &str| line.contains("this node paused") || line.contains(" quorate_raft::");
     let mut count = 0;
     for node in &env.group.nodes {
         let log = std::fs::read_to_string(node.log())?;

@@ -257,9 +257,9 @@ pub trait Probe: Send + Sync + 'static {
     fn discard(&self);
     /// Replaces the connection, so that the probes use the current account.
     fn log_in_again(&self) {}
-    /// Returns MariaDB's count of the commits that have ended without an acknowledgement, as of the last response.
-    fn unacknowledged_commits(&self) -> Option<u64> {
-        None
+    /// Returns what the prober has found besides its events.
+    fn findings(&self) -> quorate_probe::Findings {
+        quorate_probe::Findings::default()
     }
     /// Returns how long ago the server closed this node's idle executor session in order.
     fn hung_up_ago(&self) -> Option<Duration> {

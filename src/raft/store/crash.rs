@@ -129,7 +129,7 @@ fn durable_writes_survive_sigkill() {
     let mut rng = StdRng::from_os_rng();
     for run in 0..KILLS {
         let mut child = Command::new(std::env::current_exe().expect("exe"))
-            .args(["--exact", "raft::store::crash::victim", "--ignored", "--nocapture"])
+            .args(["--exact", "store::crash::victim", "--ignored", "--nocapture"])
             .env(VICTIM, folder.path())
             .stdout(Stdio::piped())
             .spawn()

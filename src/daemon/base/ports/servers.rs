@@ -417,8 +417,8 @@ impl Probe for ServerProbe {
         self.shared.executor.hung_up_ago(self.target.server.as_ref()?)
     }
 
-    fn unacknowledged_commits(&self) -> Option<u64> {
-        self.probe.unacknowledged_commits()
+    fn findings(&self) -> quorate_probe::Findings {
+        self.probe.findings()
     }
 
     fn log_in_again(&self) {

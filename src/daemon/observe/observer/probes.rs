@@ -52,7 +52,9 @@ impl Observer {
         let (began_ms, ended_ms) = (self.monotonic_ms(event.began), self.monotonic_ms(event.ended));
         let at_ms = (ended_ms + self.stalls.since(ended_ms)).min(self.now_ms);
         let is_primary = watch.primary.as_ref() == Some(server);
-        if let (Some(has_hung_up), Some(watched)) = (event.has_hung_up(), watch.servers.get_mut(server)) {
+        if let Some(watched) = watch.servers.get_mut(server)
+            && let Some(has_hung_up) = event.has_hung_up(|| watched.probe.findings().was_closed_in_order)
+        {
             watched.watch.has_hung_up = has_hung_up;
             if !has_hung_up {
                 watched.watch.alive_ms = watched.watch.alive_ms.max(Some(began_ms));
@@ -260,7 +262,7 @@ impl Observer {
             }
             observation.pending_commits.record(commits.as_ref(), position_moved, at_ms);
             let is_protected = is_primary && cluster.desired.semi_sync.acks().is_some();
-            let count = watched.probe.unacknowledged_commits().filter(|_| is_protected);
+            let count = watched.probe.findings().unacknowledged_commits.filter(|_| is_protected);
             observation.pending_commits.record_unacknowledged(count, at_ms);
             if let Some(replaced_ms) = was_primary_in.and(watched.watch.replaced_ms) {
                 watch.note_inherited_transactions(server, at_ms.saturating_sub(replaced_ms));
