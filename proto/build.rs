@@ -27,6 +27,7 @@ const ADDED_METHODS: &[(&str, &str)] = &[
     (PUBLIC_PACKAGE, "get_cluster_policy"),
     (PUBLIC_PACKAGE, "get_node_report"),
     (PUBLIC_PACKAGE, "get_recovery_context"),
+    (PUBLIC_PACKAGE, "list_assessments"),
     (PUBLIC_PACKAGE, "list_drills"),
     (PUBLIC_PACKAGE, "retire_replica"),
     (PUBLIC_PACKAGE, "return_servers"),

@@ -19,7 +19,7 @@ tests:
           - exp_labels: {cluster: shop, severity: critical}
             exp_annotations:
               summary: No Quorate node can reach the primary of shop
-              runbook: quorate explain DeadPrimary
+              runbook: docs/operate/on-call.md#writes-are-down
 
   # A node that is behind, and still reports an older drill, does not make a drill overdue.
   - interval: 10s
@@ -82,7 +82,7 @@ tests:
           - exp_labels: {cluster: orders, severity: warning}
             exp_annotations:
               summary: The primary of orders would not be replaced if it failed now; `quorate status` says why
-              runbook: quorate explain CannotFailOver
+              runbook: docs/operate/on-call.md#writes-are-at-risk
       - eval_time: 3h
         alertname: QuorateFailoverSuspended
       - eval_time: 250m
@@ -170,3 +170,26 @@ tests:
             exp_annotations:
               summary: "No Quorate node is up: monitoring and automatic failover are unavailable"
               runbook: docs/deploy/monitoring.md#alerts-of-nodes
+
+  # One node is cut off from `orders`. No node sees `shop` take writes, and the replicas of `billing` are blocked.
+  - interval: 10s
+    input_series:
+      - {series: 'quorate_cluster_writes_work{cluster="orders",instance="n1"}', values: 0x20}
+      - {series: 'quorate_cluster_writes_work{cluster="orders",instance="n2"}', values: 1x20}
+      - {series: 'quorate_cluster_writes_work{cluster="shop",instance="n1"}', values: 0x20}
+      - {series: 'quorate_cluster_failover_obstacles{cluster="billing",reason="APPLIERS_BLOCKED",severity="info"}', values: 1x20}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: QuorateWritesDown
+        exp_alerts:
+          - exp_labels: {cluster: shop, severity: critical}
+            exp_annotations:
+              summary: No Quorate node sees shop take writes; `quorate status` shows the way out
+              runbook: docs/operate/on-call.md#writes-are-down
+      - eval_time: 3m
+        alertname: QuorateFailoverWouldWait
+        exp_alerts:
+          - exp_labels: {cluster: billing, severity: warning}
+            exp_annotations:
+              summary: A failover of billing would wait, because its replicas apply nothing
+              runbook: docs/operate/on-call.md#writes-are-at-risk

@@ -4,13 +4,21 @@
 groups:
   - name: quorate-clusters
     rules:
+      # A node that alone cannot reach the primary does not raise this alert.
+      - alert: QuorateWritesDown
+        expr: max by (cluster) (quorate_cluster_writes_work) == 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "No Quorate node sees {{ $labels.cluster }} take writes; `quorate status` shows the way out"
+          runbook: docs/operate/on-call.md#writes-are-down
       - alert: QuoratePrimaryDown
         expr: max by (cluster) (quorate_cluster_primary_up) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "No Quorate node can reach the primary of {{ $labels.cluster }}"
-          runbook: quorate explain DeadPrimary
+          runbook: docs/operate/on-call.md#writes-are-down
       - alert: QuorateProblem
         expr: max by (cluster, code) (quorate_cluster_problems{severity="critical"}) > 0
         for: 30s
@@ -32,7 +40,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The primary of {{ $labels.cluster }} would not be replaced if it failed now; `quorate status` says why"
-          runbook: quorate explain CannotFailOver
+          runbook: docs/operate/on-call.md#writes-are-at-risk
+      - alert: QuorateFailoverWouldWait
+        expr: max by (cluster) (quorate_cluster_failover_obstacles{reason="APPLIERS_BLOCKED"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A failover of {{ $labels.cluster }} would wait, because its replicas apply nothing"
+          runbook: docs/operate/on-call.md#writes-are-at-risk
       - alert: QuorateFailoverSuspended
         expr: max by (cluster, reason) (quorate_cluster_failover_obstacles{reason=~"DOWNTIME|MAINTENANCE"})
         for: 4h
@@ -52,7 +67,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }} has failed over; further failovers are blocked until the cooldown expires or the recovery is acknowledged"
-          runbook: quorate explain DeadPrimary
+          runbook: docs/operate/on-call.md#after-a-failover
       - alert: QuorateRecoveriesOff
         expr: max(quorate_recoveries_enabled) == 0 or max by (cluster) (quorate_cluster_recoveries_enabled) == 0
         for: 1h

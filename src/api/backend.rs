@@ -23,10 +23,11 @@ use quorate_core::{
     agreement::DatedVerdict,
     analysis::{
         Class, Code, Severity,
+        node::UnstoredCode,
         observation::{Observation, ProbeResult},
     },
     plan::{
-        readiness::{Probes, Readiness},
+        readiness::{Probes, Readiness, assessment::Writes},
         reseed::Readings,
     },
     refusal::{Considered, Refusal},
@@ -474,6 +475,21 @@ pub trait Backend: Send + Sync + 'static {
     /// recent as the problems that were last returned for the cluster.
     fn readiness(&self, _cluster: &ClusterId) -> Option<Readiness> {
         None
+    }
+
+    /// Returns whether a cluster takes writes, and the present time in Unix milliseconds.
+    fn writes(&self, _cluster: &ClusterId) -> (Writes, u64) {
+        (Writes::Unknown("this node does not assess its clusters".into()), 0)
+    }
+
+    /// Returns a sentence that names the sessions which hold up a server's writes.
+    async fn lock_holders(&self, _server: &Address) -> Option<String> {
+        None
+    }
+
+    /// Returns the problems of the group that this node sees, such as a dead node.
+    async fn group_problems(&self) -> Vec<(UnstoredCode, String)> {
+        Vec::new()
     }
 
     /// Returns this node's inputs for evaluating a cluster's readiness after a planned change.

@@ -27,9 +27,10 @@ use super::{
 };
 use quorate_core::{
     agreement::DatedVerdict,
+    analysis::node::UnstoredCode,
     plan::{
         declared_primary::LastSeen,
-        readiness::{Probes, Readiness},
+        readiness::{Probes, Readiness, assessment::Writes},
         reseed::Readings,
     },
     replicated::{Change, Outcome, State},
@@ -196,6 +197,19 @@ impl Backend for NodeClient {
 
     fn readiness(&self, cluster: &ClusterId) -> Option<Readiness> {
         self.node.readiness(cluster)
+    }
+
+    fn writes(&self, cluster: &ClusterId) -> (Writes, u64) {
+        self.node.writes(cluster)
+    }
+
+    async fn lock_holders(&self, server: &Address) -> Option<String> {
+        let server = server.clone();
+        self.run_on_node(|node| async move { node.lock_holders(&server).await }).await
+    }
+
+    async fn group_problems(&self) -> Vec<(UnstoredCode, String)> {
+        self.node.group_problems().await
     }
 
     async fn last_seen(&self, cluster: &ClusterId) -> LastSeen {

@@ -21,10 +21,7 @@ use super::{
 };
 use quorate_core::{
     refusal::Refusal,
-    replicated::{
-        Change, EventKind, Outcome, RecoveryKind, State, audit::EventSubject, command::AckScope,
-        recovery::Waiver,
-    },
+    replicated::{Change, Outcome, RecoveryKind, State, command::AckScope, recovery::Waiver},
     structure::rejoin_tasks::{RejoinCause, RejoinTaskStage, quarantine_text},
 };
 use quorate_model::server::{ClusterId, ServerId};
@@ -328,7 +325,7 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
     let log_index = *dispatcher.backend.applied().borrow();
     let elsewhere = dispatcher.backend.members_elsewhere(&id).await;
     let live = dispatcher.backend.shared_live(&id);
-    let me = dispatcher.backend.node_id();
+    let (me, readiness) = (dispatcher.backend.node_id(), dispatcher.backend.readiness(&id));
     dispatcher.read_with_time(|state, now_ms| {
         let cluster = or_status(state.find_cluster(&id.0))?;
         let members = cluster_details(state, cluster, &live, log_index, now_ms).members;
@@ -336,8 +333,21 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
         let mut against = failover_obstacles(state, cluster, now_ms);
         // If a majority agrees on a failure and no recovery is running, the leader's last refusal explains
         // why.
-        let refused = last_refusal(state, &id).filter(|_| agreement.agreed && cluster.slot.is_none());
-        against.extend(refused.filter(|last| against.iter().all(|known| known.reason != last.reason)));
+        let refused = state.last_refusal(&id).filter(|_| agreement.agreed && cluster.slot.is_none());
+        // The plan has read the servers, and a running recovery has a field of its own.
+        let obstacles =
+            super::readiness::messages(readiness.as_ref(), state, now_ms).0.unwrap_or_default().obstacles;
+        let obstacles =
+            obstacles.into_iter().filter(|it| !["NOT_PROBED", "SLOT_HELD"].contains(&it.reason.as_str()));
+        let obstacles = obstacles.map(|it| match it.fix.is_empty() {
+            true => (it.reason, it.text),
+            false => (it.reason, format!("{}. {}", it.text, it.fix)),
+        });
+        for (reason, text) in refused.map(|(_, reason, why)| (reason, why)).into_iter().chain(obstacles) {
+            if against.iter().all(|known| known.reason != reason) {
+                against.push(pb::Refusal { reason, text, ..Default::default() });
+            }
+        }
         Ok(pb::ExplainResponse {
             cluster: id.0.clone(),
             alias: alias_of(state, &id),
@@ -355,14 +365,6 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
             reach: reach((me, members), elsewhere),
         })
     })
-}
-
-/// Returns the leader's last refusal to start a recovery, unless it has started one since.
-fn last_refusal(state: &State, cluster: &ClusterId) -> Option<pb::Refusal> {
-    let of_start = |kind| matches!(kind, EventKind::RecoveryRefused | EventKind::RecoveryStarted);
-    let last = state.audit.iter().rev().find(|e| e.cluster.as_ref() == Some(cluster) && of_start(e.kind))?;
-    let EventSubject::Refusal { reason, why } = last.subject()? else { return None };
-    Some(pb::Refusal { reason, text: why, ..Default::default() })
 }
 
 fn orders(state: &State, cluster: &ClusterId) -> Vec<pb::StandingOrder> {

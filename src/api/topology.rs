@@ -1,5 +1,6 @@
 //! The `Topology` service: clusters, their members and their problems.
 
+mod assessments;
 mod problems;
 mod reads;
 mod stalled;
@@ -7,7 +8,10 @@ mod stalled;
 use tonic::Status;
 
 pub(super) use self::reads::list_problems;
-use self::reads::{get_cluster, list_clusters};
+use self::{
+    assessments::list_assessments,
+    reads::{get_cluster, list_clusters},
+};
 use super::{
     backend::{CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult},
     convert::cluster::discovered_members,
@@ -41,6 +45,7 @@ service!(Topology: topology_server::Topology, TopologyClient<crate::backend::Lea
     set_alias(SetAliasRequest) -> Changed;
     confirm_member(ConfirmMemberRequest) -> Changed;
     list_problems(ListProblemsRequest) -> ListProblemsResponse;
+    list_assessments(ListAssessmentsRequest) -> ListAssessmentsResponse;
     check(CheckRequest) -> CheckResponse;
 });
 
@@ -60,6 +65,9 @@ async fn check(dispatcher: Dispatcher, input: pb::CheckRequest) -> Result<pb::Ch
         false => dispatcher.backend.check_warnings(&cluster, server.as_ref()).await,
     };
     warnings.extend(missing_roles(&dispatcher));
+    if !own {
+        warnings.extend(problems::as_warnings(&dispatcher, &cluster).await);
+    }
     let convert = |all: Vec<CheckFinding>| all.into_iter().map(finding).collect();
     Ok(pb::CheckResponse { findings: convert(findings), servers, nodes, warnings: convert(warnings) })
 }

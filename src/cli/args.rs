@@ -559,6 +559,12 @@ pub struct EventArgs {
     /// Show only events of this kind, such as recovery_started; may be repeated.
     #[arg(long = "kind", value_name = "KIND")]
     pub kinds: Vec<String>,
+    /// List all events since this time: how long ago, such as 2h, or in UTC, such as "2026-01-31 03:00".
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["from", "limit"])]
+    pub since: Option<String>,
+    /// List only events before this time, written as for --since.
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["follow", "from"])]
+    pub until: Option<String>,
 }
 
 /// The duration and reason of a downtime or maintenance.

@@ -183,6 +183,18 @@ fn completions(shell: clap_complete::Shell) -> Result<(), CliError> {
     super::write_out(&String::from_utf8_lossy(&text))
 }
 
+/// Prints the clusters that take no writes, unless a script may be reading the table that follows.
+async fn headline_on_terminal(
+    session: &mut Session,
+    out: &Printer,
+    cluster: Option<&String>,
+) -> Result<(), CliError> {
+    match out.columns {
+        Some(_) => status::print_interruptions(session, out, cluster).await,
+        None => Ok(()),
+    }
+}
+
 async fn clusters(session: &mut Session, out: &Printer, page: &PageArgs) -> Result<(), CliError> {
     let request = pb::ListClustersRequest {
         stale: session.stale,
@@ -207,6 +219,7 @@ async fn clusters(session: &mut Session, out: &Printer, page: &PageArgs) -> Resu
         next_page_token: &list.next_page_token,
         total_size: list.total_size,
     };
+    headline_on_terminal(session, out, None).await?;
     listing.print(out, page, json::derive_all, |clusters, paint| {
         show::lists::clusters(clusters, &settings, paint)
     })
@@ -236,6 +249,7 @@ async fn show_topology(
         let tree = show::tree::members(&response, has_markers, Style(false));
         return write_out(&sanitize(&show::layout::render(&tree, None), false));
     }
+    headline_on_terminal(session, out, Some(&response.cluster)).await?;
     out.print(|| json::cluster(&response), |paint| show::tree::cluster(&response, has_markers, table, paint))
 }
 
@@ -267,7 +281,7 @@ async fn problems(
     page: &PageArgs,
 ) -> Result<(), CliError> {
     let request = pb::ListProblemsRequest {
-        cluster: cluster.unwrap_or_default(),
+        cluster: cluster.clone().unwrap_or_default(),
         stale: session.stale,
         page_size: page.page_size.unwrap_or(0),
         page_token: page.token(),
@@ -279,6 +293,7 @@ async fn problems(
         next_page_token: &list.next_page_token,
         total_size: list.total_size,
     };
+    headline_on_terminal(session, out, cluster.as_ref()).await?;
     listing.print(out, page, json::derive_all, show::lists::problems)
 }
 
@@ -286,6 +301,7 @@ async fn explain(session: &mut Session, out: &Printer, cluster: String) -> Resul
     let request = pb::ExplainRequest { cluster: cluster.clone(), stale: session.stale };
     let response =
         ask!(session, recovery, explain, request).map_err(|error| suggest_code(error, &cluster))?;
+    status::print_interruptions(session, out, Some(&cluster)).await?;
     out.print(|| json::derive(&response), |paint| show::recovery::explain(&response, paint))
 }
 
@@ -303,6 +319,7 @@ fn suggest_code(mut error: CliError, word: &str) -> CliError {
 
 async fn plan(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
     let response = ask!(session, recovery, get_plan, pb::GetPlanRequest { cluster, stale: session.stale })?;
+    headline_on_terminal(session, out, Some(&response.cluster)).await?;
     out.print(|| json::derive(&response), |paint| show::recovery::plan(&response, paint))
 }
 

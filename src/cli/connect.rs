@@ -3,6 +3,7 @@
 use std::{future::Future, net::IpAddr, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{Instant, timeout};
 use tonic::{
     Request, Response, Status,
@@ -15,7 +16,7 @@ use super::{
     error::{CliError, EXIT_NO_LEADER, EXIT_UNREACHABLE, error_info, is_transport, transport_text},
     retry::{self, ApiRequest, RetrySafety, is_outcome_unknown, is_timeout},
 };
-use quorate_proto::v1::{self as pb, nodes_client::NodesClient};
+use quorate_proto::v1::{self as pb, operations_client::OperationsClient};
 use quorate_wire::{
     certificates,
     dial::{self, ConnectTimeouts},
@@ -24,6 +25,8 @@ use quorate_wire::{
 
 /// Timeout for opening one connection.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The silence after which the next endpoint is tried too.
+const NEXT_ENDPOINT_AFTER: Duration = Duration::from_millis(300);
 /// Longest silence during a call before the client sends an HTTP/2 keep-alive ping.
 const KEEP_ALIVE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
@@ -32,6 +35,8 @@ const KEEP_ALIVE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 pub struct Session {
     endpoints: Vec<(String, Channel)>,
     current: usize,
+    /// Whether the endpoint for the first call has been chosen.
+    has_chosen: bool,
     timeout: Duration,
     /// Reads may be served from a node's local state, without a leader.
     pub stale: bool,
@@ -63,6 +68,7 @@ impl Session {
         Ok(Self {
             endpoints: ways,
             current: 0,
+            has_chosen: false,
             timeout: connect.timeout.0,
             stale: connect.stale,
             by: connect.by.clone().unwrap_or_else(whoami),
@@ -114,6 +120,9 @@ impl Session {
         let (mut unreachable, mut timed_out) = (Vec::new(), Vec::new());
         let mut leaderless: Option<CliError> = None;
         let until = Instant::now() + time_limit;
+        if !std::mem::replace(&mut self.has_chosen, true) && self.endpoints.len() > 1 {
+            self.current = self.first_to_respond().await.unwrap_or(self.current);
+        }
         for _ in 0..self.endpoints.len() {
             let (name, channel) = self.channel();
             let mut request = self.request(input.clone());
@@ -160,6 +169,21 @@ impl Session {
         }))
     }
 
+    /// Pings the endpoints in order, each as soon as the one before has failed or has been silent for a moment.
+    async fn first_to_respond(&self) -> Option<usize> {
+        let (count, mut pings) = (self.endpoints.len(), FuturesUnordered::new());
+        for index in (self.current..count).chain(0..self.current) {
+            let channel = &self.endpoints[index].1;
+            pings.push(async move { ping(channel, self.timeout).await.ok().map(|()| index) });
+            if let Ok(Some(Some(index))) =
+                timeout(NEXT_ENDPOINT_AFTER.min(self.timeout / 20), pings.next()).await
+            {
+                return Some(index);
+            }
+        }
+        None
+    }
+
     /// Refuses the flags that a request of this kind cannot honour.
     fn check_flags(&self, fate: RetrySafety) -> Result<(), CliError> {
         if self.stale && fate != RetrySafety::Read {
@@ -189,8 +213,7 @@ pub fn channels(connect: &Connect) -> Result<Vec<(String, Channel)>, CliError> {
 /// Checks that a node responds, using a read that needs no leader.
 async fn ping(channel: &Channel, time_limit: Duration) -> Result<(), Status> {
     let call = async {
-        let mut nodes = NodesClient::new(channel.clone());
-        nodes.status(pb::StatusRequest { stale: true, skip_state_hashes: true }).await
+        OperationsClient::new(channel.clone()).get_settings(pb::GetSettingsRequest { stale: true }).await
     };
     let timed_out = |_| Err(Status::deadline_exceeded("no response in time"));
     match timeout(time_limit, call).await.unwrap_or_else(timed_out) {

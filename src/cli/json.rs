@@ -93,7 +93,7 @@ macro_rules! json_messages {
 }
 
 json_messages! {
-    AcknowledgeResponse, Changed, CheckResponse, Cluster, ClusterCredentials, ClusterSummary, DiscoverResponse, Drill, Event, ExplainResponse, GroupStatus,
+    AcknowledgeResponse, Assessment, Changed, CheckResponse, Cluster, ClusterCredentials, ClusterSummary, DiscoverResponse, Drill, Event, ExplainResponse, GroupStatus,
     InitResponse, ListErrantResponse, NodesChanged, Observation, Operation, Plan, PolicyDocument, Problem, RecoveryContext, RecoveryRecord,
     Reseed, Settings, Switch
 }

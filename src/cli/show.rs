@@ -1,5 +1,6 @@
 //! Formats responses as text: trees, tables and sentences. These functions do no I/O.
 
+pub mod assessment;
 pub mod drill;
 pub mod group;
 pub mod layout;

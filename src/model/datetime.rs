@@ -15,6 +15,15 @@ pub fn format_utc(unix_ms: u64) -> String {
     UNIX_EPOCH.saturating_add(Duration::from_millis(unix_ms)).strftime("%Y-%m-%d %H:%M:%S.%3f").to_string()
 }
 
+/// Parses a date or a time that a user has written into Unix milliseconds. Without an offset, it is in UTC.
+pub fn parse_utc_ms(text: &str) -> Option<u64> {
+    let since_epoch = match text.parse::<jiff::Timestamp>() {
+        Ok(instant) => instant.as_duration(),
+        Err(_) => text.parse::<DateTime>().ok()?.duration_since(UNIX_EPOCH),
+    };
+    u64::try_from(since_epoch.as_millis()).ok()
+}
+
 /// Parses a UTC time such as `2026-01-31 12:34:56` into Unix seconds. Any text after the seconds is ignored.
 pub fn parse_unix_seconds(text: &str) -> Option<u64> {
     let time: DateTime = text.get(.."2026-01-31 12:34:56".len())?.parse().ok()?;

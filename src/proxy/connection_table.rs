@@ -10,11 +10,16 @@ use std::{
         },
     },
     task::Context,
+    time::Duration,
 };
 
 use futures::{future::AbortHandle, task::AtomicWaker};
 
 use quorate_model::address::Address;
+use tokio::time::Instant;
+
+/// How long a replica may fail to qualify before its connections are closed. A change of its source takes less.
+const UNFIT_GRACE: Duration = Duration::from_secs(2);
 
 /// The byte counters and the drain state of one connection.
 #[derive(Debug, Default)]
@@ -37,6 +42,8 @@ pub struct Drain {
     dormant: AtomicBool,
     /// The server was replaced during a hold, so it is probably still running.
     switched_over: AtomicBool,
+    /// Since when the replica no longer qualifies for its listener.
+    unfit_since: Mutex<Option<Instant>>,
     waker: AtomicWaker,
 }
 
@@ -61,6 +68,19 @@ impl Drain {
 
     pub(crate) fn has_switched_over(&self) -> bool {
         self.switched_over.load(SeqCst)
+    }
+
+    /// Returns whether the replica must get no further statement. The next statement wakes the task, so no timer does.
+    pub(crate) fn is_unfit(&self) -> bool {
+        self.unfit_since
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_some_and(|since| since.elapsed() >= UNFIT_GRACE)
+    }
+
+    pub(crate) fn set_unfit(&self, is_unfit: bool) {
+        let mut since = self.unfit_since.lock().unwrap_or_else(PoisonError::into_inner);
+        *since = is_unfit.then(|| since.unwrap_or_else(Instant::now));
     }
 
     fn is_quiet(&self) -> bool {
@@ -156,6 +176,11 @@ impl ConnectionTable {
     /// Starts or stops draining all connections.
     pub(crate) fn set_draining(&self, draining: bool) {
         self.lock().open.values().for_each(|connection| connection.traffic.drain.request(draining));
+    }
+
+    /// Tells each connection whether its replica still qualifies.
+    pub(crate) fn set_unfit(&self, is_unfit: impl Fn(&Address) -> bool) {
+        self.lock().open.values().for_each(|it| it.traffic.drain.set_unfit(is_unfit(&it.server)));
     }
 
     /// Returns whether every draining connection is closed or quiet.

@@ -69,8 +69,12 @@ where
     poll_fn(|context| {
         let draining = traffic.drain.is_requested(context);
         let (up_before, down_before) = (up.bytes, down.bytes);
-        let upstream =
-            if draining { up.poll_pending(context, server) } else { up.poll(context, client, server) };
+        let is_unfit = traffic.drain.is_unfit();
+        let upstream = if draining || is_unfit {
+            up.poll_pending(context, server)
+        } else {
+            up.poll(context, client, server)
+        };
         let downstream = down.poll(context, server, client);
         traffic.up.store(up.bytes, Relaxed);
         traffic.down.store(down.bytes, Relaxed);
@@ -86,6 +90,10 @@ where
         // response.
         if downstream?.is_ready() || up.ended && up.bytes == 0 {
             return Poll::Ready(Ok(End::Closed));
+        }
+        // A long result may still be on its way, so only the client's next request shows that it is complete.
+        if is_unfit && !draining && !up.ended && has_input(context, client) {
+            return Poll::Ready(Ok(End::Drained));
         }
         if draining {
             let is_answered = unanswered_since.is_none() && down.pending.is_empty();
@@ -182,6 +190,26 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unfit_replica_finishes_its_result_and_gets_no_further_statement() {
+        let ((mut client, mut client_side), (mut server_side, mut server)) = (duplex(64), duplex(64));
+        let traffic = Traffic::default();
+        let talk = async {
+            client.write_all(b"1").await.unwrap();
+            server.read_u8().await.unwrap();
+            traffic.drain.set_unfit(true);
+            for row in *b"ab" {
+                tokio::time::sleep(Duration::from_secs(3)).await;
+                server.write_u8(row).await.unwrap();
+                assert_eq!(client.read_u8().await.unwrap(), row);
+            }
+            client.write_all(b"2").await.unwrap();
+        };
+        let (end, ()) = tokio::join!(forward(&mut client_side, &mut server_side, &traffic), talk);
+        assert!(matches!(end, Ok(End::Drained)));
+        assert_eq!(traffic.read(), (1, 2));
+    }
 
     /// Sends more than the buffers hold, in both directions at once, through pipes with a small capacity.
     #[tokio::test]

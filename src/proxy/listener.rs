@@ -109,6 +109,7 @@ impl Listener {
                 tokio::spawn(pacing::wake_gradually(dormant, self.route()));
             }
             self.connections.set_draining(route.draining);
+            self.connections.set_unfit(|server| route.is_unfit(server));
         }
     }
 
@@ -138,6 +139,7 @@ impl Listener {
         // The route is checked after registering, so a concurrent `set_route` either closes this connection
         // or is seen here.
         let route = self.route.borrow();
+        guard.traffic.drain.set_unfit(route.is_unfit(&server));
         (route.keeps_connections_to(&server) && !route.draining).then_some((guard, registration))
     }
 

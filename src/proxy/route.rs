@@ -14,6 +14,8 @@ pub struct Route {
     pub groups: Vec<Vec<Address>>,
     /// The servers whose existing connections stay open. `None` means all servers.
     keep_open: Option<Vec<Address>>,
+    /// The replicas that are in service, but lag, do not replicate or are drained.
+    unfit: Vec<Address>,
     /// The server that is being promoted, to which waiting clients connect in advance.
     pub candidate: Option<Address>,
     /// Connections are closed as soon as their running statement has been answered.
@@ -46,6 +48,11 @@ impl Route {
         self.keep_open.as_ref().is_none_or(|servers| servers.contains(server))
     }
 
+    /// Returns whether connections to this server are closed before their next statement.
+    pub(crate) fn is_unfit(&self, server: &Address) -> bool {
+        self.unfit.contains(server)
+    }
+
     /// Returns the server with the fewest connections in the first group that has a server not in `failed`.
     pub fn choose(&self, failed: &[Address], connections: impl Fn(&Address) -> usize) -> Option<Address> {
         let remaining =
@@ -66,7 +73,7 @@ fn to_primary(view: &ClusterView) -> Route {
     let Some(primary) = &view.primary else { return Route::default() };
     let draining = view.is_held();
     let groups = if draining { Vec::new() } else { vec![vec![primary.clone()]] };
-    Route { groups, keep_open: Some(vec![primary.clone()]), candidate: None, draining }
+    Route { groups, keep_open: Some(vec![primary.clone()]), draining, ..Route::default() }
 }
 
 fn to_replicas(
@@ -92,10 +99,13 @@ fn to_replicas(
     let fallback = view.primary.iter().filter(|_| or_primary && !view.is_promoting()).cloned().collect();
     // A replica at `max_connections` may have room again by now, so it is the last resort.
     let groups = [addresses(local), addresses(remote), fallback, addresses(full)];
+    let is_unfit = |server: &&Replica| !(server.replicates && in_time(server) || view.is_promoting());
+    let unfit = in_service().filter(is_unfit).map(|server| server.address.clone()).collect();
     let kept = in_service().map(|server| &server.address).chain(&view.primary).cloned().collect();
     Route {
         groups: groups.into_iter().filter(|group| !group.is_empty()).collect(),
         keep_open: (!view.cluster.is_empty()).then_some(kept),
+        unfit,
         ..Route::default()
     }
 }
@@ -151,13 +161,13 @@ mod tests {
     }
 
     #[test]
-    fn lagging_replicas_keep_connections_but_out_of_service_replicas_do_not() {
+    fn lagging_replicas_may_finish_a_statement_but_out_of_service_replicas_may_not() {
         let out_of_service = Replica { in_service: false, ..replica(3, "", 0) };
         let route = Route::compute(
             &view_with(vec![replica(2, "", 60), out_of_service]),
             &Target::Replicas { max_lag_s: None, datacenter: None, or_primary: false },
         );
-        assert!(route.groups.is_empty());
+        assert!(route.groups.is_empty() && route.is_unfit(&db(2)) && !route.is_unfit(&db(1)));
         assert!(
             route.keeps_connections_to(&db(1))
                 && route.keeps_connections_to(&db(2))

@@ -1,8 +1,9 @@
-//! `/metrics` in the Prometheus text format. The number of series per cluster does not depend on its number of
-//! servers. Clusters beyond a limit are counted but have no series of their own. See docs/deploy/monitoring.md
+//! `/metrics` in the Prometheus text format. With `?servers=false`, the number of series per cluster does not depend
+//! on its number of servers. Clusters beyond a limit are counted but have no series of their own. See docs/deploy/monitoring.md
 //! for names and units.
 
 mod phases;
+mod servers;
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -10,7 +11,7 @@ use std::{
 };
 
 use axum::{
-    extract::State as Extracted,
+    extract::{Query, State as Extracted},
     http::{HeaderName, header},
 };
 use tokio::time::Instant;
@@ -20,7 +21,7 @@ use super::HttpState;
 use quorate_api::backend::{Backend, ProblemView, SharedLiveServer, read_state};
 use quorate_core::{
     analysis::{Code, Severity, observation::ProbeResult},
-    plan::readiness::Readiness,
+    plan::readiness::{Readiness, assessment::Writes},
     replicated::{State, drill::Drill},
     structure::Cluster,
 };
@@ -68,13 +69,21 @@ pub struct ScrapeCache(Mutex<Option<(Instant, String)>>);
 /// Handles `/metrics`.
 pub(super) async fn handle(
     Extracted(http): Extracted<Arc<HttpState>>,
+    Query(options): Query<Vec<(String, String)>>,
 ) -> ([(HeaderName, &'static str); 1], String) {
-    let content_type = [(header::CONTENT_TYPE, CONTENT_TYPE)];
+    let mut text = without_servers(&http).await;
+    if !options.iter().any(|(name, value)| name == "servers" && value == "false") {
+        text += &servers::collect(http.node.as_ref()).await.into_text();
+    }
+    ([(header::CONTENT_TYPE, CONTENT_TYPE)], text)
+}
+
+async fn without_servers(http: &HttpState) -> String {
     let last = || http.last_scrape.0.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((at, text)) = &*last()
         && at.elapsed() < CACHE_TTL
     {
-        return (content_type, text.clone());
+        return text.clone();
     }
     let mut text = collect(http.node.as_ref(), http.gauge.clone()).await;
     read_state(http.node.as_ref(), |state| {
@@ -83,7 +92,7 @@ pub(super) async fn handle(
     http.phases.lock().unwrap_or_else(PoisonError::into_inner).write_metrics(&mut text);
     let text = text.into_text();
     *last() = Some((Instant::now(), text.clone()));
-    (content_type, text)
+    text
 }
 
 /// Returns the current values of the node and its clusters, without the histograms of recoveries.
@@ -181,12 +190,13 @@ async fn write_clusters_metrics(text: &mut Scrape, node: &dyn Backend) {
             tokio::task::yield_now().await;
         }
         let (live, problems) = (node.shared_live(id), node.recent_problems(id));
-        let readiness = node.readiness(id);
+        let (readiness, (writes, _)) = (node.readiness(id), node.writes(id));
         read_state(node, |state| {
             let Some(cluster) = state.clusters.get(id) else { return };
             let name = cluster.alias.as_ref().unwrap_or(&id.0);
             write_cluster_metrics(text, state, cluster, name, &live);
             write_problem_metrics(text, name, &problems);
+            write_assessment_metrics(text, name, &writes);
             readiness.iter().for_each(|readiness| write_readiness_metrics(text, name, readiness));
             probes_late_ms = live.iter().fold(probes_late_ms, |worst, (server, live)| {
                 let interval = match cluster.primary.as_ref() == Some(server) {
@@ -261,6 +271,18 @@ fn write_cluster_metrics(
         let help = "Time since the last drill that passed. Absent until a drill has passed.";
         gauge("quorate_cluster_drill_age_seconds", help, age.as_secs() as f64);
     }
+}
+
+fn write_assessment_metrics(text: &mut Scrape, cluster: &str, writes: &Writes) {
+    let (flag, labels) = (|is: bool| f64::from(u8::from(is)), [("cluster", cluster)]);
+    let help =
+        "Whether this node sees that the cluster takes writes. Absent while it is read-only by request.";
+    if !matches!(writes, Writes::ReadOnlyByRequest(_)) {
+        text.gauge("quorate_cluster_writes_work", help, &labels, flag(*writes == Writes::Working));
+    }
+    let help = "Whether writes are down, and will stay down until an operator acts.";
+    let needs_operator = matches!(writes, Writes::Down(outage) if outage.waiting_for.is_none());
+    text.gauge("quorate_cluster_needs_operator", help, &labels, flag(needs_operator));
 }
 
 fn write_readiness_metrics(text: &mut Scrape, cluster: &str, readiness: &Readiness) {

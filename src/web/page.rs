@@ -37,7 +37,7 @@ const INDEX: &str = include_str!("page/index.html");
 /// The JavaScript modules of the first view. Each also needs a link in `index.html`.
 const FIRST_MODULES: &[File] = &modules![
     "api.js" "clusters.js" "header.js" "lag.js" "lazy.js" "live.js" "main.js" "preact.js" "reads.js"
-    "routes.js" "rows.js" "status.js" "store.js" "totals.js" "words.js"
+    "routes.js" "rows.js" "status.js" "store.js" "totals.js" "words.js" "writes.js"
 ];
 
 /// The JavaScript modules that are loaded on demand, through `views.js`.

@@ -7,6 +7,7 @@ mod disaster_recovery;
 mod disk_full;
 mod flags;
 mod formation;
+mod group_health;
 mod hangs;
 mod renewal;
 mod startup;

@@ -75,6 +75,20 @@ fn a_node_is_ready_when_it_has_caught_up_and_lives_while_its_loops_answer() {
 }
 
 #[test]
+fn a_wiped_node_is_not_ready() {
+    let mut group = Group::start(3, None);
+    group.init();
+    let leader = group.wait_for_leader();
+    let node = &mut group.nodes[leader % 3];
+    node.kill();
+    std::fs::remove_dir_all(node.folder.join("data")).unwrap();
+    let socket = NotifySocket::attach(node);
+    node.start();
+    let told = socket.until("STATUS=");
+    assert!(told.iter().all(|message| !message.contains("READY")), "{told:?}");
+}
+
+#[test]
 fn sighup_reloads_commands_and_roles_and_a_broken_file_changes_nothing() {
     let group = Group::start(1, None);
     group.init();

@@ -7,6 +7,7 @@ mod credentials;
 mod do_no_harm;
 mod examples;
 mod former_primary;
+mod on_call;
 mod take_over;
 
 use crate::servers as live;
@@ -190,6 +191,18 @@ fn python() -> Option<PathBuf> {
 
 mod mysql {
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_refused_failover_is_one_state_with_a_way_out() {
+        super::on_call::a_refused_failover_is_one_state_with_a_way_out(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_waiting_failover_names_the_lock() {
+        super::on_call::a_waiting_failover_names_the_lock(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn check_names_risky_tables_and_a_failing_lag_query() {
+        super::on_call::check_names_risky_tables_and_a_failing_lag_query(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_waiting_commit_is_not_released_at_the_cost_of_an_applier() {
         super::configuration::a_waiting_commit_is_not_released_at_the_cost_of_an_applier().await;
     }
@@ -240,6 +253,18 @@ mod mysql {
 }
 
 mod mariadb {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_refused_failover_is_one_state_with_a_way_out() {
+        super::on_call::a_refused_failover_is_one_state_with_a_way_out(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_waiting_failover_names_the_lock() {
+        super::on_call::a_waiting_failover_names_the_lock(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn check_names_risky_tables_and_a_failing_lag_query() {
+        super::on_call::check_names_risky_tables_and_a_failing_lag_query(super::Flavor::MariaDb).await;
+    }
     #[tokio::test(flavor = "multi_thread")]
     async fn a_replica_that_ignores_the_schema_keeps_running() {
         super::configuration::a_replica_that_ignores_the_schema_keeps_running().await;

@@ -60,9 +60,9 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
       blocks: [], recoveries: { enabled: true, by: 'default', why: '' }, paused: [], log_index: 1,
     }
   }
-  /** @type {{ clusters: any[], members: any[], problems: any[], recoveries: any[], reseeds: any[], events: any[], figures: Record<string, object>, group: any, caller: object, methods: Record<string, (incoming: any) => any> }} */
+  /** @type {{ clusters: any[], members: any[], problems: any[], recoveries: any[], reseeds: any[], events: any[], figures: Record<string, object>, assessments: Record<string, object>, group: any, caller: object, methods: Record<string, (incoming: any) => any> }} */
   const state = {
-    clusters: all, members: members(servers), problems: [], recoveries: [], reseeds: [], figures: {},
+    clusters: all, members: members(servers), problems: [], recoveries: [], reseeds: [], figures: {}, assessments: {},
     group: {
       group: 'production', leader: 1, term: 4, log_index: 1815, answered_by: 1, initialised: true, wiped: '',
       nodes: ['north', 'south', 'west'].map((datacenter, index) => ({
@@ -77,6 +77,10 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
         figures: state.clusters.map(({ cluster }) => ({ cluster, worst_lag_s: 0, datacenters: ['north', 'south', 'west'], unhealthy_members: 0, conditionally_protected: false, ...state.figures[cluster] })),
       }),
       'Topology/GetCluster': facts,
+      'Topology/ListAssessments': ({ cluster: only }) => ({
+        assessments: state.clusters.filter(({ cluster, alias }) => !only || [cluster, alias].includes(only)).map(({ cluster, alias }) => (
+          { cluster, alias, writes: 'working', reason: '', why: '', down_for_ms: 0, ends_by_itself: false, waiting_for: '', ways_out: [], ...state.assessments[cluster] })),
+      }),
       'Topology/ListProblems': () => ({ problems: state.problems }),
       'Recovery/ListRecoveries': ({ cluster }) => ({ recoveries: state.recoveries.filter(record => !cluster || [record.cluster, record.alias].includes(cluster)) }),
       'Recovery/GetRecoveryContext': () => ({ outage_began_unix_ms: 0, problems_before: [], problems_now: [] }),

@@ -5,10 +5,11 @@
 //! docs/ARCHITECTURE.md. Labels such as `I7` (a safety invariant) and `L3` (a liveness property) only
 //! identify a checker in file names and reports.
 //!
-//! A checker of invariants or liveness is named after its label; the others are `converges`, `desired_state`,
+//! A checker of invariants or liveness is named after its label; the others are `assessment`, `converges`, `desired_state`,
 //! `false_failover`, `held_level` and `one_leader`. `account` holds shared helpers.
 
 pub mod account;
+mod assessment;
 pub mod converges;
 pub mod desired_state;
 mod false_failover;
@@ -102,6 +103,7 @@ pub fn all(kind: Kind) -> Vec<Box<dyn Check>> {
     ];
     let of_one_cluster: Vec<Box<dyn Check>> = vec![
         Box::<p11_identity::IdentityNotAddress>::default(),
+        Box::<assessment::Assessment>::default(),
         Box::new(converges::Converges),
         Box::new(desired_state::DesiredState),
         Box::<p6_acknowledged::Acknowledged>::default(),

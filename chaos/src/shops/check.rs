@@ -51,6 +51,7 @@ pub const AFTER_EACH_STEP: &[Check] = &[
     durability::stays_protected,
     predictions::readiness,
     claims::nothing_lost,
+    claims::writes,
     claims::replicates,
     claims::no_errant_transactions,
     data::local_writes_stay,

@@ -123,6 +123,16 @@ pub struct Status {
     pub recovery: Option<u64>,
     pub paused: Vec<Obstacle>,
     pub readiness: Readiness,
+    /// Absent in the output of an earlier release.
+    pub assessment: Option<Assessment>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct Assessment {
+    pub writes: String,
+    pub why: Option<String>,
+    pub ends_by_itself: bool,
+    pub ways_out: Vec<Value>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

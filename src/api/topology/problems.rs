@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::coop::consume_budget;
 
 use crate::{
+    backend::CheckFinding,
     convert::{
         cluster::{node_problem, problem},
         severity_name,
@@ -17,10 +18,11 @@ use quorate_core::{
     plan::{
         channels::{Channels, WriteObstacle},
         outage,
+        readiness::assessment::Writes,
     },
     replicated::State,
 };
-use quorate_model::server::ClusterId;
+use quorate_model::{lag::LagBy, server::ClusterId};
 use quorate_proto::v1 as pb;
 
 /// The problem that a node reports until it has probed a server. It describes the node, so it is not taken
@@ -29,6 +31,9 @@ const NODE_LOCAL_CODE: &str = "UnseenServer";
 /// The problems of servers that do not respond.
 const UNREACHABLE_CODES: [&str; 3] =
     ["UnreachableReplica", "DeadIntermediateSource", "DeadIntermediateSourceAndReplicas"];
+
+/// The longest outage that is no problem while it is expected to end.
+const WRITE_PAUSE_MS: u64 = 2_000;
 
 /// The clusters whose problems are collected.
 #[derive(Clone, Copy)]
@@ -77,9 +82,13 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
             .map(|(node, reported)| (*node, reported.get(id.0.as_str()).cloned().unwrap_or_default()))
             .collect();
         let mut joined = merge(local.remove(&id.0).unwrap_or_default(), &remote);
-        // The log has these, so they are the same on every node.
+        // Each node derives these for itself.
         joined.retain(|problem| UnstoredCode::ALL.iter().all(|code| code.name() != problem.code));
         joined.extend(dispatcher.read_state(|state| channel_problems(state, id)).unwrap_or_default());
+        joined.extend(unmeasured_lag(dispatcher, id));
+        if !joined.iter().any(|problem| rank(&problem.severity) == 0) {
+            joined.extend(writes_down(dispatcher, id));
+        }
         joined.sort_by_key(|problem| rank(&problem.severity));
         // A node that queries this one merges the raw problems itself, so they are not folded for it.
         if !local_only && joined.len() > 1 {
@@ -104,6 +113,74 @@ fn unstored_problem(code: UnstoredCode, text: String) -> pb::Problem {
         repair: "nothing".to_owned(),
         ..pb::Problem::default()
     }
+}
+
+/// Returns the problems of the group that this node sees.
+pub(super) async fn of_group(dispatcher: &Dispatcher) -> Vec<pb::Problem> {
+    let nodes = vec![dispatcher.backend.node_id()];
+    let convert = |(code, text)| pb::Problem { nodes: nodes.clone(), ..unstored_problem(code, text) };
+    dispatcher.backend.group_problems().await.into_iter().map(convert).collect()
+}
+
+/// Returns the problems that `check` repeats as warnings.
+pub(super) async fn as_warnings(dispatcher: &Dispatcher, id: &ClusterId) -> Vec<CheckFinding> {
+    let mut all = of_group(dispatcher).await;
+    all.extend(dispatcher.backend.problems_elsewhere("").await.into_values().flatten());
+    all.retain(|problem| problem.code == UnstoredCode::CertificateExpires.name());
+    let certificates = all.into_iter().map(|it| ("certificates", "renew it with `quorate certificate`", it));
+    let lag = unmeasured_lag(dispatcher, id)
+        .map(|it| ("lag", "correct policy `lag_by`, or grant what it reads", it));
+    let warning = |(check, mend, problem): (&str, &str, pb::Problem)| CheckFinding {
+        check: check.into(),
+        server: String::new(),
+        text: problem.text,
+        mend: mend.into(),
+        nodes: problem.nodes.into_iter().collect(),
+    };
+    certificates.chain(lag).map(warning).collect()
+}
+
+fn of_primary(
+    dispatcher: &Dispatcher,
+    id: &ClusterId,
+    code: UnstoredCode,
+    text: String,
+) -> Option<pb::Problem> {
+    dispatcher.read_state(|state| {
+        let cluster = state.clusters.get(id)?;
+        Some(pb::Problem {
+            cluster: id.0.clone(),
+            alias: cluster.alias.clone().unwrap_or_default(),
+            server: cluster.primary_member().map(|primary| primary.address.to_string()).unwrap_or_default(),
+            nodes: vec![dispatcher.backend.node_id()],
+            ..unstored_problem(code, text)
+        })
+    })
+}
+
+/// Returns the problem of a cluster whose writes have been down for longer than a switchover pauses them.
+fn writes_down(dispatcher: &Dispatcher, id: &ClusterId) -> Option<pb::Problem> {
+    let (Writes::Down(outage), wall_ms) = dispatcher.backend.writes(id) else { return None };
+    let is_lasting =
+        outage.since_wall_ms.is_some_and(|since| wall_ms.saturating_sub(since) >= WRITE_PAUSE_MS);
+    let text =
+        (is_lasting || outage.waiting_for.is_none()).then(|| format!("writes are down: {}", outage.why))?;
+    of_primary(dispatcher, id, UnstoredCode::WritesDown, text)
+}
+
+/// Returns the problem of a cluster in which the policy's measure of lag works on no replica.
+fn unmeasured_lag(dispatcher: &Dispatcher, id: &ClusterId) -> Option<pb::Problem> {
+    dispatcher.read_state(|state| state.policy_of(id).lag_by.as_ref().map(drop))?;
+    let live = dispatcher.backend.shared_live(id);
+    let channels =
+        live.values().filter_map(|server| server.facts.as_ref()).flat_map(|(facts, _)| &facts.channels);
+    let failures = channels.map(|channel| match &channel.lag_by {
+        LagBy::ServerSince(why) => Some(why),
+        _ => None,
+    });
+    let why = failures.collect::<Option<Vec<_>>>()?.first().copied()?;
+    let text = format!("policy `lag_by` works on no replica, so each one's own figure is used: {why}");
+    of_primary(dispatcher, id, UnstoredCode::LagNotMeasured, text)
 }
 
 fn lacks_log((node, evidence): (u64, String)) -> pb::Problem {

@@ -117,7 +117,9 @@ pub async fn list_problems(
         Some(id) => problems::collect(&dispatcher, Scope::Cluster(&id), input.stale).await,
         None => {
             let ids: Vec<ClusterId> = dispatcher.read_state(|state| state.clusters.keys().cloned().collect());
-            problems::collect(&dispatcher, Scope::List(&ids), input.stale).await
+            let mut all = problems::collect(&dispatcher, Scope::List(&ids), input.stale).await;
+            all.entry(String::new()).or_default().extend(problems::of_group(&dispatcher).await);
+            all
         }
     };
     let page = request.select(by_cluster.into_values().flatten().collect(), |problem: &pb::Problem| {

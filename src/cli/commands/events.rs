@@ -1,6 +1,9 @@
 //! `quorate events`: lists events, and follows new ones across node failures.
 
-use std::time::Duration;
+use std::{
+    ops::Range,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use tokio::time::sleep;
 use tonic::transport::Channel;
@@ -10,11 +13,14 @@ use crate::{
     Printer,
     args::EventArgs,
     connect::{Session, none_reachable},
+    duration::parse_duration,
     error::{CliError, is_transport, transport_text},
     json, show,
 };
+use quorate_model::datetime;
 use quorate_proto::v1::{self as pb, events_client::EventsClient};
 
+const PAGE_SIZE: u32 = 10_000;
 /// Delay before the stream is reopened on the next node.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 /// A node that sends neither events nor a bookmark for this long is abandoned for the next one.
@@ -28,8 +34,19 @@ pub fn events(channel: Channel) -> EventsClient<Channel> {
 pub async fn run(session: &mut Session, out: &Printer, args: EventArgs) -> Result<(), CliError> {
     let filter = pb::EventFilter { cluster: args.cluster.unwrap_or_default(), kinds: args.kinds };
     let mut next = args.from.unwrap_or_default();
-    // With both `--follow` and `--from`, the stream delivers everything. Otherwise a list comes first.
-    if !args.follow || args.from.is_none() {
+    if args.since.is_some() || args.until.is_some() {
+        let now_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+        let parse =
+            |text: Option<&String>, default| text.map_or(Ok(default), |text| parse_time(text, now_ms));
+        let period = parse(args.since.as_ref(), 0)?..parse(args.until.as_ref(), u64::MAX)?;
+        let mut batch = list_period(session, &filter, period, session.stale || args.follow).await?;
+        if args.since.is_none() {
+            batch.events.drain(..batch.events.len().saturating_sub(args.limit as usize));
+        }
+        print(out, &batch)?;
+        next = batch.next_index;
+    } else if !args.follow || args.from.is_none() {
+        // With both `--follow` and `--from`, the stream delivers everything. Otherwise a list comes first.
         let request = pb::ListEventsRequest {
             from_index: next,
             limit: args.limit,
@@ -50,9 +67,47 @@ pub async fn run(session: &mut Session, out: &Printer, args: EventArgs) -> Resul
     }
 }
 
+/// Parses a duration before `now_ms` or a time in UTC, and returns Unix milliseconds.
+fn parse_time(text: &str, now_ms: u64) -> Result<u64, CliError> {
+    let text = text.trim();
+    let ago = parse_duration(text).ok().map(|ago| now_ms.saturating_sub(ago.ms()));
+    ago.or_else(|| datetime::parse_utc_ms(text)).ok_or_else(|| {
+        CliError::usage(format!(
+            "`{text}` is not a time; write a duration such as 2h, or a UTC time such as \"2026-01-31 03:00\""
+        ))
+    })
+}
+
+/// Returns all stored events of a period.
+async fn list_period(
+    session: &mut Session,
+    filter: &pb::EventFilter,
+    period: Range<u64>,
+    stale: bool,
+) -> Result<pb::EventBatch, CliError> {
+    let mut all = pb::EventBatch::default();
+    loop {
+        let filter = Some(filter.clone());
+        let request = pb::ListEventsRequest {
+            from_index: all.next_index,
+            limit: PAGE_SIZE,
+            newest: false,
+            filter,
+            stale,
+        };
+        let page = ask!(session, events, list_events, request)?;
+        let is_last = page.events.len() < PAGE_SIZE as usize;
+        all.events.extend(page.events.into_iter().filter(|event| period.contains(&event.time_unix_ms)));
+        all.next_index = page.next_index;
+        if is_last {
+            return Ok(all);
+        }
+    }
+}
+
 fn print(out: &Printer, batch: &pb::EventBatch) -> Result<(), CliError> {
     for event in &batch.events {
-        out.print_line(|| json::derive(event), |paint| show::lists::event(event, paint))?;
+        out.print_line(|| json::derive(event), |paint| show::lists::event(event, out.columns, paint))?;
     }
     Ok(())
 }
@@ -114,5 +169,20 @@ async fn stream(
             Ok(Err(status)) if !has_received || !is_transport(&status) => return failed(&status),
             Ok(Ok(None) | Err(_)) | Err(_) => return Ok(StreamEnd::Interrupted),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_a_duration_or_a_date() {
+        let parse = |text| parse_time(text, 10_000_000).ok();
+        assert_eq!(parse("2h"), Some(2_800_000));
+        for text in ["1970-01-02", "1970-01-02 00:00", " 1970-01-02T00:00:00Z", "1970-01-02T01:00+01:00"] {
+            assert_eq!(parse(text), Some(86_400_000), "{text}");
+        }
+        assert_eq!(["", "2", "yesterday", "1970-13-01"].map(parse), [None; 4]);
     }
 }

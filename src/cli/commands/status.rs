@@ -1,6 +1,6 @@
 //! `quorate status`: the nodes, clusters, problems and cooldowns on one screen.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -29,6 +29,7 @@ pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) 
     let no_leader = nodes::leaderless(&group).filter(|_| !session.stale);
     let stale = session.stale || no_leader.is_some();
     let lists_servers = cluster.is_some();
+    let assessments = assessments(session, cluster.clone().unwrap_or_default(), stale).await?;
     let clusters = match cluster {
         Some(cluster) => {
             vec![ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?]
@@ -40,6 +41,7 @@ pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) 
     let mut node_problems = ask!(session, topology, list_problems, request)?.problems;
     node_problems.retain(|problem| problem.cluster.is_empty());
     let status = show::status::Status {
+        assessments: &assessments,
         node_problems: &node_problems,
         group: &group,
         clusters: &clusters,
@@ -49,6 +51,38 @@ pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) 
     };
     out.print(|| as_json(&status), |paint| show::status::text(&status, paint))?;
     no_leader.map_or(Ok(()), |message| Err(CliError::new(EXIT_NO_LEADER, "NO_LEADER", message)))
+}
+
+/// Returns whether one cluster, or each, takes writes. A node of an earlier release does not say.
+async fn assessments(
+    session: &mut Session,
+    cluster: String,
+    stale: bool,
+) -> Result<Vec<pb::Assessment>, CliError> {
+    let response =
+        session.call(pb::ListAssessmentsRequest { cluster, stale }, |channel, request| async move {
+            match topology(channel).list_assessments(request).await {
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    Ok(tonic::Response::new(Default::default()))
+                }
+                response => response,
+            }
+        });
+    Ok(response.await?.assessments)
+}
+
+/// Prints the clusters that take no writes, ahead of another command's text. That command reports any error.
+pub async fn print_interruptions(
+    session: &mut Session,
+    out: &Printer,
+    cluster: Option<&String>,
+) -> Result<(), CliError> {
+    if out.json {
+        return Ok(());
+    }
+    let all =
+        assessments(session, cluster.cloned().unwrap_or_default(), session.stale).await.unwrap_or_default();
+    out.print(|| Value::Null, |paint| show::assessment::interruptions(&all, paint))
 }
 
 async fn all_clusters(session: &mut Session, stale: bool) -> Result<Vec<pb::Cluster>, CliError> {
@@ -76,9 +110,12 @@ async fn all_clusters(session: &mut Session, stale: bool) -> Result<Vec<pb::Clus
 }
 
 fn as_json(status: &show::status::Status<'_>) -> Value {
+    let assessments: BTreeMap<&str, _> =
+        status.assessments.iter().map(|it| (it.cluster.as_str(), it)).collect();
     let cluster = |cluster: &pb::Cluster| {
         let mut value = json::cluster(cluster);
         value["automatic_recovery"] = show::status::recovery_mode(cluster, status.settings).into();
+        value["assessment"] = assessments.get(cluster.cluster.as_str()).map(|it| json::derive(*it)).into();
         value
     };
     json!({

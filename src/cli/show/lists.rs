@@ -67,8 +67,8 @@ pub fn problems(list: &[pb::Problem], paint: Style) -> String {
     table(&["SEVERITY", "CLUSTER", "CODE", "SERVER", "SEEN BY", "DESCRIPTION"], &rows)
 }
 
-/// Formats an event as one line.
-pub fn event(event: &pb::Event, paint: Style) -> String {
+/// Formats an event as one line. If that is wider than the terminal, the text goes below the time.
+pub fn event(event: &pb::Event, columns: Option<usize>, paint: Style) -> String {
     let kind = match event.kind.as_str() {
         "alert" | "quarantined" => paint.bad(&event.kind),
         "recovery_started" | "recovery_refused" | "blocked" | "fenced" | "problem_began" => {
@@ -87,12 +87,20 @@ pub fn event(event: &pb::Event, paint: Style) -> String {
         paint.dim(&format!(" (by {})", event.by))
     };
     let when = paint.dim(&format_utc(event.time_unix_ms));
-    format!(
-        "{:>7} {when} {kind}{pad} {}{server}: {}{by}\n",
+    let head = format!(
+        "{:>7} {when} {kind}{pad} {}",
         event.index,
-        or_dash(cluster_name(&event.alias, &event.cluster)),
-        event.text
-    )
+        or_dash(cluster_name(&event.alias, &event.cluster))
+    );
+    let mut text = format!("{head}{server}: {}{by}\n", event.text);
+    if let Some(columns) = columns.filter(|columns| super::style::width(text.trim_end()) > *columns) {
+        let indent = " ".repeat(8);
+        let subject = if server.is_empty() { String::new() } else { format!("{}: ", event.server) };
+        text = format!("{head}\n{indent}");
+        let body = format!("{subject}{}{by}", event.text);
+        super::layout::push_words(body.split(' '), (indent.len(), indent.len(), columns), &mut text);
+    }
+    text
 }
 
 /// Formats the result of `discover`.

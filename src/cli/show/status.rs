@@ -1,6 +1,6 @@
 //! Formats the overview of `quorate status`.
 
-use super::{cluster_name, is_observed, or_dash, servers, style::Style, table};
+use super::{assessment, cluster_name, is_observed, or_dash, servers, style::Style, table};
 use crate::{duration::format_duration, json::enum_name};
 use quorate_proto::v1 as pb;
 
@@ -9,6 +9,8 @@ const ROWS_MAX: usize = 10;
 
 /// The responses that the overview is made from.
 pub struct Status<'a> {
+    /// Empty if the node is of an earlier release.
+    pub assessments: &'a [pb::Assessment],
     pub group: &'a pb::GroupStatus,
     /// The problems of the nodes themselves.
     pub node_problems: &'a [pb::Problem],
@@ -22,7 +24,7 @@ pub struct Status<'a> {
 
 /// Formats the overview.
 pub fn text(status: &Status<'_>, paint: Style) -> String {
-    let mut sections = vec![nodes(status, paint)];
+    let mut sections = vec![assessment::headline(status.assessments, paint) + &nodes(status, paint)];
     if status.clusters.is_empty() {
         sections.push(super::lists::clusters(&[], status.settings, paint));
         return sections.join("\n");
@@ -32,7 +34,7 @@ pub fn text(status: &Status<'_>, paint: Style) -> String {
         sections.extend(status.clusters.iter().map(|cluster| servers::table(&cluster.members, paint)));
     }
     let settings = cooldowns(status.clusters) + &suspensions(status.clusters);
-    sections.push(failover(status.clusters, paint) + &problems(status, paint) + &settings);
+    sections.push(failover(status, paint) + &problems(status, paint) + &settings);
     sections.join("\n")
 }
 
@@ -97,6 +99,8 @@ fn clusters(status: &Status<'_>, paint: Style) -> String {
         let replicas = || cluster.members.iter().filter(|member| member.role() != pb::Role::Primary);
         let is_healthy = |member: &&pb::Member| is_healthy_replica(cluster, member);
         let (healthy, total) = (replicas().filter(is_healthy).count(), replicas().count());
+        let is_refused =
+            status.assessments.iter().any(|it| it.cluster == cluster.cluster && assessment::is_refused(it));
         let health = format!("{healthy} of {total} ok");
         vec![
             name(cluster).to_owned(),
@@ -104,6 +108,9 @@ fn clusters(status: &Status<'_>, paint: Style) -> String {
             if healthy < total { paint.warn(&health) } else { health },
             durability(cluster, paint),
             match recovery_mode(cluster, status.settings) {
+                "on" | "running" | "backoff" if is_refused && status.group.leader != 0 => {
+                    paint.bad("not ready")
+                }
                 "on" if status.group.leader == 0 => paint.bad("no leader"),
                 "on" if is_unready(cluster) => paint.bad("not ready"),
                 "on" => paint.good("on"),
@@ -151,12 +158,23 @@ fn durability(cluster: &pb::Cluster, paint: Style) -> String {
 }
 
 /// Formats the clusters whose primary would not be replaced, faults first.
-fn failover(clusters: &[pb::Cluster], paint: Style) -> String {
+fn failover(status: &Status<'_>, paint: Style) -> String {
+    let clusters = status.clusters;
     if clusters.iter().any(|cluster| cluster.readiness.is_none()) {
         return String::new();
     }
     let mut lines = Vec::new();
     for cluster in clusters {
+        // Its readiness says to wait while an attempt is running.
+        let is_refused =
+            status.assessments.iter().any(|it| it.cluster == cluster.cluster && assessment::is_refused(it));
+        if is_refused && cluster.recovery.is_some() {
+            lines.push((
+                (false, false),
+                format!("{}: {}: see `writes` above", name(cluster), paint.bad("not ready")),
+            ));
+            continue;
+        }
         if let Some(answer) =
             cluster.readiness.as_ref().filter(|answer| answer.ready && !answer.unmatchable.is_empty())
         {
@@ -294,6 +312,7 @@ mod tests {
                 (pb::GroupStatus { leader: 1, ..Default::default() }, pb::Settings::default());
             assert_eq!(recovery_mode(&clusters[0], &settings), "on");
             let status = Status {
+                assessments: &[],
                 group: &group,
                 node_problems: &[],
                 clusters: &clusters,
@@ -319,6 +338,7 @@ mod tests {
         clusters[70].problems.push(pb::Problem { severity: "critical".into(), ..Default::default() });
         let (group, settings) = (pb::GroupStatus::default(), pb::Settings::default());
         let status = Status {
+            assessments: &[],
             group: &group,
             node_problems: &[],
             clusters: &clusters,

@@ -35,6 +35,8 @@ pub struct PendingCommits {
     unacknowledged_total: Option<u64>,
     /// By how much that count has last risen, and when.
     unacknowledged: Option<(u64, u64)>,
+    /// Since when every sample has shown a commit that waits for an acknowledgement or a lock.
+    held_back_since_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +77,9 @@ impl PendingCommits {
             self.moved_ms = at_ms;
         }
         self.sampled_ms = at_ms;
+        let held_since_ms = self.held_back_since_ms.filter(|_| !position_moved && !has_grown);
+        self.held_back_since_ms =
+            queue.filter(|queue| queue.is_held_back).map(|_| held_since_ms.unwrap_or(at_ms));
         let Some(queue) = queue.filter(|queue| !queue.is_held_back) else { return };
         let pending = |session: &CommittingSession| {
             (session.id, PendingCommit::from_session(queue, session, before.get(&session.id), at_ms))
@@ -94,6 +99,11 @@ impl PendingCommits {
     /// Returns how many commits have last ended without an acknowledgement, and when that was seen.
     pub(crate) fn unacknowledged(&self) -> Option<(u64, u64)> {
         self.unacknowledged
+    }
+
+    /// Returns for how long commits have waited for an acknowledgement or a lock, without any progress.
+    pub(crate) fn held_back_ms(&self) -> Option<u64> {
+        Some(self.sampled_ms.saturating_sub(self.held_back_since_ms?))
     }
 
     /// Returns whether the last sample showed no commit.

@@ -34,10 +34,10 @@ pub(super) fn saturated(d: &PrimaryView<'_>) -> String {
             format!("primary {} uses {used} of {max} connections", d.primary.address)
         }
         _ => format!(
-            "primary {} is slow: no response for {} ms now, and for {} ms shortly before",
+            "primary {} is slow: no response for {} now, and for {} shortly before",
             d.primary.address,
-            silent_ms(d),
-            d.recent_pause_ms
+            silence(d),
+            duration(d.recent_pause_ms)
         ),
     }
 }
@@ -73,9 +73,9 @@ pub(super) fn dead(d: &PrimaryView<'_>) -> String {
 
 pub(super) fn stalled(d: &PrimaryView<'_>) -> String {
     format!(
-        "primary {} accepts connections but has not responded to queries for {} ms; {}",
+        "primary {} accepts connections but has not responded to queries for {}; {}",
         d.primary.address,
-        silent_ms(d),
+        silence(d),
         replica_evidence(d)
     )
 }
@@ -111,10 +111,14 @@ pub(super) fn none_replicates(d: &PrimaryView<'_>) -> String {
 pub(super) fn paused(d: &PrimaryView<'_>) -> String {
     match &d.reach {
         Reachability::Answering => {
-            format!("primary {} recently did not respond for {} ms", d.primary.address, d.recent_pause_ms)
+            format!(
+                "primary {} recently did not respond for {}",
+                d.primary.address,
+                duration(d.recent_pause_ms)
+            )
         }
         Reachability::Gone { .. } => format!("{}; too early for a verdict", primary(d)),
-        _ => format!("primary {} has not responded for {} ms", d.primary.address, silent_ms(d)),
+        _ => format!("primary {} has not responded for {}", d.primary.address, silence(d)),
     }
 }
 
@@ -160,18 +164,23 @@ fn primary(d: &PrimaryView<'_>) -> String {
     let address = &d.primary.address;
     match (&d.reach, d.silent_ms) {
         (Reachability::Gone { how }, Some(ms)) => {
-            format!("primary {address} is unreachable ({how}, last response {ms} ms ago)")
+            format!("primary {address} is unreachable ({how}, last response {} ago)", duration(ms))
         }
         (Reachability::Gone { how }, None) => format!("primary {address} is unreachable ({how})"),
         (Reachability::Silent { trouble: Some(why) }, _) => {
-            format!("primary {address} has been unreachable for {} ms ({why})", silent_ms(d))
+            format!("primary {address} has been unreachable for {} ({why})", silence(d))
         }
-        _ => format!("primary {address} has not responded for {} ms", silent_ms(d)),
+        _ => format!("primary {address} has not responded for {}", silence(d)),
     }
 }
 
-fn silent_ms(d: &PrimaryView<'_>) -> u64 {
-    d.silent_ms.unwrap_or(0)
+fn silence(d: &PrimaryView<'_>) -> String {
+    duration(d.silent_ms.unwrap_or(0))
+}
+
+/// Formats a duration. The policy's limits are a few seconds, so up to there every millisecond counts.
+fn duration(ms: u64) -> String {
+    if ms < 10_000 { format!("{ms} ms") } else { super::members::server::format_duration(ms) }
 }
 
 fn replicas(d: &PrimaryView<'_>) -> String {

@@ -27,23 +27,46 @@ pub enum UnstoredCode {
     NodeLacksLog,
     OutsideChannelDown,
     OwnWritesSuspended,
+    WritesDown,
+    LagNotMeasured,
+    NodeDown,
+    NoQuorum,
+    CertificateExpires,
 }
 
 impl UnstoredCode {
-    pub const ALL: &[Self] = &[Self::NodeLacksLog, Self::OutsideChannelDown, Self::OwnWritesSuspended];
+    pub const ALL: &[Self] = &[
+        Self::NodeLacksLog,
+        Self::OutsideChannelDown,
+        Self::OwnWritesSuspended,
+        Self::WritesDown,
+        Self::LagNotMeasured,
+        Self::NodeDown,
+        Self::NoQuorum,
+        Self::CertificateExpires,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::NodeLacksLog => "NodeLacksLog",
             Self::OutsideChannelDown => "OutsideChannelDown",
             Self::OwnWritesSuspended => "OwnWritesSuspended",
+            Self::WritesDown => "WritesDown",
+            Self::LagNotMeasured => "LagNotMeasured",
+            Self::NodeDown => "NodeDown",
+            Self::NoQuorum => "NoQuorum",
+            Self::CertificateExpires => "CertificateExpires",
         }
     }
 
     pub fn severity(self) -> Severity {
         match self {
-            Self::NodeLacksLog | Self::OutsideChannelDown => Severity::Critical,
-            Self::OwnWritesSuspended => Severity::Warning,
+            Self::NodeLacksLog | Self::OutsideChannelDown | Self::WritesDown | Self::NoQuorum => {
+                Severity::Critical
+            }
+            Self::OwnWritesSuspended | Self::LagNotMeasured | Self::NodeDown | Self::CertificateExpires => {
+                Severity::Warning
+            }
         }
     }
 
@@ -51,6 +74,11 @@ impl UnstoredCode {
         match self {
             Self::NodeLacksLog => "a node responds, but does not hold the Raft log",
             Self::OutsideChannelDown => "the primary does not replicate from the source outside its cluster",
+            Self::WritesDown => "the cluster takes no writes, and no other critical problem says so",
+            Self::LagNotMeasured => "the lag query or heartbeat of policy `lag_by` works on no replica",
+            Self::NodeDown => "a node does not respond to the leader",
+            Self::NoQuorum => "a node hears no leader that has a quorum",
+            Self::CertificateExpires => "a certificate expires within two weeks, or has expired",
             Self::OwnWritesSuspended => {
                 "Quorate writes nothing to the cluster, because a replica might fail to apply it"
             }

@@ -5,6 +5,7 @@
 //! `apply`, and the choice of the candidate.
 
 mod aftermath;
+pub mod assessment;
 #[cfg(any(test, feature = "testing"))]
 pub mod fixture;
 mod obstacle;
@@ -109,6 +110,19 @@ impl Readiness {
         for answer in of_datacenter.chain([&mut self.primary_loss]) {
             answer.obstacles.retain(|obstacle| !matches!(obstacle.cause, Cause::NoQuorum { .. }));
             answer.obstacles.push(Obstacle::no_leader());
+        }
+    }
+
+    /// Records that the loss of a datacenter may take the quorum, if too many voters do not say where they are.
+    pub fn note_unplaced_nodes(&mut self, state: &State, probes: &Probes) {
+        let Some((lost, answer)) = self.datacenter_loss.as_mut().filter(|(_, it)| it.is_ready()) else {
+            return;
+        };
+        let datacenter = |node: &u64| probes.node_datacenters.get(node);
+        let elsewhere = state.voters.keys().filter_map(datacenter).filter(|own| **own != *lost).count();
+        if elsewhere < crate::agreement::majority(state.voters.len()) {
+            let nodes = state.voters.keys().copied().filter(|node| datacenter(node).is_none()).collect();
+            answer.obstacles.push(Obstacle::unplaced(nodes));
         }
     }
 
@@ -235,7 +249,12 @@ fn answer(
     };
     if matches!(of_start, Some(Refusal::SlotHeld { .. })) {
         // The running recovery is changing the servers.
-        causes.clear();
+        let running =
+            cluster.slot.and_then(|id| state.recoveries.get(&id)).filter(|it| !it.is_rolling_back());
+        let decision = running.and_then(|it| it.decision.as_ref()).filter(|it| awaits_applier(it, probes));
+        causes = Vec::from_iter(
+            decision.map(|it| Cause::AppliersBlocked { candidate: it.candidate.address.clone() }),
+        );
     } else if !causes.is_empty() && (probes.is_settling || cluster.members.keys().any(is_unprobed)) {
         causes = vec![Cause::NotProbed];
     }
@@ -370,11 +389,20 @@ fn decide(
 }
 
 /// Returns the obstacle if the candidate is not applying its relay log.
-pub(super) fn blocked_applier(decision: &Decision, probes: &Probes) -> Option<Cause> {
+pub fn blocked_applier(decision: &Decision, probes: &Probes) -> Option<Cause> {
     let candidate = decision.candidate.address.clone();
     aftermath::paused(probes)
         .contains(&decision.candidate.server)
         .then_some(Cause::AppliersBlocked { candidate })
+}
+
+/// Returns whether the candidate of a running recovery lacks transactions that it must apply, and makes no progress. Its
+/// IO thread is stopped then, so it may report no lag.
+fn awaits_applier(decision: &Decision, probes: &Probes) -> bool {
+    probes.observations.get(&decision.candidate.server).is_some_and(|seen| {
+        aftermath::is_idle(seen, aftermath::PAUSED_S)
+            && seen.facts.as_ref().is_some_and(|facts| !facts.executed.contains(&decision.must_hold))
+    })
 }
 
 fn missing_grant(decision: &Decision, probes: &Probes) -> Option<Cause> {

@@ -87,7 +87,7 @@ impl State {
 
 impl Recovery {
     /// Returns whether commits had to wait for an acknowledgement, and the failover was bound to keep them.
-    pub(super) fn relies_on_semi_sync(&self) -> bool {
+    pub(crate) fn relies_on_semi_sync(&self) -> bool {
         self.semi_sync.is_some()
             && !self.waived.contains(&Waiver::Loss)
             && self.kind != RecoveryKind::Switchover

@@ -6,7 +6,11 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use super::{EventKind, Recovery, RecoveryKind, State, audit::EventSubject};
-use crate::analysis::{Code, PrimaryEvidence, members::server::format_duration};
+use crate::{
+    agreement::majority,
+    analysis::{Code, PrimaryEvidence, members::server::format_duration},
+    structure::Cluster,
+};
 use quorate_model::{
     address::Address,
     server::{ClusterId, ServerId},
@@ -115,7 +119,55 @@ pub(crate) fn is_outage(code: Code) -> bool {
     matches!(code, Code::DeadPrimary | Code::DeadPrimaryAndSomeReplicas | Code::ReadOnlyPrimary)
 }
 
+/// Returns whether a problem of the primary accompanies an outage that other evidence has shown.
+fn belongs_to_outage(code: Code) -> bool {
+    is_outage(code)
+        || matches!(
+            code,
+            Code::DeadPrimaryAndReplicas
+                | Code::DeadPrimaryWithoutReplicas
+                | Code::StalledPrimary
+                | Code::PrimaryCannotCommit
+                | Code::LockedSemiSyncPrimary
+        )
+}
+
 impl State {
+    /// Returns the wall time at which the present outage of a cluster began. `seen_since` is when the asking node first
+    /// saw it. Problems that follow each other, such as a crash and a read-only restart, are one outage.
+    pub(crate) fn writes_down_since_wall_ms(
+        &self,
+        cluster: &Cluster,
+        seen_since: Option<u64>,
+    ) -> Option<u64> {
+        let primary = cluster.primary_member()?;
+        let open = self.open_problems(&cluster.id).iter();
+        let open = open.filter(|it| it.server == primary.server && belongs_to_outage(it.code));
+        let mut since = open.map(|problem| problem.began_wall_ms).chain(seen_since).min()?;
+        let ended = self.problem_events().iter().rev().filter(|event| {
+            matches!(event.transition, Transition::Ended { returns: 0, .. })
+                && event.address == primary.address
+                && belongs_to_outage(event.code)
+        });
+        for event in ended {
+            let end = event.wall_ms.saturating_sub(event.ago_ms);
+            if end.saturating_add(RECORDED_WITHIN_MS) >= since {
+                since = since.min(end.saturating_sub(event.lasted_ms));
+            }
+        }
+        Some(since)
+    }
+
+    /// Returns the wall time, the reason and the text of the leader's last refusal to start a recovery, unless it has
+    /// started one since.
+    pub fn last_refusal(&self, cluster: &ClusterId) -> Option<(u64, String, String)> {
+        let of_start = |kind| matches!(kind, EventKind::RecoveryRefused | EventKind::RecoveryStarted);
+        let last =
+            self.audit.iter().rev().find(|e| e.cluster.as_ref() == Some(cluster) && of_start(e.kind))?;
+        let EventSubject::Refusal { reason, why } = last.subject()? else { return None };
+        Some((last.wall_ms, reason, why))
+    }
+
     /// Returns the recorded problems of a cluster that have not ended, oldest first.
     pub fn open_problems(&self, cluster: &ClusterId) -> &[RecordedProblem] {
         self.records().problems.open.get(cluster).map_or(&[], Vec::as_slice)
@@ -134,16 +186,24 @@ impl State {
     pub fn outage_began_wall_ms(&self, recovery: &Recovery) -> Option<u64> {
         let of_primary =
             self.problems_before(recovery).iter().filter(|it| it.server == recovery.old_primary.server);
-        let recorded =
-            of_primary.filter(|problem| is_outage(problem.code)).map(|problem| problem.began_wall_ms);
-        let recorded = recorded.min();
         // The verdicts come before the problem is recorded.
-        let verdicts = self.audit.iter().filter(|event| {
-            event.kind == EventKind::Verdict
-                && event.cluster.as_ref() == Some(&recovery.cluster)
-                && recorded.is_some_and(|began_ms| event.wall_ms.abs_diff(began_ms) <= RECORDED_WITHIN_MS)
-                && event.subject() != Some(EventSubject::HealthyVerdict)
-        });
+        let verdicts_near = |began_ms: u64| {
+            self.audit.iter().filter(move |event| {
+                event.kind == EventKind::Verdict
+                    && event.cluster.as_ref() == Some(&recovery.cluster)
+                    && event.wall_ms.abs_diff(began_ms) <= RECORDED_WITHIN_MS
+                    && event.subject() != Some(EventSubject::HealthyVerdict)
+            })
+        };
+        // A primary that shuts down keeps its replicas for a while. Unless the other nodes have missed it too, only the
+        // leader may have been cut off.
+        let is_shared = |problem: &RecordedProblem| {
+            matches!(problem.code, Code::UnreachablePrimary | Code::UnreachablePrimaryWithLaggingReplicas)
+                && verdicts_near(problem.began_wall_ms).count() >= majority(recovery.voters.len())
+        };
+        let outages = of_primary.filter(|problem| belongs_to_outage(problem.code) || is_shared(problem));
+        let recorded = outages.map(|problem| problem.began_wall_ms).min();
+        let verdicts = recorded.into_iter().flat_map(verdicts_near);
         let reported = recovery.evidence.iter().filter_map(|dated| {
             let for_ms = match dated.verdict.failure()?.2.primary {
                 PrimaryEvidence::Gone { .. } => 0,

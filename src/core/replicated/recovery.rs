@@ -393,7 +393,7 @@ impl Recovery {
 
     /// Returns a short statement of whether the promotion loses data, or `None` before a candidate is chosen.
     pub fn loss_summary(&self) -> Option<String> {
-        let Decision { lost, special, .. } = self.decision.as_ref()?;
+        let Decision { lost, special, must_hold, .. } = self.decision.as_ref()?;
         let is_protected =
             self.relies_on_semi_sync() && special.by_position.is_none() && !special.is_history_rewritten;
         if let Some(doubt) = self.loss_doubt().filter(|_| lost.is_empty()) {
@@ -425,7 +425,8 @@ impl Recovery {
                 count_transactions(lost)
             ),
             (false, false) if lost.flavor() == Flavor::MariaDb => {
-                format!("data was lost: transactions at least up to {lost}")
+                let after = if must_hold.is_empty() { String::new() } else { format!(" after {must_hold},") };
+                format!("data was lost: transactions{after} at least up to {lost}")
             }
             (false, false) => format!("data was lost: at least {} ({lost})", count_transactions(lost)),
         })

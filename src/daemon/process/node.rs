@@ -93,7 +93,9 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     actors.context.start_on_fleet_thread(super::log_aliases::follow(actors.context.clone()));
     actors.context.start_on_fleet_thread(backend.clone().track_own_reach());
     actors.context.start_on_fleet_thread(backend.clone().track_reach_of_voters());
-    systemd::start_notifications(&raft, &actors);
+    actors.context.start(backend.clone().record_group_events());
+    actors.context.start(backend.clone().follow_datacenters());
+    systemd::start_notifications(&raft, &actors, config.peers.clone());
     renewal::watch_files(&raft, client_cert.clone());
     actors.context.start_on_fleet_thread(credentials::follow(keyring, configs.clone(), actors.clone()));
     publisher::publish(actors.context.clone(), sink_endpoints.clone());

@@ -1,7 +1,7 @@
 //! systemd notifications (`Type=notify` and `WatchdogSec=`): readiness, status text and watchdog pings.
 //!
 //! A node is ready once it has caught up with its group, so that a rolling restart waits for it. A node that
-//! has not joined a group is ready at once. A watchdog ping is sent only if the observer, the leader task and
+//! has not joined a group is ready too, unless it has lost its data. A watchdog ping is sent only if the observer, the leader task and
 //! Raft all respond.
 
 use std::{
@@ -15,11 +15,14 @@ use std::{
 use tokio::time::{sleep, timeout};
 
 use crate::actors::Actors;
+use quorate_config::PeerAddress;
 use quorate_model::server::ClusterId;
 use quorate_raft::Raft;
 
 /// Interval between two checks whether this node has caught up.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The time in which a leader would contact a node that has lost its data.
+const CONTACT_WAIT: Duration = Duration::from_secs(1);
 /// Extension of systemd's start timeout, requested each time this node finds that it is not ready.
 const START_EXTENSION: Duration = Duration::from_secs(120);
 /// Number of watchdog pings per watchdog timeout.
@@ -32,7 +35,7 @@ struct Notifier {
 }
 
 /// Starts notifying systemd, if `NOTIFY_SOCKET` is set.
-pub(crate) fn start_notifications(raft: &Raft, actors: &Actors) {
+pub(crate) fn start_notifications(raft: &Raft, actors: &Actors, peers: Vec<PeerAddress>) {
     let Some(notifier) = Notifier::connect(std::env::var_os("NOTIFY_SOCKET")) else { return };
     let limit = watchdog_timeout(|name| std::env::var(name).ok(), std::process::id());
     let (raft, actors) = (raft.clone(), actors.clone());
@@ -43,28 +46,44 @@ pub(crate) fn start_notifications(raft: &Raft, actors: &Actors) {
                 None => std::future::pending().await,
             }
         };
-        tokio::join!(notify_when_ready(&notifier, &raft), pings)
+        tokio::join!(notify_when_ready(&notifier, &raft, &peers), pings)
     });
 }
 
-async fn notify_when_ready(notifier: &Notifier, raft: &Raft) {
+async fn notify_when_ready(notifier: &Notifier, raft: &Raft, peers: &[PeerAddress]) {
     loop {
-        let status = match raft.membership().nodes.is_empty() {
-            true => "belongs to no group yet".to_owned(),
-            false => match raft.read_barrier().await {
-                Ok(index) => format!("caught up with its group at log index {index}"),
-                Err(why) => {
-                    // A restart would not restore the quorum, and would interrupt the requests that this node
-                    // can still serve.
-                    let extension = START_EXTENSION.as_micros();
-                    notifier.notify(&format!("STATUS=not ready: {why}\nEXTEND_TIMEOUT_USEC={extension}"));
-                    sleep(READY_POLL_INTERVAL).await;
-                    continue;
-                }
-            },
-        };
-        return notifier.notify(&format!("READY=1\nSTATUS={status}"));
+        match readiness(raft, peers).await {
+            Ok(status) => return notifier.notify(&format!("READY=1\nSTATUS={status}")),
+            // A restart would not restore the quorum, and would interrupt the requests that this node can still serve.
+            Err(why) => notifier.notify(&format!(
+                "STATUS=not ready: {why}\nEXTEND_TIMEOUT_USEC={}",
+                START_EXTENSION.as_micros()
+            )),
+        }
+        sleep(READY_POLL_INTERVAL).await;
     }
+}
+
+/// Returns the status of a node that is ready, or why it is not.
+async fn readiness(raft: &Raft, peers: &[PeerAddress]) -> Result<String, String> {
+    if raft.membership().nodes.is_empty() {
+        sleep(CONTACT_WAIT).await;
+    }
+    if let Some(wiped) = raft.wiped() {
+        return Err(wiped.to_string());
+    }
+    if !raft.membership().nodes.is_empty() {
+        let index = raft.read_barrier().await.map_err(|why| why.to_string())?;
+        return Ok(format!("caught up with its group at log index {index}"));
+    }
+    // A founding member has no data only before its group exists. The group may have no leader to tell it so.
+    let is_founder = peers.iter().any(|peer| peer.id == raft.node_id());
+    for peer in peers.iter().filter(|_| is_founder) {
+        if raft.identify(peer.id, &peer.address.to_string()).await.is_ok_and(|node| node.initialised) {
+            return Err(format!("node {} belongs to the group, of which this node has no data", peer.id));
+        }
+    }
+    Ok("belongs to no group yet".to_owned())
 }
 
 async fn ping_watchdog(notifier: &Notifier, raft: &Raft, actors: &Actors, interval: Duration) {

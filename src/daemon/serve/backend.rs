@@ -1,9 +1,11 @@
 //! The node's implementation of the API backend: reads, submissions, discovery, plans and group membership
 //! changes.
 
+mod assessment;
 mod binding;
 mod checking;
 mod discovering;
+mod group_health;
 mod membership;
 mod outside;
 mod problem_history;
@@ -40,9 +42,10 @@ use quorate_api::backend::{
 };
 use quorate_core::{
     agreement::DatedVerdict,
+    analysis::node::UnstoredCode,
     plan::{
         declared_primary::LastSeen,
-        readiness::{Probes, Readiness, outlook::Outlook},
+        readiness::{Probes, Readiness, assessment::Writes, outlook::Outlook},
         reseed::Readings,
         watermarks,
     },
@@ -370,6 +373,19 @@ impl Backend for NodeBackend {
 
     fn readiness(&self, cluster: &ClusterId) -> Option<Readiness> {
         self.local_readiness(cluster)
+    }
+
+    fn writes(&self, cluster: &ClusterId) -> (Writes, u64) {
+        let wall_ms = self.context.ports.host.wall_ms();
+        (self.assess(cluster, wall_ms), wall_ms)
+    }
+
+    async fn lock_holders(&self, server: &Address) -> Option<String> {
+        self.describe_lock_holders(server).await
+    }
+
+    async fn group_problems(&self) -> Vec<(UnstoredCode, String)> {
+        self.local_group_problems().await
     }
 
     fn probes(&self, cluster: &ClusterId) -> Option<Probes> {

@@ -90,6 +90,9 @@ impl Session {
                 return lost;
             }
             if !self.relay.is_busy() && is_flushed && !is_replaced {
+                if server.registration.guard.traffic.drain.is_unfit() && self.relay.open_work().is_none() {
+                    return lost;
+                }
                 match self.poll_idle(context, server, timers, hold)? {
                     Idle::Interrupted(event) => return Poll::Ready(Ok(event)),
                     Idle::Begun => continue,

@@ -105,7 +105,9 @@ impl Session {
         let Server { mut link, mut registration } = server;
         let is_expected = poll_fn(|context| {
             let is_held = registration.guard.traffic.drain.is_requested(context);
-            Poll::Ready(is_held || registration.is_replaced(context))
+            Poll::Ready(
+                is_held || registration.guard.traffic.drain.is_unfit() || registration.is_replaced(context),
+            )
         });
         let (is_expected, last_words) =
             (is_expected.await || examination.is_some(), link.buffers.inbox.clone());

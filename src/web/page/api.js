@@ -57,7 +57,7 @@ export async function read(service, method, fields = {}) {
   try {
     return { value: await request(path({})), stale: false }
   } catch (error) {
-    const leaderless = error instanceof Refused && ['NO_LEADER', 'NO_MAJORITY'].includes(error.reason)
+    const leaderless = error instanceof Refused && ['NO_LEADER', 'NOT_LEADER', 'NO_QUORUM', 'NO_MAJORITY'].includes(error.reason)
     if (!leaderless || 'stale' in fields) throw error
     return { value: await request(path({ stale: true })), stale: true }
   }

@@ -17,8 +17,9 @@ import { navigate, routeTo } from './routes.js'
 import { assess, describeReadiness, describeRecovery, hasFault, isUnknown, isUnready, LEVEL_LABELS, needsAcknowledgement } from './status.js'
 import { Topology } from './tree.js'
 import { formatAgo, formatDuration, nameOf, pluralize, withCode } from './words.js'
+import { useAssessments, Writes } from './writes.js'
 
-/** @import { Cluster as ClusterInfo, Member, Problem, RecoveryRecord } from 'api' */
+/** @import { Assessment, Cluster as ClusterInfo, Member, Problem, RecoveryRecord } from 'api' */
 /** @import { Branch } from './layout.js' */
 /** @import { Level } from './status.js' */
 
@@ -85,6 +86,9 @@ export function ReseedCards({ cluster, members, recent = false }) {
   })
 }
 
+/** Returns whether no other card says why a cluster is not ready. @param {ClusterInfo} info */
+const isUnexplained = info => !info.paused.length && !info.problems.some(({ code }) => code === 'CannotFailOver')
+
 /** Shows the settings and conditions that prevent automatic recovery. @param {{ info: ClusterInfo, name: string }} props */
 function SuspensionCards({ info, name }) {
   const scope = { cluster: info.cluster, name }
@@ -101,8 +105,8 @@ function SuspensionCards({ info, name }) {
 /** @param {{ level: Level, text: string }} props */
 export const HealthBadge = ({ level, text }) => html`<span class="health-badge ${level}"><${HealthIcon} level=${level} />${text}</span>`
 
-/** Returns the health of the whole cluster, by the rules of the overview. @param {ClusterInfo} info @param {RecoveryRecord} [last] */
-const clusterLevel = (info, last) => assess({ ...info, blocked: info.blocks.length > 0, recoveries_enabled: info.recoveries?.enabled ?? true }, info.problems, last).level
+/** Returns the health of the whole cluster, by the rules of the overview. @param {ClusterInfo} info @param {RecoveryRecord} [last] @param {Assessment} [assessment] */
+const clusterLevel = (info, last, assessment) => assess({ ...info, blocked: info.blocks.length > 0, recoveries_enabled: info.recoveries?.enabled ?? true }, info.problems, last, assessment).level
 
 /** @param {{ info: ClusterInfo, branches: Branch[] }} props */
 function Summary({ info, branches }) {
@@ -118,15 +122,16 @@ function Summary({ info, branches }) {
   </dl>`
 }
 
-/** Shows the most severe problems, and folds the others so that the topology stays in view. @param {{ problems: Problem[], members: Member[] }} props */
-function Problems({ problems, members }) {
+/** Shows the most severe problems, and folds the others so that the topology stays in view. @param {{ problems: Problem[], members: Member[], needsOperator: boolean }} props */
+function Problems({ problems, members, needsOperator }) {
+  const shown = needsOperator ? 0 : PROBLEMS_SHOWN
   const [open, setOpen] = useState(false)
-  const cards = (/** @type {Problem[]} */ some) => some.map(problem => html`<${ProblemCard} key=${problem.code + problem.server} problem=${problem}
+  const cards = (/** @type {Problem[]} */ some) => some.map(problem => html`<${ProblemCard} key=${problem.code + problem.server} problem=${needsOperator ? { ...problem, repair: 'nothing' } : problem}
     member=${members.find(member => member.address === problem.server)} />`)
-  const more = problems.slice(PROBLEMS_SHOWN)
-  return html`${cards(problems.slice(0, PROBLEMS_SHOWN))}
+  const more = problems.slice(shown)
+  return html`${cards(problems.slice(0, shown))}
     ${more.length > 0 && html`<details open=${open} onToggle=${(/** @type {any} */ event) => setOpen(event.target.open)}>
-      <summary>${pluralize(more.length, 'more problem')}</summary>${open && cards(more)}
+      <summary>${pluralize(more.length, shown ? 'more problem' : 'problem')}</summary>${open && cards(more)}
     </details>`}`
 }
 
@@ -150,10 +155,11 @@ export function Cluster({ name: requested }) {
   const isRelevant = (/** @type {{ cluster: string, alias: string }} */ event) => !event.cluster || [requested, id.current].includes(event.cluster) || event.alias === requested
   const { value, error } = useRead('Topology', 'GetCluster', { cluster: requested }, { every: 1000, on: isRelevant })
   const { value: list } = useRead('Recovery', 'ListRecoveries', { cluster: requested, limit: 5 }, { on: isRelevant })
+  const { value: assessed } = useAssessments(requested)
   const { events } = useLive()
   // A drag holds the whole view, because a card that appears above the topology would also move the drop target.
-  const [{ info, last, recentEvents }, hold] = useHold({
-    info: value, last: list?.recoveries[0], recentEvents: events.filter(event => event.cluster === value?.cluster).slice(-EVENTS_SHOWN).reverse(),
+  const [{ info, assessment, last, recentEvents }, hold] = useHold({
+    info: value, assessment: assessed?.assessments[0], last: list?.recoveries[0], recentEvents: events.filter(event => event.cluster === value?.cluster).slice(-EVENTS_SHOWN).reverse(),
   })
   const running = last?.id === info?.recovery ? last : undefined
   const branches = useMemo(() => info ? branchesOf(info, running) : [], [info, running])
@@ -162,7 +168,9 @@ export function Cluster({ name: requested }) {
   id.current = info.cluster
   const name = nameOf(info)
   const scope = { cluster: info.cluster, name }
-  const level = clusterLevel(info, last)
+  const level = clusterLevel(info, last, assessment)
+  // Its banner says all that matters then.
+  const needsOperator = assessment?.writes === 'down' && !assessment.ends_by_itself
   const reseeded = info.members.filter(isHeldByReseed)
   const addresses = (/** @type {Member[]} */ members) => members.map(member => member.address)
 
@@ -179,13 +187,15 @@ export function Cluster({ name: requested }) {
           <button class="destructive" onClick=${() => openDialog(operations.failover(scope))}>Force failover</button>`}
       </p>
     </header>
+    <${Writes} assessment=${assessment} />
     <${Summary} info=${info} branches=${branches} />
-    ${last && html`<${RecoveryCard} record=${last} info=${info} />`}
+    ${!needsOperator && info.recovery === undefined && isUnready(info.readiness) && isUnexplained(info) && html`<article class="card note"><p>${withCode(describeReadiness(info.readiness))}</p></article>`}
+    ${last && !needsOperator && html`<${RecoveryCard} record=${last} info=${info} />`}
     ${reseeded.length > 0 && html`<${ReseedCards} cluster=${info.cluster} members=${reseeded} />`}
-    <${Problems} problems=${info.problems} members=${info.members} />
+    <${Problems} problems=${info.problems} members=${info.members} needsOperator=${needsOperator} />
     ${Boolean(info.readiness?.unmatchable?.length) && html`<article class="card note"><p>A failover leaves these replicas stopped if they are behind: ${info.readiness?.unmatchable.join(', ')}.</p></article>`}
     ${info.readiness?.ready && isUnready(info.datacenter_readiness) && html`<article class="card note"><p>${withCode(describeReadiness(info.datacenter_readiness))}</p></article>`}
-    <${SuspensionCards} info=${info} name=${name} />
+    ${!needsOperator && html`<${SuspensionCards} info=${info} name=${name} />`}
     <${Topology} branches=${branches} label=${`Servers of ${name}`} hold=${hold} editable=${mayOperate(info)}
       open=${(/** @type {Member} */ member) => navigate(routeTo('server', name, member.address))}
       move=${(/** @type {Member[]} */ moved, /** @type {Member | undefined} */ target) => openDialog(operations.move({ ...scope, servers: addresses(moved), below: target?.address }))}

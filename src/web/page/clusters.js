@@ -11,12 +11,16 @@ import { scrollToRow, Rows } from './rows.js'
 import { LEVEL_LABELS, clusterStatuses, describeReadiness, hasFault, headline, isUnknown, lostData, withNodes } from './status.js'
 import { Totals } from './totals.js'
 import { formatAgo, formatTime, pluralize, withCode } from './words.js'
+import { useAssessments, Writes } from './writes.js'
 
 /** @import { ClusterFigures, ClusterSummary, GroupStatus, RecoveryRecord } from 'api' */
 /** @import { ClusterStatus } from './status.js' */
 
 /** The number of recent recoveries in which the last failover of each cluster is looked up. */
 const RECOVERIES = 200
+/** The most clusters without writes that get a banner. The list has all of them at its top. */
+const BANNERS_MAX = 3
+const SAID_BY_HEADLINE = ['NodeDown', 'NoQuorum']
 
 /** @param {ClusterStatus} status @param {ClusterFigures} [figures] */
 const searchText = ({ name, cluster, level, text }, figures) =>
@@ -108,20 +112,22 @@ export function Clusters({ group }) {
   const clusters = useRead('Topology', 'ListClusters', { figures: true }, { every: 1500, on: () => true })
   const problems = useRead('Topology', 'ListProblems', {}, { every: 1500, on: () => true })
   const history = useRead('Recovery', 'ListRecoveries', { limit: RECOVERIES }, { every: 30000, on: event => event.recovery !== 0 || event.kind === 'acknowledged' })
-  const recoveries = history.value?.recoveries
+  const recoveries = history.value?.recoveries, assessments = useAssessments().value?.assessments
   // Without its problems and recoveries, a broken cluster would look healthy.
   const statuses = useMemo(
-    () => clusters.value && problems.value && recoveries && clusterStatuses(clusters.value.clusters, problems.value.problems, recoveries),
-    [clusters.value, problems.value, recoveries],
+    () => clusters.value && problems.value && recoveries && clusterStatuses(clusters.value.clusters, problems.value.problems, recoveries, assessments),
+    [clusters.value, problems.value, recoveries, assessments],
   )
   const figures = useMemo(() => new Map(clusters.value?.figures.map(one => [one.cluster, one])), [clusters.value])
   if (!statuses || !recoveries) return html`<${Pending} error=${clusters.error ?? problems.error ?? history.error} />`
 
   const summary = withNodes(headline(statuses), group)
-  const nodeProblems = problems.value?.problems.filter(problem => !problem.cluster) ?? []
+  const nodeProblems = problems.value?.problems.filter(problem => !problem.cluster && !SAID_BY_HEADLINE.includes(problem.code)) ?? []
   const isComplete = recoveries.length < RECOVERIES
+  const down = assessments?.filter(({ writes }) => writes === 'down').slice(0, BANNERS_MAX) ?? []
   return html`
-    <section class="verdict ${summary.level}" aria-live="polite"><h1>${summary.title}</h1><p>${withCode(summary.text)}</p></section>
+    ${down.map(assessment => html`<${Writes} key=${assessment.cluster} assessment=${assessment} />`)}
+    <section class="verdict ${summary.level}" aria-live="polite"><h1>${summary.title}</h1>${!down.length && html`<p>${withCode(summary.text)}</p>`}</section>
     ${nodeProblems.map(problem => html`<section class="verdict ${problem.severity === 'critical' ? 'bad' : 'warn'}"><p><strong>${problem.code}</strong>: ${withCode(problem.text)}</p></section>`)}
     ${statuses.length === 0 ? isAdmin() && html`<button class="main" onClick=${() => startOperation('discover')}>Add a cluster</button>` : html`
       <${Totals} statuses=${statuses} figures=${figures} recoveries=${recoveries} isComplete=${isComplete} group=${group} />

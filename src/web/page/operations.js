@@ -109,6 +109,14 @@ export const operations = {
     values: { acks: String(acks), across_datacenters },
     ...topologyChange(({ acks, across_datacenters }) => ({ [across_datacenters && acks !== '0' ? 'semi_sync_across_datacenters' : 'semi_sync']: { cluster, acks: Number(acks) } })),
   }),
+  replication: ({ server, start }) => ({
+    title: `${start ? 'Start' : 'Stop'} replication on ${server}`,
+    about: start ? 'Starts the IO and SQL threads.' : 'Stops the IO and SQL threads. They stay stopped until you start them.',
+    confirm: `${start ? 'Start' : 'Stop'} replication`,
+    destructive: !start,
+    fields: [], values: {},
+    ...topologyChange(() => ({ tend: { server, replicate: start } })),
+  }),
   detach: ({ server }) => ({
     title: `Detach ${server}`,
     about: 'The server applies its relay log and then stops replicating until it is attached again.',

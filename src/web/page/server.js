@@ -11,6 +11,7 @@ import { html } from './preact.js'
 import { useRead } from './reads.js'
 import { routeTo } from './routes.js'
 import { enumLabel, formatDuration, nameOf, withCode } from './words.js'
+import { WritesOf } from './writes.js'
 
 /** @import { Member } from 'api' */
 
@@ -61,8 +62,10 @@ export function Server({ cluster, address }) {
 
   const server = member.address, replicas = value.members.filter(other => other.source_server === member.server).length
   const scope = { cluster: value.cluster, name: nameOf(value) }
+  const isReplicating = member.live?.receiver === 'running' && member.live.applier_running
   const changed = !isHeldByReseed(member) && ['MEMBER_STATE_CHANGED', 'MEMBER_STATE_QUARANTINED'].includes(member.state)
   return html`${back}
+    <${WritesOf} cluster=${cluster} />
     <header class="subject stacked">
       <h1 class="name host">${wrapAtDots(server)}</h1>
       <${HealthBadge} ...${healthOf(member)} />
@@ -73,6 +76,9 @@ export function Server({ cluster, address }) {
           ${member.role === 'ROLE_DETACHED'
             ? html`<button onClick=${() => openDialog(operations.attach({ server }))}>Attach</button>`
             : html`<button class="destructive" onClick=${() => openDialog(operations.detach({ server }))}>Detach</button>`}`}
+        ${member.role !== 'ROLE_PRIMARY' && member.live?.receiver && !isHeldByReseed(member) && html`
+          ${!isReplicating && html`<button onClick=${() => openDialog(operations.replication({ server, start: true }))}>Start replication</button>`}
+          ${(member.live.receiver !== 'stopped' || member.live.applier_running) && html`<button class="destructive" onClick=${() => openDialog(operations.replication({ server, start: false }))}>Stop replication</button>`}`}
         ${member.depth > 1 && html`<button onClick=${() => openDialog(operations.swap({ server }))}>Swap with source</button>`}
         ${replicas > 1 && html`<button onClick=${() => openDialog(operations.regroup({ server }))}>Regroup replicas</button>`}
         ${member.role === 'ROLE_INTERMEDIATE' && html`<button onClick=${() => openDialog(operations.clear({ server }))}>Move replicas away</button>`}

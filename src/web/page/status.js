@@ -1,9 +1,9 @@
 // Computes the status of each cluster, and the headline that tells an on-call engineer whether action is
 // needed.
 
-import { pluralize, listed, nameOf, enumLabel, formatDuration } from './words.js'
+import { capitalize, pluralize, listed, nameOf, enumLabel, formatDuration } from './words.js'
 
-/** @import { ClusterSummary, GroupStatus, Problem, Readiness, RecoveryRecord } from 'api' */
+/** @import { Assessment, ClusterSummary, GroupStatus, Problem, Readiness, RecoveryRecord } from 'api' */
 
 /**
  * `bad`: needs an operator now. `busy`: a recovery is running. `warn`: available, but should be reviewed. `note`: informational,
@@ -65,9 +65,11 @@ export function describeReadiness(readiness) {
  * Returns the severity of a cluster and its cause, for both the overview and the cluster view.
  * @param {Pick<ClusterSummary, 'recovery' | 'blocked' | 'recoveries_enabled' | 'readiness' | 'datacenter_readiness'>} cluster
  * @param {Problem[]} problems The cluster's problems, most severe first. @param {RecoveryRecord | undefined} last Its latest recovery.
+ * @param {Assessment} [assessment] Whether it takes writes, which comes before everything else.
  * @returns {{ level: Level, text: string }}
  */
-export function assess(cluster, problems, last) {
+export function assess(cluster, problems, last, assessment) {
+  if (assessment?.writes === 'down') return { level: assessment.ends_by_itself ? 'busy' : 'bad', text: `Writes are down: ${assessment.why}` }
   if (cluster.recovery !== undefined) {
     const text = last?.id === cluster.recovery ? describeRecovery(last) : 'A recovery is running'
     return { level: last?.fence_unknown ? 'bad' : 'busy', text }
@@ -75,6 +77,7 @@ export function assess(cluster, problems, last) {
   const worst = problems[0]
   if (worst?.severity === 'critical') return { level: 'bad', text: worst.text }
   if (last && needsAcknowledgement(last) && last.state === 'RECOVERY_STATE_FAILED') return { level: 'bad', text: describeRecovery(last) }
+  if (assessment?.writes === 'unknown') return { level: 'warn', text: capitalize(assessment.why) }
   if (hasFault(cluster.readiness)) return { level: 'warn', text: describeReadiness(cluster.readiness) }
   if (cluster.blocked) return { level: 'warn', text: `In cooldown until acknowledged${last ? `: ${describeRecovery(last)}` : ''}` }
   if (worst?.severity === 'warning') return { level: 'warn', text: worst.text }
@@ -91,9 +94,10 @@ const sortKey = name => name.toLowerCase().replace(/\d+/g, digits => digits.padS
 /**
  * Returns the status of all clusters, most severe first.
  * @param {ClusterSummary[]} clusters @param {Problem[]} problems @param {RecoveryRecord[]} recoveries Newest first.
- * @returns {ClusterStatus[]}
+ * @param {Assessment[]} [assessments] @returns {ClusterStatus[]}
  */
-export function clusterStatuses(clusters, problems, recoveries) {
+export function clusterStatuses(clusters, problems, recoveries, assessments = []) {
+  const assessmentOf = new Map(assessments.map(assessment => [assessment.cluster, assessment]))
   const problemsByCluster = Map.groupBy(problems, problem => problem.cluster)
   /** @type {Map<string, RecoveryRecord>} */
   const newest = new Map()
@@ -105,7 +109,7 @@ export function clusterStatuses(clusters, problems, recoveries) {
   }
   const rank = (/** @type {ClusterStatus} */ status) => LEVELS.indexOf(status.level)
   return clusters
-    .map(cluster => ({ cluster, name: nameOf(cluster), lastFailover: failovers.get(cluster.cluster), ...assess(cluster, problemsByCluster.get(cluster.cluster) ?? [], newest.get(cluster.cluster)) }))
+    .map(cluster => ({ cluster, name: nameOf(cluster), lastFailover: failovers.get(cluster.cluster), ...assess(cluster, problemsByCluster.get(cluster.cluster) ?? [], newest.get(cluster.cluster), assessmentOf.get(cluster.cluster)) }))
     .map(status => ({ status, rank: rank(status), sortKey: sortKey(status.name) }))
     .sort((a, b) => a.rank - b.rank || (a.sortKey < b.sortKey ? -1 : 1))
     .map(({ status }) => status)

@@ -13,6 +13,7 @@ const LABELS: &[(&str, &str)] = &[
     ("quorate_cluster_failover_obstacles", "`cluster`, `reason`, `severity`"),
     ("quorate_cluster_problems", "`cluster`, `code`, `severity`"),
     ("quorate_cluster_", "`cluster`"),
+    ("quorate_server_", "`cluster`, `server`"),
     ("quorate_raft_peer_", "`node`"),
     ("quorate_recoveries_ended_", "`cluster`, `kind`, `ending`"),
     ("quorate_recovery_phase_", "`cluster`, `phase`"),

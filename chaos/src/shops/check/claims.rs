@@ -5,6 +5,33 @@
 use super::Violation;
 use crate::shops::snapshot::{Ledger, ServerState, Snapshot};
 
+/// Requires that the assessment agrees with the clients' ledger and with the problems, and shows a way out.
+pub fn writes(now: &Snapshot, _: &Ledger) -> Vec<Violation> {
+    let Some((status, said)) = now.status.as_ref().and_then(|it| Some((it, it.assessment.as_ref()?))) else {
+        return Vec::new();
+    };
+    // A story can also stop the clients with a lock of its own, or cut only them off.
+    let is_writable = now.primary().and_then(|it| it.facts.as_ref()).is_some_and(|facts| facts.is_writable);
+    let can_be_seen = now.is_everything_back || !is_writable;
+    let (is_down, why) = (said.writes == "down", said.why.as_deref().unwrap_or_default());
+    let needs_operator = is_down && !said.ends_by_itself;
+    let found = [
+        ("writes-work", said.writes == "working" && !now.has_recent_write && can_be_seen),
+        ("writes-down", is_down && now.writes_flow && now.has_quorum),
+        ("no-way-out", needs_operator && said.ways_out.is_empty()),
+        ("no-critical-problem", needs_operator && status.problems.iter().all(|it| it.severity != "critical")),
+    ];
+    let text = format!(
+        "Quorate says that writes are {} ({why}); a recent commit: {}",
+        said.writes, now.has_recent_write
+    );
+    found
+        .into_iter()
+        .filter(|(_, holds)| *holds)
+        .map(|(kind, _)| Violation::new(format!("claims/{kind}"), &text))
+        .collect()
+}
+
 /// The words with which an event says that a recovery lost nothing.
 pub const NOTHING_LOST: [&str; 3] =
     ["no acknowledged writes were lost", "no data was lost", "no confirmed write was lost"];

@@ -144,6 +144,22 @@ fn a_healthy_cluster_passes() {
 }
 
 #[test]
+fn the_assessment_must_agree_with_the_ledger() {
+    let says = |now: &mut Snapshot, writes: &str| {
+        status(now).assessment =
+            Some(crate::shops::snapshot::Assessment { writes: writes.into(), ..Default::default() });
+    };
+    finds(&[], |now, _| says(now, "working"));
+    finds(&["claims/writes-down", "claims/no-way-out", "claims/no-critical-problem"], |now, _| {
+        says(now, "down")
+    });
+    finds(&["liveness/stays-read-only", "claims/writes-work"], |now, _| {
+        stop_writes(now);
+        says(now, "working");
+    });
+}
+
+#[test]
 fn tables_may_differ_only_by_filters_and_local_writes() {
     let differ = |now: &mut Snapshot| drop(facts(now, 2).checksums.insert("app.entries".into(), "8".into()));
     finds(&["data/tables-differ"], |now, _| differ(now));

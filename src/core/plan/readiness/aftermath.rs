@@ -35,7 +35,7 @@ const APPLIED_LAG_S: u64 = 1;
 /// How long a replica must have applied nothing, with that much lag, to count as blocked.
 const BLOCKED_S: u64 = 10;
 /// The same time for a candidate, whose pause delays the failover itself.
-const PAUSED_S: u64 = 2;
+pub(super) const PAUSED_S: u64 = 2;
 
 /// The predicted probe results.
 pub(super) struct Aftermath<'a> {
@@ -161,20 +161,29 @@ pub(super) fn paused(probes: &Probes) -> BTreeSet<ServerId> {
     applying_nothing(probes, PAUSED_S, |_, _| true)
 }
 
+/// Returns whether the probes of a server have shown no new transaction for this long.
+pub(super) fn is_idle(seen: &Observation, for_s: u64) -> bool {
+    let since_ms = seen.last_advance.as_ref().map(|advance| advance.at_ms).or(seen.watched_since_ms);
+    seen.answered_ms
+        .zip(since_ms)
+        .is_some_and(|(now_ms, since_ms)| now_ms.saturating_sub(since_ms) >= for_s * 1_000)
+}
+
 fn applying_nothing(
     probes: &Probes,
     for_s: u64,
     counts: fn(&ServerFacts, &Channel) -> bool,
 ) -> BTreeSet<ServerId> {
-    let is_blocked = |seen: &Observation| {
-        let since_ms = seen.last_advance.as_ref().map(|advance| advance.at_ms).or(seen.watched_since_ms)?;
-        let facts = seen.facts.as_deref()?;
-        let lags = |channel: &Channel| {
-            counts(facts, channel) && channel.delay_s == 0 && channel.lag_s >= Some(for_s)
-        };
-        Some(seen.answered_ms?.saturating_sub(since_ms) >= for_s * 1_000 && facts.channels.iter().any(lags))
+    let lags = |facts: &ServerFacts| {
+        facts
+            .channels
+            .iter()
+            .any(|channel| counts(facts, channel) && channel.delay_s == 0 && channel.lag_s >= Some(for_s))
     };
-    let blocked = probes.observations.iter().filter(|(_, seen)| is_blocked(seen) == Some(true));
+    let blocked = probes
+        .observations
+        .iter()
+        .filter(|(_, seen)| is_idle(seen, for_s) && seen.facts.as_deref().is_some_and(lags));
     blocked.map(|(server, _)| server.clone()).collect()
 }
 

@@ -11,6 +11,7 @@ use quorate_model::address::Address;
 
 /// The number of ruled-out candidates that a message lists. `quorate plan` lists all.
 const CANDIDATES_LISTED: usize = 4;
+const PLACE_FIX: &str = "Set `datacenter` in the configuration file of each node, and restart it";
 const QUORUM_FIX: &str = "Start or reconnect a majority of the nodes; `quorate nodes status` lists them";
 
 /// The reason why a primary would not be replaced.
@@ -49,6 +50,8 @@ pub enum Cause {
     AppliersBlocked { candidate: Address },
     #[error("{primary} is back but stays read-only: {why}")]
     StaysReadOnly { primary: Address, why: String },
+    #[error("the quorum may be lost too, because no datacenter is known for {}", node_list(nodes))]
+    NodesNotPlaced { nodes: Vec<u64> },
 }
 
 fn node_list(nodes: &[u64]) -> String {
@@ -76,7 +79,7 @@ impl Cause {
         match self {
             Self::NoPrimary => "NO_PRIMARY",
             Self::NoLeader | Self::NoQuorum { .. } => "NO_LEADER",
-            Self::NotProbed | Self::VotersNotAsked => "NOT_PROBED",
+            Self::NotProbed | Self::VotersNotAsked | Self::NodesNotPlaced { .. } => "NOT_PROBED",
             Self::NoElectableNode { .. } => "NO_ELECTABLE_NODE",
             Self::AppliersBlocked { .. } => "APPLIERS_BLOCKED",
             Self::StaysReadOnly { .. } => "STAYS_READ_ONLY",
@@ -131,6 +134,10 @@ impl Obstacle {
 
     pub(super) fn no_leader() -> Self {
         Self { cause: Cause::NoLeader, fix: QUORUM_FIX.into() }
+    }
+
+    pub(super) fn unplaced(nodes: Vec<u64>) -> Self {
+        Self { cause: Cause::NodesNotPlaced { nodes }, fix: PLACE_FIX.into() }
     }
 
     /// Returns the cause, followed by the fix.
@@ -200,6 +207,7 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
                 .into();
         }
         Cause::NoElectableNode { .. } => return "Free space in their `data_dir`, or repair the disks".into(),
+        Cause::NodesNotPlaced { .. } => return PLACE_FIX.into(),
         Cause::MissingGrant { .. } | Cause::StaysReadOnly { .. } => return String::new(),
     };
     match refusal {

@@ -44,6 +44,8 @@ pub(crate) struct Circumstances {
     pub may_have_released: bool,
     /// An administrator has written on it after its fence.
     pub has_later_writes: bool,
+    /// The recovery's record lists all that the server has beyond the primary, as never acknowledged.
+    pub is_unconfirmed_on_record: bool,
 }
 
 impl Circumstances {
@@ -69,6 +71,13 @@ impl Circumstances {
             is_off_harmlessly: is_off_harmlessly(state, recovery, start, returned),
             may_have_released: returned.identity.flavor == Flavor::MariaDb
                 && !state.has_all_committed(recovery.id, returned, primary),
+            is_unconfirmed_on_record: recovery.relies_on_semi_sync()
+                && recovery.loss_doubt().is_none()
+                && recovery.decision.as_ref().is_some_and(|decision| {
+                    decision.special.unread_retired.is_empty()
+                        && decision.special.by_position.is_none()
+                        && decision.lost.contains(&returned.executed.subtract(&primary.executed))
+                }),
             has_later_writes: state.has_written_since_fence(recovery.id, returned),
             was_lost_later: recovery.decision.as_ref().is_some_and(|decision| {
                 cluster.epoch > recovery.epoch + 1 && !primary.executed.contains(&decision.must_hold)
@@ -220,6 +229,9 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
         }
         RejoinCause::LeftBehind if returned.channels.is_empty() => {
             "client writes may be lost: they were written on this server while it had no source"
+        }
+        RejoinCause::LeftBehind if known.is_unconfirmed_on_record => {
+            "no confirmed write was lost: it received them from the old primary, and no semi-sync replica acknowledged them"
         }
         RejoinCause::LeftBehind => {
             "client writes may be lost: it received them from its former source, and the primary did not"

@@ -3,8 +3,8 @@
 //! A failover that ends without a candidate was either refused or has failed. To tell the two apart, the leader
 //! makes the failover's own decision from its probes (`readiness::promotion_refusal`), which changes no server and
 //! runs no hook. A refused failover is taken out of the circuit breaker's count, and its backoff is lifted when
-//! that decision finds a candidate. Until then the backoff paces real attempts, which may find a candidate that the
-//! probes do not show.
+//! that decision finds a candidate. Until then a real attempt is made only every few minutes, in case it finds a
+//! candidate that the probes do not show.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,7 @@ use quorate_core::mutant::{Mutant, is_injected};
 use quorate_core::{
     plan::readiness,
     replicated::{Change, State, state::READINESS_LEVEL},
+    structure::Cluster,
 };
 use quorate_model::server::ClusterId;
 
@@ -28,6 +29,8 @@ const PROPOSAL_RETRY_MS: u64 = 500;
 /// The number of times that the backoff is lifted at once during one failure. If the attempts are still refused
 /// then, the probes and the real decision disagree, and `retry_backoff_ms` must pass between two lifts.
 const PROMPT_LIFTS: u32 = 5;
+/// The time after which a refused failover is tried again although the probes show no change.
+const REPEAT_AFTER_MS: u64 = 300_000;
 
 /// The clusters whose latest failover has not chosen a candidate.
 #[derive(Debug, Default)]
@@ -78,6 +81,17 @@ fn refusal_request_id(recovery: u64) -> String {
 }
 
 impl Leader {
+    /// Returns whether the cluster's latest recovery is a failover that was refused a short while ago.
+    pub(super) fn was_just_refused(&self, cluster: &Cluster) -> bool {
+        let wall_ms = self.context.ports.host.wall_ms();
+        self.context.read(|state| {
+            state.undecided_failover(cluster).is_some_and(|recovery| {
+                state.requests.contains_key(&refusal_request_id(recovery.id))
+                    && wall_ms.abs_diff(recovery.started_wall_ms) < REPEAT_AFTER_MS
+            })
+        })
+    }
+
     /// Follows a cluster's latest failover if it has no candidate. Call it whenever a node reports a failure of
     /// the primary or the log changes the cluster.
     pub(super) fn follow_undecided_failover(&mut self, id: &ClusterId) {

@@ -182,7 +182,7 @@ impl Leader {
         now_ms < self.verdicts.veto_deadlines[id]
     }
 
-    /// Returns why this node's probes show that the failover would make things worse. The outer `None` means that
+    /// Returns why this node's probes show that the failover would make things worse, or would be refused again. The outer `None` means that
     /// this cannot be decided yet.
     fn refusal_from_probes(&mut self, cluster: &Cluster, code: Code) -> Option<Option<Refusal>> {
         let probes = self.observer.latest(&cluster.id).map(readiness::probes);
@@ -196,13 +196,14 @@ impl Leader {
             ))));
         }
         let is_alive = code == Code::PrimaryCannotCommit;
-        let would_only_harm = |probes: &Probes| {
+        let is_repetition = self.was_just_refused(cluster);
+        let is_futile = |probes: &Probes| {
             self.context.read(|state| {
-                would_strand_a_replica(state, cluster, probes)
+                (is_repetition || would_strand_a_replica(state, cluster, probes))
                     && promotion_refusal(state, cluster, probes).is_some()
             })
         };
-        if !is_alive && !probes.as_ref().is_some_and(would_only_harm) {
+        if !is_alive && !probes.as_ref().is_some_and(is_futile) {
             return Some(None);
         }
         let (mut probes, peers) = (probes?, self.peer_watermarks.entry(cluster.id.clone()).or_default());

@@ -15,8 +15,11 @@ use quorate_api::backend::{Failure, PlanView, RoleChange};
 use quorate_core::{
     analysis::checks,
     plan::{
-        channels::Channels, choose::DecisionInputs, live_primary, manual, outside_channel, preview,
-        readiness::describe_return, revoked, switchover,
+        channels::Channels,
+        choose::DecisionInputs,
+        live_primary, manual, outside_channel, preview,
+        readiness::{blocked_applier, describe_return},
+        revoked, switchover,
     },
     refusal::Refusal,
     replicated::{Decision, RecoveryKind, State, recovery::Waiver},
@@ -128,8 +131,9 @@ impl RoleChanges {
                     "{why}. A failover waits for it, and if that takes too long, `on_too_few_ackers` applies"
                 )
             }));
+            let probes = readiness::probes(snapshot.seen.clone());
+            warnings.extend(blocked_applier(decision, &probes).map(|cause| cause.to_string()));
             if is_primary_writable && request.waived.contains(&Waiver::Verdict) {
-                let probes = readiness::probes(snapshot.seen.clone());
                 refused_by.extend(live_primary::blocked_successor(decision, &inputs, &probes));
             }
         }

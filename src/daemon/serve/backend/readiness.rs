@@ -34,6 +34,7 @@ impl NodeBackend {
         let mut readiness = readiness::evaluate(state, cluster, probes);
         readiness
             .note_unresolved(cluster, |address| self.context.ports.servers.has_stopped_resolving(address));
+        readiness.note_unplaced_nodes(state, probes);
         readiness
     }
 

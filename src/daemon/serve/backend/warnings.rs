@@ -37,6 +37,31 @@ const PRIVILEGED_CLIENTS: &str = "SELECT GROUP_CONCAT(DISTINCT IF(u.GRANTEE IS N
 /// Lists the scheduled events that kill sessions. Quorate sees only the events for which it has the EVENT privilege.
 const KILLING_EVENTS: &str = "SELECT GROUP_CONCAT(EVENT_SCHEMA,'.',EVENT_NAME SEPARATOR ', ') FROM information_schema.EVENTS \
     WHERE STATUS='ENABLED' AND EVENT_DEFINITION REGEXP '(?i)(^|[^a-z])kill([^a-z]|$)'";
+/// Lists the application's MEMORY tables, its other tables without transactions, and those without a unique key.
+/// Quorate sees only the tables on which it has a privilege.
+const RISKY_TABLES: &str = "SELECT GROUP_CONCAT(IF(e='MEMORY',n,NULL) SEPARATOR ', '), \
+    GROUP_CONCAT(IF(e IN ('MyISAM','Aria','MRG_MYISAM','CSV','ARCHIVE'),n,NULL) SEPARATOR ', '), \
+    GROUP_CONCAT(IF(k IS NULL,n,NULL) SEPARATOR ', ') \
+    FROM (SELECT CONCAT(t.TABLE_SCHEMA,'.',t.TABLE_NAME) n, t.ENGINE e, s.TABLE_NAME k FROM information_schema.TABLES t \
+    LEFT JOIN (SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME FROM information_schema.STATISTICS WHERE NON_UNIQUE=0) s \
+    ON s.TABLE_SCHEMA=t.TABLE_SCHEMA AND s.TABLE_NAME=t.TABLE_NAME WHERE t.TABLE_TYPE='BASE TABLE' \
+    AND t.TABLE_SCHEMA NOT IN ('mysql','sys','performance_schema','information_schema','quorate')) a";
+/// The risk and the fix for each column of [`RISKY_TABLES`].
+const TABLE_RISKS: [(&str, &str); 3] = [
+    (
+        "a restart empties these MEMORY tables, and a replica then logs that under a GTID of its own, which stops \
+         replication in strict mode or counts as errant",
+        "ALTER TABLE ... ENGINE=InnoDB",
+    ),
+    (
+        "these tables have no transactions, so after a crash they disagree with the binlog, and replication stops on them",
+        "ALTER TABLE ... ENGINE=InnoDB",
+    ),
+    (
+        "these tables have no primary or unique key, so a replica scans them for each changed row, and a failover waits for that",
+        "ALTER TABLE ... ADD PRIMARY KEY (...)",
+    ),
+];
 
 impl NodeBackend {
     /// Returns the warnings about a cluster, or about one server of it, from this node's observations.
@@ -47,6 +72,7 @@ impl NodeBackend {
         let privileged = self.privileged_clients(&cluster, only).await;
         let killers = self.killing_events(&cluster).await;
         let mut warnings = self.unavailable_features(&cluster, only).await;
+        warnings.extend(self.risky_tables(&cluster, only).await);
         self.raft.read(|state| {
             let view = View {
                 cluster: &cluster,
@@ -154,6 +180,37 @@ impl NodeBackend {
             }));
         }
         warnings
+    }
+
+    /// Returns what in the application's schema can break or hold up replication.
+    async fn risky_tables(&self, cluster: &Cluster, only: Option<&ServerId>) -> Vec<CheckFinding> {
+        let primary =
+            cluster.primary_member().filter(|primary| only.is_none_or(|only| *only == primary.server));
+        let Some(Member { address, .. }) = primary else { return Vec::new() };
+        let warning = |text: String, mend: &str| CheckFinding {
+            check: "schema".to_owned(),
+            server: address.to_string(),
+            text,
+            mend: mend.to_owned(),
+            nodes: [self.raft.node_id()].into(),
+        };
+        match self
+            .context
+            .within(TABLES_TIMEOUT, self.context.ports.servers.query(address, RISKY_TABLES))
+            .await
+        {
+            Some(Ok(row)) => (row.into_iter().zip(TABLE_RISKS))
+                .filter_map(|(tables, (risk, fix))| {
+                    Some(warning(format!("{risk}: {}", sanitize_text(&tables?, NAMES_MAX)), fix))
+                })
+                .collect(),
+            // The findings report a primary that cannot be read.
+            Some(Err(_)) => Vec::new(),
+            None => vec![warning(
+                "its tables could not be listed in time".to_owned(),
+                "check that each one uses InnoDB and has a primary key",
+            )],
+        }
     }
 
     /// Returns a warning if a scheduled event kills sessions on a MariaDB primary with semi-sync.

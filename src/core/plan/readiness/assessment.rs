@@ -1,0 +1,441 @@
+//! The one assessment of whether a cluster takes writes. Every view renders it, and none judges for itself.
+//!
+//! Like readiness, it decides nothing. It asks the functions of a real failover or reopening what they would do.
+
+#[cfg(test)]
+mod tests;
+mod unreachable;
+
+use super::{Probes, aftermath::Present, decide_return};
+use crate::{
+    analysis::{
+        derive::{PrimaryView, Reachability},
+        observation::Observation,
+        problem::{NO_SERVERS, View},
+        repairable,
+    },
+    plan::opening::{Obstacle, returned::Opening},
+    replicated::{Recovery, RecoveryKind, State, recovery::Phase},
+    structure::{Cluster, Durability, Member},
+};
+use quorate_model::{
+    address::Address,
+    facts::{Receiver, ServerFacts},
+    policy::Policy,
+};
+
+/// How long a commit must wait for an acknowledgement or a lock before writes count as down.
+const HANGS_AFTER_MS: u64 = 2_000;
+/// How long Quorate may wait for something that usually takes seconds, before an operator is told to act.
+const PATIENCE_MS: u64 = 20_000;
+
+/// Whether a cluster takes writes, as far as one node can tell.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Writes {
+    /// The primary responds, is writable, and has no commit that hangs.
+    Working,
+    /// The node lacks the evidence, for this reason.
+    Unknown(String),
+    /// An operator has made the primary read-only.
+    ReadOnlyByRequest(Outage),
+    Down(Outage),
+}
+
+/// A period without writes.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Outage {
+    /// The beginning in Unix milliseconds. `None` until that is on record, which takes about a second.
+    pub since_wall_ms: Option<u64>,
+    pub reason: Reason,
+    /// The cause, with the server that it concerns.
+    pub why: String,
+    /// What Quorate is waiting for. `None` if the outage will not end without an operator.
+    pub waiting_for: Option<String>,
+    /// What an operator can do, safest first. Empty while Quorate is expected to end the outage.
+    pub ways_out: Vec<WayOut>,
+    /// The server on which a session's lock holds everything up.
+    pub locked: Option<Address>,
+}
+
+/// The kind of an outage. docs/operate/on-call.md has a section for each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    NoPrimary,
+    /// The primary does not respond, and nothing is known to stop its failover.
+    PrimaryDown,
+    FailoverRefused,
+    FailoverWaits,
+    Switchover,
+    ReadOnly,
+    CommitsHang,
+}
+
+impl Reason {
+    /// Returns the stable name that clients see.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NoPrimary => "NO_PRIMARY",
+            Self::PrimaryDown => "PRIMARY_DOWN",
+            Self::FailoverRefused => "FAILOVER_REFUSED",
+            Self::FailoverWaits => "FAILOVER_WAITS",
+            Self::Switchover => "SWITCHOVER",
+            Self::ReadOnly => "READ_ONLY",
+            Self::CommitsHang => "COMMITS_HANG",
+        }
+    }
+}
+
+/// One thing that ends an outage.
+#[derive(Debug, Clone, PartialEq)]
+pub struct WayOut {
+    pub action: String,
+    /// The command that does it, if Quorate has one.
+    pub command: Option<String>,
+    pub cost: String,
+}
+
+impl WayOut {
+    fn free(action: String) -> Self {
+        Self { action, command: None, cost: "nothing".into() }
+    }
+
+    fn run(action: &str, command: String, cost: &str) -> Self {
+        Self { action: action.into(), command: Some(command), cost: cost.into() }
+    }
+}
+
+impl Outage {
+    fn new(reason: Reason, why: String, ways_out: Vec<WayOut>) -> Self {
+        Self { since_wall_ms: None, reason, why, waiting_for: None, ways_out, locked: None }
+    }
+
+    fn waiting_for(self, what: impl Into<Option<String>>) -> Self {
+        Self { waiting_for: what.into(), ..self }
+    }
+}
+
+impl Writes {
+    /// Returns the stable name that clients see.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Working => "working",
+            Self::Unknown(_) => "unknown",
+            Self::ReadOnlyByRequest(_) => "read_only",
+            Self::Down(_) => "down",
+        }
+    }
+}
+
+/// One node's evidence about a cluster.
+#[derive(Clone, Copy)]
+pub struct Assessor<'a> {
+    pub state: &'a State,
+    pub cluster: &'a Cluster,
+    pub probes: &'a Probes,
+    /// The node whose probes these are.
+    pub node: u64,
+    pub has_leader: bool,
+    /// The present time in Unix milliseconds.
+    pub wall_ms: u64,
+}
+
+impl<'a> Assessor<'a> {
+    pub fn writes(&self) -> Writes {
+        let view = self.view();
+        let Some(primary) = PrimaryView::new(&view) else { return self.without_primary() };
+        let address = &primary.primary.address;
+        let seen = self.probes.observations.get(&primary.primary.server);
+        let reading = seen.and_then(|seen| Some((seen, seen.facts.as_deref()?)));
+        match (&primary.reach, reading) {
+            (Reachability::Answering | Reachability::Pausing, Some((seen, facts))) if facts.writable() => {
+                self.while_writable(primary.primary, seen, facts)
+            }
+            (Reachability::Answering | Reachability::Pausing, Some(_)) => {
+                self.while_read_only(primary.primary)
+            }
+            (Reachability::Answering | Reachability::Pausing, None) => {
+                Writes::Unknown(format!("primary {address} has not been read yet"))
+            }
+            (Reachability::Unknown { why }, _) => Writes::Unknown(why.clone()),
+            (Reachability::Saturated, _) => Writes::Unknown(format!(
+                "primary {address} has too many connections: it refuses new ones, and cannot be read"
+            )),
+            (Reachability::LoginFailed { why }, _) => {
+                Writes::Unknown(format!("this node cannot read primary {address}: {why}"))
+            }
+            _ => self.while_unreachable(&view, &primary),
+        }
+    }
+
+    fn policy(&self) -> &'a Policy {
+        self.state.policy_of(&self.cluster.id)
+    }
+
+    fn view(&self) -> View<'a> {
+        View {
+            cluster: self.cluster,
+            observations: &self.probes.observations,
+            policy: self.policy(),
+            downtimes: &self.state.downtimes,
+            orders: &self.state.orders,
+            now_ms: self.probes.now_ms,
+            urgent_round_done_ms: None,
+            recoveries_running: self.cluster.slot.is_some(),
+            moving: &NO_SERVERS,
+        }
+    }
+
+    fn facts(&self, member: &Member) -> Option<&'a ServerFacts> {
+        Present { cluster: self.cluster, policy: self.policy(), probes: self.probes }.facts(member)
+    }
+
+    fn recovery(&self) -> Option<&'a Recovery> {
+        self.state.recoveries.get(&self.cluster.slot?)
+    }
+
+    /// Returns a member other than the primary that takes writes.
+    fn other_writer(&self) -> Option<&'a Member> {
+        let mut others =
+            self.cluster.members.values().filter(|it| self.cluster.primary.as_ref() != Some(&it.server));
+        others.find(|member| self.facts(member).is_some_and(ServerFacts::writable))
+    }
+
+    /// Dates an outage that this node has seen for `seen_for_ms`, and checks whether it can still end by itself.
+    fn down(&self, mut outage: Outage, seen_for_ms: Option<u64>) -> Writes {
+        let seen_since = seen_for_ms.map(|ms| self.wall_ms.saturating_sub(ms));
+        outage.since_wall_ms = self.state.writes_down_since_wall_ms(self.cluster, seen_since);
+        let for_ms = outage.since_wall_ms.map_or(0, |since| self.wall_ms.saturating_sub(since));
+        if !self.has_leader {
+            outage.why += ". The Quorate nodes have no leader, so they can repair nothing";
+            outage.waiting_for = None;
+            let action = "Start or reconnect a majority of the Quorate nodes. This lists them";
+            outage.ways_out.insert(0, WayOut::run(action, "quorate nodes status".into(), "nothing"));
+        } else if outage.waiting_for.is_some() && for_ms < PATIENCE_MS {
+            outage.ways_out.clear();
+        }
+        Writes::Down(outage)
+    }
+
+    fn without_primary(&self) -> Writes {
+        if let Some(writer) = self.other_writer() {
+            return Writes::Unknown(format!(
+                "the cluster has no single primary, but {} is writable",
+                writer.address
+            ));
+        }
+        let action = "Make the most advanced server writable and the others its replicas, and then run";
+        let way =
+            WayOut::run(action, "quorate set-primary SERVER".into(), "writes that only another server has");
+        self.down(Outage::new(Reason::NoPrimary, "the cluster has no primary".into(), vec![way]), None)
+    }
+
+    fn while_writable(&self, primary: &Member, seen: &Observation, facts: &ServerFacts) -> Writes {
+        let (address, name, semi_sync) = (&primary.address, self.cluster.name(), &facts.semi_sync);
+        if let Some(stall) = seen.pending_commits.stall() {
+            let cause = if stall.disk_is_full { "its disk is full" } else { "its disks may have stalled" };
+            let ways = vec![
+                WayOut::free(format!("Free or repair the disks of {address}")),
+                self.forced_failover(true),
+            ];
+            let is_due = self.policy().failover_stalled_commits_ms > 0
+                && self.has_no_suspension()
+                && crate::plan::live_primary::refusal(self.state, self.cluster, self.probes).is_none();
+            let outage = Outage::new(
+                Reason::CommitsHang,
+                format!("commits on {address} do not complete: {cause}"),
+                ways,
+            );
+            let failover = (is_due || self.recovery().is_some()).then(|| "the failover".to_owned());
+            return self.down(outage.waiting_for(failover), Some(stall.for_ms));
+        }
+        let waited_ms =
+            seen.answered_ms.zip(seen.ack_wait_since_ms).map(|(now, since)| now.saturating_sub(since));
+        let lacks_ackers = matches!(self.cluster.durability, Durability::SemiSync { .. })
+            && !self.probes.is_settling
+            && semi_sync.source_status == Some(true)
+            && semi_sync
+                .source_clients
+                .is_some_and(|clients| clients < semi_sync.source_wait_for.unwrap_or(1));
+        if lacks_ackers || waited_ms >= Some(HANGS_AFTER_MS) {
+            let why =
+                format!("commits on {address} wait for a semi-sync replica, and none acknowledges them");
+            let outage = Outage::new(Reason::CommitsHang, why, self.ways_to_an_acker());
+            return self.down(outage.waiting_for(self.acker_on_its_way()), waited_ms);
+        }
+        if let Some(held_ms) = seen.pending_commits.held_back_ms().filter(|ms| *ms >= HANGS_AFTER_MS) {
+            let why = format!("commits on {address} wait for a lock, such as a backup's");
+            let outage = Outage::new(Reason::CommitsHang, why, vec![end_the_lock(address)]);
+            return self.down(Outage { locked: Some(address.clone()), ..outage }, Some(held_ms));
+        }
+        match self.recovery().filter(|recovery| recovery.fence_unknown()) {
+            Some(recovery) => Writes::Unknown(format!(
+                "recovery {} of {name} is being rolled back, and its fence of {address} may still take effect",
+                recovery.id
+            )),
+            None => Writes::Working,
+        }
+    }
+
+    fn has_no_suspension(&self) -> bool {
+        !self.probes.only_observes && self.state.suspension_refusal(self.cluster).is_none()
+    }
+
+    /// Returns the replicas of the primary that are in service, each with its facts if it responds.
+    fn replicas(&self) -> impl Iterator<Item = (&'a Member, Option<&'a ServerFacts>)> {
+        let cluster = self.cluster;
+        let is_direct =
+            move |it: &&Member| it.is_in_service() && it.source.is_some() && it.source == cluster.primary;
+        cluster.members.values().filter(is_direct).map(|member| (member, self.facts(member)))
+    }
+
+    fn receiver_of(&self, member: &Member, facts: Option<&ServerFacts>) -> Option<Receiver> {
+        Some(self.cluster.channel_of(member, facts?)?.receiver)
+    }
+
+    /// Names a replica that responds and tries to receive, so that it will acknowledge without an operator.
+    fn acker_on_its_way(&self) -> Option<String> {
+        let (member, _) = self.replicas().find(|(member, facts)| {
+            self.receiver_of(member, *facts).is_some_and(|receiver| receiver != Receiver::Stopped)
+        })?;
+        Some(format!("{} to acknowledge", member.address))
+    }
+
+    fn ways_to_an_acker(&self) -> Vec<WayOut> {
+        let repair = |(member, facts): (&Member, Option<&ServerFacts>)| match self.receiver_of(member, facts)
+        {
+            None => WayOut::free(format!("Start {}, or make it reachable", member.address)),
+            Some(Receiver::Stopped) => WayOut::run(
+                "Start replication",
+                format!("quorate replica start {}", member.address),
+                "nothing",
+            ),
+            Some(_) => WayOut::free(format!("Repair the connection from {} to the primary", member.address)),
+        };
+        let give_up = WayOut::run(
+            "Go on without semi-sync",
+            format!("quorate semi-sync off {}", self.cluster.name()),
+            "the waiting commits are confirmed with no copy, and a failover can lose writes until semi-sync is on again",
+        );
+        self.replicas().take(2).map(repair).chain([give_up]).collect()
+    }
+
+    fn while_read_only(&self, primary: &Member) -> Writes {
+        let address = &primary.address;
+        let make_writable =
+            |cost| WayOut::run("Make it writable", format!("quorate read-only off {address}"), cost);
+        let outage = |why: String, ways| Outage::new(Reason::ReadOnly, why, ways);
+        if self.cluster.is_read_only_by_request() {
+            let why = format!("an operator has made primary {address} read-only");
+            return Writes::ReadOnlyByRequest(outage(why, vec![make_writable("nothing")]));
+        }
+        if let Some(recovery) = self.recovery() {
+            return self.during(recovery, format!("primary {address} is read-only"), None);
+        }
+        if self.probes.is_settling {
+            return Writes::Unknown(format!(
+                "primary {address} was read-only, and has not been read since the last change"
+            ));
+        }
+        if let Some(writer) = self.other_writer() {
+            let why = format!("primary {address} is read-only, and {} is writable", writer.address);
+            let demote = format!("quorate read-only on {}", writer.address);
+            let ways = vec![
+                accept_as_primary(writer),
+                WayOut::run(
+                    "Or make that server read-only",
+                    demote,
+                    "the writes that it has taken stay only there",
+                ),
+            ];
+            return self.down(outage(why, ways), None);
+        }
+        let reopens = self.policy().reopen_restarted_primary && self.has_no_suspension();
+        let back = format!("primary {address} is back, but read-only");
+        let outage = match decide_return(self.state, self.cluster, primary, self.probes) {
+            None => {
+                let repairs = repairable::makes_primary_writable(self.policy()) && self.has_no_suspension();
+                let cost = "nothing, unless somebody made it read-only on purpose";
+                outage(format!("primary {address} is read-only"), vec![make_writable(cost)])
+                    .waiting_for(repairs.then(|| "the nodes to agree on making it writable".to_owned()))
+            }
+            Some(Ok(Opening::Reopen)) => outage(back, vec![make_writable("nothing")])
+                .waiting_for(reopens.then(|| "the nodes to agree on making it writable".to_owned())),
+            Some(Ok(Opening::Replace { .. })) => outage(back, vec![self.forced_failover(true)])
+                .waiting_for(reopens.then(|| "the failover to a replica that has all its writes".to_owned())),
+            Some(Err(obstacle)) => {
+                let why = format!("{back}: {obstacle}").replace("CLUSTER", self.cluster.name());
+                let start = |server: &dyn std::fmt::Display| {
+                    let start = WayOut::free(format!("Start {server}, or make it reachable"));
+                    vec![start, make_writable("confirmed writes that only the unreachable server has")]
+                };
+                let (ways, waiting_for) = match &obstacle {
+                    Obstacle::TooFewAckers { .. } => (self.ways_to_an_acker(), self.acker_on_its_way()),
+                    Obstacle::SemiSyncOff => {
+                        let command = format!("quorate semi-sync on {}", self.cluster.name());
+                        (
+                            vec![WayOut::run("Switch it on", command, "nothing")],
+                            Some("semi-sync to be restored".into()),
+                        )
+                    }
+                    Obstacle::UnreadReplica(server) => (start(server), None),
+                    Obstacle::UnreadAcker(server)
+                    | Obstacle::UnconfirmedPosition(server)
+                    | Obstacle::UnsettledCandidate { candidate: server, .. } => (start(server), None),
+                    Obstacle::Tables(_) => (
+                        vec![self.forced_failover(true), make_writable("rows that its tables may lack")],
+                        None,
+                    ),
+                    _ => (vec![self.forced_failover(true)], None),
+                };
+                outage(why, ways).waiting_for(waiting_for.filter(|_| reopens))
+            }
+        };
+        self.down(outage, None)
+    }
+
+    /// Assesses a cluster whose primary takes no writes while a recovery runs.
+    fn during(&self, recovery: &Recovery, why: String, seen_for_ms: Option<u64>) -> Writes {
+        let (id, is_switchover) = (recovery.id, recovery.kind == RecoveryKind::Switchover);
+        let (reason, kind) = match is_switchover {
+            true => (Reason::Switchover, "switchover"),
+            false => (Reason::PrimaryDown, "failover"),
+        };
+        let seen_for_ms = seen_for_ms.max(Some(self.wall_ms.saturating_sub(recovery.started_wall_ms)));
+        let outage = match self.blocked_candidate(recovery) {
+            Some(candidate) => {
+                let why =
+                    format!("{why}. Its {kind} waits for {candidate}, whose SQL thread applies nothing");
+                let outage = Outage::new(Reason::FailoverWaits, why, vec![end_the_lock(candidate)]);
+                Outage { locked: Some(candidate.clone()), ..outage }
+            }
+            None => {
+                let look = WayOut::run("See which step is slow", format!("quorate recovery {id}"), "nothing");
+                let what = if recovery.is_rolling_back() { "the rollback of " } else { "" };
+                Outage::new(reason, why, vec![look]).waiting_for(format!("{what}{kind} {id}"))
+            }
+        };
+        self.down(outage, seen_for_ms)
+    }
+
+    /// Returns the candidate of a recovery if it has a backlog and applies nothing.
+    fn blocked_candidate<'r>(&self, recovery: &'r Recovery) -> Option<&'r Address> {
+        let decision = recovery.decision.as_ref().filter(|_| recovery.phase == Phase::Decided)?;
+        let is_blocked = !recovery.is_rolling_back() && super::awaits_applier(decision, self.probes);
+        is_blocked.then_some(&decision.candidate.address)
+    }
+}
+
+fn end_the_lock(server: &Address) -> WayOut {
+    WayOut {
+        action: format!(
+            "Wait for the lock or the long transaction on {server}, or end its session there with KILL"
+        ),
+        command: None,
+        cost: "that session's work, such as a backup".into(),
+    }
+}
+
+fn accept_as_primary(writer: &Member) -> WayOut {
+    let command = format!("quorate set-primary {}", writer.address);
+    WayOut::run("If that server is the primary now, say so", command, "nothing; a known loss is refused")
+}

@@ -1,0 +1,108 @@
+use super::*;
+use crate::{
+    analysis::observation::ProbeResult,
+    plan::readiness::{
+        Voter,
+        fixture::{Fixture, NOW_MS},
+    },
+    samples::id,
+};
+
+const WALL_MS: u64 = 1_000_000;
+
+fn assess(fixture: &Fixture, has_leader: bool) -> Writes {
+    let (state, probes) = (&fixture.state, &fixture.probes);
+    Assessor { state, cluster: fixture.cluster(), probes, node: 1, has_leader, wall_ms: WALL_MS }.writes()
+}
+
+fn outage(fixture: &Fixture) -> Outage {
+    match assess(fixture, true) {
+        Writes::Down(outage) => outage,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn last_command(outage: &Outage) -> &str {
+    outage.ways_out.last().and_then(|way| way.command.as_deref()).unwrap_or_default()
+}
+
+fn seen(fixture: &mut Fixture, n: u32) -> &mut Observation {
+    fixture.probes.observations.get_mut(&id(n)).unwrap()
+}
+
+/// Returns a protected cluster whose primary died five seconds ago.
+fn with_dead_primary() -> Fixture {
+    let mut fixture = Fixture::semi_sync(3);
+    fixture.kill(1);
+    seen(&mut fixture, 1).answered_ms = Some(NOW_MS - 5_000);
+    for n in 2..=3 {
+        seen(&mut fixture, n).source_lost_ms = Some(NOW_MS - 4_000);
+        let channel = &mut fixture.facts(n).channels[0];
+        (channel.receiver, channel.receiver_error) = (Receiver::Connecting, Some((2003, String::new())));
+    }
+    fixture
+}
+
+#[test]
+fn a_healthy_cluster_takes_writes_and_an_unprobed_one_is_unknown() {
+    let mut fixture = Fixture::semi_sync(3);
+    assert_eq!(assess(&fixture, true), Writes::Working);
+    fixture.probes.observations.clear();
+    assert_eq!(assess(&fixture, true).name(), "unknown");
+}
+
+#[test]
+fn a_failover_that_can_proceed_needs_no_operator() {
+    let outage = outage(&with_dead_primary());
+    assert_eq!((outage.reason, outage.since_wall_ms), (Reason::PrimaryDown, Some(WALL_MS - 5_000)));
+    assert!(outage.waiting_for.is_some() && outage.ways_out.is_empty(), "{outage:?}");
+}
+
+#[test]
+fn a_refused_failover_names_every_waiver_that_it_needs() {
+    let mut fixture = with_dead_primary();
+    fixture.kill(3);
+    let refused = outage(&fixture);
+    assert_eq!((refused.reason, &refused.waiting_for), (Reason::FailoverRefused, &None));
+    assert!(refused.ways_out[1].action.starts_with("Start db3:3306"), "{refused:?}");
+    assert!(last_command(&refused).ends_with(" --waive loss"), "{refused:?}");
+    fixture.state.recoveries_switch.enabled = false;
+    assert!(last_command(&outage(&fixture)).ends_with(" --waive disabled --waive loss"));
+}
+
+#[test]
+fn nothing_ends_by_itself_without_a_leader() {
+    let Writes::Down(outage) = assess(&with_dead_primary(), false) else { panic!("writes are down") };
+    assert_eq!(outage.waiting_for, None);
+    assert_eq!(outage.ways_out[0].command.as_deref(), Some("quorate nodes status"));
+}
+
+#[test]
+fn a_primary_that_another_node_reads_is_not_called_down() {
+    let mut fixture = Fixture::semi_sync(3);
+    let primary = seen(&mut fixture, 1);
+    primary.answered_ms = Some(NOW_MS - 5_000);
+    primary.last_attempt = Some((NOW_MS, ProbeResult::Silent { greeted: false }));
+    assert_eq!(assess(&fixture, true).name(), "down");
+    fixture.probes.voters.insert(2, Voter::Responding { unread: [].into(), can_lead: true });
+    assert_eq!(assess(&fixture, true).name(), "unknown");
+}
+
+#[test]
+fn a_read_only_primary_is_an_outage_unless_an_operator_asked_for_it() {
+    let mut fixture = Fixture::semi_sync(3);
+    fixture.facts(1).read_only = true;
+    assert_eq!(last_command(&outage(&fixture)), "quorate read-only off db1:3306");
+    fixture.cluster_mut().desired.read_only_in_epoch = Some(fixture.cluster().epoch);
+    assert_eq!(assess(&fixture, true).name(), "read_only");
+}
+
+#[test]
+fn commits_without_an_acker_hang_until_an_operator_acts() {
+    let mut fixture = Fixture::semi_sync(2);
+    fixture.facts(2).channels[0].receiver = Receiver::Stopped;
+    seen(&mut fixture, 1).ack_wait_since_ms = Some(NOW_MS - 3_000);
+    let outage = outage(&fixture);
+    assert_eq!((outage.reason, &outage.waiting_for), (Reason::CommitsHang, &None));
+    assert_eq!(outage.ways_out[0].command.as_deref(), Some("quorate replica start db2:3306"));
+}
