@@ -38,16 +38,22 @@ impl std::fmt::Display for ExtraOption {
     }
 }
 
-/// Returns the guide's `my.cnf` as command-line options, without the lines that name one server.
+/// Returns the guide's `my.cnf` as command-line options, without the lines that name one server. The tests of reseeds
+/// and of scheduled events add the lines for those.
 pub fn guide_options(release: Release) -> Vec<String> {
     const PER_SERVER: [&str; 3] = ["server_id", "report_host", "report_port"];
+    const OF_FEATURES: [&str; 2] = ["plugin_load_add = mysql_clone.so", "event_scheduler = ON"];
     let heading = if release.is_mariadb { "On MariaDB:" } else { "On MySQL:" };
     let (_, rest) = GUIDE
         .split_once(&format!("{heading}\n\n```ini\n[mysqld]\n"))
         .expect("the production guide has a my.cnf for each flavor");
     // The guide asks for this line on MySQL 5.7. `translate` makes its other changes for that version.
     let added = release.is_mysql_5_7().then_some("log_bin = binlog");
-    let lines = rest.lines().take_while(|line| *line != "```").chain(added);
+    let lines = rest
+        .lines()
+        .take_while(|line| *line != "```")
+        .filter(|line| !OF_FEATURES.contains(line))
+        .chain(added);
     let settings = lines.map(|line| line.split_once(" = ").expect("the guide writes `name = value`"));
     settings
         .filter(|(name, _)| !PER_SERVER.contains(name))

@@ -46,7 +46,7 @@ use quorate_model::{
 };
 use quorate_proto::v1 as pb;
 
-pub use self::group::{GroupChange, GroupView, NodeRole, NodeView, Program, StateHash};
+pub use self::group::{GroupChange, GroupView, LogHealth, NodeRole, NodeView, Program, StateHash};
 
 /// The error of a backend call.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
@@ -344,19 +344,6 @@ pub struct RequestState {
     /// Held from planning an operation until it is committed, so that the next plan takes it into account. Two
     /// plans that each leave enough semi-sync replicas could leave none when combined.
     pub planning: tokio::sync::Mutex<()>,
-}
-
-/// What a node knows about the replication of the log.
-#[derive(Debug, Clone, Default)]
-pub struct LogHealth {
-    /// The leader, if it is heard and has a quorum.
-    pub leader: Option<u64>,
-    /// Whether this node hears no such leader. A backend that cannot tell sets neither field.
-    pub is_leader_silent: bool,
-    /// Why this node is not known to hold the log.
-    pub doubt: Option<&'static str>,
-    /// On the leader, the followers that do not hold the log, each with the evidence.
-    pub followers_without_log: BTreeMap<u64, String>,
 }
 
 /// The node's functions that the API uses. The implementation must put a timeout on every call.

@@ -20,6 +20,7 @@ use super::{
     status::{as_message, bad_field, check_free_text, refused, status_as_message},
 };
 use quorate_core::{
+    plan::readiness::Cause,
     refusal::Refusal,
     replicated::{Change, Outcome, RecoveryKind, State, command::AckScope, recovery::Waiver},
     structure::rejoin_tasks::{RejoinCause, RejoinTaskStage, quarantine_text},
@@ -335,14 +336,15 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
         // why.
         let refused = state.last_refusal(&id).filter(|_| agreement.agreed && cluster.slot.is_none());
         // The plan has read the servers, and a running recovery has a field of its own.
+        let is_covered = |cause: &Cause| {
+            matches!(
+                cause,
+                Cause::NotProbed | Cause::VotersNotAsked | Cause::Refused(Refusal::SlotHeld { .. })
+            )
+        };
         let obstacles =
-            super::readiness::messages(readiness.as_ref(), state, now_ms).0.unwrap_or_default().obstacles;
-        let obstacles =
-            obstacles.into_iter().filter(|it| !["NOT_PROBED", "SLOT_HELD"].contains(&it.reason.as_str()));
-        let obstacles = obstacles.map(|it| match it.fix.is_empty() {
-            true => (it.reason, it.text),
-            false => (it.reason, format!("{}. {}", it.text, it.fix)),
-        });
+            readiness.iter().flat_map(|it| &it.primary_loss.obstacles).filter(|it| !is_covered(&it.cause));
+        let obstacles = obstacles.map(|it| (it.cause.reason().to_owned(), it.text()));
         for (reason, text) in refused.map(|(_, reason, why)| (reason, why)).into_iter().chain(obstacles) {
             if against.iter().all(|known| known.reason != reason) {
                 against.push(pb::Refusal { reason, text, ..Default::default() });

@@ -99,7 +99,10 @@ fn to_replicas(
     let fallback = view.primary.iter().filter(|_| or_primary && !view.is_promoting()).cloned().collect();
     // A replica at `max_connections` may have room again by now, so it is the last resort.
     let groups = [addresses(local), addresses(remote), fallback, addresses(full)];
-    let is_unfit = |server: &&Replica| !(server.replicates && in_time(server) || view.is_promoting());
+    // A node that cannot reach a replica knows nothing against it.
+    let is_unfit = |server: &&Replica| {
+        server.is_reachable && !(server.replicates && in_time(server) || view.is_promoting())
+    };
     let unfit = in_service().filter(is_unfit).map(|server| server.address.clone()).collect();
     let kept = in_service().map(|server| &server.address).chain(&view.primary).cloned().collect();
     Route {

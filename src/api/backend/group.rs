@@ -107,3 +107,16 @@ pub enum GroupChange {
     /// Raises the feature level to that of the nodes' release.
     FinishUpgrade,
 }
+
+/// What a node knows about the replication of the log.
+#[derive(Debug, Clone, Default)]
+pub struct LogHealth {
+    /// The leader, if it is heard and has a quorum.
+    pub leader: Option<u64>,
+    /// Whether this node hears no such leader. A backend that cannot tell sets neither field.
+    pub is_leader_silent: bool,
+    /// Why this node is not known to hold the log.
+    pub doubt: Option<&'static str>,
+    /// On the leader, the followers that do not hold the log, each with the evidence.
+    pub followers_without_log: std::collections::BTreeMap<u64, String>,
+}

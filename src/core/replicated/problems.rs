@@ -203,7 +203,9 @@ impl State {
         };
         let outages = of_primary.filter(|problem| belongs_to_outage(problem.code) || is_shared(problem));
         let recorded = outages.map(|problem| problem.began_wall_ms).min();
-        let verdicts = recorded.into_iter().flat_map(verdicts_near);
+        let is_automatic = recovery.kind == RecoveryKind::Failover;
+        let verdicts =
+            recorded.or(is_automatic.then_some(recovery.started_wall_ms)).into_iter().flat_map(verdicts_near);
         let reported = recovery.evidence.iter().filter_map(|dated| {
             let for_ms = match dated.verdict.failure()?.2.primary {
                 PrimaryEvidence::Gone { .. } => 0,

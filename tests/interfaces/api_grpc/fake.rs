@@ -17,6 +17,7 @@ use quorate_api::{
 };
 use quorate_core::{
     agreement::DatedVerdict,
+    plan::readiness::assessment,
     refusal::Refusal,
     replicated::{Change, Outcome, State},
 };
@@ -170,6 +171,30 @@ pub async fn connect(address: SocketAddr) -> Channel {
 impl Backend for Fake {
     fn node_id(&self) -> u64 {
         self.id
+    }
+
+    fn writes(&self, cluster: &ClusterId) -> (assessment::Writes, u64) {
+        let has_failed = self
+            .problems(cluster)
+            .iter()
+            .any(|problem| problem.code == quorate_core::analysis::Code::DeadPrimary);
+        let way_out = assessment::WayOut {
+            action: "Promote the best replica".into(),
+            command: Some("quorate failover orders --waive loss".into()),
+            cost: "confirmed writes that only unreachable servers have are lost".into(),
+        };
+        let outage = assessment::Outage {
+            since_wall_ms: Some(1_800_000_000_000),
+            reason: assessment::Reason::FailoverRefused,
+            why: "primary db1:3306 does not respond".into(),
+            waiting_for: None,
+            ways_out: vec![way_out],
+            locked: None,
+        };
+        (
+            if has_failed { assessment::Writes::Down(outage) } else { assessment::Writes::Working },
+            1_800_000_042_000,
+        )
     }
 
     fn with_state(&self, read: &mut dyn FnMut(&State)) {

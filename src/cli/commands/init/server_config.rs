@@ -51,6 +51,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_production_guide_shows_the_same_settings() {
+        let guide = include_str!("../../../../docs/deploy/getting-started.md");
+        let [(_, mysql), _, (_, mariadb)] = fragments();
+        let settings = |text: &str| -> std::collections::BTreeSet<String> {
+            let is_shared =
+                |line: &&str| !["#", "server_id", "report_"].iter().any(|start| line.starts_with(start));
+            text.lines().filter(|line| line.contains(" = ")).filter(is_shared).map(str::to_owned).collect()
+        };
+        let blocks: Vec<_> =
+            guide.split("```ini").skip(1).map(|rest| settings(rest.split("```").next().unwrap())).collect();
+        assert_eq!(blocks, [settings(&mysql), settings(&mariadb)]);
+    }
+
+    #[test]
     fn mysql_8_0_25_starts_with_the_mysql_fragment() {
         let [(_, mysql), ..] = fragments();
         for name in mysql.lines().filter_map(|line| line.split_once(" = ")).map(|(name, _)| name) {

@@ -90,6 +90,7 @@ impl NodeBackend {
     /// Records changes of the leader, lost quorums and dead nodes as events. Never returns.
     pub(crate) async fn record_group_events(self: Arc<Self>) {
         let (me, mut dead) = (self.raft.node_id(), BTreeSet::new());
+        let has_restarted = !self.raft.membership().nodes.is_empty();
         // The leader that this node heard last, and when.
         let mut last: Option<(u64, Instant, u64)> = None;
         loop {
@@ -107,7 +108,7 @@ impl NodeBackend {
                     format_utc(wall_ms)
                 )),
                 Some((old, ..)) => (old != me).then(|| format!("node {me} is the leader, after node {old}")),
-                None => (self.raft.read(|state| !state.clusters.is_empty()))
+                None => has_restarted
                     .then(|| format!("node {me} is the leader; it has heard no other since it started")),
             };
             if let Some(text) = news {

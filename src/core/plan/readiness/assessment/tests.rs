@@ -1,3 +1,5 @@
+//! Tests of the assessment.
+
 use super::*;
 use crate::{
     analysis::observation::ProbeResult,

@@ -9,7 +9,7 @@ use crate::{
     },
     plan::readiness::{Cause, Voter, predicted_decision},
     refusal::Refusal,
-    replicated::{RecoveryKind, recovery::Waiver},
+    replicated::RecoveryKind,
 };
 
 /// The most unreachable replicas that a way out names.
@@ -150,13 +150,13 @@ impl Assessor<'_> {
         let decision = predicted_decision(state, cluster, self.probes);
         let waives_loss = matches!(decision, Some(Err(Refusal::PossibleDataLoss { .. })));
         let needed = [
-            (Waiver::Disabled, state.suspension_refusal(cluster).is_some()),
-            (Waiver::Block, state.block_refusal(cluster, Class::Primary).is_some()),
-            (Waiver::Verdict, waives_verdict),
-            (Waiver::Loss, waives_loss),
+            (" --waive disabled", state.suspension_refusal(cluster).is_some()),
+            (" --waive block", state.block_refusal(cluster, Class::Primary).is_some()),
+            (" --waive verdict", waives_verdict),
+            (" --waive loss", waives_loss),
         ];
-        let flag = |(waiver, _): (Waiver, bool)| format!(" --waive {waiver:?}").to_lowercase();
-        let flags: String = needed.into_iter().filter(|(_, is_needed)| *is_needed).map(flag).collect();
+        let flags: String =
+            needed.into_iter().filter(|(_, is_needed)| *is_needed).map(|(flag, _)| flag).collect();
         let cost = if waives_loss {
             "confirmed writes that only unreachable servers have are lost"
         } else if cluster.durability.ackers().is_empty() {
