@@ -1,6 +1,10 @@
 //! What the group says about its own nodes.
 
-use std::{fs, net::TcpListener};
+use std::{
+    fs,
+    net::TcpListener,
+    time::{Duration, Instant},
+};
 
 use crate::node::{Group, quorate, until};
 
@@ -24,8 +28,13 @@ fn a_dead_leader_and_a_lost_quorum_are_problems_and_events() {
     assert_eq!(group.at(other, &["events", "--until", "1h"]).out, "");
 
     let third = other % 3 + 1;
-    group.nodes[third - 1].kill();
+    group.nodes[third - 1].signal("STOP");
     shows(&group, &["problems", "--stale"], "NoQuorum");
+    // Only an outage that is longer than an election is recorded.
+    let lost = Instant::now();
+    until("the quorum has been lost for a while", || lost.elapsed() > Duration::from_secs(6));
+    group.nodes[third - 1].signal("CONT");
+    shows(&group, &events, "the group had no quorum");
 }
 
 #[test]

@@ -1,7 +1,11 @@
 //! Tests certificates and passwords that change while a node runs, and a certificate that has expired before
 //! it starts.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, SystemTime},
+};
 
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
@@ -14,6 +18,10 @@ use crate::{
 fn expired(folder: &Path, by: &Authority) {
     let mut params = CertificateParams::new(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
     (params.not_before, params.not_after) = (date_time_ymd(2019, 1, 1), date_time_ymd(2020, 1, 1));
+    install(folder, &params, by);
+}
+
+fn install(folder: &Path, params: &CertificateParams, by: &Authority) {
     let key = KeyPair::generate().unwrap();
     fs::write(folder.join("server.pem"), params.signed_by(&key, by).unwrap().pem()).unwrap();
     fs::write(folder.join("server.key"), key.serialize_pem()).unwrap();
@@ -55,6 +63,27 @@ fn an_expired_client_certificate_is_replaced_while_the_node_runs() {
     }
     group.init();
     group.wait_for_leader();
+}
+
+#[test]
+fn status_warns_of_a_certificate_that_expires_soon() {
+    let ca = authority("demo");
+    let tls = |id: usize, folder: &Path| {
+        let body = node_tls_config(id, folder, &ca, &ca);
+        let mut params =
+            CertificateParams::new(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
+        params.not_after = (SystemTime::now() + Duration::from_secs(3 * 86_400)).into();
+        install(&folder.join(format!("node{id}")), &params, &ca);
+        body
+    };
+    let mut group = Group::start(1, Some(&tls));
+    let folder = group.folder.path().to_owned();
+    fs::write(folder.join("ca.pem"), ca.pem()).unwrap();
+    leaf(&folder, "anna", &["anna"], &ca);
+    group.client_args = client_tls_args(&folder, "anna");
+    group.init();
+    group.wait_for_leader();
+    until("status warns", || group.at(1, &["status"]).out.contains("CertificateExpires"));
 }
 
 #[test]

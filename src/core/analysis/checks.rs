@@ -101,7 +101,10 @@ impl Check {
                 .map(|access| {
                     [
                         grants::missing(access),
-                        grants::for_events(access),
+                        match server.is_primary {
+                            true => grants::for_events(access),
+                            false => grants::for_events_of_replica(access),
+                        },
                         grants::for_events_of_primary(server),
                     ]
                     .concat()

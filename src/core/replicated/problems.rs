@@ -220,3 +220,50 @@ impl State {
             .filter(|_| recovery.kind != RecoveryKind::Switchover)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{replicated::AuditEntry, samples};
+    use quorate_model::server::Flavor;
+
+    /// The primary refuses connections from 1 s on, and keeps its replicas until the failover starts at 10 s.
+    fn outage_began_with_verdicts(verdicts: u64) -> Option<u64> {
+        let recovery = Recovery {
+            started_wall_ms: 10_000,
+            evidence: vec![samples::dead(1)],
+            voters: vec![1, 2, 3],
+            ..samples::recovery(Flavor::MySql)
+        };
+        let verdict = |index| AuditEntry {
+            index,
+            part: 0,
+            at_ms: 1_000,
+            wall_ms: 1_000,
+            kind: EventKind::Verdict,
+            cluster: Some(recovery.cluster.clone()),
+            server: None,
+            recovery: None,
+            by: String::new(),
+            text: String::new(),
+            subject: None,
+        };
+        let mut state = samples::state();
+        state.audit.extend((0..verdicts).map(verdict));
+        state.records_mut().notes.entry(recovery.id).or_default().problems.push(RecordedProblem {
+            code: Code::UnreachablePrimary,
+            server: samples::id(1),
+            address: samples::address(1),
+            text: String::new(),
+            began_ms: 1_200,
+            began_wall_ms: 1_200,
+        });
+        state.outage_began_wall_ms(&recovery)
+    }
+
+    #[test]
+    fn the_outage_of_a_clean_stop_begins_when_most_nodes_miss_the_primary() {
+        assert_eq!(outage_began_with_verdicts(2), Some(1_000));
+        assert_eq!(outage_began_with_verdicts(1), Some(9_999));
+    }
+}

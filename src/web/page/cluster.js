@@ -161,7 +161,9 @@ export function Cluster({ name: requested }) {
   const [{ info, assessment, last, recentEvents }, hold] = useHold({
     info: value, assessment: assessed?.assessments[0], last: list?.recoveries[0], recentEvents: events.filter(event => event.cluster === value?.cluster).slice(-EVENTS_SHOWN).reverse(),
   })
-  const running = last?.id === info?.recovery ? last : undefined
+  // Its banner says all that matters then.
+  const needsOperator = assessment?.writes === 'down' && !assessment.ends_by_itself
+  const running = last?.id === info?.recovery && assessment?.reason !== 'FAILOVER_REFUSED' ? last : undefined
   const branches = useMemo(() => info ? branchesOf(info, running) : [], [info, running])
   if (!info) return html`<p class="quiet">${withCode(error?.message ?? 'Loading …')}</p>`
 
@@ -169,8 +171,6 @@ export function Cluster({ name: requested }) {
   const name = nameOf(info)
   const scope = { cluster: info.cluster, name }
   const level = clusterLevel(info, last, assessment)
-  // Its banner says all that matters then.
-  const needsOperator = assessment?.writes === 'down' && !assessment.ends_by_itself
   const reseeded = info.members.filter(isHeldByReseed)
   const addresses = (/** @type {Member[]} */ members) => members.map(member => member.address)
 

@@ -162,20 +162,30 @@ pub fn missing(access: &Access) -> Issues {
 /// Returns the grants that are missing to move scheduled events to the next primary. A failover proceeds
 /// without them, but the events then stop running.
 pub fn for_events(access: &Access) -> Issues {
+    let consequence = match access.flavor {
+        Flavor::MySql => "would stop running after a failover or switchover",
+        // An event keeps writing if its definer has READ ONLY ADMIN.
+        Flavor::MariaDb => "would keep writing here or stop running after a failover or switchover",
+    };
+    unmovable_events(access, consequence)
+}
+
+/// Like [`for_events`], for a server that is not the primary. Its events have already been left behind.
+pub(super) fn for_events_of_replica(access: &Access) -> Issues {
+    let consequence = match access.flavor {
+        Flavor::MySql => "have stopped, because it is not the primary, and may run nowhere",
+        Flavor::MariaDb => "still write here or have stopped, although it is not the primary",
+    };
+    unmovable_events(access, consequence)
+}
+
+fn unmovable_events(access: &Access, consequence: &str) -> Issues {
     let lacking = lacking_for_events(access);
     if lacking.is_empty() || !access.has_events {
         return Vec::new();
     }
-    let consequence = match access.flavor {
-        Flavor::MySql => "stop running",
-        // An event keeps writing if its definer has READ ONLY ADMIN.
-        Flavor::MariaDb => "keep writing here or stop running",
-    };
     let (names, account) = (lacking.join(", "), &access.account);
-    let what = format!(
-        "the scheduled events of this server would {consequence} after a failover or switchover: {account} \
-         lacks {names}"
-    );
+    let what = format!("the scheduled events of this server {consequence}: {account} lacks {names}");
     vec![(what, format!("GRANT {names} ON *.* TO {account}"))]
 }
 
@@ -385,7 +395,9 @@ mod tests {
         ] {
             let account = access(flavor, lines);
             assert_eq!(for_events(&account), vec![], "{flavor}: no events");
-            let found = for_events(&Access { has_events: true, ..account });
+            let account = Access { has_events: true, ..account };
+            assert!(for_events_of_replica(&account)[0].0.contains("have stopped"), "{flavor}");
+            let found = for_events(&account);
             assert_eq!(found[0].1.replace('\'', "`"), rest, "{flavor}");
             let granted = Access { has_events: true, ..access(flavor, &[lines, &[rest]].concat()) };
             assert_eq!(for_events(&granted), vec![], "{flavor}");

@@ -373,6 +373,27 @@ mod tests {
     }
 
     #[test]
+    fn a_replica_that_was_ahead_is_described_as_the_failover_describes_its_transactions() {
+        fn ahead(case: &mut Case) {
+            case.protect();
+            let extra = samples::set("3e11fa47-71ca-11e1-9e33-c80aa9429562:7");
+            case.returned = ServerFacts { executed: extra.clone(), ..samples::facts(Flavor::MySql, 4) };
+            case.returned.channels = vec![samples::channel(Flavor::MySql, 1)];
+            case.task.cause = RejoinCause::LeftBehind;
+            case.recovery().decision.as_mut().unwrap().lost = extra;
+        }
+        assert!(says_nothing_was_lost(ahead));
+        assert!(!says_nothing_was_lost(|case| {
+            ahead(case);
+            case.recovery().semi_sync = None;
+        }));
+        assert!(!says_nothing_was_lost(|case| {
+            ahead(case);
+            case.returned.executed = samples::set("3e11fa47-71ca-11e1-9e33-c80aa9429562:7-8");
+        }));
+    }
+
+    #[test]
     fn on_mariadb_only_the_first_fence_shows_that_the_commits_were_waiting() {
         use crate::{
             replicated::Command,
