@@ -12,6 +12,7 @@ mod markers;
 mod replication;
 mod restarts;
 mod settings;
+pub mod setups;
 pub mod versions;
 
 use std::fmt;

@@ -8,7 +8,7 @@ use super::NodeBackend;
 use quorate_api::backend::CheckFinding;
 use quorate_core::{
     analysis::{
-        checks::{self, Check, Finding, features, versions},
+        checks::{self, Check, Finding, features, setups, versions},
         members::server::ServerView,
         problem::View,
     },
@@ -85,6 +85,16 @@ impl NodeBackend {
                 recoveries_running: cluster.slot.is_some(),
                 moving: &snapshot.moving,
             };
+            let setup =
+                setups::warning(&view, state.outside_channel(id).is_some()).filter(|_| only.is_none());
+            let setup = setup.map(|(text, mend)| CheckFinding {
+                check: "setup".to_owned(),
+                server: String::new(),
+                text,
+                mend,
+                nodes: [node].into(),
+            });
+            warnings.splice(..0, setup);
             for member in
                 cluster.members.values().filter(|member| only.is_none_or(|only| *only == member.server))
             {
