@@ -5,7 +5,7 @@
 pub struct CommitQueue {
     /// Sessions that are committing, or that wait for disk space.
     pub sessions: Vec<CommittingSession>,
-    /// Whether a commit waits for a semi-sync acknowledgement or for a backup's binlog lock. The other
+    /// Whether a commit waits for a semi-sync acknowledgement or for a backup's lock. The other
     /// commits queue behind it.
     pub is_held_back: bool,
     /// Whether the sample has read the sizes of the transactions.

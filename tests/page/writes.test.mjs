@@ -47,7 +47,7 @@ test('a failover that waits names the session that holds it up', async context =
   const { state, page, show } = await visitMock(browser, context)
   startFailover(state)
   state.assessments.c1 = {
-    ...DOWN, reason: 'FAILOVER_WAITS', why: 'primary db1.example:3306 does not respond. Its failover waits for db2.example:3306, whose SQL thread applies nothing. A lock there is held by session 41 (backup@localhost)',
+    ...DOWN, reason: 'FAILOVER_WAITS', why: 'primary db1.example:3306 does not respond. Its failover waits for db2.example:3306, whose SQL thread applies nothing. The lock is held by session 41 (backup@localhost)',
     ways_out: [{ action: 'End its session there with KILL', command: '', cost: "that session's work, such as a backup" }],
   }
   await show('cluster/orders', '.writes')

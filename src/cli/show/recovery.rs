@@ -239,6 +239,15 @@ pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryCont
         {
             line("lost", &format!("nothing known, but {}", record.loss_doubt));
         }
+        DataLoss::Unknown
+            if record.state() == pb::RecoveryState::Succeeded
+                && record.waived().any(|it| it == pb::Waiver::Loss) =>
+        {
+            line(
+                "lost",
+                "nothing known, but `loss` was waived: confirmed writes that only other servers had are missing",
+            );
+        }
         DataLoss::Unknown if record.state() == pb::RecoveryState::Succeeded => {
             line("lost", "nothing known, but the old primary may have commits that no replica received");
         }

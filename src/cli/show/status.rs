@@ -27,6 +27,7 @@ pub fn text(status: &Status<'_>, paint: Style) -> String {
     let mut sections = vec![assessment::headline(status.assessments, paint) + &nodes(status, paint)];
     if status.clusters.is_empty() {
         sections.push(super::lists::clusters(&[], status.settings, paint));
+        sections.extend((!status.node_problems.is_empty()).then(|| problems(status, paint)));
         return sections.join("\n");
     }
     sections.push(clusters(status, paint));

@@ -129,6 +129,7 @@ fn belongs_to_outage(code: Code) -> bool {
                 | Code::StalledPrimary
                 | Code::PrimaryCannotCommit
                 | Code::LockedSemiSyncPrimary
+                | Code::PrimaryWithTooFewAckers
         )
 }
 

@@ -73,7 +73,13 @@ pub(super) async fn set(run: &mut StepRun<'_>, name: &str, on: bool) -> Result<S
     }
     let mut facts = run.facts().await?;
     while channel(&facts, name).is_none_or(|found| found.receiver != Receiver::Running) {
-        if run.time_left() <= POLL_INTERVAL * 2 {
+        let is_late = run.time_left() <= POLL_INTERVAL * 2;
+        // The connection that could acknowledge is closed, whether or not a new one can be made.
+        if !on && (is_late || channel(&facts, name).is_some_and(|found| found.receiver_error.is_some())) {
+            run.note("its IO thread cannot connect at present");
+            break;
+        }
+        if is_late {
             return Err(
                 run.unknown("the setting was changed, but the IO thread has not reconnected yet".to_owned())
             );

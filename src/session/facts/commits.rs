@@ -1,7 +1,7 @@
 //! Reads which sessions are committing. The states were measured on MySQL 5.7 and 9.7, and MariaDB 10.11.
 //!
 //! Sessions behind `FLUSH TABLES WITH READ LOCK`, `BACKUP STAGE` or `LOCK INSTANCE` wait for a metadata lock
-//! before their commit begins. They have other states, and are not selected.
+//! before their commit begins. So does a fence behind a stalled commit, so such a wait never hides a committing session.
 
 use super::parse::PartResults;
 use crate::{
@@ -14,6 +14,10 @@ use quorate_model::{
 };
 
 const WAITS_FOR_SPACE: &str = "Waiting for someone to free space";
+
+/// The states of a writer behind a lock on the whole server.
+const WAITS_FOR_LOCK: [&str; 3] =
+    ["Waiting for global read lock", "Waiting for commit lock", "Waiting for backup lock"];
 
 /// The condition for a committing session on MySQL 5.7, which has no state for it. An autocommit statement
 /// commits in `query end`, and `COMMIT` never leaves `starting`.
@@ -36,7 +40,8 @@ pub(super) fn statements(profile: &Profile, with_sizes: bool) -> Vec<(Part, Stri
          STATE LIKE 'Waiting for semi-sync ACK%' OR STATE='Waiting for binlog lock' AS held_back \
          FROM information_schema.PROCESSLIST \
          WHERE COMMAND<>'Daemon' AND (STATE LIKE 'Waiting for semi-sync ACK%' OR STATE IN ('Waiting for binlog lock',\
-         'waiting for handler commit','Commit','Writing to binlog','{WAITS_FOR_SPACE}'){})",
+         'waiting for handler commit','Commit','Writing to binlog','{WAITS_FOR_SPACE}','{}'){})",
+        WAITS_FOR_LOCK.join("','"),
         if profile.is_before_mysql_8() { COMMITS_ON_5_7 } else { "" }
     );
     let mut all = vec![(Part::Commits, sessions)];
@@ -64,9 +69,14 @@ pub(super) fn read(results: &PartResults<'_>) -> Option<CommitQueue> {
             transaction: size_of(id),
         })
     };
+    let is_locked_out = |row: &Row<'_>| row.get("state").is_some_and(|state| WAITS_FOR_LOCK.contains(&state));
+    let sessions: Vec<_> =
+        listed.rows().filter(|row| !is_held_back(row) && !is_locked_out(row)).filter_map(session).collect();
     Some(CommitQueue {
-        sessions: listed.rows().filter(|row| !is_held_back(row)).filter_map(session).collect(),
-        is_held_back: listed.rows().any(|row| is_held_back(&row)),
+        is_held_back: listed
+            .rows()
+            .any(|row| is_held_back(&row) || sessions.is_empty() && is_locked_out(&row)),
+        sessions,
         has_sizes: results.get(Part::Transactions).is_some(),
         binlog_bytes: results.get(Part::BinlogBytes).and_then(|set| set.first()?.number("bytes")),
     })

@@ -13,6 +13,7 @@ use crate::{
         observation::Observation,
         problem::{NO_SERVERS, View},
         repairable,
+        replica_evidence::is_source_unavailable,
     },
     plan::opening::{Obstacle, returned::Opening},
     replicated::{Recovery, RecoveryKind, State, recovery::Phase},
@@ -20,7 +21,7 @@ use crate::{
 };
 use quorate_model::{
     address::Address,
-    facts::{Receiver, ServerFacts},
+    facts::{Channel, Receiver, ServerFacts},
     policy::Policy,
 };
 
@@ -251,12 +252,11 @@ impl<'a> Assessor<'a> {
         let waited_ms =
             seen.answered_ms.zip(seen.ack_wait_since_ms).map(|(now, since)| now.saturating_sub(since));
         let lacks_ackers = matches!(self.cluster.durability, Durability::SemiSync { .. })
-            && !self.probes.is_settling
             && semi_sync.source_status == Some(true)
             && semi_sync
                 .source_clients
                 .is_some_and(|clients| clients < semi_sync.source_wait_for.unwrap_or(1));
-        if lacks_ackers || waited_ms >= Some(HANGS_AFTER_MS) {
+        if lacks_ackers && !self.probes.is_settling || waited_ms >= Some(HANGS_AFTER_MS) {
             let why =
                 format!("commits on {address} wait for a semi-sync replica, and none acknowledges them");
             let outage = Outage::new(Reason::CommitsHang, why, self.ways_to_an_acker());
@@ -266,6 +266,16 @@ impl<'a> Assessor<'a> {
             let why = format!("commits on {address} wait for a lock, such as a backup's");
             let outage = Outage::new(Reason::CommitsHang, why, vec![end_the_lock(address)]);
             return self.down(Outage { locked: Some(address.clone()), ..outage }, Some(held_ms));
+        }
+        if lacks_ackers {
+            return Writes::Unknown(format!(
+                "primary {address} lacked a semi-sync replica, and has not been read since the last change"
+            ));
+        }
+        if facts.connections.is_some_and(|(used, max)| max > 0 && used >= max) {
+            return Writes::Unknown(format!(
+                "primary {address} has too many connections: only clients that are already connected can write"
+            ));
         }
         match self.recovery().filter(|recovery| recovery.fence_unknown()) {
             Some(recovery) => Writes::Unknown(format!(
@@ -294,8 +304,12 @@ impl<'a> Assessor<'a> {
 
     /// Names a replica that responds and tries to receive, so that it will acknowledge without an operator.
     fn acker_on_its_way(&self) -> Option<String> {
+        let will_connect = |channel: &Channel| {
+            channel.receiver != Receiver::Stopped
+                && channel.receiver_error.as_ref().is_none_or(|(number, _)| is_source_unavailable(*number))
+        };
         let (member, _) = self.replicas().find(|(member, facts)| {
-            self.receiver_of(member, *facts).is_some_and(|receiver| receiver != Receiver::Stopped)
+            facts.and_then(|facts| self.cluster.channel_of(member, facts)).is_some_and(will_connect)
         })?;
         Some(format!("{} to acknowledge", member.address))
     }
@@ -340,7 +354,7 @@ impl<'a> Assessor<'a> {
             let why = format!("primary {address} is read-only, and {} is writable", writer.address);
             let demote = format!("quorate read-only on {}", writer.address);
             let ways = vec![
-                accept_as_primary(writer),
+                accept_as_primary(writer, "nothing; a known loss is refused"),
                 WayOut::run(
                     "Or make that server read-only",
                     demote,
@@ -428,14 +442,14 @@ impl<'a> Assessor<'a> {
 fn end_the_lock(server: &Address) -> WayOut {
     WayOut {
         action: format!(
-            "Wait for the lock or the long transaction on {server}, or end its session there with KILL"
+            "On {server}, find the session that holds the lock (SHOW FULL PROCESSLIST), and KILL it or let it finish"
         ),
         command: None,
         cost: "that session's work, such as a backup".into(),
     }
 }
 
-fn accept_as_primary(writer: &Member) -> WayOut {
+fn accept_as_primary(writer: &Member, cost: &str) -> WayOut {
     let command = format!("quorate set-primary {}", writer.address);
-    WayOut::run("If that server is the primary now, say so", command, "nothing; a known loss is refused")
+    WayOut::run("If that server is the primary now, say so", command, cost)
 }

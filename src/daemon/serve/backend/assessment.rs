@@ -8,11 +8,23 @@ use quorate_model::{address::Address, server::ClusterId, text::sanitize_text};
 
 const QUERY_TIMEOUT: Duration = Duration::from_millis(400);
 const TEXT_MAX: usize = 400;
-/// Lists the sessions whose metadata locks block writers. MariaDB shows those only if it is configured to.
-const LOCK_HOLDERS: &str = "SELECT GROUP_CONCAT(DISTINCT CONCAT(t.PROCESSLIST_ID,' (',t.PROCESSLIST_USER,'@',t.PROCESSLIST_HOST,')') \
-    SEPARATOR ', ') FROM performance_schema.metadata_locks l JOIN performance_schema.threads t ON t.THREAD_ID=l.OWNER_THREAD_ID \
-    WHERE l.LOCK_STATUS='GRANTED' AND t.NAME='thread/sql/one_connection' AND l.OBJECT_TYPE IN ('GLOBAL','COMMIT','TABLE') \
-    AND l.LOCK_TYPE IN ('SHARED','SHARED_READ_ONLY','SHARED_NO_WRITE','SHARED_NO_READ_WRITE','EXCLUSIVE')";
+/// List the sessions whose locks another session waits for: metadata locks, which MariaDB shows only if it is configured
+/// to, then row locks on MySQL 8.0 and later, then row locks elsewhere.
+const LOCK_HOLDERS: [&str; 3] = [
+    "SELECT GROUP_CONCAT(DISTINCT CONCAT(t.PROCESSLIST_ID,' (',t.PROCESSLIST_USER,'@',t.PROCESSLIST_HOST,')') SEPARATOR ', ') \
+     FROM performance_schema.metadata_locks l JOIN performance_schema.threads t ON t.THREAD_ID=l.OWNER_THREAD_ID \
+     JOIN performance_schema.metadata_locks w ON w.LOCK_STATUS='PENDING' AND w.OBJECT_TYPE=l.OBJECT_TYPE \
+     AND w.OBJECT_SCHEMA<=>l.OBJECT_SCHEMA AND w.OBJECT_NAME<=>l.OBJECT_NAME AND w.OWNER_THREAD_ID<>l.OWNER_THREAD_ID \
+     WHERE l.LOCK_STATUS='GRANTED' AND t.NAME='thread/sql/one_connection' AND l.OBJECT_TYPE IN ('GLOBAL','COMMIT','TABLE') \
+     AND (w.LOCK_TYPE='EXCLUSIVE' \
+     OR l.LOCK_TYPE IN ('SHARED','SHARED_READ_ONLY','SHARED_NO_WRITE','SHARED_NO_READ_WRITE','EXCLUSIVE'))",
+    "SELECT GROUP_CONCAT(DISTINCT CONCAT(t.PROCESSLIST_ID,' (',t.PROCESSLIST_USER,'@',t.PROCESSLIST_HOST,')') SEPARATOR ', ') \
+     FROM performance_schema.data_lock_waits w JOIN performance_schema.threads t ON t.THREAD_ID=w.BLOCKING_THREAD_ID \
+     WHERE t.NAME='thread/sql/one_connection'",
+    "SELECT GROUP_CONCAT(DISTINCT CONCAT(p.ID,' (',p.USER,'@',p.HOST,')') SEPARATOR ', ') \
+     FROM information_schema.INNODB_LOCK_WAITS w JOIN information_schema.INNODB_TRX x ON x.trx_id=w.blocking_trx_id \
+     JOIN information_schema.PROCESSLIST p ON p.ID=x.trx_mysql_thread_id WHERE p.USER<>'system user'",
+];
 /// Lists the clients that wait for no lock themselves, those with the oldest statement first.
 const SUSPECTS: &str = "SELECT GROUP_CONCAT(CONCAT(ID,' (',USER,'@',HOST,', ',COMMAND,' for ',TIME,' s)') ORDER BY TIME DESC SEPARATOR ', ') \
     FROM (SELECT * FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query','Sleep','Execute') \
@@ -43,9 +55,14 @@ impl NodeBackend {
                 self.context.within(QUERY_TIMEOUT, self.context.ports.servers.query(server, sql)).await?;
             Some(sanitize_text(&row.ok()?.into_iter().next()??, TEXT_MAX))
         };
-        Some(match sessions(LOCK_HOLDERS).await {
-            Some(holders) => format!("A lock there is held by session {holders}"),
-            None => format!("If a lock is the cause, suspect session {}", sessions(SUSPECTS).await?),
-        })
+        for query in LOCK_HOLDERS {
+            if let Some(holders) = sessions(query).await {
+                return Some(format!("The lock is held by session {holders}"));
+            }
+        }
+        let oldest = sessions(SUSPECTS).await?;
+        Some(format!(
+            "The server does not show who holds a lock, so check before you kill one of its oldest sessions: {oldest}"
+        ))
     }
 }

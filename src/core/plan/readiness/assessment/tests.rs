@@ -66,7 +66,7 @@ fn a_refused_failover_names_every_waiver_that_it_needs() {
     fixture.kill(3);
     let refused = outage(&fixture);
     assert_eq!((refused.reason, &refused.waiting_for), (Reason::FailoverRefused, &None));
-    assert!(refused.ways_out[1].action.starts_with("Start db3:3306"), "{refused:?}");
+    assert!(refused.ways_out[1].action.starts_with("Make db3:3306 reachable"), "{refused:?}");
     assert!(last_command(&refused).ends_with(" --waive loss"), "{refused:?}");
     fixture.state.recoveries_switch.enabled = false;
     assert!(last_command(&outage(&fixture)).ends_with(" --waive disabled --waive loss"));
@@ -107,4 +107,34 @@ fn commits_without_an_acker_hang_until_an_operator_acts() {
     let outage = outage(&fixture);
     assert_eq!((outage.reason, &outage.waiting_for), (Reason::CommitsHang, &None));
     assert_eq!(outage.ways_out[0].command.as_deref(), Some("quorate replica start db2:3306"));
+}
+
+#[test]
+fn a_replica_whose_login_is_rejected_is_not_waited_for() {
+    let mut fixture = Fixture::semi_sync(2);
+    seen(&mut fixture, 1).ack_wait_since_ms = Some(NOW_MS - 3_000);
+    for (error, will_connect) in [(2003, true), (1045, false)] {
+        let channel = &mut fixture.facts(2).channels[0];
+        (channel.receiver, channel.receiver_error) = (Receiver::Connecting, Some((error, String::new())));
+        assert_eq!(outage(&fixture).waiting_for.is_some(), will_connect, "{error}");
+    }
+}
+
+#[test]
+fn a_full_primary_is_not_called_working() {
+    let mut fixture = Fixture::semi_sync(3);
+    fixture.facts(1).connections = Some((151, 151));
+    assert_eq!(assess(&fixture, true).name(), "unknown");
+}
+
+#[test]
+fn only_a_detached_writer_can_be_declared_the_primary_and_that_may_lose_writes() {
+    let mut fixture = with_dead_primary();
+    let replica = fixture.facts(2);
+    (replica.read_only, replica.super_read_only) = (false, Some(false));
+    assert!(!last_command(&outage(&fixture)).contains("set-primary"));
+    fixture.facts(2).channels.clear();
+    let ways = outage(&fixture).ways_out;
+    assert_eq!(ways[1].command.as_deref(), Some("quorate set-primary db2:3306"));
+    assert!(ways[1].cost.ends_with("are lost"), "{ways:?}");
 }

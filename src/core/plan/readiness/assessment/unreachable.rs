@@ -10,7 +10,9 @@ use crate::{
     plan::readiness::{Cause, Voter, predicted_decision},
     refusal::Refusal,
     replicated::RecoveryKind,
+    structure::Member,
 };
+use quorate_model::{facts::Receiver, server::Flavor};
 
 /// The most unreachable replicas that a way out names.
 const NAMES_MAX: usize = 3;
@@ -39,14 +41,21 @@ impl Assessor<'_> {
         {
             return self.during(recovery, why, primary.silent_ms);
         }
-        if let Some(writer) =
-            self.other_writer().filter(|member| member.source.is_none() || running.is_none())
-        {
-            let why = format!("{why}, and {} is writable", writer.address);
-            let outage = Outage::new(Reason::PrimaryDown, why, vec![accept_as_primary(writer)]);
-            return self.down(outage, primary.silent_ms);
-        }
         let bring_back = WayOut::free(format!("Start {address}, or make it reachable"));
+        // A writable replica that still replicates can be promoted, but not be declared the primary.
+        let is_detached = |writer: &&Member| match self.receiver_of(writer, self.facts(writer)) {
+            None => true,
+            Some(receiver) => receiver == Receiver::Stopped && running.is_none(),
+        };
+        if let Some(writer) = self.other_writer().filter(is_detached) {
+            let why = format!("{why}, and {} is writable", writer.address);
+            let compare =
+                WayOut::free(format!("Start {address} read-only, so that Quorate can compare the two"));
+            let accept =
+                accept_as_primary(writer, "confirmed writes that only unreachable servers have are lost");
+            return self
+                .down(Outage::new(Reason::PrimaryDown, why, vec![compare, accept]), primary.silent_ms);
+        }
         let ways = [bring_back].into_iter().chain(self.ways_to_a_candidate(!is_proven)).collect();
         let outage = match self.refusal(primary, running.is_some()) {
             Some(refusal) => Outage::new(
@@ -123,8 +132,18 @@ impl Assessor<'_> {
         let unreachable = self.replicas().filter(|(_, facts)| facts.is_none()).take(NAMES_MAX);
         let names: Vec<String> = unreachable.map(|(member, _)| member.address.to_string()).collect();
         let refusal = predicted_decision(self.state, self.cluster, self.probes).and_then(Result::err);
-        let start = (refusal.is_some() && !names.is_empty())
-            .then(|| WayOut::free(format!("Start {}, so that the failover can read it", names.join(" or "))));
+        let cost = match self.cluster.flavor {
+            Flavor::MySql => "nothing, but a replica that has restarted may not end the refusal",
+            Flavor::MariaDb => {
+                "nothing if it has kept running. A restart deletes its relay log, which may have the only copy of \
+                 confirmed writes, so save that first. It may not end the refusal either"
+            }
+        };
+        let start = (refusal.is_some() && !names.is_empty()).then(|| WayOut {
+            action: format!("Make {} reachable, so that the failover can read it", names.join(" or ")),
+            command: None,
+            cost: cost.into(),
+        });
         let name = self.cluster.name();
         let last = match refusal {
             Some(Refusal::NoSafeCandidate { .. }) if self.replicas().all(|(_, facts)| facts.is_none()) => {
@@ -158,11 +177,11 @@ impl Assessor<'_> {
         let flags: String =
             needed.into_iter().filter(|(_, is_needed)| *is_needed).map(|(flag, _)| flag).collect();
         let cost = if waives_loss {
-            "confirmed writes that only unreachable servers have are lost"
+            "confirmed writes that the promoted replica lacks are lost, and semi-sync is off until it has a replica"
         } else if cluster.durability.ackers().is_empty() {
             "writes that no replica has received are lost"
         } else {
-            "no confirmed write; the command refuses if it cannot show that"
+            "nothing beyond an automatic failover: it is refused if a replica with confirmed writes cannot be read"
         };
         WayOut::run("Promote the best replica", format!("quorate failover {}{flags}", cluster.name()), cost)
     }
