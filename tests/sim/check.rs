@@ -1,9 +1,9 @@
 //! Checkers for the promises and invariants, one per file, all fed the same events. Each checker keeps its
 //! own record of what happened and does not rely on the product's judgement.
 //!
-//! Each file's head comment states the property that it checks. P1 to P20 are the promises in
-//! docs/ARCHITECTURE.md. Labels such as `I7` (a safety invariant) and `L3` (a liveness property) only
-//! identify a checker in file names and reports.
+//! Each file's head comment states the property that it checks. P1 to P21 are the promises in
+//! docs/ARCHITECTURE.md. Labels such as `I7` (a safety invariant) and `L3` (a liveness property) are
+//! defined in docs/excuses.md, which also lists what each checker excuses.
 //!
 //! A checker of invariants or liveness is named after its label; the others are `assessment`, `converges`, `desired_state`,
 //! `false_failover`, `held_level` and `one_leader`. `account` holds shared helpers.

@@ -1,5 +1,5 @@
 //! What an operator does after the faults. Each repair is a decision that Quorate must leave to a person, and is listed
-//! in docs/testing.md.
+//! in docs/excuses.md.
 
 use quorate_core::{
     replicated::{Recovery, RecoveryKind, recovery::StepResult},

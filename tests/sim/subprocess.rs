@@ -16,7 +16,7 @@ use super::{
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Identifies a debug assertion in openraft: an unused cursor moves backwards when a follower receives a
-/// snapshot that ends before its unapplied entries (docs/testing.md). A debug build stops the node; a release
+/// snapshot that ends before its unapplied entries (docs/excuses.md). A debug build stops the node; a release
 /// build continues.
 const DEBUG_ONLY_PANIC: [&str; 2] = ["raft_state/io_state/io_progress.rs", "expect submitted:"];
 

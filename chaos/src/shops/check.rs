@@ -1,7 +1,7 @@
 //! The checks of a shop. Each is a pure function of a snapshot and the ledger.
 //!
 //! They describe a state that the cluster must reach: after each step the harness takes snapshots until no check
-//! fails, and reports what still fails when the time is up. `docs/testing.md` lists what they excuse.
+//! fails, and reports what still fails when the time is up. `docs/excuses.md` lists what they excuse.
 
 pub mod claims;
 pub mod data;
