@@ -103,7 +103,12 @@ fn to_replicas(
     let is_unfit = |server: &&Replica| {
         server.is_reachable && !(server.replicates && in_time(server) || view.is_promoting())
     };
-    let unfit = in_service().filter(is_unfit).map(|server| server.address.clone()).collect();
+    // Unless the listener has a limit of its own, old rows are better than none.
+    let closes_unfit = max_lag_s.is_some() || groups.iter().any(|group| !group.is_empty());
+    let unfit = in_service()
+        .filter(|server| closes_unfit && is_unfit(server))
+        .map(|server| server.address.clone())
+        .collect();
     let kept = in_service().map(|server| &server.address).chain(&view.primary).cloned().collect();
     Route {
         groups: groups.into_iter().filter(|group| !group.is_empty()).collect(),
@@ -170,7 +175,12 @@ mod tests {
             &view_with(vec![replica(2, "", 60), out_of_service]),
             &Target::Replicas { max_lag_s: None, datacenter: None, or_primary: false },
         );
-        assert!(route.groups.is_empty() && route.is_unfit(&db(2)) && !route.is_unfit(&db(1)));
+        assert!(route.groups.is_empty() && !route.is_unfit(&db(2)));
+        for (max_lag_s, or_primary) in [(Some(5), false), (None, true)] {
+            let target = Target::Replicas { max_lag_s, datacenter: None, or_primary };
+            let route = Route::compute(&view_with(vec![replica(2, "", 60)]), &target);
+            assert!(route.is_unfit(&db(2)) && !route.is_unfit(&db(1)), "{target:?}");
+        }
         assert!(
             route.keeps_connections_to(&db(1))
                 && route.keeps_connections_to(&db(2))

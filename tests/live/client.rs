@@ -199,6 +199,10 @@ mod mysql {
         super::on_call::a_waiting_failover_names_the_lock(super::Flavor::MySql).await;
     }
     #[tokio::test(flavor = "multi_thread")]
+    async fn commits_that_hang_are_named_and_can_be_ended() {
+        super::on_call::commits_that_hang_are_named_and_can_be_ended(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
     async fn check_names_risky_tables_and_a_failing_lag_query() {
         super::on_call::check_names_risky_tables_and_a_failing_lag_query(super::Flavor::MySql).await;
     }
@@ -260,6 +264,10 @@ mod mariadb {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_waiting_failover_names_the_lock() {
         super::on_call::a_waiting_failover_names_the_lock(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn commits_that_hang_are_named_and_can_be_ended() {
+        super::on_call::commits_that_hang_are_named_and_can_be_ended(super::Flavor::MariaDb).await;
     }
     #[tokio::test(flavor = "multi_thread")]
     async fn check_names_risky_tables_and_a_failing_lag_query() {

@@ -30,7 +30,7 @@ impl TestEnv {
 pub async fn a_refused_failover_is_one_state_with_a_way_out(flavor: Flavor) {
     let _turn = one_at_a_time().await;
     let Some(mut env) = TestEnv::protected(flavor).await else { return };
-    env.servers[2].kill();
+    env.servers[2].freeze();
     until("the replica is missed", || env.status()["readiness"]["ready"] == false);
     env.servers[0].kill();
     env.wait_for_assessment("reason", "FAILOVER_REFUSED");
@@ -60,7 +60,7 @@ pub async fn a_waiting_failover_names_the_lock(flavor: Flavor) {
     env.wait_for_assessment("reason", "FAILOVER_WAITS");
     until("the session is named", || {
         let why = env.status()["assessment"]["why"].to_string();
-        backups.iter().any(|session| why.contains(&format!(" {} (root@", session.id())))
+        backups.iter().any(|session| why.contains(&format!(" {} (admin@", session.id())))
     });
     for session in backups {
         session.disconnect().await.unwrap();
@@ -80,4 +80,26 @@ pub async fn check_names_risky_tables_and_a_failing_lag_query(flavor: Flavor) {
     let check = env.group.at(1, &["check", "orders"]).out;
     assert_eq!(check.matches(": app.cache").count(), 2, "{check}");
     assert!(check.contains("works on no replica"), "{check}");
+}
+
+pub async fn commits_that_hang_are_named_and_can_be_ended(flavor: Flavor) {
+    let _turn = one_at_a_time().await;
+    let Some(env) = TestEnv::protected(flavor).await else { return };
+    let primary = &env.servers[0];
+    let mut backup = primary.root().await;
+    backup.query_drop("FLUSH TABLES WITH READ LOCK").await.unwrap();
+    let mut app = primary.app().await;
+    let insert = tokio::spawn(async move { app.query_drop("INSERT INTO app.t (v) VALUES (2)").await });
+    env.wait_for_assessment("reason", "COMMITS_HANG");
+    backup.disconnect().await.unwrap();
+    insert.await.unwrap().unwrap();
+    env.wait_for_assessment("writes", "working");
+
+    primary.sql("SET sql_log_bin=0; ALTER USER repl ACCOUNT LOCK").await;
+    primary.kill_sessions_of("repl").await;
+    until("an operator is needed", || {
+        env.group.at(1, &["status"]).out.contains("quorate semi-sync off orders")
+    });
+    env.succeeds(&["semi-sync", "off", "orders"]);
+    primary.app().await.query_drop("INSERT INTO app.t (v) VALUES (3)").await.unwrap();
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, path::Path};
 
 use clap::{CommandFactory, Parser};
 use quorate_cli::Cli;
-use quorate_core::analysis::checks::versions::untested;
+use quorate_core::analysis::checks::{setups::LimitedSetup, versions::untested};
 use quorate_model::server::{Flavor, Version};
 
 use crate::docs::{files, read, root};
@@ -130,5 +130,13 @@ fn check_warns_about_exactly_the_versions_after_the_tested_ones() {
         let warns = |text: String| untested(flavor, &text.parse().unwrap()).is_some();
         assert!(!warns(format!("{major}.{minor}.99")), "{flavor}");
         assert!(warns(format!("{major}.{}.0", minor + 1)) && warns(format!("{}.0.1", major + 1)), "{flavor}");
+    }
+}
+
+#[test]
+fn every_setup_that_check_names_has_a_section() {
+    let page = read("docs/learn/setups.md");
+    for setup in LimitedSetup::ALL {
+        assert!(page.contains(&format!("\n## {}\n", setup.heading())), "{setup:?}");
     }
 }

@@ -4,7 +4,7 @@
 
 use quorate_core::{
     replicated::{
-        Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedStage, state::READINESS_LEVEL,
+        Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedStage, state::RESUME_LEVEL,
     },
     structure::{Durability, Member, MemberState},
 };
@@ -58,9 +58,7 @@ impl Check for Converges {
             return Err(format!("the primary, server {}, is not writable", primary.0));
         }
         others_are_read_only(world, primary)?;
-        if awaits_decision_on_rewind(world)
-            || has_unrepaired_rollback(world) && world.shows_critical_problem()
-        {
+        if awaits_decision_on_rewind(world) {
             return Ok(());
         }
         // An acknowledgement that was lost on a flapping link at every attempt is retransmitted after up to
@@ -86,18 +84,6 @@ impl Check for Converges {
     }
 }
 
-/// Returns whether the group began at the feature level of 0.2.0.
-pub fn is_held_below_readiness(world: &World) -> bool {
-    world.holds_upgrade && held_level(world.seed) < READINESS_LEVEL
-}
-
-/// Returns whether the last rollback left replicas behind, at a feature level that gives them no rejoin task.
-fn has_unrepaired_rollback(world: &World) -> bool {
-    let last = world.group.state.recoveries.values().next_back();
-    world.group.state.feature_level < READINESS_LEVEL
-        && last.is_some_and(|last| last.ending == Some(Ending::Cancelled) && !last.left_behind.is_empty())
-}
-
 /// How long a rollback may take: the 15 s that it waits for its replicas, plus a margin.
 const ROLLBACK_LIMIT_MS: u64 = 16_000;
 
@@ -121,7 +107,7 @@ fn needs_operator(world: &World) -> bool {
         // Without GTIDs, nothing shows whether a server that does not sync its commits has lost any.
         let candidate = failed.decision.as_ref().and_then(|it| world.server_at(&it.candidate.address));
         let spec = candidate.map(|no| &world.fleet.server(no).spec);
-        world.holds_upgrade
+        world.holds_upgrade && held_level(world.seed) < RESUME_LEVEL
             || spec.is_some_and(|spec| !spec.has_gtids() && spec.sync_binlog != 1)
             || ackers.any(|acker| awaits_confirmation(&acker.target.server))
     })
@@ -142,26 +128,24 @@ pub fn awaits_decision_on_rewind(world: &World) -> bool {
         || has_unrecorded_rewind(world) && world.shows_critical_problem()
 }
 
-/// Returns whether a power failure has cost the primary transactions that a replica has, without GTIDs or in a group that
-/// is held at a feature level without a record of rewinds.
+/// Returns whether a power failure has cost the primary transactions that a replica has, without GTIDs.
 pub fn has_unrecorded_rewind(world: &World) -> bool {
     let Some(primary) = world.primary().map(|no| world.fleet.server(no)) else { return false };
     let is_ahead = |server: &SimServer| {
         let written = server.log.executed_as_read().written_by(&primary.spec.identity());
         !primary.log.executed_as_read().contains(&written)
     };
-    (is_held_below_readiness(world) || !primary.spec.has_gtids())
+    !primary.spec.has_gtids()
         && primary.spec.sync_binlog == 0
         && primary.power_failed_ms.is_some()
         && world.fleet.servers().iter().any(is_ahead)
 }
 
-/// Returns whether a semi-sync primary has refused all its replicas after a power failure, without GTIDs or in a
-/// group that is held at a feature level without a record of rewinds.
+/// Returns whether a semi-sync primary has refused all its replicas after a power failure, without GTIDs.
 fn has_rejected_its_replicas(world: &World, primary: &SimServer) -> bool {
     let channels = world.fleet.servers().iter().flat_map(|server| &server.channels);
     let mut own = channels.filter(|channel| channel.options.source == primary.spec.address).peekable();
-    (is_held_below_readiness(world) || !primary.spec.has_gtids())
+    !primary.spec.has_gtids()
         && primary.semi.source_enabled
         && primary.spec.sync_binlog == 0
         && primary.power_failed_ms.is_some()

@@ -65,7 +65,9 @@ impl Check for Rejoined {
             self.at_fence.insert(id, (at, executed.clone()));
         }
         let primary = world.fleet.server(primary);
-        if primary.power_failed_ms.is_some_and(|failed| failed + COMPARISON_WINDOW_MS >= proposed) {
+        if primary.may_have_lost_writes()
+            && primary.power_failed_ms.is_some_and(|failed| failed + COMPARISON_WINDOW_MS >= proposed)
+        {
             // The primary may have lost transactions since the comparison.
             return Ok(());
         }

@@ -3,7 +3,6 @@
 
 use quorate_core::{
     analysis::{Code, Severity},
-    replicated::state::READINESS_LEVEL,
     structure::MemberState,
 };
 
@@ -13,7 +12,6 @@ use crate::{
         ServerNo,
         log::{Payload, Txn},
     },
-    held_upgrade::held_level,
     trace::Event,
     world::World,
 };
@@ -48,7 +46,6 @@ impl Check for Diverged {
                     || problem.code == Code::ReplicaLostItsOwn && problem.text.contains(&address)
             }) || cluster.unresolved_rewind().is_some()
                 || world.group.state.downtimes.contains_key(&member.server)
-                || is_hidden_by_held_upgrade(world, no, primary)
                 || has_only_hidden_local_writes(world, no, primary)
                 || has_unrecorded_rewind(world) && world.shows_critical_problem();
             if !is_shown {
@@ -60,16 +57,6 @@ impl Check for Diverged {
         }
         Ok(())
     }
-}
-
-/// Returns whether only reused GTIDs distinguish a server from the primary, in a group that began without a record
-/// of rewinds.
-fn is_hidden_by_held_upgrade(world: &World, no: ServerNo, primary: ServerNo) -> bool {
-    let (own, of_primary) = (&world.fleet.server(no).log, &world.fleet.server(primary).log);
-    world.holds_upgrade
-        && held_level(world.seed) < READINESS_LEVEL
-        && world.fleet.servers().iter().any(|server| server.power_failed_ms.is_some())
-        && own.entries().iter().all(|entry| of_primary.executed_as_read().contains(&entry.txn.gtid))
 }
 
 /// Returns whether a server by position differs from the primary only by writes that were made on a replica, and that

@@ -6,7 +6,7 @@
 use quorate_core::structure::{Durability, MemberState};
 use quorate_model::policy::TooFewAckers;
 
-use super::{Violation, converges::is_held_below_readiness, p15_diverged::has_diverged};
+use super::{Violation, p15_diverged::has_diverged};
 use crate::{
     fleet::{Kill, ServerNo},
     world::{Sim, World},
@@ -80,7 +80,7 @@ impl World {
             let dumps = &self.fleet.server(self.server_at(&channel.options.source)?).dumps;
             if member.state != MemberState::Normal
                 || dumps.iter().all(|dump| Some(dump.stream) != channel.receiver.stream())
-                || (cluster.rewinds.contains_key(&member.server) || is_held_below_readiness(self))
+                || cluster.rewinds.contains_key(&member.server)
                     && self.fleet.server(no).may_have_lost_writes()
                 || has_diverged(self, no, primary)
                 || channel.relay.len() > BACKLOG_MAX

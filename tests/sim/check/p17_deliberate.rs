@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    replicated::{Change, JobKind, OperationStatus, state::READINESS_LEVEL},
+    replicated::{Change, JobKind, OperationStatus},
     step::ServerCommand,
 };
 use quorate_model::server::ServerId;
@@ -30,10 +30,7 @@ impl Check for Deliberate {
     fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         self.stopped.retain(|server, since_ms| !was_started_by_restart(world, server, *since_ms));
         match applied_change(event).map(|(change, _)| change) {
-            // A lower level has no record of stopped replicas.
-            Some(Change::FinishOperation { operation, .. })
-                if world.group.state.feature_level >= READINESS_LEVEL =>
-            {
+            Some(Change::FinishOperation { operation, .. }) => {
                 let operation = world.group.state.operations.get(operation);
                 let requested = operation
                     .filter(|operation| !operation.each && operation.course == OperationStatus::Done);

@@ -195,8 +195,10 @@ impl Acknowledged {
             return Ok(());
         }
         let failed = self.verified_at.get(&new).zip(world.fleet.server(new).power_failed_ms);
-        if failed.is_some_and(|(proven, failed)| failed >= *proven) {
-            // The power failed between the verification and the publication, a limit that docs/learn/limits.md
+        if world.fleet.server(new).may_have_lost_writes()
+            && failed.is_some_and(|(proven, failed)| failed >= *proven)
+        {
+            // The power failed between the verification and the publication, a limit that docs/learn/setups.md
             // describes.
             return Ok(());
         }

@@ -224,9 +224,11 @@ impl<'a> Assessor<'a> {
                 writer.address
             ));
         }
-        let action = "Make the most advanced server writable and the others its replicas, and then run";
-        let way =
-            WayOut::run(action, "quorate set-primary SERVER".into(), "writes that only another server has");
+        let way = WayOut {
+            action: "With SQL, make the most advanced server writable and the others its replicas".into(),
+            command: None,
+            cost: "writes that only another server has".into(),
+        };
         self.down(Outage::new(Reason::NoPrimary, "the cluster has no primary".into(), vec![way]), None)
     }
 
