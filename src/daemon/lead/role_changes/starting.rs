@@ -24,8 +24,9 @@ use quorate_model::server::ServerId;
 
 /// Maximum number of plans made for one request while the cluster's recorded topology keeps changing.
 const PLANS_MAX: u32 = 5;
-/// How long a forced failover waits for an automatic one to choose a candidate or be refused.
-const DECISION_WAIT: Duration = Duration::from_secs(3);
+/// How long a forced failover waits for an automatic one to choose a candidate or be refused. A frozen replica delays
+/// that by several seconds.
+const DECISION_WAIT: Duration = Duration::from_secs(10);
 
 impl RoleChanges {
     /// Plans and starts a role change, and plans again if the recorded topology changed in between. A change
