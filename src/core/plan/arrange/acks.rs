@@ -11,6 +11,7 @@ use super::{
 use crate::{
     plan::{
         ackers::{self, Choice, Replica},
+        applied::stop_would_strand,
         guard,
     },
     refusal::Refusal,
@@ -28,6 +29,12 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
         return invalid(format!("the primary of {name} is unknown or unreachable"));
     };
     let direct = topology.replicas_of(&primary.server).filter(|replica| may_acknowledge(replica));
+    // Switching a replica on restarts its receiver.
+    let direct = direct.filter(|replica| {
+        let strands =
+            replica.facts.zip(replica.cluster_channel()).and_then(|(facts, it)| stop_would_strand(facts, it));
+        strands.is_none() || topology.acknowledges(&replica.member.server)
+    });
     let replicas =
         direct.map(|entry| enough::replica(topology, entry, topology.acknowledges(&entry.member.server)));
     let Choice { enable: replicas, disable: local, .. } =

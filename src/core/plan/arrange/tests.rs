@@ -423,6 +423,18 @@ fn replicas_enable_semi_sync_first_and_disable_it_last() {
     assert_eq!(sizes(&cluster, &facts, 0), Ok(vec![1, 2]));
 }
 
+#[test]
+fn semi_sync_is_switched_on_without_a_mariadb_replica_whose_applier_has_failed() {
+    let cluster = samples::cluster(Flavor::MariaDb, 3);
+    let mut facts: BTreeMap<ServerId, ServerFacts> =
+        (1..=3).map(|n| (samples::id(n), samples::facts(Flavor::MariaDb, n))).collect();
+    let channel = &mut facts.get_mut(&samples::id(3)).unwrap().channels[0];
+    (channel.applier_running, channel.applier_error) = (false, Some((1146, String::new())));
+    channel.received = GtidSet::parse(Flavor::MariaDb, "0-1-999999").unwrap();
+    let plan = acks::plan(&ClusterTopology::new(&cluster, &facts), 1).unwrap();
+    assert_eq!(plan.stages[0].iter().map(|job| &job.server).collect::<Vec<_>>(), [&samples::id(2)]);
+}
+
 /// A benchmark. Time it with `time cargo test --release --lib a_thousand_plans -- --ignored`.
 #[test]
 #[ignore = "a measurement"]
