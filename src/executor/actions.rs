@@ -50,7 +50,7 @@ pub(super) use self::{
     sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_own},
 };
 use super::batch::{StepRun, done};
-use quorate_core::plan::applied::has_nothing_to_lose;
+use quorate_core::plan::{applied::may_reconnect, durability::has_replica_side};
 use quorate_core::step::{Action, ServerCommand, StepEnd};
 use quorate_model::server::Flavor;
 
@@ -90,7 +90,7 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
     match action {
         Action::StopReceiver { channel } => receiver::stop(run, channel).await,
         Action::StartReceiver { channel } => receiver::resume(run, channel).await,
-        Action::RestartReceiver { channel } => receiver::restart(run, channel, |_| true).await,
+        Action::RestartReceiver { channel } => receiver::restart(run, channel, |_, _| true).await,
         Action::ReadFacts => Ok(done(run.facts().await?)),
         Action::Fence => fence::fence(run).await,
         Action::Unfence { semi_sync_acks, must_hold } => {
@@ -138,7 +138,8 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         Action::FindLead { channel, candidate } => pseudo_gtid::find_lead(run, channel, candidate).await,
         Action::Reconnect { channel, only_start: true } => receiver::resume(run, channel).await,
         Action::Reconnect { channel, only_start: false } => {
-            receiver::restart(run, channel, has_nothing_to_lose).await
+            receiver::restart(run, channel, |facts, it| may_reconnect(facts, it, has_replica_side(facts)))
+                .await
         }
         Action::RetryNow { channel } => receiver::retry_now(run, channel).await,
         Action::StartReplication { channel } => receiver::start_both(run, channel).await,

@@ -73,6 +73,7 @@ const HELD: &[(u64, &str)] = &[
 
 /// Tier A seeds that run with `--kind by-position`.
 const BY_POSITION: &[(u64, &str)] = &[
+    (9507268, "an acker that has half a transaction is reconnected to its rebooted primary"),
     (8700395, "a replica that an unsynced primary has rejected is not moved past the writes that it lacks"),
     (3503880, "a candidate is replaced when its drain shows that a second-tier replica has more"),
     (3706592, "an errant candidate is replaced when its lead was only a part of a transaction"),

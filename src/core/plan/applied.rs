@@ -27,6 +27,13 @@ pub fn has_nothing_to_lose(channel: &Channel) -> bool {
     channel.replicates() && !channel.has_until_condition && (is_applied || !channel.by_gtid)
 }
 
+/// Returns whether a receiver with a dead connection may be restarted. If the primary needs it as an acker, a partly
+/// received transaction is fetched again, because the rest would not arrive until the network timeout.
+pub fn may_reconnect(facts: &ServerFacts, channel: &Channel, is_needed: bool) -> bool {
+    has_nothing_to_lose(channel)
+        || is_needed && channel.replicates() && !channel.has_until_condition && is_applied(facts, channel)
+}
+
 /// The lag, in seconds, from which a replica has a backlog. Less is in flight on any busy cluster.
 pub(crate) const LAGGING_S: u64 = 2;
 

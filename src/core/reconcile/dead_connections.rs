@@ -16,7 +16,7 @@ use crate::{
     analysis::{observation::Observation, receiver, replica_evidence::is_source_unavailable},
     operation::{authorization::Authorization, sequence::canary::RESTART_TIMEOUT_MS},
     plan::{
-        applied::has_nothing_to_lose,
+        applied::may_reconnect,
         durability::has_replica_side,
         guard::{self, Chosen, Use},
         placement::was_moved,
@@ -78,7 +78,11 @@ fn silent_replicas<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Silent<'a>> 
         let is_missing_acker = has_replica_side(facts)
             && cx.is_primary(&source.server)
             && commits_hang(cx.cluster, cx.fresh.get(&source.server)?);
-        let is_safe = has_nothing_to_lose(channel)
+        let is_needed = has_replica_side(facts)
+            && cx
+                .primary()
+                .is_some_and(|primary| primary.0.server == source.server && needs_acker(cx, primary));
+        let is_safe = may_reconnect(facts, channel, is_needed)
             && may_attach(cx, (member, facts), source)
             && !is_canary_test_due(cx);
         is_safe.then_some(Silent {

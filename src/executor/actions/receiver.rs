@@ -181,7 +181,7 @@ async fn prepare_start(run: &mut StepRun<'_>, name: &str) -> Result<String, Step
 pub(super) async fn restart(
     run: &mut StepRun<'_>,
     name: &str,
-    is_idle: fn(&Channel) -> bool,
+    is_idle: fn(&ServerFacts, &Channel) -> bool,
 ) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
     let Some(channel) = channel(&facts, name) else {
@@ -193,7 +193,7 @@ pub(super) async fn restart(
     if !channel.applier_running {
         return Err(run.refuse("its SQL thread is not running"));
     }
-    if !is_idle(channel) {
+    if !is_idle(&facts, channel) {
         return Err(run.refuse("it is no longer idle"));
     }
     if run.flavor() == Flavor::MariaDb && !is_applied(&facts, channel) {
