@@ -338,12 +338,15 @@ pub struct Step {
     /// MariaDB then deletes the relay log at the next start.
     #[serde(skip)]
     pub keeps_manual_state: bool,
+    /// Whether the step belongs to a failover, so that a source to which the server is connected may be silent.
+    #[serde(skip)]
+    pub is_failover: bool,
 }
 
 impl Step {
     /// Creates a step with full readings.
     pub fn new(target: Target, action: Action) -> Self {
-        Self { target, action, brief: false, keeps_manual_state: false }
+        Self { target, action, brief: false, keeps_manual_state: false, is_failover: false }
     }
 }
 

@@ -43,6 +43,8 @@ pub(super) struct StepRun<'a> {
     brief: bool,
     /// See [`Step::keeps_manual_state`].
     pub(super) keeps_manual_state: bool,
+    /// See [`Step::is_failover`].
+    pub(super) is_failover: bool,
     /// The step's deadline.
     pub(super) until: Instant,
     /// Whether a statement of this step changed anything.
@@ -106,6 +108,7 @@ impl<'a> StepRun<'a> {
             action,
             brief,
             keeps_manual_state: step.keeps_manual_state,
+            is_failover: step.is_failover,
             until,
             changed,
             notes,

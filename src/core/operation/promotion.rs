@@ -361,7 +361,8 @@ impl PromotionMachine {
             None => action,
         };
         let keeps_manual_state = self.keeps_manual_state.contains(&target.server);
-        let step = Step { keeps_manual_state, ..Step::new(target, action) };
+        let is_failover = self.recovery.kind != RecoveryKind::Switchover;
+        let step = Step { keeps_manual_state, is_failover, ..Step::new(target, action) };
         self.running.insert(id, RunningStep { step: step.clone(), purpose, remaining_actions: actions });
         Effect::Run { id, step, deadline_ms }
     }

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::batch::{StepRun, done};
 use quorate_core::{
+    analysis::replica_evidence::is_connection_error,
     plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
     step::StepEnd,
 };
@@ -27,7 +28,8 @@ const RELAPSE_WAIT: Duration = Duration::from_millis(300);
 const APPLY_POLLS: u32 = 100;
 const KEEPS_ACKNOWLEDGED: &str = "its relay log contains unapplied commits that it acknowledged (semi-sync), and they may exist nowhere else";
 
-/// Starts both threads and waits until they are running.
+/// Starts both threads and waits until they are running. A receiver that cannot reach its source keeps trying, which is no
+/// failure of the start.
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let before = sessions::kill_stale_sessions(run).await?;
     match channel(&before, name).filter(|found| start_would_lose(run.flavor(), &before, found)) {
@@ -61,6 +63,11 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
         let stopped = found.receiver == Receiver::Stopped || !found.applier_running;
         if stopped && !errors.is_empty() || run.time_left() <= POLL_INTERVAL * 2 {
             let why = if errors.is_empty() { "it is still connecting".to_owned() } else { errors.join("; ") };
+            let mut codes = found.receiver_error.iter().map(|(code, _)| *code);
+            if !stopped && codes.all(is_connection_error) {
+                run.note(format!("the IO thread cannot reach {} yet, and keeps trying", found.source));
+                return Ok(done(facts));
+            }
             return Err(run.unknown(format!("replication was started, but is not running: {why}")));
         }
         run.sleep(POLL_INTERVAL).await;

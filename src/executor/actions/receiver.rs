@@ -125,6 +125,7 @@ async fn stop_once(
             run.change_all(&[syntax.control("START", "SQL_THREAD", name)]).await?;
             run.note("started the SQL thread first, because the relay log was not applied");
         }
+        silent_source::prepare_stop(run, &facts, channel).await?;
         statements = silent_source::stop_statements(run, &facts, name)?;
     }
     match others.list_after(run, &statements).await {

@@ -3,14 +3,57 @@
 //! `STOP` waits for any connection attempt of the receiver. MariaDB 10 interrupts the attempt after 2 s. MariaDB 11
 //! waits for its timeout, and meanwhile blocks every other change of the channel.
 
+use std::time::Duration;
+
+use super::sessions::kill_connection;
 use crate::batch::{BatchError, StepRun};
 use quorate_core::step::StepEnd;
-use quorate_model::{facts::ServerFacts, server::Flavor};
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    server::Flavor,
+};
 
 /// The timeout of the connection attempts of a receiver that is started towards a source that may be silent.
 const CONNECT_TIMEOUT_S: u64 = 2;
 /// How long a receiver that has just started gets to read its timeout.
 const STARTUP_S: f64 = 0.1;
+/// How long a killed receiver gets to begin its last connection attempt.
+const LAST_ATTEMPT_WAIT: Duration = Duration::from_millis(20);
+
+fn acknowledges(facts: &ServerFacts) -> bool {
+    facts.semi_sync.replica_enabled == Some(true) || facts.semi_sync.replica_status == Some(true)
+}
+
+/// Kills the connected semi-sync receiver of a MariaDB 10 replica that a failover is about to stop.
+///
+/// `STOP` interrupts what the receiver is doing when it arrives. After the kill, that is the last connection attempt (see
+/// [`stop_statements`]), which would otherwise take a second. If the kill fails, `STOP` only takes longer.
+pub(super) async fn prepare_stop(
+    run: &mut StepRun<'_>,
+    facts: &ServerFacts,
+    channel: &Channel,
+) -> Result<(), StepEnd> {
+    let helps = run.is_failover
+        && channel.receiver == Receiver::Running
+        && acknowledges(facts)
+        && !run.profile()?.version.waits_for_connection_attempts(run.flavor());
+    // The process list does not say to which channel a receiver belongs.
+    if !helps || facts.channels.len() > 1 || run.outside.is_some() {
+        return Ok(());
+    }
+    let list = "SELECT ID AS receiver_id FROM information_schema.PROCESSLIST \
+                WHERE USER='system user' AND COMMAND='Slave_IO'";
+    let sets = run.query(list).await?;
+    let ids: Vec<u64> =
+        sets.iter().flat_map(|set| set.rows()).filter_map(|row| row.number("receiver_id")).collect();
+    let [id] = ids[..] else { return Ok(()) };
+    match run.change(&[kill_connection(id)]).await {
+        Ok(_) => run.sleep(LAST_ATTEMPT_WAIT).await,
+        Err(BatchError::Statement(..)) => {}
+        Err(failure) => return Err(run.fail(failure)),
+    }
+    Ok(())
+}
 
 /// Returns the statements that stop a receiver. A semi-sync receiver first connects to its source once more, to
 /// end its dump thread there. That courtesy is limited to a second instead of five.
@@ -19,9 +62,7 @@ pub(super) fn stop_statements(
     facts: &ServerFacts,
     name: &str,
 ) -> Result<Vec<String>, StepEnd> {
-    let semi_sync = &facts.semi_sync;
-    let acknowledges = semi_sync.replica_enabled == Some(true) || semi_sync.replica_status == Some(true);
-    let limit = (run.flavor() == Flavor::MariaDb && acknowledges)
+    let limit = (run.flavor() == Flavor::MariaDb && acknowledges(facts))
         .then(|| "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout=1".to_owned());
     Ok(limit.into_iter().chain([run.syntax()?.control("STOP", "IO_THREAD", name)]).collect())
 }

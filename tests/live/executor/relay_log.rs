@@ -3,12 +3,15 @@
 use mysql_async::prelude::Queryable;
 
 use super::*;
+use quorate_core::step::ServerCommand;
 use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 
 on_both! {
     gtid_sets_are_read_after_the_receiver_has_stopped,
     restarting_a_canary_replicas_receiver_loses_nothing,
     a_semi_sync_receiver_stays_stoppable_while_its_source_is_frozen,
+    a_failover_stops_a_connected_semi_sync_receiver_without_losing_its_relay_log,
+    a_start_succeeds_while_the_source_is_down,
     the_receiver_is_not_restarted_while_the_applier_is_stopped,
     stopping_the_receiver_keeps_the_relay_log_of_a_stopped_applier,
     a_detach_refuses_while_relay_log_is_not_applied,
@@ -287,6 +290,50 @@ async fn a_semi_sync_receiver_stays_stoppable_while_its_source_is_frozen(install
         assert_eq!(replica.value(timeouts).await.as_deref(), Some("60 1"));
     }
     primary.thaw();
+}
+
+async fn a_failover_stops_a_connected_semi_sync_receiver_without_losing_its_relay_log(install: Install) {
+    let (primary, replica) = pair(&install).await;
+    let (executor, target) = (executor(1), replica.target().await);
+    let (options, semi_sync_replica) = (primary.as_source(), Some(true));
+    done(
+        run(&executor, &target, Action::Point { channel: channel(), options, semi_sync_replica, wait: true })
+            .await,
+    );
+    let mut lock = replica.root().await;
+    lock.query_drop("FLUSH TABLES WITH READ LOCK").await.unwrap();
+    primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
+    let written = primary.facts().await.executed;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while !replica.facts().await.executed_or_received().contains(&written) {
+        assert!(Instant::now() < deadline, "the row was not received");
+        tokio::task::yield_now().await;
+    }
+    primary.freeze();
+    let kills = "SELECT VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME='COM_KILL'";
+    let is_killed_first = install.flavor == Flavor::MariaDb
+        && !replica.facts().await.version.waits_for_connection_attempts(install.flavor);
+    let before = if is_killed_first { replica.value(kills).await } else { None };
+    drop(lock);
+    let stop = Step { is_failover: true, ..Step::new(target, Action::StopReceiver { channel: channel() }) };
+    done(run_within(&executor, &stop, Duration::from_secs(20)).await);
+    if is_killed_first {
+        assert_ne!(replica.value(kills).await, before);
+    }
+    replica.until("the row is applied", "SELECT COUNT(*) FROM app.t", |n| n == Some("1")).await;
+    let stopped = &replica.facts().await.channels[0];
+    assert_eq!((stopped.receiver, stopped.applier_running), (Receiver::Stopped, true));
+    primary.thaw();
+}
+
+async fn a_start_succeeds_while_the_source_is_down(install: Install) {
+    let (mut primary, replica) = pair(&install).await;
+    let (executor, target) = (executor(1), replica.target().await);
+    let replicate = |on| Action::Tend(ServerCommand::Replicate { channel: channel(), on });
+    done(run(&executor, &target, replicate(false)).await);
+    primary.kill();
+    done(run_within(&executor, &Step::new(target, replicate(true)), Duration::from_secs(4)).await);
+    assert_eq!(replica.facts().await.channels[0].receiver, Receiver::Connecting);
 }
 
 async fn the_receiver_is_not_restarted_while_the_applier_is_stopped(install: Install) {

@@ -307,11 +307,12 @@ fn unknown_steps(evidence: &Evidence, recovery: &Value, id: u64, started: f64) -
 /// Returns a predicate for the statements that belong to the named step.
 fn statements_of(step: &str) -> fn(&str) -> bool {
     match step {
-        "stop_receiver" => |sql| sql.to_uppercase().starts_with("STOP "),
+        "stop_receiver" => |sql| ["STOP ", "KILL "].iter().any(|verb| sql.to_uppercase().starts_with(verb)),
         "start_receiver" => |sql| sql.to_uppercase().starts_with("START "),
         "fence" | "make_read_only" | "kill_predecessors" | "kill_writers" => is_fence,
         "make_writable" | "unfence" => |sql| sql.to_uppercase().contains("READ_ONLY=OFF"),
-        _ => |_| true,
+        "promote" => |_| true,
+        _ => |sql| !sql.to_uppercase().contains("READ_ONLY=OFF"),
     }
 }
 

@@ -22,6 +22,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "AS donor_list",
     "AS own_id",
     "AS place",
+    "AS receiver_id",
     "DATA DIRECTORY='/dev/null/",
     "FROM information_schema.COLLATIONS",
     "FROM information_schema.EVENTS",
