@@ -2,7 +2,7 @@
 //! transactions. Its receiver is then stopped, the new source is checked once more, and the replica is
 //! pointed at it.
 
-use std::mem;
+use std::{iter, mem};
 
 use super::{
     ActionResult, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequence, SequenceContext, facts,
@@ -100,6 +100,21 @@ impl GtidMove {
                     "{} cannot catch up: it has lost {lost}, and a source never sends a server its own \
                      transactions",
                     source.address
+                ));
+            }
+            // A rejoin waits for the operation that this move belongs to.
+            let upstream = iter::successors(cluster.members.get(&source.server), |member| {
+                cluster.members.get(member.source.as_ref()?)
+            });
+            let detached = upstream.take(cluster.members.len()).skip(1).find(|member| {
+                member.source.is_none() && context.state.rejoin_task_of(&member.server).is_some()
+            });
+            if let Some(detached) =
+                detached.filter(|_| !source_facts.executed_or_received().contains(&needed))
+            {
+                return Err(format!(
+                    "{} cannot catch up: it replicates from {}, which has not rejoined",
+                    source.address, detached.address
                 ));
             }
             let missing = needed.subtract(&source_facts.executed);

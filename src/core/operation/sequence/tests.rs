@@ -120,6 +120,23 @@ fn a_move_does_not_wait_for_the_primary_to_receive_an_errant_transaction() {
 }
 
 #[test]
+fn a_move_does_not_wait_for_a_source_below_a_former_primary() {
+    let mut state = state();
+    let cluster = state.clusters.values_mut().next().unwrap();
+    cluster.primary = Some(id(4));
+    cluster.members.get_mut(&id(4)).unwrap().source = None;
+    let task = samples::order(1);
+    state.orders.insert(task.id, task);
+    let trace = run_in(&state, &mut *moving(2, true), |n, action| {
+        assert_eq!(*action, Action::ReadFacts);
+        let mut facts = facts_up_to(n, if n == 2 { 9 } else { 12 });
+        facts.channels = vec![samples::channel(Flavor::MySql, if n == 2 { 1 } else { 4 })];
+        reports(facts)
+    });
+    assert!(matches!(&trace[..], [only] if only.contains("db1:3306, which has not rejoined")), "{trace:?}");
+}
+
+#[test]
 fn what_the_primary_commits_under_another_origin_during_a_move_is_not_errant() {
     let mut is_stopped = false;
     let trace = run_sequence(&mut *moving(1, false), |n, action| {
