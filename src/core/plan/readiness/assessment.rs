@@ -27,6 +27,8 @@ use quorate_model::{
 
 /// How long a commit must wait for an acknowledgement or a lock before writes count as down.
 const HANGS_AFTER_MS: u64 = 2_000;
+/// The delay from which a response no longer shows the present, as when a partition has held it back.
+const OUTDATED_AFTER_MS: u64 = 2_000;
 /// How long Quorate may wait for something that usually takes seconds, before an operator is told to act.
 const PATIENCE_MS: u64 = 20_000;
 
@@ -147,7 +149,15 @@ impl<'a> Assessor<'a> {
         let address = &primary.primary.address;
         let seen = self.probes.observations.get(&primary.primary.server);
         let reading = seen.and_then(|seen| Some((seen, seen.facts.as_deref()?)));
+        let took_ms = seen.and_then(|seen| Some(seen.answered_ms?.saturating_sub(seen.asked_ms?)));
         match (&primary.reach, reading) {
+            (Reachability::Answering | Reachability::Pausing, Some(_))
+                if took_ms >= Some(OUTDATED_AFTER_MS) =>
+            {
+                Writes::Unknown(format!(
+                    "the last response of primary {address} was delayed, and may be out of date"
+                ))
+            }
             (Reachability::Answering | Reachability::Pausing, Some((seen, facts))) if facts.writable() => {
                 self.while_writable(primary.primary, seen, facts)
             }

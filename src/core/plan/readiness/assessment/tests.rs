@@ -54,6 +54,13 @@ fn a_healthy_cluster_takes_writes_and_an_unprobed_one_is_unknown() {
 }
 
 #[test]
+fn a_response_that_a_partition_has_held_back_does_not_show_that_writes_work() {
+    let mut fixture = Fixture::semi_sync(3);
+    seen(&mut fixture, 1).asked_ms = Some(NOW_MS - 5_000);
+    assert_eq!(assess(&fixture, true).name(), "unknown");
+}
+
+#[test]
 fn a_failover_that_can_proceed_needs_no_operator() {
     let outage = outage(&with_dead_primary());
     assert_eq!((outage.reason, outage.since_wall_ms), (Reason::PrimaryDown, Some(WALL_MS - 5_000)));
