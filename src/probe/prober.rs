@@ -7,7 +7,6 @@ use std::{
     pin::{Pin, pin},
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
-    time::Duration,
 };
 
 use tokio::{
@@ -22,14 +21,11 @@ use super::{
     hung::HungProbes,
     load::{FastDialer, LoginQueue, ProbeLoad, is_late},
     sampler::CommitSampler,
-    schedule::ProbeSchedule,
+    schedule::{ProbeSchedule, TICK_MIN},
     server_run::{Connection, ServerRun},
     urgent::{UrgentWaiter, UrgentWaiters},
 };
 use quorate_session::{Deadline, FactsReader, Reading, keyring::Keyring, next_tick};
-
-/// Regular probes start on multiples of this interval, so that many share one wakeup of the thread.
-const TICK: Duration = Duration::from_millis(10);
 
 enum Wakeup {
     Command(Command),
@@ -147,9 +143,14 @@ impl Prober {
         timer.poll(cx).map(|()| Some(Wakeup::Timer))
     }
 
-    fn next_wake(&self) -> Instant {
+    /// Returns when the next probe is to start.
+    fn next_probe(&self) -> Instant {
         let due = self.schedule.next();
-        let due = if self.connections.is_healthy() { next_tick(due, TICK) } else { due };
+        if self.connections.is_healthy() { next_tick(due, self.schedule.tick()) } else { due }
+    }
+
+    fn next_wake(&self) -> Instant {
+        let due = self.next_probe();
         let login = self.reserved_login.map(|(at, _)| at);
         [self.connections.silent_at(), self.urgents.next_deadline(), login]
             .into_iter()
@@ -176,8 +177,8 @@ impl Prober {
             return;
         }
         // Probes that a command requested are punctual by definition, and must not hide the late ones.
-        if self.connections.is_idle() && (is_timer || is_late(self.schedule.next(), now)) {
-            let factor = self.load.record_start(self.schedule.next(), now);
+        if self.connections.is_idle() && (is_timer || is_late(self.next_probe(), now)) {
+            let factor = self.load.record_start(self.next_probe(), now);
             self.schedule.stretch(if self.is_important() { 1 } else { factor }, now);
         }
         self.start_on_persistent(now);
@@ -208,7 +209,7 @@ impl Prober {
         }
         match self.load.reserve_login(queue, now) {
             at if at <= now => self.start_fresh(false, now),
-            at => self.reserved_login = Some((next_tick(at, TICK), queue)),
+            at => self.reserved_login = Some((next_tick(at, TICK_MIN), queue)),
         }
     }
 

@@ -20,6 +20,9 @@ const SUSPECTED_INTERVAL_LATER: Duration = Duration::from_secs(1);
 const SUSPECTED_FOR: Duration = Duration::from_secs(600);
 /// The number of servers that can be probed at the fast interval. More of them share as many attempts.
 const SUSPECTED_SERVERS_MAX: u32 = 20;
+/// The limits of [`ProbeSchedule::tick`].
+pub(super) const TICK_MIN: Duration = Duration::from_millis(10);
+const TICK_MAX: Duration = Duration::from_millis(50);
 
 /// The schedule of one prober.
 pub struct ProbeSchedule {
@@ -104,6 +107,12 @@ impl ProbeSchedule {
     /// Returns when the next probe or retry is due.
     pub fn next(&self) -> Instant {
         self.retry.map_or(self.due, |retry| retry.min(self.due))
+    }
+
+    /// Returns the step on whose multiples probes start. Those that share a wakeup of the thread find warm caches.
+    pub(super) fn tick(&self) -> Duration {
+        let is_relaxed = !self.is_suspected() && self.settings.interval >= TICK_MAX * 5;
+        if is_relaxed { TICK_MAX } else { TICK_MIN }
     }
 
     pub fn is_due(&self, now: Instant) -> bool {
