@@ -43,6 +43,8 @@ impl std::fmt::Display for ExtraOption {
 pub fn guide_options(release: Release) -> Vec<String> {
     const PER_SERVER: [&str; 3] = ["server_id", "report_host", "report_port"];
     const OF_FEATURES: [&str; 2] = ["plugin_load_add = mysql_clone.so", "event_scheduler = ON"];
+    // The tests keep MariaDB's default, `MIXED`, which many shops still have and in which more can go wrong.
+    const LEFT_AT_DEFAULT: &str = "binlog_format = ROW";
     let heading = if release.is_mariadb { "On MariaDB:" } else { "On MySQL:" };
     let (_, rest) = GUIDE
         .split_once(&format!("{heading}\n\n```ini\n[mysqld]\n"))
@@ -52,7 +54,7 @@ pub fn guide_options(release: Release) -> Vec<String> {
     let lines = rest
         .lines()
         .take_while(|line| *line != "```")
-        .filter(|line| !OF_FEATURES.contains(line))
+        .filter(|line| !OF_FEATURES.contains(line) && *line != LEFT_AT_DEFAULT)
         .chain(added);
     let settings = lines.map(|line| line.split_once(" = ").expect("the guide writes `name = value`"));
     settings

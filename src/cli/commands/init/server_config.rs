@@ -20,6 +20,7 @@ const FRAGMENTS: [(&str, &str); 3] = [
     (
         "my-mariadb.cnf",
         "gtid_strict_mode = ON\nlog_slave_updates = ON\n\
+         # With statements, a replica that restarts can fail on a temporary table.\nbinlog_format = ROW\n\
          # If the server already writes binlogs, keep their name.\nlog_bin = binlog\n\
          # For scheduled events. Omit it if the primary has events that must not run.\nevent_scheduler = ON\n\
          # Needed on MariaDB 11. Set MASTER_HEARTBEAT_PERIOD=0.5 first.\n#slave_net_timeout = 3\n",
