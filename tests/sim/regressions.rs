@@ -386,5 +386,7 @@ const BARE: &[(u64, &str)] = &[
     ),
     (4403430, "a replica by position has not rejoined while its source was left behind too"),
     (4402793, "a move does not lock the cluster while it waits for the primary to get an errant write"),
+    (9506496, "a rollback does not wait for a source that can catch up only after the rollback"),
+    (9503717, "a response that a partition has held back does not show that writes work"),
     (4509120, "an automatic reseed erases nothing if a write arrives just before its copy"),
 ];

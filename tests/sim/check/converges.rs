@@ -12,12 +12,7 @@ use quorate_model::server::ServerId;
 
 use super::{Check, two_histories::awaits_choice_of_history};
 use crate::{
-    fleet::{
-        ServerNo, SimServer,
-        channel::{Channel, Receiver},
-        server::Dump,
-    },
-    held_upgrade::held_level,
+    fleet::{ServerNo, SimServer, channel::Channel},
     trace::Event,
     world::World,
 };
@@ -54,6 +49,9 @@ impl Check for Converges {
         }
         let Some(primary) = world.primary() else { return Err("the cluster has no primary".into()) };
         let server = world.fleet.server(primary);
+        if server.runs() && server.switches.read_only && is_kept_read_only_for_ackers(world, primary) {
+            return Ok(());
+        }
         if !server.runs() || server.switches.read_only {
             return Err(format!("the primary, server {}, is not writable", primary.0));
         }
@@ -71,12 +69,7 @@ impl Check for Converges {
         let are_clients_elsewhere = (0..world.fleet.servers().len()).map(ServerNo).any(|other| {
             was_found_writable(world, other) && world.clients.last_ack_at(other).is_some_and(|at| at >= since)
         });
-        if idle
-            && !are_clients_elsewhere
-            && !ack_delayed
-            && !awaits_replica_reconnect(world, primary)
-            && !needs_ackers
-        {
+        if idle && !are_clients_elsewhere && !ack_delayed && !needs_ackers {
             return Err(format!("the primary, server {}, has not acknowledged a write recently", primary.0));
         }
         check_operations_ended(world)?;
@@ -107,7 +100,7 @@ fn needs_operator(world: &World) -> bool {
         // Without GTIDs, nothing shows whether a server that does not sync its commits has lost any.
         let candidate = failed.decision.as_ref().and_then(|it| world.server_at(&it.candidate.address));
         let spec = candidate.map(|no| &world.fleet.server(no).spec);
-        world.holds_upgrade && held_level(world.seed) < RESUME_LEVEL
+        world.group.state.feature_level < RESUME_LEVEL
             || spec.is_some_and(|spec| !spec.has_gtids() && spec.sync_binlog != 1)
             || ackers.any(|acker| awaits_confirmation(&acker.target.server))
     })
@@ -208,27 +201,19 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
         && others.all(|member| is_primary(member) || has_expected_source(member))
 }
 
-/// Returns whether commits are waiting because a replica has not yet recovered from the primary's restart, as
-/// after a power loss. The replica notices the dead connection only after `replica_net_timeout` (one minute).
-/// It may also be reconnecting, waiting for its next attempt (another minute), or connected for less than
-/// `SERVED_MS`.
-fn awaits_replica_reconnect(world: &World, primary: ServerNo) -> bool {
-    let source = world.fleet.server(primary);
-    let to_primary = |channel: &&Channel| channel.options.source == source.spec.address;
-    let mut channels = world.fleet.servers().iter().flat_map(|server| &server.channels).filter(to_primary);
-    let is_established = |dump: &&Dump| dump.semi_sync && dump.began_ms + FINAL_WINDOW_MS <= world.now;
-    let has_enough_ackers =
-        source.dumps.iter().filter(is_established).count() >= source.semi.source.wait_for.max(1) as usize;
-    let is_reconnecting = |channel: &Channel| match channel.receiver {
-        Receiver::Running(stream) => match source.dumps.iter().find(|dump| dump.stream == stream) {
-            Some(dump) => dump.began_ms + FINAL_WINDOW_MS > world.now && !has_enough_ackers,
-            None => true,
-        },
-        Receiver::Dialling(..) | Receiver::Waiting(_) => true,
-        _ => false,
+/// Returns whether a restarted primary lacks ackers because a replica was replaced, or has started writable and diverged.
+fn is_kept_read_only_for_ackers(world: &World, primary: ServerNo) -> bool {
+    let mut members = world.group.state.clusters.values().flat_map(|cluster| cluster.members.values());
+    let is_lost = |member: &Member| {
+        let has_failed = |no| world.fleet.server(no).channels.iter().any(|it| it.applier_error.is_some());
+        let server = world.server_at(&member.address).filter(|no| *no != primary);
+        matches!(member.state, MemberState::Changed { .. })
+            || server.is_some_and(|no| world.clients.last_ack_at(no).is_some() && has_failed(no))
     };
-    let started_lately = source.started_ms + source.spec.net_timeout_ms + FINAL_WINDOW_MS > world.now;
-    source.semi.source_enabled && started_lately && channels.any(is_reconnecting)
+    world.restarted.contains(&primary)
+        && world.shows_critical_problem()
+        && members.any(is_lost)
+        && has_too_few_ackers(world, primary)
 }
 
 /// Checks convergence and allows no exceptions: the primary has committed a write in the last `served_ms`,
@@ -342,7 +327,13 @@ fn check_repointed_sources(world: &World, primary: ServerNo) -> Result<(), Strin
         {
             continue;
         }
-        if left_behind.contains(&id) || server_no == primary || world.errant.contains_key(&server_no) {
+        let must_wait = |channel: &Channel| channel.positions.is_some() || !channel.relay.is_empty();
+        let may_stay = !state.policy_of(&cluster.id).rejoin
+            || world.fleet.server(server_no).channels.iter().any(must_wait);
+        if may_stay && left_behind.contains(&id)
+            || server_no == primary
+            || world.errant.contains_key(&server_no)
+        {
             continue;
         }
         // An operator may have moved the replica since. A reseed that isolates it puts it below the primary again.
@@ -391,6 +382,6 @@ fn was_rolled_back(world: &World, server: &ServerId, server_no: ServerNo) -> boo
 }
 
 /// Returns whether an operation ended and listed the server as not rolled back.
-pub fn is_left_unrestored(course: &OperationStatus, server: &ServerId) -> bool {
+fn is_left_unrestored(course: &OperationStatus, server: &ServerId) -> bool {
     matches!(course, OperationStatus::Unfinished { left, .. } if left.iter().any(|(id, _)| id == server))
 }

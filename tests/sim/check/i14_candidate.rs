@@ -270,10 +270,16 @@ impl Candidate {
                     .written_by(&world.fleet.server(source).spec.identity());
                 world.errant.contains_key(&source) && !decision.must_hold.contains(&written)
             });
+            // A server that starts writable may take errant writes from clients.
+            let server = world.fleet.server(server_no);
+            let own = executed_or_received(world, server_no).written_by(&server.spec.identity());
+            let is_changed_by_restart = world.restarted.contains(&server_no)
+                && (stopped_at(&other.server) < Some(&server.started_ms)
+                    || !decision.must_hold.contains(&own));
             applier_healthy
                 && !has_errant_of_source
                 && !world.errant.contains_key(&server_no)
-                && !world.restarted.contains(&server_no)
+                && !is_changed_by_restart
                 && wanted(&other.server, &without_errant(executed_or_received(world, server_no)))
         });
         better.map(|other| other.address.clone())

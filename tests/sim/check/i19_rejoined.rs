@@ -50,7 +50,12 @@ impl Check for Rejoined {
         let was_replica = order.is_some_and(|(_, cause)| *cause == RejoinCause::LeftBehind);
         let target = order.and_then(|(address, _)| world.server_at(address));
         // The product cannot see a write that arrives after it has read the server.
-        let target = target.filter(|server_no| !world.errant.contains_key(server_no));
+        let target = target.filter(|server_no| {
+            world
+                .errant
+                .get(server_no)
+                .is_none_or(|first| !was_replica && first + COMPARISON_WINDOW_MS < proposed)
+        });
         // Skip an address that a different server has just taken over.
         let since = |server_no| world.impostors.since(server_no);
         let target = target.filter(|server_no| {

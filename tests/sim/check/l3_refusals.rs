@@ -15,6 +15,8 @@ use crate::{fleet::Process, raft::EntryPayload, trace::Event, world::World};
 
 /// Time limit for reporting a refusal.
 const REFUSAL_LIMIT_MS: u64 = 2_000;
+/// How long the plan of a procedure waits for newer probes before it refuses.
+const PLAN_WAIT_MS: u64 = 3_000;
 
 #[derive(Default)]
 pub struct Refusals {
@@ -40,9 +42,7 @@ impl Check for Refusals {
             && !is_majority(world, reports_primary_failure);
         self.handled = is_start_or_refusal(event) || (self.handled && !failure_over);
         if let Event::OperatorResponse { request, after_ms, refused: true, what, .. } = event
-            && *after_ms > REFUSAL_LIMIT_MS
-            // The plan of a procedure waits for servers that do not respond.
- && !what.starts_with("Procedure")
+            && *after_ms > REFUSAL_LIMIT_MS + if what.starts_with("Procedure") { PLAN_WAIT_MS } else { 0 }
             && self.stable.is_some_and(|(_, since)| at - since >= *after_ms)
         {
             return Err(format!("{request} was refused only after {after_ms} ms: {what}"));

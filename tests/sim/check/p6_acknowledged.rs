@@ -146,7 +146,7 @@ impl Acknowledged {
         let target =
             world.group.state.orders.get(&task).and_then(|task| world.server_at(&task.target.address));
         let (Some(old), Some(new)) = (target, world.primary()) else { return Ok(()) };
-        if self.timeout_made_finite || self.gtids_may_be_reused || world.impostors.since(new).is_some() {
+        if self.timeout_made_finite || may_have_reused_gtids(world) || world.impostors.since(new).is_some() {
             return Ok(());
         }
         let (old_log, new_log) = (&world.fleet.server(old).log, &world.fleet.server(new).log);
@@ -206,7 +206,7 @@ impl Acknowledged {
         let is_gtid_taken = |row: u64| {
             self.written.get(&row).is_some_and(|txn| new_log.executed_as_read().contains(&txn.gtid))
         };
-        let excused = |row| self.gtids_may_be_reused && is_gtid_taken(row);
+        let excused = |row| may_have_reused_gtids(world) && is_gtid_taken(row);
         let is_gone = |row| {
             self.asynchronous.contains(&row)
                 && world.fleet.servers().iter().all(|server| !server.log.holds(row))
@@ -230,4 +230,9 @@ fn is_gtid_reused(row: u64, origin: &Log, other: &Log) -> bool {
 fn written_in(row: u64, log: &Log) -> Option<&Arc<Txn>> {
     let has_row = |payload: &Payload| matches!(payload, Payload::Rows(rows) if rows.contains(&row));
     log.entries().iter().rev().map(|entry| &entry.txn).find(|txn| has_row(&txn.payload))
+}
+
+/// Returns whether a power failure has hit a server that does not sync its binlog.
+fn may_have_reused_gtids(world: &World) -> bool {
+    world.fleet.servers().iter().any(|server| server.may_have_lost_writes())
 }

@@ -1,4 +1,4 @@
-//! P7: the receivers that an unsuccessful recovery has stopped are restarted, unless it reports that it could not.
+//! P7: the receivers that an unsuccessful recovery has stopped are restarted.
 
 use quorate_core::{
     replicated::{Ending, JobKind, OperationStatus, Recovery},
@@ -7,10 +7,7 @@ use quorate_core::{
 };
 use quorate_model::server::{Flavor, ServerId};
 
-use super::{
-    Check,
-    converges::{awaits_decision_on_rewind, is_left_unrestored},
-};
+use super::{Check, converges::awaits_decision_on_rewind};
 use crate::{
     fleet::{
         ServerNo,
@@ -51,18 +48,9 @@ impl Check for Undone {
             // The receivers wait until it is clear which server stays the primary. `converges` checks that.
             return Ok(());
         }
-        let reported =
-            |address: &str| later_recoveries.iter().any(|recovery| recovery.reason.contains(address));
-        // A recovery or a move may list the server as left to the operator, for example when a stop with an
-        // unknown outcome took effect late.
-        let is_left_to_operator = |server: &ServerId| {
-            state.recoveries.values().any(|r| r.left_behind.iter().any(|(id, _)| id == server))
-                || state.operations.values().any(|operation| is_left_unrestored(&operation.course, server))
-        };
         let revoked = later_recoveries.iter().flat_map(|recovery| &recovery.revoked);
         for target in revoked.map(|revoked| &revoked.target) {
             let Some(server_no) = world.server_at(&target.address) else { continue };
-            let reported = reported(&target.address.to_string()) || is_left_to_operator(&target.server);
             // `converges` checks that operations end.
             let mut open = state.operations.values().filter(|operation| !operation.course.ended());
             let is_moving =
@@ -71,11 +59,8 @@ impl Check for Undone {
                 && cluster
                     .unresolved_rewind()
                     .is_some_and(|(_, rewind)| rewind.holders.contains(&target.server));
-            let must_be_running = is_direct_replica(cluster, &target.server)
-                && !holds_lost_transactions
-                && !state.downtimes.contains_key(&target.server)
-                && !reported
-                && !is_moving;
+            let must_be_running =
+                is_direct_replica(cluster, &target.server) && !holds_lost_transactions && !is_moving;
             if must_be_running
                 && !is_stopped_on_request(world, &target.server)
                 && is_receiver_stopped(world, server_no)

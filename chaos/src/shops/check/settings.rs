@@ -23,8 +23,8 @@ const CHANGING_VARIABLES: [&str; 12] = [
 ];
 /// The option that belongs to a host, so that a server cannot take it from its siblings.
 const HOST_OPTION: &str = "Bind";
-/// The option that Quorate's policy sets, with the policy's default.
-const POLICY_OPTION: (&str, &str) = ("Connect_Retry", "1");
+/// The option that Quorate's policy sets, with the servers' default that it replaces and the policy's.
+const POLICY_CHANGE: (&str, &str, &str) = ("Connect_Retry", "60", "1");
 /// The ways to say that a channel uses GTIDs.
 const BY_GTID: [(&str, &str); 2] = [("Auto_Position", "1"), ("Using_Gtid", "Slave_Pos")];
 /// How long a write that was sent before `read-only on` returned may still arrive.
@@ -76,8 +76,10 @@ pub fn channels(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             || ledger.has_forgotten_position && now.events.iter().any(|it| it.kind == "decided")
             || may_lack_position && is_reported
             || ledger.switched_to_gtids.contains(&server.number);
-        let is_expected = |change| change == POLICY_OPTION || may_use_gtids && BY_GTID.contains(&change);
-        let text = describe(changes(given, found).filter(|(name, _, now)| !is_expected((*name, *now))))?;
+        let is_expected = |change @ (name, _, now)| {
+            change == POLICY_CHANGE || may_use_gtids && BY_GTID.contains(&(name, now))
+        };
+        let text = describe(changes(given, found).filter(|change| !is_expected(*change)))?;
         Some(Violation::of(server, "settings/channel", format!("replicates with {text}")))
     };
     now.servers.iter().filter_map(changed).collect()
