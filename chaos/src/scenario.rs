@@ -46,6 +46,7 @@ mod races;
 mod random_fault;
 mod readiness;
 mod real_servers;
+mod reboots;
 mod remote_ackers;
 mod repairs;
 mod replica_commands;
@@ -80,6 +81,7 @@ use std::time::Duration;
 
 const MODULES: &[&[Scenario]] = &[
     primary_faults::ALL,
+    reboots::ALL,
     floor::ALL,
     random_fault::ALL,
     frozen::ALL,
