@@ -80,11 +80,12 @@ pub fn has_lost_relay_log(facts: &ServerFacts, expected: &GtidSet) -> bool {
 /// `gtid_slave_pos`. That is harmless while the source is alive, and silently loses data if it is not
 /// (measured on 10.11). A channel that replicates by position keeps its relay log.
 pub fn start_would_lose(flavor: Flavor, facts: &ServerFacts, channel: &Channel) -> bool {
-    flavor == Flavor::MariaDb
-        && channel.by_gtid
-        && channel.receiver == Receiver::Stopped
-        && !channel.applier_running
-        && !is_applied(facts, channel)
+    channel.receiver == Receiver::Stopped && needs_receiver(flavor, facts, channel)
+}
+
+/// Returns whether a replica has unapplied relay log that survives only as long as its receiver runs.
+pub fn needs_receiver(flavor: Flavor, facts: &ServerFacts, channel: &Channel) -> bool {
+    flavor == Flavor::MariaDb && channel.by_gtid && !channel.applier_running && !is_applied(facts, channel)
 }
 
 /// Returns why a MariaDB replica with a failed applier must not be moved now. Once its receiver is stopped

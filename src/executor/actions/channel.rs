@@ -11,11 +11,11 @@ use super::{
 use crate::batch::{StepRun, done};
 use quorate_core::{
     analysis::replica_evidence::is_connection_error,
-    plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
+    plan::applied::{has_delayed_relay_log, is_applied, needs_receiver, start_would_lose},
     step::StepEnd,
 };
 use quorate_model::{
-    facts::{Receiver, ServerFacts},
+    facts::{Channel, Receiver, ServerFacts},
     gtid::GtidSet,
     server::Flavor,
 };
@@ -32,19 +32,9 @@ const KEEPS_ACKNOWLEDGED: &str = "its relay log contains unapplied commits that 
 /// failure of the start.
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let before = sessions::kill_stale_sessions(run).await?;
-    match channel(&before, name).filter(|found| start_would_lose(run.flavor(), &before, found)) {
-        Some(found) if found.applier_error.is_some() => {
-            source::check_has_relay_log(run, found).await.map_err(|why| {
-                run.refuse(format!(
-                    "this would delete relay log that is not applied yet, and {} {why}",
-                    found.source
-                ))
-            })?;
-        }
-        Some(found) if has_delayed_relay_log(&before, found) => {
-            delay::check_can_resend(run, &found.source, &before, found).await?;
-        }
-        _ => {}
+    if let Some(found) = channel(&before, name).filter(|found| start_would_lose(run.flavor(), &before, found))
+    {
+        check_may_delete_relay_log(run, &before, found).await?;
     }
     let mut facts = run.change_all(&[run.syntax()?.control("START", "", name)]).await?;
     if channel(&before, name).is_some_and(|found| found.applier_error.is_some()) {
@@ -75,6 +65,20 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
     }
 }
 
+/// Checks that the source can send again what a MariaDB replica has not applied.
+async fn check_may_delete_relay_log(
+    run: &mut StepRun<'_>,
+    facts: &ServerFacts,
+    found: &Channel,
+) -> Result<(), StepEnd> {
+    if found.applier_error.is_none() && has_delayed_relay_log(facts, found) {
+        return delay::check_can_resend(run, &found.source, facts, found).await;
+    }
+    source::check_has_relay_log(run, found).await.map_err(|why| {
+        run.refuse(format!("this would delete relay log that is not applied yet, and {} {why}", found.source))
+    })
+}
+
 /// Starts the applier. The caller has checked that the primary has whatever MariaDB deletes from the relay log.
 pub(super) async fn start_applier(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let (facts, syntax) = (sessions::kill_stale_sessions(run).await?, run.syntax()?);
@@ -93,6 +97,9 @@ pub(super) async fn stop(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, S
     let Some(found) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
     };
+    if found.receiver != Receiver::Stopped && needs_receiver(run.flavor(), &facts, found) {
+        check_may_delete_relay_log(run, &facts, found).await?;
+    }
     // A running receiver may add to the relay log until it has stopped.
     let may_get_more = found.receiver != Receiver::Stopped && found.by_gtid;
     let would_lose = run.flavor() == Flavor::MariaDb

@@ -128,9 +128,16 @@ async fn a_detach_refuses_while_relay_log_is_not_applied(install: Install) {
 
 async fn a_stopped_pair_of_threads_is_not_started_over_unapplied_relay_log(install: Install) {
     let (_primary, replica, facts) = with_unapplied(&install, 2).await;
-    replica.sql(stop_receiver(install.flavor)).await;
     let executor = executor(1);
     let target = replica.target().await;
+    let replicate = |on| Action::Tend(ServerCommand::Replicate { channel: channel(), on });
+    if install.flavor == Flavor::MariaDb {
+        assert!(matches!(run(&executor, &target, replicate(false)).await, StepEnd::Refused { .. }));
+    }
+    replica.sql(stop_receiver(install.flavor)).await;
+    if install.flavor == Flavor::MariaDb {
+        assert!(matches!(run(&executor, &target, replicate(true)).await, StepEnd::Refused { .. }));
+    }
     assert!(replica.facts().await.executed_or_received().contains(&facts.executed));
     let start = run(&executor, &target, Action::StartReceiver { channel: channel() }).await;
     let drained = run(&executor, &target, drain(&facts.executed)).await;

@@ -33,7 +33,8 @@ fn for_job(topology: &ClusterTopology<'_>, job: &Job) -> Option<String> {
         JobKind::Tend {
             chore: ServerCommand::Replicate { channel, on: true } | ServerCommand::StartApplier { channel },
             ..
-        } => failed_applier_note(topology, &job.server, channel),
+        } => failed_applier_note(topology, &job.server, channel)
+            .or_else(|| dead_source_note(topology, &job.server)),
         JobKind::Tend { chore, .. } => {
             for_command(topology, &job.server, chore).map(|what| format!("{server}: {what}"))
         }
@@ -46,6 +47,16 @@ fn failed_applier_note(topology: &ClusterTopology<'_>, server: &ServerId, channe
     let (code, _) = channel.applier_error.as_ref().filter(|_| !channel.applier_running)?;
     Some(format!(
         "the SQL thread of {} has stopped with error {code}, and will fail again unless the cause is fixed",
+        topology.name(server)
+    ))
+}
+
+/// Returns a warning if the receiver that is about to be started will not get through.
+fn dead_source_note(topology: &ClusterTopology<'_>, server: &ServerId) -> Option<String> {
+    let source = topology.entry(topology.source_of(server)?).ok().filter(|source| source.facts.is_none())?;
+    Some(format!(
+        "{} is unreachable, so {} receives nothing from it yet",
+        source.member.address,
         topology.name(server)
     ))
 }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     plan::{
-        applied::{is_applied, is_closed},
+        applied::{is_applied, is_closed, needs_receiver},
         opening::{self, Obstacle, returned::Returned},
         placement,
         watermarks::Watermarks,
@@ -93,6 +93,9 @@ pub fn plan(
     let source = entry.source.filter(|_| reattaches);
     if let Some(why) = source.and_then(|source| rules::rewind_obstacle(topology.cluster, entry, source)) {
         return Err(Refusal::Invalid(format!("{name} must not reconnect: {why}")));
+    }
+    if !(*request == ServerRequest::Start && awaits_new_source(state, topology, entry)) {
+        check_keeps_relay_log(topology, entry, request)?;
     }
     let job = |chore: ServerCommand, back: Option<ServerCommand>| Job {
         server: server.clone(),
@@ -201,6 +204,33 @@ fn awaits_new_source(state: &State, topology: &ClusterTopology<'_>, entry: &Topo
         && entry.source != cluster.primary.as_ref()
         && placement::why_left_behind(state, cluster, entry.member).is_some()
         && channel_and_primary.is_some_and(|(channel, primary)| primary.executed.contains(&channel.received))
+}
+
+/// Refuses a stop or a start that would cost a MariaDB replica relay log which its source cannot send again.
+fn check_keeps_relay_log(
+    topology: &ClusterTopology<'_>,
+    entry: &TopologyEntry<'_>,
+    request: &ServerRequest,
+) -> Result<(), Refusal> {
+    let source = entry.source.and_then(|source| topology.entry(source).ok()).filter(|it| it.facts.is_none());
+    let (Some(source), Some(facts), Some(channel)) = (source, entry.facts, entry.cluster_channel()) else {
+        return Ok(());
+    };
+    let (name, source) = (&entry.member.address, &source.member.address);
+    let advice = match (request, channel.receiver) {
+        _ if !needs_receiver(facts.identity.flavor, facts, channel) => return Ok(()),
+        (ServerRequest::Start | ServerRequest::Restart, Receiver::Stopped) => {
+            format!("Bring {source} back first, or give those transactions up with START SLAVE on {name}")
+        }
+        (ServerRequest::Stop | ServerRequest::Restart, Receiver::Running | Receiver::Connecting) => {
+            format!("Let it apply them first: `quorate replica start {name}`")
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal::Invalid(format!(
+        "MariaDB would delete the transactions that {name} has received and not applied, and its source {source} is \
+         unreachable. {advice}"
+    )))
 }
 
 fn only_channel(entry: &TopologyEntry<'_>) -> Result<String, Refusal> {
