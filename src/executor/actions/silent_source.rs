@@ -17,6 +17,7 @@ use quorate_model::{
 const CONNECT_TIMEOUT_S: u64 = 2;
 /// How long a receiver that has just started gets to read its timeout.
 const STARTUP_S: f64 = 0.1;
+const LIMIT_LAST_ATTEMPT: &str = "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout=1";
 /// How long a killed receiver gets to begin its last connection attempt.
 const LAST_ATTEMPT_WAIT: Duration = Duration::from_millis(20);
 
@@ -47,7 +48,7 @@ pub(super) async fn prepare_stop(
     let ids: Vec<u64> =
         sets.iter().flat_map(|set| set.rows()).filter_map(|row| row.number("receiver_id")).collect();
     let [id] = ids[..] else { return Ok(()) };
-    match run.change(&[kill_connection(id)]).await {
+    match run.change(&[LIMIT_LAST_ATTEMPT.to_owned(), kill_connection(id)]).await {
         Ok(_) => run.sleep(LAST_ATTEMPT_WAIT).await,
         Err(BatchError::Statement(..)) => {}
         Err(failure) => return Err(run.fail(failure)),
@@ -62,8 +63,8 @@ pub(super) fn stop_statements(
     facts: &ServerFacts,
     name: &str,
 ) -> Result<Vec<String>, StepEnd> {
-    let limit = (run.flavor() == Flavor::MariaDb && acknowledges(facts))
-        .then(|| "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout=1".to_owned());
+    let limit =
+        (run.flavor() == Flavor::MariaDb && acknowledges(facts)).then(|| LIMIT_LAST_ATTEMPT.to_owned());
     Ok(limit.into_iter().chain([run.syntax()?.control("STOP", "IO_THREAD", name)]).collect())
 }
 
