@@ -11,7 +11,6 @@ use super::{
 use crate::{
     plan::{
         ackers::{self, Choice, Replica},
-        applied::stop_would_strand,
         guard,
     },
     refusal::Refusal,
@@ -29,11 +28,11 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
         return invalid(format!("the primary of {name} is unknown or unreachable"));
     };
     let direct = topology.replicas_of(&primary.server).filter(|replica| may_acknowledge(replica));
-    // Switching a replica on restarts its receiver.
+    // Switching a replica on restarts its receiver, which on MariaDB is safe only while its applier runs.
     let direct = direct.filter(|replica| {
-        let strands =
-            replica.facts.zip(replica.cluster_channel()).and_then(|(facts, it)| stop_would_strand(facts, it));
-        strands.is_none() || topology.acknowledges(&replica.member.server)
+        let is_stopped = replica.cluster_channel().is_some_and(|channel| !channel.applier_running);
+        !(is_stopped && topology.cluster.flavor == Flavor::MariaDb)
+            || topology.acknowledges(&replica.member.server)
     });
     let replicas =
         direct.map(|entry| enough::replica(topology, entry, topology.acknowledges(&entry.member.server)));
