@@ -15,7 +15,10 @@ use crate::{
         repairable,
         replica_evidence::is_source_unavailable,
     },
-    plan::opening::{Obstacle, returned::Opening},
+    plan::{
+        applied::start_would_lose,
+        opening::{Obstacle, returned::Opening},
+    },
     replicated::{Recovery, RecoveryKind, State, recovery::Phase},
     structure::{Cluster, Durability, Member},
 };
@@ -149,15 +152,7 @@ impl<'a> Assessor<'a> {
         let address = &primary.primary.address;
         let seen = self.probes.observations.get(&primary.primary.server);
         let reading = seen.and_then(|seen| Some((seen, seen.facts.as_deref()?)));
-        let took_ms = seen.and_then(|seen| Some(seen.answered_ms?.saturating_sub(seen.asked_ms?)));
         match (&primary.reach, reading) {
-            (Reachability::Answering | Reachability::Pausing, Some(_))
-                if took_ms >= Some(OUTDATED_AFTER_MS) =>
-            {
-                Writes::Unknown(format!(
-                    "the last response of primary {address} was delayed, and may be out of date"
-                ))
-            }
             (Reachability::Answering | Reachability::Pausing, Some((seen, facts))) if facts.writable() => {
                 self.while_writable(primary.primary, seen, facts)
             }
@@ -289,10 +284,15 @@ impl<'a> Assessor<'a> {
                 "primary {address} has too many connections: only clients that are already connected can write"
             ));
         }
+        let took_ms =
+            seen.answered_ms.zip(seen.asked_ms).map(|(answered, asked)| answered.saturating_sub(asked));
         match self.recovery().filter(|recovery| recovery.fence_unknown()) {
             Some(recovery) => Writes::Unknown(format!(
                 "recovery {} of {name} is being rolled back, and its fence of {address} may still take effect",
                 recovery.id
+            )),
+            None if took_ms >= Some(OUTDATED_AFTER_MS) => Writes::Unknown(format!(
+                "the last response of primary {address} was delayed, and may be out of date"
             )),
             None => Writes::Working,
         }
@@ -428,6 +428,20 @@ impl<'a> Assessor<'a> {
         };
         let seen_for_ms = seen_for_ms.max(Some(self.wall_ms.saturating_sub(recovery.started_wall_ms)));
         let outage = match self.blocked_candidate(recovery) {
+            Some(candidate) if self.cannot_start(candidate) => {
+                let why = format!(
+                    "{why}. Its {kind} waits for {candidate}, whose replication threads are both stopped. MariaDB \
+                     would delete its relay log when they start"
+                );
+                let start =
+                    WayOut::free(format!("Start {}, or make it reachable", recovery.old_primary.address));
+                let give_up = WayOut {
+                    action: format!("Copy the relay logs of {candidate}, and run START SLAVE there"),
+                    command: None,
+                    cost: "the transactions in those relay logs, unless another replica has them".into(),
+                };
+                Outage::new(Reason::FailoverWaits, why, vec![start, give_up])
+            }
             Some(candidate) => {
                 let why =
                     format!("{why}. Its {kind} waits for {candidate}, whose SQL thread applies nothing");
@@ -441,6 +455,14 @@ impl<'a> Assessor<'a> {
             }
         };
         self.down(outage, seen_for_ms)
+    }
+
+    /// Returns whether a start of replication would cost the server its relay log.
+    fn cannot_start(&self, address: &Address) -> bool {
+        let facts = self.cluster.member_at(address).and_then(|member| self.facts(member));
+        facts.is_some_and(|facts| {
+            facts.channels.iter().any(|it| start_would_lose(self.cluster.flavor, facts, it))
+        })
     }
 
     /// Returns the candidate of a recovery if it has a backlog and applies nothing.
