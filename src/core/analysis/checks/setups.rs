@@ -16,10 +16,11 @@ pub enum LimitedSetup {
     BinlogServers,
     InitRplRole,
     UnsyncedCommits,
+    LoggedStatements,
 }
 
 impl LimitedSetup {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Asynchronous,
         Self::ByPosition,
         Self::TwoServers,
@@ -28,6 +29,7 @@ impl LimitedSetup {
         Self::BinlogServers,
         Self::InitRplRole,
         Self::UnsyncedCommits,
+        Self::LoggedStatements,
     ];
 
     /// Returns the heading of its section in the manual.
@@ -41,6 +43,7 @@ impl LimitedSetup {
             Self::BinlogServers => "Binlog servers",
             Self::InitRplRole => "init_rpl_role",
             Self::UnsyncedCommits => "Unsynced commits",
+            Self::LoggedStatements => "Logged statements",
         }
     }
 
@@ -66,6 +69,13 @@ impl LimitedSetup {
             Self::UnsyncedCommits => {
                 read.any(|(_, facts)| facts.durability.is_some() && !facts.syncs_every_commit())
             }
+            Self::LoggedStatements => read.any(|(_, facts)| {
+                facts.log_bin
+                    && facts
+                        .binlog_format
+                        .as_deref()
+                        .is_some_and(|format| !format.eq_ignore_ascii_case("ROW"))
+            }),
         }
     }
 }
@@ -125,6 +135,8 @@ mod tests {
         let (text, link) = warning_after(|_, facts| facts.channels[0].by_gtid = false).unwrap();
         assert_eq!(text, "supported with limits: replication by position");
         assert!(link.ends_with("setups.md#replication-by-position"), "{link}");
+        let mixed = warning_after(|_, facts| facts.binlog_format = Some("MIXED".into()));
+        assert_eq!(mixed.unwrap().0, "supported with limits: logged statements");
         let several = warning_after(|cluster, facts| {
             cluster.members.remove(&id(3));
             (cluster.durability, facts.durability) = (Durability::Async, Some((0, 2)));
