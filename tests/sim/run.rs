@@ -289,33 +289,37 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
         .holds_upgrade
         .then(|| ("level".to_owned(), Change::raise_level_to(held_level(sim.with(|world| world.seed)))));
     for (request, change) in level.into_iter().chain(changes) {
-        loop {
-            sim.clock().sleep(Duration::from_millis(200)).await;
-            let leader = sim.try_with(|world| {
-                let leader = world.leader()?;
-                let process = world.process(leader)?;
-                Some((process.tasks.clone(), process.actors.clone()?))
-            });
-            let Some(leader) = leader else { return };
-            let Some((tasks, actors)) = leader else { continue };
-            match tasks
-                .serve(actors.context.group.submit(change.clone(), "setup", Some(request.clone())))
-                .await
+        if !submit(sim.clone(), request, change).await {
+            return;
+        }
+    }
+}
+
+/// Submits a change of the setup until it has a result. Returns `false` if the run ends first.
+pub async fn submit(sim: Sim, request: String, change: Change) -> bool {
+    loop {
+        sim.clock().sleep(Duration::from_millis(200)).await;
+        let leader = sim.try_with(|world| {
+            let leader = world.leader()?;
+            let process = world.process(leader)?;
+            Some((process.tasks.clone(), process.actors.clone()?))
+        });
+        let Some(leader) = leader else { return false };
+        let Some((tasks, actors)) = leader else { continue };
+        match tasks.serve(actors.context.group.submit(change.clone(), "setup", Some(request.clone()))).await {
+            // The leader raises the feature level within moments.
+            Some(Ok((_, Outcome::Refused(Refusal::FeatureLevel { .. })))) => {}
+            // The reconciler has adopted a setting first, so this run keeps the default choice of ackers.
+            Some(Ok((_, Outcome::Refused(_)))) if matches!(change, Change::SetDesired { .. }) => return true,
+            // A failover has come first.
+            Some(Ok((_, Outcome::Refused(Refusal::Outdated { .. }))))
+                if matches!(change, Change::RecordPrimaryRun { .. }) =>
             {
-                // The leader raises the feature level within moments.
-                Some(Ok((_, Outcome::Refused(Refusal::FeatureLevel { .. })))) => {}
-                // The reconciler has adopted a setting first, so this run keeps the default choice of ackers.
-                Some(Ok((_, Outcome::Refused(_)))) if matches!(change, Change::SetDesired { .. }) => break,
-                // A failover has come first.
-                Some(Ok((_, Outcome::Refused(Refusal::Outdated { .. }))))
-                    if matches!(change, Change::RecordPrimaryRun { .. }) =>
-                {
-                    break;
-                }
-                Some(Ok((_, Outcome::Refused(refusal)))) => panic!("the setup was refused: {refusal}"),
-                Some(Ok(_)) => break,
-                Some(Err(_)) | None => {}
+                return true;
             }
+            Some(Ok((_, Outcome::Refused(refusal)))) => panic!("the setup was refused: {refusal}"),
+            Some(Ok(_)) => return true,
+            Some(Err(_)) | None => {}
         }
     }
 }

@@ -3,12 +3,16 @@
 //! This is tried on whatever the faults have left behind. Once a run is quiescent, its primary dies permanently. In some
 //! semi-sync runs a replica is frozen first, so that the failover is refused until that replica is back.
 
-use quorate_core::structure::{Durability, MemberState};
-use quorate_model::policy::TooFewAckers;
+use quorate_core::{
+    replicated::Change,
+    structure::{Durability, MemberState},
+};
+use quorate_model::policy::{Policy, TooFewAckers};
 
 use super::{Violation, p15_diverged::has_diverged};
 use crate::{
     fleet::{Kill, ServerNo},
+    run,
     world::{Sim, World},
 };
 
@@ -16,16 +20,22 @@ pub const ID: &str = "P16 writes resume without an operator";
 /// The time from the moment at which a promotion is safe to the first acknowledged write. It includes a client's
 /// search for the new primary.
 const BOUND_MS: u64 = 10_000;
-/// How long the replica stays frozen. The backoff has grown beyond the bound by then.
+/// How long the replica stays frozen.
 const FROZEN_MS: u64 = 45_000;
+/// The backoff after the refused failover, which writes must not wait for.
+const BACKOFF_MS: u64 = 120_000;
 /// A replica with more unapplied transactions may need longer than the bound to apply them.
 const BACKLOG_MAX: usize = 3;
 
 /// Kills the primary of a quiescent run, and checks that another server takes writes in time.
 pub async fn lose_the_primary(sim: &Sim) {
+    let freezes = sim.with(|world| world.semi_sync_acks.is_some() && world.seed.is_multiple_of(3));
+    if freezes && sim.with(|world| world.safe_to_lose().is_some()) {
+        lengthen_backoff(sim).await;
+    }
     let lost = sim.with(|world| {
         let (primary, replica) = world.safe_to_lose()?;
-        let frozen = Some(replica).filter(|_| world.semi_sync_acks.is_some() && world.seed.is_multiple_of(3));
+        let frozen = Some(replica).filter(|_| freezes);
         frozen.into_iter().for_each(|no| world.fleet.freeze(no, world.now));
         world.fleet.kill(primary, Kill::Process, world.now);
         world.log_message(format!("THE PRIMARY, SERVER {}, IS LOST; frozen: {frozen:?}", primary.0));
@@ -49,6 +59,20 @@ pub async fn lose_the_primary(sim: &Sim) {
     }
     let what = format!("no write was acknowledged within {BOUND_MS} ms after a promotion had become safe");
     sim.with(|world| world.violations.push(Violation { at: world.now, check: ID.into(), what }));
+}
+
+async fn lengthen_backoff(sim: &Sim) {
+    let (change, now) = sim.with(|world| {
+        let state = &world.group.state;
+        let policy =
+            Policy { retry_backoff_ms: BACKOFF_MS, retry_backoff_max_ms: BACKOFF_MS, ..state.policy.clone() };
+        (Change::SetPolicy { version: state.policy_version, policy: Box::new(policy) }, world.now)
+    });
+    let submitted = run::submit(sim.clone(), "backoff".to_owned(), change);
+    sim.start(async move {
+        submitted.await;
+    });
+    sim.run_until(now + 2_000).await;
 }
 
 impl World {
