@@ -424,32 +424,6 @@ fn replicas_enable_semi_sync_first_and_disable_it_last() {
 }
 
 #[test]
-fn a_mariadb_replica_keeps_the_relay_log_that_its_dead_source_cannot_send_again() {
-    let (state, cluster) = (samples::state(), samples::cluster(Flavor::MariaDb, 2));
-    for (receiver, request, is_refused) in [
-        (Receiver::Connecting, ServerRequest::Start, false),
-        (Receiver::Connecting, ServerRequest::Stop, true),
-        (Receiver::Connecting, ServerRequest::Restart, true),
-        (Receiver::Stopped, ServerRequest::Start, true),
-        (Receiver::Stopped, ServerRequest::Stop, false),
-        (Receiver::Stopped, ServerRequest::Restart, true),
-    ] {
-        let mut replica = samples::facts(Flavor::MariaDb, 2);
-        let channel = &mut replica.channels[0];
-        (channel.receiver, channel.applier_running) = (receiver, false);
-        channel.received = GtidSet::parse(Flavor::MariaDb, "0-1-999999").unwrap();
-        let mut facts = BTreeMap::from([(samples::id(2), replica)]);
-        let plan = |facts: &_| {
-            server_request::plan(&state, &ClusterTopology::new(&cluster, facts), &samples::id(2), &request)
-                .is_err()
-        };
-        assert_eq!(plan(&facts), is_refused, "{request:?} while {receiver:?}");
-        facts.insert(samples::id(1), samples::facts(Flavor::MariaDb, 1));
-        assert!(!plan(&facts), "{request:?} while {receiver:?}, with a live source");
-    }
-}
-
-#[test]
 fn semi_sync_is_switched_on_without_a_mariadb_replica_whose_applier_has_failed() {
     let cluster = samples::cluster(Flavor::MariaDb, 3);
     let mut facts: BTreeMap<ServerId, ServerFacts> =

@@ -66,3 +66,29 @@ fn the_rollback_of_a_stop_starts_only_a_channel_that_was_started() {
         assert_eq!(plan.stages[0][0].rollback_job().is_some(), is_rolled_back);
     }
 }
+
+#[test]
+fn a_mariadb_replica_keeps_the_relay_log_that_its_dead_source_cannot_send_again() {
+    let (state, cluster) = (samples::state(), samples::cluster(Flavor::MariaDb, 2));
+    for (receiver, request, is_refused) in [
+        (Receiver::Connecting, ServerRequest::Start, false),
+        (Receiver::Connecting, ServerRequest::Stop, true),
+        (Receiver::Connecting, ServerRequest::Restart, true),
+        (Receiver::Stopped, ServerRequest::Start, true),
+        (Receiver::Stopped, ServerRequest::Stop, false),
+        (Receiver::Stopped, ServerRequest::Restart, true),
+    ] {
+        let mut replica = samples::facts(Flavor::MariaDb, 2);
+        let channel = &mut replica.channels[0];
+        (channel.receiver, channel.applier_running) = (receiver, false);
+        channel.received = GtidSet::parse(Flavor::MariaDb, "0-1-999999").unwrap();
+        let mut facts = BTreeMap::from([(samples::id(2), replica)]);
+        let plan = |facts: &_| {
+            server_request::plan(&state, &ClusterTopology::new(&cluster, facts), &samples::id(2), &request)
+                .is_err()
+        };
+        assert_eq!(plan(&facts), is_refused, "{request:?} while {receiver:?}");
+        facts.insert(samples::id(1), samples::facts(Flavor::MariaDb, 1));
+        assert!(!plan(&facts), "{request:?} while {receiver:?}, with a live source");
+    }
+}
