@@ -22,6 +22,8 @@ use crate::{
 
 /// Maximum time for comparing two servers and acting on the result.
 const COMPARISON_WINDOW_MS: u64 = 5_000;
+/// Maximum time from the comparison to the end of a rejoin, which waits for the server to connect.
+const REJOIN_WINDOW_MS: u64 = 20_000;
 
 #[derive(Default)]
 pub struct Rejoined {
@@ -54,7 +56,7 @@ impl Check for Rejoined {
             world
                 .errant
                 .get(server_no)
-                .is_none_or(|first| !was_replica && first + COMPARISON_WINDOW_MS < proposed)
+                .is_none_or(|first| !was_replica && first + REJOIN_WINDOW_MS < proposed)
         });
         // Skip an address that a different server has just taken over.
         let since = |server_no| world.impostors.since(server_no);

@@ -22,6 +22,8 @@ pub const ID: &str = "P16 writes resume without an operator";
 const BOUND_MS: u64 = 10_000;
 /// How long the replica stays frozen.
 const FROZEN_MS: u64 = 45_000;
+/// How long after the faults the operator may still acknowledge recoveries, which ends a backoff.
+const LAST_VISIT_MS: u64 = 41_000;
 /// The backoff after the refused failover, which writes must not wait for.
 const BACKOFF_MS: u64 = 120_000;
 /// A replica with more unapplied transactions may need longer than the bound to apply them.
@@ -72,7 +74,7 @@ async fn lengthen_backoff(sim: &Sim) {
     sim.start(async move {
         submitted.await;
     });
-    sim.run_until(now + 2_000).await;
+    sim.run_until(now + LAST_VISIT_MS).await;
 }
 
 impl World {
