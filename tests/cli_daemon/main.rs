@@ -85,6 +85,10 @@ fn a_group_outlives_a_lost_node_and_a_restart_of_all() {
     until("a change is accepted without the lost node", || {
         group.at(others[0], &["policy", "set", "lag_s=20"]).code == 0
     });
+    // A follower learns of the commit only after the leader has answered.
+    until("the last node has applied the change", || {
+        group.at(others[1], &["policy", "get", "lag_s", "--stale"]).out.contains("20")
+    });
     group.nodes[others[0] - 1].kill();
     let alone = group.at(others[1], &["policy", "set", "lag_s=21"]);
     assert_eq!(alone.code, 4, "{}", alone.err);
