@@ -20,7 +20,7 @@ pub const ID: &str = "P16 writes resume without an operator";
 /// The time from the moment at which a promotion is safe to the first acknowledged write. It includes a client's
 /// search for the new primary.
 const BOUND_MS: u64 = 10_000;
-/// How long the replica stays frozen.
+/// The time from the death of the primary until the frozen replica is thawed.
 const FROZEN_MS: u64 = 45_000;
 /// How long after the faults the operator may still acknowledge recoveries, which ends a backoff.
 const LAST_VISIT_MS: u64 = 41_000;
