@@ -36,7 +36,11 @@ use std::{
 
 pub(crate) use self::last_resort::is_last_resort;
 use self::{
-    ackers::is_acker, by_position::Positions, eligibility::eligible, explain::explain, last_resort::Drawbacks,
+    ackers::is_acker,
+    by_position::Positions,
+    eligibility::{eligible, eligible_members},
+    explain::explain,
+    last_resort::Drawbacks,
 };
 use super::{
     applied::{LAGGING_S, is_applied},
@@ -421,26 +425,6 @@ fn outcome_for(
     }
     let lost = known.subtract(&must_hold).subtract(&best.held);
     (must_hold, lost, catch_ups)
-}
-
-/// Returns the members that could be promoted, and adds the others to `considered`.
-fn eligible_members<'a>(
-    state: &State,
-    cluster: &'a Cluster,
-    recovery: &Recovery,
-    (inputs, setbacks): (&'a DecisionInputs, &Setbacks),
-    is_by_position: bool,
-    considered: &mut Vec<Considered>,
-) -> Vec<Candidate<'a>> {
-    let mut candidates = Vec::new();
-    for member in cluster.members.values().filter(|m| m.server != recovery.old_primary.server) {
-        match eligible(state, cluster, recovery, member, inputs, is_by_position) {
-            Ok(candidate) => candidates
-                .push(Candidate { is_overdue: setbacks.overdue.contains(&member.server), ..candidate }),
-            Err(why) => considered.push(not_chosen(member, why.to_string())),
-        }
-    }
-    candidates
 }
 
 fn not_chosen(member: &Member, why: String) -> Considered {

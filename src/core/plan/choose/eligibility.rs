@@ -1,10 +1,10 @@
 //! Decides whether one server may be promoted, and what it would have to apply first.
 
 use super::{
-    Candidate, DecisionInputs, errant,
+    Candidate, DecisionInputs, Setbacks, errant,
     followers::{incompatible, stranded},
     last_resort::{self, Drawbacks},
-    left_alone, second_tier,
+    left_alone, not_chosen, second_tier,
 };
 use crate::{
     mutant::{Mutant, is_injected},
@@ -13,8 +13,9 @@ use crate::{
         guard::{Hold, Use},
         watermarks,
     },
+    refusal::Considered,
     replicated::{
-        recovery::{Recovery, RecoveryKind},
+        recovery::{Recovery, RecoveryKind, Waiver},
         state::{DESIRED_STATE_LEVEL, State},
     },
     structure::{Cluster, Member, Target},
@@ -96,6 +97,38 @@ fn check_settings(
     Ok(())
 }
 
+/// Returns the members that may be promoted, and adds the others to `considered`. If there is none and the operator has
+/// waived `loss`, a replica that has lost transactions will do.
+pub(super) fn eligible_members<'a>(
+    state: &State,
+    cluster: &'a Cluster,
+    recovery: &Recovery,
+    (inputs, setbacks): (&'a DecisionInputs, &Setbacks),
+    is_by_position: bool,
+    considered: &mut Vec<Considered>,
+) -> Vec<Candidate<'a>> {
+    let check_all = |accepts_loss: bool| -> Vec<_> {
+        let members = cluster.members.values().filter(|m| m.server != recovery.old_primary.server);
+        members
+            .map(|m| (m, check(state, cluster, recovery, m, inputs, is_by_position, accepts_loss)))
+            .collect()
+    };
+    let mut checked = check_all(false);
+    let is_waived = recovery.kind != RecoveryKind::Switchover && recovery.waived.contains(&Waiver::Loss);
+    if is_waived && checked.iter().all(|(_, result)| result.is_err()) {
+        checked = check_all(true);
+    }
+    let mut candidates = Vec::new();
+    for (member, result) in checked {
+        match result {
+            Ok(candidate) => candidates
+                .push(Candidate { is_overdue: setbacks.overdue.contains(&member.server), ..candidate }),
+            Err(why) => considered.push(not_chosen(member, why.to_string())),
+        }
+    }
+    candidates
+}
+
 /// Checks the conditions that every candidate must meet.
 pub(super) fn eligible<'a>(
     state: &State,
@@ -104,6 +137,19 @@ pub(super) fn eligible<'a>(
     member: &'a Member,
     inputs: &'a DecisionInputs,
     is_by_position: bool,
+) -> Result<Candidate<'a>, Ineligible> {
+    check(state, cluster, recovery, member, inputs, is_by_position, false)
+}
+
+/// Like [`eligible`]. With `accepts_loss`, the server may have less than it had before, unless it has been emptied.
+fn check<'a>(
+    state: &State,
+    cluster: &'a Cluster,
+    recovery: &Recovery,
+    member: &'a Member,
+    inputs: &'a DecisionInputs,
+    is_by_position: bool,
+    accepts_loss: bool,
 ) -> Result<Candidate<'a>, Ineligible> {
     if let Some(passed) = recovery.passed_over.iter().find(|p| p.server == member.server) {
         return Err(Ineligible::PassedOver(passed.why.clone()));
@@ -155,7 +201,8 @@ pub(super) fn eligible<'a>(
         false => facts.executed_or_received(),
     };
     let implied = implied_by_position(state, recovery, facts, inputs);
-    if let Some(lost) = watermarks::lost_transactions(inputs.marks.get(&member.server), facts, &implied) {
+    let lost = watermarks::lost_transactions(inputs.marks.get(&member.server), facts, &implied);
+    if let Some(lost) = lost.filter(|_| !accepts_loss || facts.executed.is_empty()) {
         return Err(Ineligible::LostTransactions(lost.to_string()));
     }
     if let Some(rewind) = cluster
