@@ -54,7 +54,7 @@ pub struct ServerFacts {
     pub log_bin: bool,
     /// `@@log_replica_updates` / `@@log_slave_updates`.
     pub log_replica_updates: bool,
-    /// `@@binlog_format`.
+    /// `@@global.binlog_format`.
     pub binlog_format: Option<String>,
     pub semi_sync: SemiSync,
     /// `Threads_connected` and `@@max_connections`.

@@ -268,8 +268,10 @@ impl Profile {
         if self.server_uid && self.flavor == Flavor::MariaDb {
             names.push("server_uid");
         }
-        // On MySQL 5.7, `gtid_executed` without a scope is the session's value.
-        let scope = |name| if name == "gtid_executed" && self.is_before_mysql_8() { "global." } else { "" };
+        // Without a scope, these would be the session's values.
+        let has_session_value =
+            |name| name == "binlog_format" || name == "gtid_executed" && self.is_before_mysql_8();
+        let scope = |name| if has_session_value(name) { "global." } else { "" };
         let mut columns: Vec<String> =
             names.into_iter().map(|name| format!("@@{}{name} AS {name}", scope(name))).collect();
         // MySQL 8.0.26 renamed this variable. 9.x still accepts the old name, but later versions may not.

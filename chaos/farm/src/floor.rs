@@ -18,7 +18,7 @@ const PROBE: &str = "SELECT @@server_uuid AS server_uuid, @@server_id AS server_
     @@hostname AS hostname, @@port AS port, @@report_host AS report_host, @@report_port AS report_port, \
     @@read_only AS read_only, @@super_read_only AS super_read_only, @@offline_mode AS offline_mode, \
     @@gtid_mode AS gtid_mode, @@gtid_executed AS gtid_executed, @@gtid_purged AS gtid_purged, \
-    @@log_bin AS log_bin, @@binlog_format AS binlog_format, @@max_connections AS max_connections, \
+    @@log_bin AS log_bin, @@global.binlog_format AS binlog_format, @@max_connections AS max_connections, \
     @@log_replica_updates AS log_replica_updates, UNIX_TIMESTAMP() AS now_s; \
     SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value FROM performance_schema.global_status \
     WHERE VARIABLE_NAME IN ('Uptime','Threads_connected'); \
