@@ -65,7 +65,8 @@ impl Check for Converges {
         let idle = world.clients.last_ack_at(primary).is_none_or(|at| at + FINAL_WINDOW_MS < world.now);
         let since = world.now.saturating_sub(FINAL_WINDOW_MS);
         let ack_delayed = server.semi.source_enabled && world.fleet.was_ack_delayed(primary, since);
-        let needs_ackers = (has_too_few_ackers(world, primary) || has_rejected_its_replicas(world, server))
+        let needs_ackers = (has_too_few_ackers(world, primary, |_| false)
+            || has_rejected_its_replicas(world, server))
             && world.shows_critical_problem();
         let are_clients_elsewhere = (0..world.fleet.servers().len()).map(ServerNo).any(|other| {
             was_found_writable(world, other) && world.clients.last_ack_at(other).is_some_and(|at| at >= since)
@@ -149,8 +150,8 @@ fn has_rejected_its_replicas(world: &World, primary: &SimServer) -> bool {
 
 /// Returns whether the primary waits for more acknowledgements than its replicas in service can give, which
 /// only an operator can fix. Returns `false` if a replica in service replicates from another server and was
-/// not set up that way.
-fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
+/// not set up that way. Replicas for which `is_lost` holds do not count.
+fn has_too_few_ackers(world: &World, primary: ServerNo, is_lost: impl Fn(&Member) -> bool) -> bool {
     let (state, server) = (&world.group.state, world.fleet.server(primary));
     let Some(cluster) = state.clusters.values().next() else { return false };
     let unprotected = matches!(cluster.durability, Durability::Unprotected { .. });
@@ -193,7 +194,7 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     // it acknowledge.
     let is_direct = |member: &&Member| {
         let may_acknowledge = world.server_at(&member.address).is_none_or(|no| world.may_acknowledge(no));
-        in_service(member) && member.source == cluster.primary && may_acknowledge
+        in_service(member) && member.source == cluster.primary && may_acknowledge && !is_lost(member)
     };
     let direct = cluster.members.values().filter(is_direct).count();
     let too_few = unprotected || direct < server.semi.source.wait_for as usize;
@@ -214,7 +215,7 @@ fn is_kept_read_only_for_ackers(world: &World, primary: ServerNo) -> bool {
     world.restarted.contains(&primary)
         && world.shows_critical_problem()
         && members.any(is_lost)
-        && has_too_few_ackers(world, primary)
+        && has_too_few_ackers(world, primary, is_lost)
 }
 
 /// Checks convergence and allows no exceptions: the primary has committed a write in the last `served_ms`,
