@@ -28,12 +28,7 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
         return invalid(format!("the primary of {name} is unknown or unreachable"));
     };
     let direct = topology.replicas_of(&primary.server).filter(|replica| may_acknowledge(replica));
-    // Switching a replica on restarts its receiver, which on MariaDB is safe only while its applier runs.
-    let direct = direct.filter(|replica| {
-        let is_stopped = replica.cluster_channel().is_some_and(|channel| !channel.applier_running);
-        !(is_stopped && topology.cluster.flavor == Flavor::MariaDb)
-            || topology.acknowledges(&replica.member.server)
-    });
+    let direct = direct.filter(|replica| !is_left_out(topology, replica));
     let replicas =
         direct.map(|entry| enough::replica(topology, entry, topology.acknowledges(&entry.member.server)));
     let Choice { enable: replicas, disable: local, .. } =
@@ -85,6 +80,14 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
     let source = if is_set && is_desired { Vec::new() } else { vec![source] };
     let stages = if on { [replicas, source, local] } else { [source, replicas, local] };
     Ok(Plan { stages: stages.into_iter().filter(|jobs| !jobs.is_empty()).collect(), ..Plan::default() })
+}
+
+/// Returns whether a replica cannot be switched on. That restarts its receiver, which on MariaDB is safe only while its
+/// applier runs.
+pub(super) fn is_left_out(topology: &ClusterTopology<'_>, replica: &TopologyEntry<'_>) -> bool {
+    topology.cluster.flavor == Flavor::MariaDb
+        && replica.cluster_channel().is_some_and(|channel| !channel.applier_running)
+        && !topology.acknowledges(&replica.member.server)
 }
 
 fn may_acknowledge(replica: &TopologyEntry<'_>) -> bool {

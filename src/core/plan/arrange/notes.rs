@@ -1,6 +1,6 @@
 //! Warnings that an operator should read before a plan runs: what it waits for and what it risks.
 
-use super::{ClusterTopology, Edges, Plan, inheritance, rules};
+use super::{ClusterTopology, Edges, Plan, acks, inheritance, rules};
 use crate::{
     plan::manual::{self, ManualState},
     replicated::{Job, JobKind},
@@ -20,7 +20,24 @@ pub fn for_plan(topology: &ClusterTopology<'_>, plan: &Plan) -> Vec<String> {
     notes.extend(edges.keys().filter_map(|replica| inheritance::loss(topology, &edges, replica)));
     notes.extend(fewer_ackers(topology, plan));
     notes.extend(after_restarts(topology, plan));
+    notes.extend(plan.stages.iter().flatten().flat_map(|job| left_out_of_semi_sync(topology, job)));
     notes
+}
+
+/// Returns a warning for each replica that does not become a semi-sync replica because its applier is stopped.
+fn left_out_of_semi_sync(topology: &ClusterTopology<'_>, job: &Job) -> Vec<String> {
+    if !matches!(job.deed, JobKind::Tend { chore: ServerCommand::WaitForAcks { acks: 1.. }, .. }) {
+        return Vec::new();
+    }
+    let left_out = topology.replicas_of(&job.server).filter(|replica| acks::is_left_out(topology, replica));
+    left_out
+        .map(|replica| {
+            format!(
+                "{} will not acknowledge, because its SQL thread is stopped; start that, and repeat this command",
+                replica.member.address
+            )
+        })
+        .collect()
 }
 
 fn for_job(topology: &ClusterTopology<'_>, job: &Job) -> Option<String> {
