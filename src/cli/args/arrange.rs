@@ -133,7 +133,7 @@ pub enum ArrangeCommand {
     },
     /// Start, stop, restart or repair replication.
     #[command(
-        after_help = "A replica applies everything that it has received before it stops. The command is \
+        after_help = "A running SQL thread applies everything that was received before it stops. The command is \
              refused if it would make commits on a semi-sync primary wait."
     )]
     Replica {

@@ -1,8 +1,12 @@
 //! Checks whether a replica has applied its whole relay log. This must be proven before its replication
 //! channel is changed or removed.
 
-use crate::mutant::{Mutant, is_injected};
+use crate::{
+    mutant::{Mutant, is_injected},
+    step::position::order,
+};
 use quorate_model::{
+    address::Address,
     facts::{Channel, Receiver, ServerFacts},
     gtid::GtidSet,
     server::Flavor,
@@ -85,8 +89,37 @@ pub fn start_would_lose(flavor: Flavor, facts: &ServerFacts, channel: &Channel) 
 
 /// Returns whether a replica has unapplied relay log that survives only as long as its receiver runs.
 pub fn needs_receiver(flavor: Flavor, facts: &ServerFacts, channel: &Channel) -> bool {
-    flavor == Flavor::MariaDb && channel.by_gtid && !channel.applier_running && !is_applied(facts, channel)
+    !channel.applier_running && restart_would_lose(flavor, facts, channel)
 }
+
+/// Returns whether a replica has unapplied relay log that a stop and a start of both threads would delete.
+pub fn restart_would_lose(flavor: Flavor, facts: &ServerFacts, channel: &Channel) -> bool {
+    flavor == Flavor::MariaDb && channel.by_gtid && !is_applied(facts, channel)
+}
+
+/// Returns whether a restarted MariaDB server has not started replication, and seems to have unapplied relay log. It no longer
+/// lists those GTIDs, and deletes the files at the start.
+pub(crate) fn has_unlisted_relay_log(flavor: Flavor, channel: &Channel) -> bool {
+    flavor == Flavor::MariaDb
+        && channel.by_gtid
+        && channel.receiver == Receiver::Stopped
+        && !channel.applier_running
+        && channel.received.is_empty()
+        && !channel.executed_position.0.is_empty()
+        && order(&channel.read_position) > order(&channel.executed_position)
+}
+
+/// Returns how an operator makes a MariaDB replica with both threads stopped apply its relay log.
+pub(crate) fn how_to_keep_relay_log(replica: &Address) -> String {
+    format!(
+        "On {replica}, run CHANGE MASTER TO MASTER_USE_GTID=no, RELAY_LOG_FILE=..., RELAY_LOG_POS=... with the values \
+         of SHOW SLAVE STATUS, and START SLAVE SQL_THREAD"
+    )
+}
+
+/// The risk of [`how_to_keep_relay_log`].
+pub(crate) const KEEPING_RISK: &str =
+    "a parallel SQL thread with several GTID domains may apply transactions twice";
 
 /// Returns why a MariaDB replica with a failed applier must not be moved now. Once its receiver is stopped
 /// too, it can be neither repointed nor restarted without losing its relay log.
@@ -103,10 +136,7 @@ pub fn stop_would_strand(facts: &ServerFacts, channel: &Channel) -> Option<Strin
 /// Returns whether a delayed MariaDB replica has relay log that is not due yet. Changing or restarting its
 /// channel deletes that, and waiting for it would take as long as the delay.
 pub fn has_delayed_relay_log(facts: &ServerFacts, channel: &Channel) -> bool {
-    facts.identity.flavor == Flavor::MariaDb
-        && channel.by_gtid
-        && channel.delay_s > 0
-        && !is_applied(facts, channel)
+    channel.delay_s > 0 && restart_would_lose(facts.identity.flavor, facts, channel)
 }
 
 /// Checks that `source` can send everything that a replica has received and not applied. `facts` and

@@ -405,6 +405,14 @@ fn awaits_applier(decision: &Decision, probes: &Probes) -> bool {
     })
 }
 
+/// Returns whether a start of replication would cost the server its relay log.
+fn cannot_start(cluster: &Cluster, probes: &Probes, address: &quorate_model::address::Address) -> bool {
+    let seen = cluster.member_at(address).and_then(|member| probes.observations.get(&member.server));
+    seen.and_then(|seen| seen.facts.as_deref()).is_some_and(|facts| {
+        facts.channels.iter().any(|it| super::applied::start_would_lose(cluster.flavor, facts, it))
+    })
+}
+
 fn missing_grant(decision: &Decision, probes: &Probes) -> Option<Cause> {
     let access = probes.observations.get(&decision.candidate.server)?.access.as_ref()?;
     let why = grants::fails_promotion(access)?;

@@ -11,7 +11,9 @@ use super::{
 use crate::batch::{StepRun, done};
 use quorate_core::{
     analysis::replica_evidence::is_connection_error,
-    plan::applied::{has_delayed_relay_log, is_applied, needs_receiver, start_would_lose},
+    plan::applied::{
+        has_delayed_relay_log, is_applied, needs_receiver, restart_would_lose, start_would_lose,
+    },
     step::StepEnd,
 };
 use quorate_model::{
@@ -28,8 +30,8 @@ const RELAPSE_WAIT: Duration = Duration::from_millis(300);
 const APPLY_POLLS: u32 = 100;
 const KEEPS_ACKNOWLEDGED: &str = "its relay log contains unapplied commits that it acknowledged (semi-sync), and they may exist nowhere else";
 
-/// Starts both threads and waits until they are running. A receiver that cannot reach its source keeps trying, which is no
-/// failure of the start.
+/// Starts both threads and waits until they are running. A source that the receiver cannot reach is no failure of the start,
+/// however few attempts the channel allows: the replica is then like any other whose source is down.
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let before = sessions::kill_stale_sessions(run).await?;
     if let Some(found) = channel(&before, name).filter(|found| start_would_lose(run.flavor(), &before, found))
@@ -54,8 +56,11 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
         if stopped && !errors.is_empty() || run.time_left() <= POLL_INTERVAL * 2 {
             let why = if errors.is_empty() { "it is still connecting".to_owned() } else { errors.join("; ") };
             let mut codes = found.receiver_error.iter().map(|(code, _)| *code);
-            if !stopped && codes.all(is_connection_error) {
-                run.note(format!("the IO thread cannot reach {} yet, and keeps trying", found.source));
+            let has_given_up = found.receiver == Receiver::Stopped;
+            let is_waiting = found.applier_running && (!has_given_up || found.receiver_error.is_some());
+            if is_waiting && codes.all(is_connection_error) {
+                let next = if has_given_up { "has used up its attempts" } else { "keeps trying" };
+                run.note(format!("the IO thread cannot reach {} yet, and {next}", found.source));
                 return Ok(done(facts));
             }
             return Err(run.unknown(format!("replication was started, but is not running: {why}")));
@@ -66,7 +71,7 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
 }
 
 /// Checks that the source can send again what a MariaDB replica has not applied.
-async fn check_may_delete_relay_log(
+pub(super) async fn check_may_delete_relay_log(
     run: &mut StepRun<'_>,
     facts: &ServerFacts,
     found: &Channel,
@@ -74,7 +79,7 @@ async fn check_may_delete_relay_log(
     if found.applier_error.is_none() && has_delayed_relay_log(facts, found) {
         return delay::check_can_resend(run, &found.source, facts, found).await;
     }
-    source::check_has_relay_log(run, found).await.map_err(|why| {
+    source::check_has_relay_log(run, facts, found).await.map_err(|why| {
         run.refuse(format!("this would delete relay log that is not applied yet, and {} {why}", found.source))
     })
 }
@@ -146,9 +151,9 @@ pub(super) async fn delay(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Re
     if deletes_only_copy && !found.by_gtid && !is_applied(&facts, found) {
         return Err(run.refuse("this would delete its unapplied relay log; reconnect it to its source first"));
     }
-    if has_delayed_relay_log(&facts, found)
-        || is_stopped_on_mysql && found.by_gtid && !is_applied(&facts, found)
-    {
+    if restart_would_lose(run.flavor(), &facts, found) {
+        check_may_delete_relay_log(run, &facts, found).await?;
+    } else if is_stopped_on_mysql && found.by_gtid && !is_applied(&facts, found) {
         delay::check_can_resend(run, &found.source, &facts, found).await?;
     }
     let (syntax, change) = (run.syntax()?, delay::set_delay(run, found, seconds)?);

@@ -1,7 +1,7 @@
 //! Skips transactions: on MySQL by committing an empty one with the same GTID, on MariaDB by advancing
 //! `gtid_slave_pos` or with the skip counter.
 
-use super::{fence::admin_lockout, receiver::channel, sessions};
+use super::{channel::check_may_delete_relay_log, fence::admin_lockout, receiver::channel, sessions};
 use crate::batch::{BatchError, StepRun, done};
 use quorate_core::step::StepEnd;
 use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
@@ -23,6 +23,9 @@ pub(super) async fn skip(run: &mut StepRun<'_>, name: &str) -> Result<(), StepEn
         let (mut position, gtid) = next_in_relay_log(run, name).await?;
         // The receiver will request what follows the failed transaction.
         position.merge(&gtid);
+        if !position.contains(&found.received) {
+            check_may_delete_relay_log(run, &facts, found).await?;
+        }
         let syntax = run.syntax()?;
         let position = format!("SET GLOBAL gtid_slave_pos={}", literal(&position.position().to_string()));
         let mut statements = vec![syntax.control("STOP", "", name)];

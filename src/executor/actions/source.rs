@@ -3,7 +3,11 @@
 use tokio::time::Instant;
 
 use crate::batch::StepRun;
-use quorate_core::{plan::binlog_gap, replicated::channels::BinlogGap, step::StepEnd};
+use quorate_core::{
+    plan::{applied::can_resend, binlog_gap},
+    replicated::channels::BinlogGap,
+    step::StepEnd,
+};
 use quorate_model::{
     address::Address,
     facts::{Channel, ServerFacts},
@@ -56,9 +60,13 @@ pub(super) async fn check_has_no_gap(run: &mut StepRun<'_>, address: &Address) -
 /// Checks that a MariaDB source can send a channel's unapplied relay log again. The error text is meant to follow its
 /// address in a sentence.
 ///
-/// This compares binlog coordinates, because a source that has lost transactions reuses their GTIDs. It takes no
-/// inventory, which would block behind commits that wait for this replica.
-pub(super) async fn check_has_relay_log(run: &mut StepRun<'_>, channel: &Channel) -> Result<(), String> {
+/// This compares binlog coordinates, because a source that has lost transactions reuses their GTIDs. An inventory would
+/// block behind commits that wait for this replica, so one is taken only if the applier's binlog has been purged.
+pub(super) async fn check_has_relay_log(
+    run: &mut StepRun<'_>,
+    facts: &ServerFacts,
+    channel: &Channel,
+) -> Result<(), String> {
     let (options, within) = (run.options.clone(), run.time_left() / 2);
     let (first, (last, end)) = (literal(&channel.executed_position.0), &channel.read_position);
     let sql = format!(
@@ -77,8 +85,10 @@ pub(super) async fn check_has_relay_log(run: &mut StepRun<'_>, channel: &Channel
     let sets = sets.map_err(|why| format!("cannot be read ({why})"))?;
     let row = sets.first().and_then(|set| set.first()).ok_or("did not report its binlogs")?;
     match (row.get("at_start"), row.get("at_end"), row.get("has_room")) {
-        (None, _, _) => Err(format!("no longer has the binlog {first}")),
+        (None, None, _) => Err(format!("no longer has the binlog {first}")),
         (_, None, _) => Err(format!("has lost the end of its binlog {last}")),
+        // The applier may have stopped at the very end of that file.
+        (None, _, Some("1")) => can_resend(&read(run, &channel.source).await?, facts, channel),
         (_, _, Some("1")) => Ok(()),
         _ => Err("has no free connection for the replica".to_owned()),
     }

@@ -133,6 +133,8 @@ async fn a_stopped_pair_of_threads_is_not_started_over_unapplied_relay_log(insta
     let replicate = |on| Action::Tend(ServerCommand::Replicate { channel: channel(), on });
     if install.flavor == Flavor::MariaDb {
         assert!(matches!(run(&executor, &target, replicate(false)).await, StepEnd::Refused { .. }));
+        let delay = Action::Tend(ServerCommand::Delay { channel: channel(), seconds: 0 });
+        assert!(matches!(run(&executor, &target, delay).await, StepEnd::Refused { .. }));
     }
     replica.sql(stop_receiver(install.flavor)).await;
     if install.flavor == Flavor::MariaDb {

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     plan::{
-        applied::{is_applied, is_closed, needs_receiver},
+        applied::{self, is_applied, is_closed},
         opening::{self, Obstacle, returned::Returned},
         placement,
         watermarks::Watermarks,
@@ -104,6 +104,12 @@ pub fn plan(
     let replicate = |on: bool| -> Result<ServerCommand, Refusal> {
         Ok(ServerCommand::Replicate { channel: only_channel(entry)?, on })
     };
+    // A rollback starts both threads, so there is none if an operator had stopped either.
+    let stop = || -> Result<Job, Refusal> {
+        let mut channels = entry.facts.iter().flat_map(|facts| &facts.channels);
+        let was_started = channels.any(|it| it.receiver != Receiver::Stopped && it.applier_running);
+        Ok(job(replicate(false)?, was_started.then_some(replicate(true)?)))
+    };
     let (jobs, description) = match request {
         ServerRequest::Start if awaits_new_source(state, topology, entry) => {
             let start = ServerCommand::StartApplier { channel: only_channel(entry)? };
@@ -113,18 +119,10 @@ pub fn plan(
             )
         }
         ServerRequest::Start => (vec![job(replicate(true)?, None)], format!("start replication on {name}")),
-        ServerRequest::Stop => {
-            let mut channels = entry.facts.iter().flat_map(|facts| &facts.channels);
-            let was_started = channels.any(|channel| channel.receiver != Receiver::Stopped);
-            (
-                vec![job(replicate(false)?, was_started.then_some(replicate(true)?))],
-                format!("stop replication on {name}"),
-            )
+        ServerRequest::Stop => (vec![stop()?], format!("stop replication on {name}")),
+        ServerRequest::Restart => {
+            (vec![stop()?, job(replicate(true)?, None)], format!("restart replication on {name}"))
         }
-        ServerRequest::Restart => (
-            vec![job(replicate(false)?, Some(replicate(true)?)), job(replicate(true)?, None)],
-            format!("restart replication on {name}"),
-        ),
         ServerRequest::ReadOnly(on) => {
             check_may_be_writable(state, topology, entry, *on)?;
             let text = if *on { "read-only" } else { "writable" };
@@ -206,7 +204,7 @@ fn awaits_new_source(state: &State, topology: &ClusterTopology<'_>, entry: &Topo
         && channel_and_primary.is_some_and(|(channel, primary)| primary.executed.contains(&channel.received))
 }
 
-/// Refuses a stop or a start that would cost a MariaDB replica relay log which its source cannot send again.
+/// Refuses a request that would cost a MariaDB replica relay log which its source cannot send again.
 fn check_keeps_relay_log(
     topology: &ClusterTopology<'_>,
     entry: &TopologyEntry<'_>,
@@ -217,15 +215,39 @@ fn check_keeps_relay_log(
         return Ok(());
     };
     let (name, source) = (&entry.member.address, &source.member.address);
-    let advice = match (request, channel.receiver) {
-        _ if !needs_receiver(facts.identity.flavor, facts, channel) => return Ok(()),
-        (ServerRequest::Start | ServerRequest::Restart, Receiver::Stopped) => {
-            format!("Bring {source} back first, or give those transactions up with START SLAVE on {name}")
+    let (flavor, is_receiving) = (facts.identity.flavor, channel.receiver != Receiver::Stopped);
+    let is_stranded = applied::needs_receiver(flavor, facts, channel);
+    let would_delete = match request {
+        ServerRequest::Stop => is_stranded && is_receiving,
+        ServerRequest::Start => {
+            is_stranded && !is_receiving || applied::has_unlisted_relay_log(flavor, channel)
         }
-        (ServerRequest::Stop | ServerRequest::Restart, Receiver::Running | Receiver::Connecting) => {
-            format!("Let it apply them first: `quorate replica start {name}`")
+        ServerRequest::Restart => is_stranded || applied::has_unlisted_relay_log(flavor, channel),
+        ServerRequest::Delay(_) => {
+            applied::restart_would_lose(flavor, facts, channel)
+                || applied::has_unlisted_relay_log(flavor, channel)
         }
-        _ => return Ok(()),
+        ServerRequest::Skip => is_stranded && facts.executed.count_missing(&channel.received) > 1,
+        _ => false,
+    };
+    if !would_delete {
+        return Ok(());
+    }
+    let advice = match (channel.applier_running, is_receiving) {
+        (true, _) => "Wait until it has applied them".to_owned(),
+        (false, true) if channel.applier_error.is_some() => {
+            format!("Fix the error of its SQL thread, and let it apply them: `quorate replica start {name}`")
+        }
+        (false, true) => format!("Let it apply them first: `quorate replica start {name}`"),
+        // After a crash, the reported position in the relay log may be out of date.
+        (false, false) if !is_stranded => {
+            format!("Bring {source} back, or copy the relay logs of {name} and give them up with START SLAVE")
+        }
+        (false, false) => format!(
+            "Bring {source} back, or apply them by hand. {} ({}). A plain START SLAVE gives them up",
+            applied::how_to_keep_relay_log(name),
+            applied::KEEPING_RISK
+        ),
     };
     Err(Refusal::Invalid(format!(
         "MariaDB would delete the transactions that {name} has received and not applied, and its source {source} is \

@@ -16,7 +16,7 @@ use crate::{
         replica_evidence::is_source_unavailable,
     },
     plan::{
-        applied::start_would_lose,
+        applied::{KEEPING_RISK, how_to_keep_relay_log},
         opening::{Obstacle, returned::Opening},
     },
     replicated::{Recovery, RecoveryKind, State, recovery::Phase},
@@ -428,19 +428,21 @@ impl<'a> Assessor<'a> {
         };
         let seen_for_ms = seen_for_ms.max(Some(self.wall_ms.saturating_sub(recovery.started_wall_ms)));
         let outage = match self.blocked_candidate(recovery) {
-            Some(candidate) if self.cannot_start(candidate) => {
+            Some(candidate) if super::cannot_start(self.cluster, self.probes, candidate) => {
                 let why = format!(
                     "{why}. Its {kind} waits for {candidate}, whose replication threads are both stopped. MariaDB \
                      would delete its relay log when they start"
                 );
+                let old = &recovery.old_primary;
+                let is_down = self.cluster.members.get(&old.server).is_none_or(|it| self.facts(it).is_none());
                 let start =
-                    WayOut::free(format!("Start {}, or make it reachable", recovery.old_primary.address));
-                let give_up = WayOut {
-                    action: format!("Copy the relay logs of {candidate}, and run START SLAVE there"),
+                    is_down.then(|| WayOut::free(format!("Start {}, or make it reachable", old.address)));
+                let keep = WayOut {
+                    action: how_to_keep_relay_log(candidate),
                     command: None,
-                    cost: "the transactions in those relay logs, unless another replica has them".into(),
+                    cost: KEEPING_RISK.into(),
                 };
-                Outage::new(Reason::FailoverWaits, why, vec![start, give_up])
+                Outage::new(Reason::FailoverWaits, why, start.into_iter().chain([keep]).collect())
             }
             Some(candidate) => {
                 let why =
@@ -455,14 +457,6 @@ impl<'a> Assessor<'a> {
             }
         };
         self.down(outage, seen_for_ms)
-    }
-
-    /// Returns whether a start of replication would cost the server its relay log.
-    fn cannot_start(&self, address: &Address) -> bool {
-        let facts = self.cluster.member_at(address).and_then(|member| self.facts(member));
-        facts.is_some_and(|facts| {
-            facts.channels.iter().any(|it| start_would_lose(self.cluster.flavor, facts, it))
-        })
     }
 
     /// Returns the candidate of a recovery if it has a backlog and applies nothing.

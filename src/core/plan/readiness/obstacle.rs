@@ -3,6 +3,7 @@
 use super::{Probes, aftermath::Present};
 use crate::{
     agreement::majority,
+    plan::applied::how_to_keep_relay_log,
     refusal::{Considered, Refusal},
     replicated::State,
     structure::{Cluster, Durability, Member},
@@ -202,6 +203,9 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
         }
         Cause::NotProbed | Cause::VotersNotAsked => return "Ask again in a few seconds".into(),
         Cause::NoLeader | Cause::NoQuorum { .. } => return QUORUM_FIX.into(),
+        Cause::AppliersBlocked { candidate } if super::cannot_start(cluster, present.probes, candidate) => {
+            return how_to_keep_relay_log(candidate);
+        }
         Cause::AppliersBlocked { .. } => {
             return "Wait for the long transaction, or end the session whose lock blocks the SQL thread"
                 .into();

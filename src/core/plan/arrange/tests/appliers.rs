@@ -77,18 +77,39 @@ fn a_mariadb_replica_keeps_the_relay_log_that_its_dead_source_cannot_send_again(
         (Receiver::Stopped, ServerRequest::Start, true),
         (Receiver::Stopped, ServerRequest::Stop, false),
         (Receiver::Stopped, ServerRequest::Restart, true),
+        (Receiver::Connecting, ServerRequest::Delay(0), true),
+        (Receiver::Connecting, ServerRequest::Skip, true),
     ] {
         let mut replica = samples::facts(Flavor::MariaDb, 2);
         let channel = &mut replica.channels[0];
         (channel.receiver, channel.applier_running) = (receiver, false);
         channel.received = GtidSet::parse(Flavor::MariaDb, "0-1-999999").unwrap();
+        channel.applier_error = (request == ServerRequest::Skip).then(|| (1062, "duplicate".into()));
         let mut facts = BTreeMap::from([(samples::id(2), replica)]);
         let plan = |facts: &_| {
             server_request::plan(&state, &ClusterTopology::new(&cluster, facts), &samples::id(2), &request)
-                .is_err()
         };
-        assert_eq!(plan(&facts), is_refused, "{request:?} while {receiver:?}");
+        assert_eq!(plan(&facts).is_err(), is_refused, "{request:?} while {receiver:?}");
         facts.insert(samples::id(1), samples::facts(Flavor::MariaDb, 1));
-        assert!(!plan(&facts), "{request:?} while {receiver:?}, with a live source");
+        let (allowed, _) = plan(&facts).expect("its source is alive");
+        let has_rollback = allowed.stages[0][0].rollback_job().is_some();
+        assert!(request != ServerRequest::Stop || !has_rollback, "a rollback would start the SQL thread");
+    }
+}
+
+#[test]
+fn a_restarted_mariadb_replica_keeps_relay_log_that_it_no_longer_lists() {
+    let (state, cluster) = (samples::state(), samples::cluster(Flavor::MariaDb, 2));
+    for (applied, is_refused) in [(400, true), (900, false)] {
+        let mut replica = samples::facts(Flavor::MariaDb, 2);
+        let channel = &mut replica.channels[0];
+        (channel.receiver, channel.applier_running) = (Receiver::Stopped, false);
+        channel.received = GtidSet::empty(Flavor::MariaDb);
+        channel.read_position = ("binlog.000001".into(), 900);
+        channel.executed_position = ("binlog.000001".into(), applied);
+        let facts = BTreeMap::from([(samples::id(2), replica)]);
+        let topology = ClusterTopology::new(&cluster, &facts);
+        let plan = server_request::plan(&state, &topology, &samples::id(2), &ServerRequest::Start);
+        assert_eq!(plan.is_err(), is_refused, "applied up to {applied}");
     }
 }
