@@ -200,7 +200,7 @@ fn has_too_few_ackers(world: &World, primary: ServerNo, is_lost: impl Fn(&Member
     let too_few = unprotected || direct < server.semi.source.wait_for as usize;
     server.semi.source_enabled
         && too_few
-        && others.all(|member| is_primary(member) || has_expected_source(member))
+        && others.all(|member| is_primary(member) || is_lost(member) || has_expected_source(member))
 }
 
 /// Returns whether a restarted primary lacks ackers because a replica was replaced, or has started writable and diverged.
@@ -208,9 +208,13 @@ fn is_kept_read_only_for_ackers(world: &World, primary: ServerNo) -> bool {
     let mut members = world.group.state.clusters.values().flat_map(|cluster| cluster.members.values());
     let is_lost = |member: &Member| {
         let has_failed = |no| world.fleet.server(no).channels.iter().any(|it| it.applier_error.is_some());
-        let server = world.server_at(&member.address).filter(|no| *no != primary);
+        let has_diverged = |no| no != primary && world.clients.last_ack_at(no).is_some() && has_failed(no);
+        let is_below_diverged = |no| {
+            let mut channels = world.fleet.server(no).channels.iter();
+            channels.any(|it| world.server_at(&it.options.source).is_some_and(has_diverged))
+        };
         matches!(member.state, MemberState::Changed { .. })
-            || server.is_some_and(|no| world.clients.last_ack_at(no).is_some() && has_failed(no))
+            || world.server_at(&member.address).is_some_and(|no| has_diverged(no) || is_below_diverged(no))
     };
     world.restarted.contains(&primary)
         && world.shows_critical_problem()
