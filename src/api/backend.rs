@@ -285,6 +285,8 @@ pub struct PlanView {
     /// The reasons why the change would be refused now.
     pub refused_by: Vec<Refusal>,
     pub warnings: Vec<String>,
+    /// The replicas that would keep their source.
+    pub left_alone: Vec<ServerId>,
 }
 
 /// The log index of a backup, and the stream of its bytes.

@@ -59,14 +59,24 @@ fn converted<T: Into<U>, U>(stages: Vec<(String, Vec<T>)>) -> Vec<(String, Vec<U
 impl From<PlanView> for living::PlanView {
     fn from(plan: PlanView) -> Self {
         let PlanView { old_primary, candidate, considered, lost, stages, refused_by, warnings } = plan;
-        Self { old_primary, candidate, considered, lost, stages: converted(stages), refused_by, warnings }
+        Self {
+            old_primary,
+            candidate,
+            considered,
+            lost,
+            stages: converted(stages),
+            refused_by,
+            warnings,
+            left_alone: Vec::new(),
+        }
     }
 }
 
 impl From<living::PlanView> for PlanView {
     fn from(plan: living::PlanView) -> Self {
-        let living::PlanView { old_primary, candidate, considered, lost, stages, refused_by, warnings } =
-            plan;
+        let living::PlanView {
+            old_primary, candidate, considered, lost, stages, refused_by, warnings, ..
+        } = plan;
         Self { old_primary, candidate, considered, lost, stages: converted(stages), refused_by, warnings }
     }
 }

@@ -18,7 +18,7 @@ use crate::{
 use quorate_core::{
     plan::{
         arrange::change_request,
-        drain::{Rehearsal, check_ackers, rehearse},
+        drain::{Rehearsal, check_ackers, moves_after_switchover, rehearse},
     },
     replicated::{Change, RecoveryKind, State, drain::DrainGoal},
 };
@@ -89,6 +89,11 @@ impl Planner<'_> {
         let view = dispatcher.backend.plan_in(copy.clone(), &change).await.map_err(Status::from);
         let view = view.inspect_err(|error| status.switchover_refusal = Some(status_as_message(error)))?;
         status.switchover_plan = Some(plan(record, kind, &view, *dispatcher.backend.applied().borrow()));
+        let moves = view
+            .candidate
+            .as_ref()
+            .and_then(|to| moves_after_switchover(record, &reading, &view.left_alone, to));
+        status.operation = moves.map(|start| planned(copy, &start));
         let refusal = view.refused_by.into_iter().next();
         refusal.map_or(Ok(()), |refusal| Err(refused(&counted_down(refusal, copy, copy.log_time_ms))))
     }

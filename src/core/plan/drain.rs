@@ -6,14 +6,16 @@ use std::collections::BTreeMap;
 use super::{
     acker_placement,
     arrange::{
-        MoveRequest,
+        MoveRequest, Plan,
         change_request::{self, ChangeRequest, ClusterReading},
     },
 };
 use crate::{
     refusal::{Refusal, format_seconds},
     replicated::{
-        Change, Command, Ending, EventKind, Operation, OperationStatus, Outcome, Recovery, State,
+        Change, Command, Ending, EventKind, Job, JobKind, Operation, OperationStatus, Outcome, Recovery,
+        State,
+        command::StartOperation,
         drain::{
             Drain, DrainFailure, DrainGoal, DrainPart, DrainStage, DrainUpdate, IDLE_LIMIT_MS, StartDrain,
         },
@@ -255,6 +257,27 @@ pub fn check_ackers(state: &State, reading: &ClusterReading, request: &ChangeReq
         // The move itself is always refused, because the primary has not been switched over yet.
         _ => Ok(()),
     }
+}
+
+/// Predicts the moves with which the drain of a primary follows its switchover `to` a candidate, if that leaves any
+/// replicas alone.
+pub fn moves_after_switchover(
+    cluster: &Cluster,
+    reading: &ClusterReading,
+    left_alone: &[ServerId],
+    to: &ServerId,
+) -> Option<StartOperation> {
+    let primary = cluster.primary_member()?;
+    let members = left_alone.iter().filter_map(|server| cluster.members.get(server));
+    let jobs: Vec<Job> = members
+        .filter(|member| member.source == cluster.primary && reading.facts.contains_key(&member.server))
+        .map(|member| {
+            let (channel, from) = (member.channel.clone(), member.source.clone());
+            Job { server: member.server.clone(), deed: JobKind::Follow { channel, from, to: to.clone() } }
+        })
+        .collect();
+    let plan = (!jobs.is_empty()).then(|| Plan { stages: vec![jobs], ..Plan::default() })?;
+    Some(plan.into_operation(cluster, format!("drain {} of replicas", primary.address)))
 }
 
 /// The first step of a drain that would change a server.

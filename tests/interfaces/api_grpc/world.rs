@@ -273,6 +273,7 @@ pub fn considered() -> Vec<Considered> {
 pub fn plan_view() -> PlanView {
     let step = |n, action| Step::new(target(n), action);
     PlanView {
+        left_alone: Vec::new(),
         old_primary: server(1),
         candidate: Some(server(2)),
         considered: considered(),

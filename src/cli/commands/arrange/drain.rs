@@ -212,7 +212,7 @@ fn drain_json(cluster: &pb::ClusterDrain) -> Value {
         "primary": Some(&cluster.primary).filter(|primary| !primary.is_empty()),
         "switchover": cluster.switchover.as_ref().map(json::recovery),
         "operation": operation_json(cluster),
-        "notes": cluster.operation.as_ref().map_or(&cluster.notes, |operation| &operation.notes),
+        "notes": cluster.operation.iter().map(|it| &it.notes).find(|notes| !notes.is_empty()).unwrap_or(&cluster.notes),
     })
 }
 

@@ -159,8 +159,10 @@ impl RoleChanges {
             Err(_) => (None, Vec::new(), None),
         };
         refused_by.extend(decision.as_ref().err().cloned());
+        let left_alone =
+            decision.iter().flat_map(|it| &it.special.left_alone).map(|(server, _)| server.clone()).collect();
         Ok((
-            PlanView { old_primary, candidate, considered, lost, stages, refused_by, warnings },
+            PlanView { old_primary, candidate, considered, lost, stages, refused_by, warnings, left_alone },
             decision.ok(),
         ))
     }
