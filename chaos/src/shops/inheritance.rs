@@ -18,6 +18,8 @@ pub struct Inheritance {
 pub struct Inheritances {
     /// The last known channel of each replica, including those that are down.
     channels: BTreeMap<usize, Channel>,
+    /// The replicas whose source was the primary when they were last seen.
+    direct: BTreeSet<usize>,
     /// What each replica inherited when the operator last arranged the servers.
     pub expected: BTreeMap<usize, Inheritance>,
     /// Every replica that has inherited something.
@@ -32,13 +34,22 @@ impl Inheritances {
         self.channels.extend(now.servers.iter().filter_map(|it| Some((it.number, it.channel()?.clone()))));
         if let Some(primary) = now.primary() {
             self.channels.remove(&primary.number);
+            for (number, channel) in now.servers.iter().filter_map(|it| Some((it.number, it.channel()?))) {
+                match channel.source == Some(primary.number) {
+                    true => self.direct.insert(number),
+                    false => self.direct.remove(&number),
+                };
+            }
         }
     }
 
     /// Takes the observed topology as the operator's choice. `primaries` inherit nothing, because they are repointed
-    /// when they rejoin.
+    /// when they rejoin. Nor does a direct replica that has been down since its source was the primary.
     pub fn accept(&mut self, now: &Snapshot, primaries: &[usize]) {
-        let replicas = self.channels.keys().filter(|number| !primaries.contains(number));
+        let replicas = self
+            .channels
+            .keys()
+            .filter(|number| !primaries.contains(number) && !self.direct.contains(number));
         let found = replicas.map(|number| (*number, self.of(*number)));
         let found = found.filter(|(_, it)| *it != Inheritance::default()).collect();
         for (number, earlier) in std::mem::replace(&mut self.expected, found) {
