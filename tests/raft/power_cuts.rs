@@ -122,6 +122,11 @@ async fn survives_power_cuts(story: &str) {
     let mut disk = Disk::new(&before);
     let risks: Vec<(usize, (usize, bool))> = (events.iter().enumerate())
         .map(|(moment, event)| {
+            // Few cuts at such a moment do damage, so random ones would miss it.
+            assert!(
+                !disk.overtakes_the_index(*event),
+                "event {moment} relies on an index that is not durable"
+            );
             disk.apply(*event);
             (moment, disk.at_risk())
         })

@@ -68,12 +68,11 @@ pub(crate) fn open_existing(
         _ => error.into(),
     })?;
     let file = File::open(folder.join("db"))?;
-    // sled records how far it has read the file, so a killed process's last writes must not vanish afterwards.
+    // sled relies on the data and the index that it finds, so what a killed process has left must not vanish afterwards.
     file.sync_data()?;
     remove_unfinished_index(folder)?;
-    let db = open_sled(folder)?;
-    // sled has replaced its index file.
     File::open(folder)?.sync_all()?;
+    let db = open_sled(folder)?;
     if !db.was_recovered() {
         return Err(StoreError::Corrupt(
             "the database is empty, though this directory was in use".to_owned(),
@@ -97,7 +96,7 @@ pub(crate) fn open_existing(
 fn remove_unfinished_index(folder: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "generating") {
+        if quorate_sled_sync::is_unfinished_index(&path) {
             std::fs::remove_file(path)?;
         }
     }

@@ -103,6 +103,18 @@ impl<'a> Disk<'a> {
         (bytes.max().unwrap_or(0), self.names.len() > 1)
     }
 
+    /// Returns whether `event` changes sled's file while a power cut could still bring back an older index of that file.
+    pub fn overtakes_the_index(&self, event: Event) -> bool {
+        let (Some(durable), Some(latest)) = (self.names.first(), self.names.last()) else { return false };
+        let file = self.by_inode.get(&event.inode).copied();
+        let new_index = latest
+            .keys()
+            .filter(|path| !durable.contains_key(*path))
+            .find_map(|path| path.split_once("/snap.").filter(|(_, rest)| !rest.ends_with(".generating")));
+        matches!(event.kind, b'W' | b'T')
+            && new_index.is_some_and(|(folder, _)| latest.get(&format!("{folder}/db")) == Some(&file))
+    }
+
     /// Writes what a power cut leaves into `folder`.
     pub fn cut(&self, folder: &Path, rng: &mut StdRng) {
         for (path, file) in &self.names[rng.random_range(0..self.names.len())] {

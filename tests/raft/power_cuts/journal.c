@@ -89,12 +89,17 @@ int fdatasync(int file) { return fsync(file); }
 static int change_names(const char *from, const char *to) {
   pthread_mutex_lock(&lock);
   record_names();
-  int result = to ? renameat(AT_FDCWD, from, AT_FDCWD, to) : unlinkat(AT_FDCWD, from, 0), error = errno;
+  int result = to ? syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0) : unlinkat(AT_FDCWD, from, 0), error = errno;
   record_names();
   pthread_mutex_unlock(&lock);
   errno = error;
   return result;
 }
 
-int rename(const char *from, const char *to) { return change_names(from, to); }
+// The program defines `rename` as a call of this function.
+int renameat(int from_folder, const char *from, int to_folder, const char *to) {
+  if (from_folder != AT_FDCWD || to_folder != AT_FDCWD) abort();
+  return change_names(from, to);
+}
+
 int unlink(const char *path) { return change_names(path, NULL); }
