@@ -99,7 +99,7 @@ pub fn restart_would_lose(flavor: Flavor, facts: &ServerFacts, channel: &Channel
 
 /// Returns whether a restarted MariaDB server has not started replication, and seems to have unapplied relay log. It no longer
 /// lists those GTIDs, and deletes the files at the start.
-pub(crate) fn has_unlisted_relay_log(flavor: Flavor, channel: &Channel) -> bool {
+pub fn has_unlisted_relay_log(flavor: Flavor, channel: &Channel) -> bool {
     flavor == Flavor::MariaDb
         && channel.by_gtid
         && channel.receiver == Receiver::Stopped
@@ -107,6 +107,15 @@ pub(crate) fn has_unlisted_relay_log(flavor: Flavor, channel: &Channel) -> bool 
         && channel.received.is_empty()
         && !channel.executed_position.0.is_empty()
         && order(&channel.read_position) > order(&channel.executed_position)
+}
+
+/// Returns why a replica's delay must not be changed now. MariaDB stops both threads for that, and can start neither
+/// again without the applier that somebody has stopped.
+pub fn delay_obstacle(flavor: Flavor, channel: &Channel) -> Option<&'static str> {
+    (flavor == Flavor::MariaDb && channel.receiver != Receiver::Stopped && !channel.applier_running).then_some(
+        "its SQL thread is stopped, so the change would stop its IO thread too and delete its relay log. Start \
+         replication first",
+    )
 }
 
 /// Returns how an operator makes a MariaDB replica with both threads stopped apply its relay log.

@@ -12,7 +12,8 @@ use crate::batch::{StepRun, done};
 use quorate_core::{
     analysis::replica_evidence::is_connection_error,
     plan::applied::{
-        has_delayed_relay_log, is_applied, needs_receiver, restart_would_lose, start_would_lose,
+        delay_obstacle, has_delayed_relay_log, has_unlisted_relay_log, is_applied, needs_receiver,
+        restart_would_lose, start_would_lose,
     },
     step::StepEnd,
 };
@@ -34,8 +35,10 @@ const KEEPS_ACKNOWLEDGED: &str = "its relay log contains unapplied commits that 
 /// however few attempts the channel allows: the replica is then like any other whose source is down.
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let before = sessions::kill_stale_sessions(run).await?;
-    if let Some(found) = channel(&before, name).filter(|found| start_would_lose(run.flavor(), &before, found))
-    {
+    let flavor = run.flavor();
+    let would_lose =
+        |it: &&Channel| start_would_lose(flavor, &before, it) || has_unlisted_relay_log(flavor, it);
+    if let Some(found) = channel(&before, name).filter(would_lose) {
         check_may_delete_relay_log(run, &before, found).await?;
     }
     let mut facts = run.change_all(&[run.syntax()?.control("START", "", name)]).await?;
@@ -143,6 +146,12 @@ pub(super) async fn delay(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Re
     let Some(found) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
     };
+    if found.delay_s == seconds {
+        return Ok(done(facts));
+    }
+    if let Some(why) = delay_obstacle(run.flavor(), found) {
+        return Err(run.refuse(why));
+    }
     // MySQL keeps the relay log across the change only while the receiver runs.
     let is_stopped_on_mysql = run.flavor() == Flavor::MySql && found.receiver == Receiver::Stopped;
     // Without GTIDs, only a connected receiver shows that the source can send it again.
@@ -151,7 +160,7 @@ pub(super) async fn delay(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Re
     if deletes_only_copy && !found.by_gtid && !is_applied(&facts, found) {
         return Err(run.refuse("this would delete its unapplied relay log; reconnect it to its source first"));
     }
-    if restart_would_lose(run.flavor(), &facts, found) {
+    if restart_would_lose(run.flavor(), &facts, found) || has_unlisted_relay_log(run.flavor(), found) {
         check_may_delete_relay_log(run, &facts, found).await?;
     } else if is_stopped_on_mysql && found.by_gtid && !is_applied(&facts, found) {
         delay::check_can_resend(run, &found.source, &facts, found).await?;

@@ -3,6 +3,7 @@
 use mysql_async::prelude::Queryable;
 
 use super::*;
+use crate::servers::my_cnf::because;
 use quorate_core::step::ServerCommand;
 use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 
@@ -20,6 +21,7 @@ on_both! {
     pointing_elsewhere_applies_what_was_received_first,
     pointing_elsewhere_keeps_the_backlog_of_a_slow_applier,
     a_start_keeps_relay_log_whose_gtids_the_source_has_reused,
+    a_start_keeps_the_relay_log_from_before_a_restart,
     pointing_keeps_the_receiver_running_if_the_applier_fails_again,
     pointing_with_an_outdated_position_fetches_nothing_twice,
     a_channel_whose_relay_log_is_gone_after_a_crash_is_pointed,
@@ -133,7 +135,7 @@ async fn a_stopped_pair_of_threads_is_not_started_over_unapplied_relay_log(insta
     let replicate = |on| Action::Tend(ServerCommand::Replicate { channel: channel(), on });
     if install.flavor == Flavor::MariaDb {
         assert!(matches!(run(&executor, &target, replicate(false)).await, StepEnd::Refused { .. }));
-        let delay = Action::Tend(ServerCommand::Delay { channel: channel(), seconds: 0 });
+        let delay = Action::Tend(ServerCommand::Delay { channel: channel(), seconds: 5 });
         assert!(matches!(run(&executor, &target, delay).await, StepEnd::Refused { .. }));
     }
     replica.sql(stop_receiver(install.flavor)).await;
@@ -355,6 +357,35 @@ async fn the_receiver_is_not_restarted_while_the_applier_is_stopped(install: Ins
         replica.facts().await.executed_or_received().contains(&primary_facts.executed),
         "the relay log is intact"
     );
+}
+
+async fn a_start_keeps_the_relay_log_from_before_a_restart(install: Install) {
+    let mut primary = Server::start(&install, 1, &[]).await;
+    let option = if install.flavor == Flavor::MySql { "--skip-replica-start" } else { "--skip-slave-start" };
+    let options = because("replication must wait for the executor", [option]);
+    let mut replica = Server::start(&install, 2, &options).await;
+    replica.replicate_from(&primary).await;
+    primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
+    replica.until("the first row", "SELECT COUNT(*) FROM app.t", |n| n == Some("1")).await;
+    replica.sql(stop_applier(install.flavor)).await;
+    primary.sql("INSERT INTO app.t (v) VALUES (2)").await;
+    let (written, began) = (primary.facts().await.executed, Instant::now());
+    while !replica.facts().await.executed_or_received().contains(&written) {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the row is not received");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    replica.shut_down().await;
+    primary.kill();
+    replica.boot().await;
+    let start = Action::Tend(ServerCommand::Replicate { channel: channel(), on: true });
+    let end = run(&executor(1), &replica.target().await, start.clone()).await;
+    // MySQL keeps its relay log at a start.
+    assert_eq!(matches!(end, StepEnd::Refused { .. }), install.flavor == Flavor::MariaDb, "{end}");
+    if install.flavor == Flavor::MariaDb {
+        primary.boot().await;
+        done(run(&executor(1), &replica.target().await, start).await);
+        replica.until("the second row", "SELECT COUNT(*) FROM app.t", |n| n == Some("2")).await;
+    }
 }
 
 async fn a_start_keeps_relay_log_whose_gtids_the_source_has_reused(install: Install) {

@@ -130,6 +130,10 @@ pub fn plan(
         }
         ServerRequest::Delay(seconds) => {
             let channel = only_channel(entry)?;
+            let flavor = topology.cluster.flavor;
+            if let Some(why) = entry.cluster_channel().and_then(|it| applied::delay_obstacle(flavor, it)) {
+                return Err(Refusal::Invalid(format!("the delay of {name} cannot be changed: {why}")));
+            }
             let before = entry.cluster_channel().map_or(0, |channel| channel.delay_s);
             let back = ServerCommand::Delay { channel: channel.clone(), seconds: before };
             let text = format!("set the replication delay of {name} to {seconds} s");
@@ -222,7 +226,11 @@ fn check_keeps_relay_log(
         ServerRequest::Start => {
             is_stranded && !is_receiving || applied::has_unlisted_relay_log(flavor, channel)
         }
-        ServerRequest::Restart => is_stranded || applied::has_unlisted_relay_log(flavor, channel),
+        ServerRequest::Restart => {
+            is_stranded
+                || applied::has_unlisted_relay_log(flavor, channel)
+                || applied::has_delayed_relay_log(facts, channel)
+        }
         ServerRequest::Delay(_) => {
             applied::restart_would_lose(flavor, facts, channel)
                 || applied::has_unlisted_relay_log(flavor, channel)

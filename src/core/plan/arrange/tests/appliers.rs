@@ -77,7 +77,7 @@ fn a_mariadb_replica_keeps_the_relay_log_that_its_dead_source_cannot_send_again(
         (Receiver::Stopped, ServerRequest::Start, true),
         (Receiver::Stopped, ServerRequest::Stop, false),
         (Receiver::Stopped, ServerRequest::Restart, true),
-        (Receiver::Connecting, ServerRequest::Delay(0), true),
+        (Receiver::Stopped, ServerRequest::Delay(0), true),
         (Receiver::Connecting, ServerRequest::Skip, true),
     ] {
         let mut replica = samples::facts(Flavor::MariaDb, 2);
@@ -112,4 +112,21 @@ fn a_restarted_mariadb_replica_keeps_relay_log_that_it_no_longer_lists() {
         let plan = server_request::plan(&state, &topology, &samples::id(2), &ServerRequest::Start);
         assert_eq!(plan.is_err(), is_refused, "applied up to {applied}");
     }
+}
+
+#[test]
+fn no_request_leaves_a_receiving_mariadb_replica_stopped() {
+    let (state, cluster) = (samples::state(), samples::cluster(Flavor::MariaDb, 2));
+    let plan = |facts: &_, request| {
+        server_request::plan(&state, &ClusterTopology::new(&cluster, facts), &samples::id(2), &request)
+    };
+    let mut delayed = samples::facts(Flavor::MariaDb, 2);
+    delayed.channels[0].delay_s = 60;
+    delayed.channels[0].received = GtidSet::parse(Flavor::MariaDb, "0-1-999999").unwrap();
+    let mut facts = BTreeMap::from([(samples::id(2), delayed)]);
+    assert!(plan(&facts, ServerRequest::Restart).is_err(), "its source is unreachable");
+    facts.insert(samples::id(1), samples::facts(Flavor::MariaDb, 1));
+    assert!(plan(&facts, ServerRequest::Restart).is_ok() && plan(&facts, ServerRequest::Delay(5)).is_ok());
+    facts.get_mut(&samples::id(2)).unwrap().channels[0].applier_running = false;
+    assert!(plan(&facts, ServerRequest::Delay(5)).is_err(), "its SQL thread is stopped");
 }
