@@ -134,6 +134,8 @@ struct Candidate<'a> {
     reported: GtidSet,
     /// The reported transactions, plus those that its GTID position implies (MariaDB).
     held: GtidSet,
+    /// The transactions that it had before and has lost, which the operator has accepted.
+    lost: Option<GtidSet>,
     rule: PromotionRule,
     /// Future replicas whose version or settings keep them from replicating from the candidate.
     incompatible: Vec<(&'a Member, Incompatibility)>,
@@ -234,7 +236,9 @@ impl Candidate<'_> {
                  purged from its binlogs"
             )
         });
-        let all = [via_source, self.purge_warning(), self.compatibility_warning(), skips, last_resort];
+        let lost =
+            self.lost.as_ref().map(|lost| format!("it has lost transactions that it had before ({lost})"));
+        let all = [lost, via_source, self.purge_warning(), self.compatibility_warning(), skips, last_resort];
         all.into_iter().flatten().map(|why| format!("; {why}")).collect()
     }
 }

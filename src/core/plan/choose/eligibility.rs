@@ -4,7 +4,7 @@ use super::{
     Candidate, DecisionInputs, Setbacks, errant,
     followers::{incompatible, stranded},
     last_resort::{self, Drawbacks},
-    left_alone, not_chosen, second_tier,
+    left_alone, location_obstacle, not_chosen, second_tier,
 };
 use crate::{
     mutant::{Mutant, is_injected},
@@ -97,8 +97,8 @@ fn check_settings(
     Ok(())
 }
 
-/// Returns the members that may be promoted, and adds the others to `considered`. If there is none and the operator has
-/// waived `loss`, a replica that has lost transactions will do.
+/// Returns the members that may be promoted, and adds the others to `considered`. If none of them could be chosen
+/// and the operator has waived `loss`, a replica that has lost transactions will do.
 pub(super) fn eligible_members<'a>(
     state: &State,
     cluster: &'a Cluster,
@@ -115,7 +115,11 @@ pub(super) fn eligible_members<'a>(
     };
     let mut checked = check_all(false);
     let is_waived = recovery.kind != RecoveryKind::Switchover && recovery.waived.contains(&Waiver::Loss);
-    if is_waived && checked.iter().all(|(_, result)| result.is_err()) {
+    let is_allowed = |member: &Member| {
+        location_obstacle(state, recovery, member).is_none()
+            && recovery.to.as_ref().is_none_or(|to| *to == member.server)
+    };
+    if is_waived && !checked.iter().any(|(member, result)| result.is_ok() && is_allowed(member)) {
         checked = check_all(true);
     }
     let mut candidates = Vec::new();
@@ -202,7 +206,9 @@ fn check<'a>(
     };
     let implied = implied_by_position(state, recovery, facts, inputs);
     let lost = watermarks::lost_transactions(inputs.marks.get(&member.server), facts, &implied);
-    if let Some(lost) = lost.filter(|_| !accepts_loss || facts.executed.is_empty()) {
+    // Setting a server up logs transactions of its own.
+    let is_emptied = || facts.executed.written_by(&facts.identity).contains(&facts.executed);
+    if let Some(lost) = lost.as_ref().filter(|_| !accepts_loss || is_emptied()) {
         return Err(Ineligible::LostTransactions(lost.to_string()));
     }
     if let Some(rewind) = cluster
@@ -228,6 +234,7 @@ fn check<'a>(
         is_overdue: false,
         reported,
         held,
+        lost,
         rule: state.rule_of(&member.server),
         incompatible,
         stranded,

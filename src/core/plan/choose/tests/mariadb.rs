@@ -88,14 +88,17 @@ fn a_server_with_the_innodb_based_binlog_is_not_promoted_in_a_semi_sync_cluster(
 
 #[test]
 fn a_replica_that_has_lost_its_relay_log_is_promoted_only_with_a_waiver_and_for_lack_of_another() {
-    let mut case = Case::mariadb([(2, "0-1-9", "0-1-9"), (3, "0-1-8", "0-1-8"), (4, "", "")]);
+    let mut case = Case::mariadb([(2, "0-1-9", "0-1-9"), (3, "0-1-8", "0-1-8"), (4, "0-4-1", "")]);
     case.inputs.old_primary = Some(maria("0-1-20"));
     case.inputs.marks.values_mut().for_each(|mark| mark.held = maria("0-1-20"));
     assert!(case.decide().is_err());
     case.recovery.waived = vec![Waiver::Loss];
     let decision = case.decide().unwrap();
     assert_eq!((decision.candidate.server, decision.lost), (id(2), maria("0-1-20")));
-    assert!(case.reason_for(4).contains("has lost transactions"), "it has been emptied");
+    assert!(case.reason_for(2).contains("has lost transactions"), "the plan names the loss");
+    assert!(case.reason_for(4).starts_with("it has lost transactions"), "it has been emptied");
     case.inputs.marks.get_mut(&id(3)).unwrap().held = maria("0-1-8");
     assert_eq!(case.chosen(), id(3));
+    case.recovery.to = Some(id(2));
+    assert_eq!(case.chosen(), id(2), "the intact replica cannot be chosen");
 }

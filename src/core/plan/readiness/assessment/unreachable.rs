@@ -177,7 +177,7 @@ impl Assessor<'_> {
         let flags: String =
             needed.into_iter().filter(|(_, is_needed)| *is_needed).map(|(flag, _)| flag).collect();
         let cost = if waives_loss {
-            "confirmed writes that the promoted replica lacks are lost, and semi-sync is off until it has a replica"
+            "confirmed writes that the promoted replica lacks are lost, and semi-sync is off while it has no replica"
         } else if cluster.durability.ackers().is_empty() {
             "writes that no replica has received are lost"
         } else {
