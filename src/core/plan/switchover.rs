@@ -62,13 +62,13 @@ pub fn has_received(before: &ServerFacts, after: &ServerFacts, channel: &str) ->
     progress(before) != progress(after)
 }
 
-/// Returns a replica's lag if it exceeds the write pause. A server also reports lag just after it has applied an old
+/// Returns a replica's lag beyond its delay if that exceeds the write pause. A server also reports lag just after it has applied an old
 /// transaction, so it must have relay log left.
 fn excess_lag_s(server: &ServerId, channel: &str, inputs: &DecisionInputs, policy: &Policy) -> Option<u64> {
     let facts = inputs.facts.get(server)?;
     let channel = facts.channel(channel).filter(|channel| !is_applied(facts, channel))?;
-    let lag_s = inputs.lags.get(server).copied().or(channel.lag_s)?;
-    (channel.delay_s == 0 && lag_s.saturating_mul(1_000) > policy.switchover_pause_ms).then_some(lag_s)
+    let lag_s = inputs.lags.get(server).copied().or(channel.lag_s)?.saturating_sub(channel.delay_s);
+    (lag_s.saturating_mul(1_000) > policy.switchover_pause_ms).then_some(lag_s)
 }
 
 /// Describes an acker that the promotion needs and would wait for. A MariaDB replica must apply its relay log before it
@@ -217,6 +217,27 @@ mod tests {
                 }
             });
             assert_eq!(why.contains("lags by"), is_refused, "{lag_s} s: {why}");
+        }
+    }
+
+    #[test]
+    fn a_delayed_acker_lags_only_beyond_its_delay() {
+        let fixture = Fixture::new(Flavor::MariaDb, 3);
+        let mut decision =
+            predicted_decision(&fixture.state, fixture.cluster(), &fixture.probes).unwrap().unwrap();
+        (decision.ackers, decision.semi_sync_acks) = (decision.siblings.clone(), Some(1));
+        for (lag_s, is_refused) in [(4, false), (15, true)] {
+            let mut facts = samples::facts(Flavor::MariaDb, 3);
+            let channel = &mut facts.channels[0];
+            (channel.delay_s, channel.lag_s) = (3, Some(lag_s));
+            channel.received = GtidSet::parse(Flavor::MariaDb, "0-1-999999").unwrap();
+            let facts = [(decision.ackers[0].target.server.clone(), facts)].into();
+            let inputs = DecisionInputs { facts, ..DecisionInputs::default() };
+            assert_eq!(
+                lagging_ackers(&decision, &inputs, &Policy::default()).is_some(),
+                is_refused,
+                "{lag_s} s"
+            );
         }
     }
 
