@@ -92,9 +92,9 @@ impl Planner<'_> {
         let moves = view
             .candidate
             .as_ref()
-            .and_then(|to| moves_after_switchover(record, &reading, &view.left_alone, to));
-        status.operation = moves.map(|start| planned(copy, &start));
-        let refusal = view.refused_by.into_iter().next();
+            .map_or(Ok(None), |to| moves_after_switchover((record, servers), &reading, &view.left_alone, to));
+        status.operation = moves.iter().flatten().map(|start| planned(copy, start)).next();
+        let refusal = view.refused_by.into_iter().next().or(moves.err());
         refusal.map_or(Ok(()), |refusal| Err(refused(&counted_down(refusal, copy, copy.log_time_ms))))
     }
 

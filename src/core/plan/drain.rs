@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use super::{
     acker_placement,
     arrange::{
-        MoveRequest, Plan,
+        ClusterTopology, MoveRequest, Plan,
         change_request::{self, ChangeRequest, ClusterReading},
+        rules,
     },
 };
 use crate::{
@@ -262,22 +263,31 @@ pub fn check_ackers(state: &State, reading: &ClusterReading, request: &ChangeReq
 /// Predicts the moves with which the drain of a primary follows its switchover `to` a candidate, if that leaves any
 /// replicas alone.
 pub fn moves_after_switchover(
-    cluster: &Cluster,
+    (cluster, drained): (&Cluster, &[ServerId]),
     reading: &ClusterReading,
     left_alone: &[ServerId],
     to: &ServerId,
-) -> Option<StartOperation> {
-    let primary = cluster.primary_member()?;
-    let members = left_alone.iter().filter_map(|server| cluster.members.get(server));
-    let jobs: Vec<Job> = members
-        .filter(|member| member.source == cluster.primary && reading.facts.contains_key(&member.server))
-        .map(|member| {
-            let (channel, from) = (member.channel.clone(), member.source.clone());
-            Job { server: member.server.clone(), deed: JobKind::Follow { channel, from, to: to.clone() } }
-        })
-        .collect();
-    let plan = (!jobs.is_empty()).then(|| Plan { stages: vec![jobs], ..Plan::default() })?;
-    Some(plan.into_operation(cluster, format!("drain {} of replicas", primary.address)))
+) -> Result<Option<StartOperation>, Refusal> {
+    let Some(primary) = cluster.primary_member() else { return Ok(None) };
+    let mut after = Cluster { primary: Some(to.clone()), ..cluster.clone() };
+    after.members.entry(to.clone()).and_modify(|member| member.source = None);
+    let topology = ClusterTopology::new(&after, &reading.facts);
+    let mut jobs = Vec::new();
+    for server in left_alone.iter().filter(|server| !drained.contains(server)) {
+        let replica = topology.entry(server)?;
+        if replica.member.source != cluster.primary || replica.facts.is_none() {
+            continue;
+        }
+        // A move by position depends on coordinates that only the switchover reads.
+        if replica.cluster_channel().is_some_and(|channel| channel.by_gtid) {
+            rules::check_move(&topology, replica, topology.entry(to)?)
+                .map_err(|why| Refusal::CannotFollow { each: vec![why] })?;
+        }
+        let (channel, from) = (replica.member.channel.clone(), replica.member.source.clone());
+        jobs.push(Job { server: server.clone(), deed: JobKind::Follow { channel, from, to: to.clone() } });
+    }
+    let plan = (!jobs.is_empty()).then(|| Plan { stages: vec![jobs], ..Plan::default() });
+    Ok(plan.map(|plan| plan.into_operation(cluster, format!("drain {} of replicas", primary.address))))
 }
 
 /// The first step of a drain that would change a server.

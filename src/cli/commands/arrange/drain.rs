@@ -223,7 +223,9 @@ fn drain_text(cluster: &pb::ClusterDrain, paint: Style) -> String {
             format!("{} has replaced {primary} as the primary\n", switchover.new_primary)
         }
         (primary, None) => {
-            format!("{primary} is the primary and would be switched over first, which moves its replicas\n")
+            let to = cluster.switchover_plan.iter().map(|plan| &plan.new_primary).find(|to| !to.is_empty());
+            let to = to.map(|to| format!(" to {to}")).unwrap_or_default();
+            format!("{primary} is the primary and would be switched over{to} first, with its replicas\n")
         }
     };
     let blocked_by = cluster.switchover_plan.iter().flat_map(|plan| &plan.blocked_by);
