@@ -109,8 +109,8 @@ pub fn has_unlisted_relay_log(flavor: Flavor, channel: &Channel) -> bool {
         && order(&channel.read_position) > order(&channel.executed_position)
 }
 
-/// Returns why a replica's delay must not be changed now. MariaDB stops both threads for that, and can start neither
-/// again without the applier that somebody has stopped.
+/// Returns why a replica's delay must not be changed now. On MariaDB the change needs both threads stopped. If the
+/// SQL thread was stopped before, nothing is started afterwards, so the replica would no longer receive.
 pub fn delay_obstacle(flavor: Flavor, channel: &Channel) -> Option<&'static str> {
     (flavor == Flavor::MariaDb && channel.receiver != Receiver::Stopped && !channel.applier_running).then_some(
         "its SQL thread is stopped, so the change would stop its IO thread too and delete its relay log. Start \
