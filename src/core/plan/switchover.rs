@@ -62,8 +62,8 @@ pub fn has_received(before: &ServerFacts, after: &ServerFacts, channel: &str) ->
     progress(before) != progress(after)
 }
 
-/// Returns a replica's lag beyond its delay if that exceeds the write pause. A server also reports lag just after it has applied an old
-/// transaction, so it must have relay log left.
+/// Returns a replica's lag beyond its delay if that exceeds the write pause. A server also reports lag just after it has
+/// applied an old transaction, so it must have relay log left.
 fn excess_lag_s(server: &ServerId, channel: &str, inputs: &DecisionInputs, policy: &Policy) -> Option<u64> {
     let facts = inputs.facts.get(server)?;
     let channel = facts.channel(channel).filter(|channel| !is_applied(facts, channel))?;
