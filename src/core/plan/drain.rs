@@ -344,7 +344,11 @@ pub(crate) fn still_an_acker(address: &impl std::fmt::Display) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{plan::readiness::fixture::Fixture, replicated::drain::MovePlan};
+    use crate::{
+        plan::readiness::fixture::{Fixture, written},
+        replicated::drain::MovePlan,
+        samples::{self, id},
+    };
     use quorate_model::server::Flavor;
 
     struct Log {
@@ -438,6 +442,22 @@ mod tests {
         let other = log.start(drain(), &replica);
         log.update(other, DrainUpdate::Begin { part: 0 });
         assert!(matches!(rehearsed(&log.state, &primary), Err(DrainFailure::Refused(Refusal::Held { .. }))));
+    }
+
+    #[test]
+    fn a_dry_run_checks_the_moves_that_follow_the_switchover() {
+        let fixture = Fixture::new(Flavor::MySql, 4);
+        let mut reading = ClusterReading::begin(fixture.cluster());
+        reading.facts = (1..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
+        let moves = |reading: &ClusterReading, drained: &[ServerId]| {
+            moves_after_switchover((fixture.cluster(), drained), reading, &[id(3)], &id(2))
+        };
+        assert!(matches!(moves(&reading, &[id(1)]), Ok(Some(_))));
+        assert!(matches!(moves(&reading, &[id(1), id(3)]), Ok(None)), "a drained replica is not moved");
+        let candidate = reading.facts.get_mut(&id(2)).unwrap();
+        candidate.executed = written(Flavor::MySql, 10);
+        candidate.purged = Some(candidate.executed.clone());
+        assert!(matches!(moves(&reading, &[id(1)]), Err(Refusal::CannotFollow { .. })));
     }
 
     #[test]
