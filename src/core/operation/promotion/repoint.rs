@@ -136,10 +136,14 @@ impl PromotionMachine {
         let action = self.point_at(&decision.candidate, &channel, replica_side, position);
         let actions =
             decision.preparatory_actions(&sibling.target.server, &channel).into_iter().chain([action]);
+        // Repairs wait for the end of the recovery, so a replica that has failed as an acker gets only a short second
+        // attempt. If that fails too, its rejoin task goes on trying.
+        let has_failed = self.setbacks.failed_ackers.contains(&sibling.target.server);
+        let timeout_ms = if has_failed { SHORT_TIMEOUT_MS } else { POINT_TIMEOUT_MS };
         self.run_in_order(
             StepPurpose::Repoint,
             sibling.target.clone(),
-            actions.map(|action| (action, POINT_TIMEOUT_MS)).collect(),
+            actions.map(|action| (action, timeout_ms)).collect(),
         )
     }
 

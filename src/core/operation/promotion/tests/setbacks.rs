@@ -1,7 +1,7 @@
 //! Tests of the rule that a step which has failed changes the next decision, and of the guard on each path.
 
 use super::*;
-use crate::structure::rewinds::Rewind;
+use crate::{operation::promotion::stages, structure::rewinds::Rewind};
 use quorate_model::policy::TooFewAckers;
 
 fn fail(world: &mut World, actions: &[&'static str], n: u32) {
@@ -40,6 +40,22 @@ fn too_few_ackers_applies_when_the_only_acker_cannot_be_connected() {
             assert!(matches!(cluster(&mut world).durability, Durability::Unprotected { .. }));
         }
     }
+}
+
+#[test]
+fn a_replica_that_has_failed_as_an_acker_is_not_awaited_in_full_again() {
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
+    world.facts.insert(id(2), up_to(2, 11));
+    fail(&mut world, &["point"], 3);
+    assert!(world.run(false));
+    let timeouts_on = |n| {
+        let points =
+            world.timeouts.iter().filter(|(action, server, _)| *action == "point" && *server == id(n));
+        points.map(|(.., timeout_ms)| *timeout_ms).collect::<Vec<_>>()
+    };
+    assert_eq!(timeouts_on(3), [stages::POINT_TIMEOUT_MS, stages::SHORT_TIMEOUT_MS]);
+    assert_eq!(timeouts_on(4), [stages::POINT_TIMEOUT_MS]);
+    assert!(world.state.rejoin_task_of(&id(3)).is_some());
 }
 
 #[test]

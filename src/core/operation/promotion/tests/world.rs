@@ -72,6 +72,8 @@ pub(super) struct World {
     pub(super) applier_runs_at_stop: bool,
     /// All steps and commands that were carried out, in order.
     pub(super) trace: Vec<String>,
+    /// The action, server and timeout of each step that `run` has carried out, in order.
+    pub(super) timeouts: Vec<(&'static str, ServerId, u64)>,
     /// Other nodes' GTID watermarks, which arrive after the recovery has started.
     pub(super) late_watermarks: Option<Watermarks>,
     /// The name of the step or command before which the leader dies.
@@ -108,6 +110,7 @@ impl World {
             lock_reported_by: None,
             applier_runs_at_stop: false,
             trace: Vec::new(),
+            timeouts: Vec::new(),
             late_watermarks: None,
             dies_before: None,
             pending_effects: VecDeque::new(),
@@ -175,10 +178,11 @@ impl World {
                 continue;
             };
             match effect {
-                Effect::Run { id, step, .. } => {
+                Effect::Run { id, step, deadline_ms } => {
                     if self.dies(step.action.name()) {
                         return false;
                     }
+                    self.timeouts.push((step.action.name(), step.target.server.clone(), deadline_ms));
                     let end = self.end_of(&step);
                     self.trace.push(format!("{} {}", step.action.name(), step.target.address.host));
                     let began_ms = self.now_ms;
