@@ -438,8 +438,8 @@ pub trait Backend: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns a sentence for each replica on which writes are blocked, as by a backup's lock.
-    async fn blocked_replicas(&self, _cluster: &ClusterId) -> Result<Vec<String>, Failure> {
+    /// Returns a sentence for each replica that receives nothing, or on which a lock blocks writes.
+    async fn unready_replicas(&self, _cluster: &ClusterId) -> Result<Vec<String>, Failure> {
         Ok(Vec::new())
     }
 

@@ -96,7 +96,7 @@ async fn check(
         "" => format!("check {}: {}", finding.check, finding.text),
         server => format!("check {} on {server}: {}", finding.check, finding.text),
     }));
-    found.extend(dispatcher.backend.blocked_replicas(id).await?);
+    found.extend(dispatcher.backend.unready_replicas(id).await?);
     let delays = dispatcher.read_state(|state| {
         let cluster = or_status(state.find_cluster(&id.0))?;
         found.extend(obstacles(state, cluster, &facts));

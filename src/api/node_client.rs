@@ -140,9 +140,9 @@ impl Backend for NodeClient {
         self.run_on_node(|node| async move { node.check_warnings(&cluster, server.as_ref()).await }).await
     }
 
-    async fn blocked_replicas(&self, cluster: &ClusterId) -> Result<Vec<String>, Failure> {
+    async fn unready_replicas(&self, cluster: &ClusterId) -> Result<Vec<String>, Failure> {
         let cluster = cluster.clone();
-        self.run_on_node(|node| async move { node.blocked_replicas(&cluster).await }).await
+        self.run_on_node(|node| async move { node.unready_replicas(&cluster).await }).await
     }
 
     async fn barrier(&self) -> Result<(), Failure> {

@@ -479,8 +479,8 @@ impl Backend for NodeBackend {
         self.warnings(cluster, server).await
     }
 
-    async fn blocked_replicas(&self, cluster: &ClusterId) -> Result<Vec<String>, Failure> {
-        self.role_changes().blocked_replicas(cluster).await
+    async fn unready_replicas(&self, cluster: &ClusterId) -> Result<Vec<String>, Failure> {
+        self.role_changes().unready_replicas(cluster).await
     }
 
     async fn plan_in(&self, state: Arc<State>, request: &RoleChange) -> Result<PlanView, Failure> {

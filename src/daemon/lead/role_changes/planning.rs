@@ -214,14 +214,17 @@ impl RoleChanges {
         (inputs, is_primary_writable, warnings)
     }
 
-    /// Returns a sentence for each replica on which writes are blocked.
-    pub(crate) async fn blocked_replicas(&self, id: &ClusterId) -> Result<Vec<String>, Failure> {
+    /// Returns a sentence for each replica on which writes are blocked, or which receives nothing.
+    pub(crate) async fn unready_replicas(&self, id: &ClusterId) -> Result<Vec<String>, Failure> {
         let (cluster, mut inputs) = (self.cluster(id)?, DecisionInputs::default());
-        for (server, end) in self.check_replica_locks(&cluster, true).await {
+        let (lock_checks, silent) =
+            futures::future::join(self.check_replica_locks(&cluster, true), self.silent_replicas(&cluster))
+                .await;
+        for (server, end) in lock_checks {
             inputs.record_lock_check(&server, &end);
         }
         let describe = |(server, why)| format!("on {}, {why}", cluster.members[server].address);
-        Ok(inputs.held_off.iter().map(describe).collect())
+        Ok(inputs.held_off.iter().map(describe).chain(silent).collect())
     }
 
     /// Checks for each replica whether a lock would block making it writable. A replica that does not respond
@@ -302,7 +305,7 @@ impl RoleChanges {
     }
 
     /// Returns a member's facts, or why they could not be read.
-    async fn read_now(&self, cluster: &Cluster, member: &Member) -> Result<ServerFacts, String> {
+    pub(super) async fn read_now(&self, cluster: &Cluster, member: &Member) -> Result<ServerFacts, String> {
         let (mut read, began_ms) = (self.node.ports.servers.read(&member.address), self.node.now_ms());
         let mut result = self.node.within(PROBE_AFTER, &mut read).await;
         if result.is_none() {

@@ -1,5 +1,5 @@
 //! Tests before a switchover that the candidate still receives from the primary. Otherwise writes would pause in vain,
-//! or the old primary could not follow the new one.
+//! or the old primary could not follow the new one. Before a drill, every replica is tested.
 
 use std::time::Duration;
 
@@ -15,7 +15,11 @@ use quorate_core::{
     step::{Action, Step, StepEnd},
     structure::Cluster,
 };
-use quorate_model::gtid::GtidSet;
+use quorate_model::{
+    address::Address,
+    facts::{Channel, ServerFacts},
+    gtid::GtidSet,
+};
 
 /// The age up to which a transaction of the primary must reach the candidate. An older one may predate its channel.
 const RECENT_WRITE_MS: u64 = 5_000;
@@ -34,8 +38,8 @@ impl RoleChanges {
     ) -> Option<Refusal> {
         let (address, before) = (&decision.candidate.address, inputs.facts.get(&decision.candidate.server)?);
         let channel = before.channel(&decision.channel)?;
-        let due_in = match heartbeat_due_ms(channel).filter(|ms| *ms <= HEARTBEAT_WAIT_MAX_MS) {
-            Some(ms) => Duration::from_millis(ms).max(READ_TIMEOUT),
+        let due_in = match heartbeat_wait(channel) {
+            Some(wait) => wait,
             None if channel.by_gtid => {
                 let added = recent_writes(cluster, snapshot, inputs)?;
                 switchover::waits_for(&added, before, &decision.channel).then_some(READ_TIMEOUT)?
@@ -49,23 +53,53 @@ impl RoleChanges {
                     .then_some(READ_TIMEOUT)?
             }
         };
+        let silence = self.silence(address, before, channel, due_in).await?;
+        Some(Refusal::Invalid(format!(
+            "{silence}. Check its connection to the primary, or name another replica with --to"
+        )))
+    }
+
+    /// Returns a sentence for each replica on which a heartbeat is due and does not arrive.
+    pub(super) async fn silent_replicas(&self, cluster: &Cluster) -> Vec<String> {
+        let replicas = cluster.members.values().filter(|it| cluster.primary.as_ref() != Some(&it.server));
+        let tests = replicas.map(async |member| {
+            let before = self.read_now(cluster, member).await.ok()?;
+            let channel = cluster.channel_of(member, &before)?;
+            self.silence(&member.address, &before, channel, heartbeat_wait(channel)?).await
+        });
+        futures::future::join_all(tests).await.into_iter().flatten().collect()
+    }
+
+    /// Watches a channel for at most `due_in`, and describes it if nothing has arrived since the reading `before`.
+    async fn silence(
+        &self,
+        address: &Address,
+        before: &ServerFacts,
+        channel: &Channel,
+        due_in: Duration,
+    ) -> Option<String> {
         let (until, servers) = (Instant::now() + due_in, &self.node.ports.servers);
         loop {
             let is_last = Instant::now() >= until;
             let after = self.node.within(READ_TIMEOUT, servers.read(address)).await?.ok()?;
-            if switchover::has_received(before, &after, &decision.channel) {
+            if switchover::has_received(before, &after, &channel.name) {
                 return None;
             }
             if is_last {
-                return Some(Refusal::Invalid(format!(
-                    "{address} has received nothing for {} ms, although a transaction or a heartbeat is due. Check \
-                     its connection to the primary, or name another replica with --to",
+                return Some(format!(
+                    "{address} has received nothing for {} ms, although a transaction or a heartbeat is due",
                     due_in.as_millis()
-                )));
+                ));
             }
             self.node.sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// Returns how long to wait for a channel's next heartbeat, unless that would be too long.
+fn heartbeat_wait(channel: &Channel) -> Option<Duration> {
+    let due_ms = heartbeat_due_ms(channel).filter(|ms| *ms <= HEARTBEAT_WAIT_MAX_MS)?;
+    Some(Duration::from_millis(due_ms).max(READ_TIMEOUT))
 }
 
 /// Returns the GTIDs that the primary has added lately.
