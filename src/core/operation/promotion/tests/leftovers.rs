@@ -112,7 +112,7 @@ fn run_with_dying_candidate(world: &mut World) {
 }
 
 /// Returns the servers that get a rejoin task.
-fn to_rejoin(world: &World) -> Vec<ServerId> {
+pub(super) fn to_rejoin(world: &World) -> Vec<ServerId> {
     let server = |change| match change {
         Change::IssueOrder { server, .. } => server,
         other => panic!("{other:?}"),

@@ -55,7 +55,7 @@ fn a_replica_that_has_failed_as_an_acker_is_not_awaited_in_full_again() {
     };
     assert_eq!(timeouts_on(3), [stages::POINT_TIMEOUT_MS, stages::SHORT_TIMEOUT_MS]);
     assert_eq!(timeouts_on(4), [stages::POINT_TIMEOUT_MS]);
-    assert!(world.state.rejoin_task_of(&id(3)).is_some());
+    assert_eq!(leftovers::to_rejoin(&world), [id(3)]);
 }
 
 #[test]
