@@ -18,11 +18,14 @@ jobs:
     timeout-minutes: 90
     container:
       # The tests unpack Debian 12's database packages.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The chaos scenarios create network namespaces and nftables rules.
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - name: Lint, build and test
         run: .ci/run
 
@@ -38,7 +41,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # buildah mounts, and the checks create namespaces and boot systemd.
       options: --privileged --init
     steps:

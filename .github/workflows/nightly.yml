@@ -14,18 +14,21 @@ jobs:
     timeout-minutes: 180
     container:
       # The tests unpack Debian 12's database packages.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The chaos scenarios create network namespaces and nftables rules.
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - name: Run all tests and scenarios
         run: .ci/run all
 
   seeds:
     runs-on: ubuntu-latest
     timeout-minutes: 240
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - name: Run seeds that no earlier run has tried
@@ -38,7 +41,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 240
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
@@ -58,7 +61,7 @@ jobs:
     timeout-minutes: 240
     container:
       # The live tests unpack Debian 12's database packages.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v4

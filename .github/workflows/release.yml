@@ -19,7 +19,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # buildah mounts, and the checks create namespaces and boot systemd.
       options: --privileged --init
     steps:

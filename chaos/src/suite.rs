@@ -15,7 +15,7 @@ use crate::{
 };
 use anyhow::{Context, Result};
 use clap::Args;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -23,7 +23,7 @@ use crate::{
 };
 use anyhow::{Context, Result, anyhow};
 use futures::future::try_join_all;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;

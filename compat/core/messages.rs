@@ -432,7 +432,11 @@ fn wrap_task(task: reconcile::Task) -> Task {
 
 /// Returns the ends of the binlogs in the answer to [`LIST_BINLOGS`].
 pub fn binlog_ends(values: &[Option<String>]) -> Result<Vec<Coordinates>, String> {
-    let ends = values.chunks_exact(2).map(|file| Some((file[0].clone()?, file[1].as_ref()?.parse().ok()?)));
+    let ends = values
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .map(|file| Some((file[0].clone()?, file[1].as_ref()?.parse().ok()?)));
     ends.collect::<Option<_>>().ok_or_else(|| "its list of binlogs cannot be read".to_owned())
 }
 

@@ -8,7 +8,7 @@ use std::{
     time::SystemTime,
 };
 
-use sha_crypt::{ROUNDS_DEFAULT, Sha512Params, sha512_crypt_b64};
+use sha_crypt::{Params, sha512_crypt};
 use sha2::{Digest as _, Sha256};
 
 /// Password hashes by user name.
@@ -91,11 +91,11 @@ fn parse(text: &str) -> Result<Hashes, String> {
 }
 
 /// Splits `$6$[rounds=N$]SALT$RESULT` into rounds, salt and result.
-fn split(hash: &str) -> Option<(usize, &str, &str)> {
+fn split(hash: &str) -> Option<(u32, &str, &str)> {
     let rest = hash.strip_prefix("$6$")?;
     let (rounds, rest) = match rest.strip_prefix("rounds=") {
         Some(rest) => rest.split_once('$').and_then(|(n, rest)| Some((n.parse().ok()?, rest)))?,
-        None => (ROUNDS_DEFAULT, rest),
+        None => (Params::RECOMMENDED_ROUNDS, rest),
     };
     let (salt, result) = rest.split_once('$')?;
     (result.len() == 86).then_some((rounds, salt, result))
@@ -103,9 +103,23 @@ fn split(hash: &str) -> Option<(usize, &str, &str)> {
 
 fn matches_hash(hash: &str, password: &str) -> bool {
     let Some((rounds, salt, result)) = split(hash) else { return false };
-    let computed = Sha512Params::new(rounds)
-        .and_then(|params| sha512_crypt_b64(password.as_bytes(), salt.as_bytes(), &params));
-    computed.is_ok_and(|computed| computed == result)
+    Params::new(rounds)
+        .is_ok_and(|params| encode(&sha512_crypt(password.as_bytes(), salt.as_bytes(), params)) == result)
+}
+
+/// Encodes a result as crypt does. The library's own verifier refuses some salts that `openssl passwd` accepts.
+fn encode(sum: &[u8; 64]) -> String {
+    const DIGITS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let groups = (0..21).map(|index| {
+        let mut bytes = [sum[index + 42], sum[index + 21], sum[index]];
+        bytes.rotate_right(index % 3);
+        (u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0]), 4)
+    });
+    groups
+        .chain([(u32::from(sum[63]), 2)])
+        .flat_map(|(bits, digits)| (0..digits).map(move |digit| bits >> (6 * digit) & 63))
+        .map(|value| char::from(DIGITS[value as usize]))
+        .collect()
 }
 
 #[cfg(test)]
@@ -121,6 +135,16 @@ mod tests {
         assert!(matches_hash(HASH, "secret"));
         assert!(!matches_hash(HASH, "Secret"));
         assert!(!matches_hash(HASH, ""));
+    }
+
+    #[test]
+    fn a_salt_may_contain_punctuation_and_follow_a_number_of_rounds() {
+        let hash = concat!(
+            "$6$rounds=1200$my_salt!$",
+            "Mmr0B0C0yQ08Du0IszzYgA41T4SJVsMqm1ZupiT7wBIYHi8tMaCw.70XSsrDPnfLFC2nQP3PkEA3T4VUrLmFj."
+        );
+        assert!(matches_hash(hash, "secret"));
+        assert!(!matches_hash(hash, "Secret"));
     }
 
     #[test]

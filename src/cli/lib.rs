@@ -132,7 +132,8 @@ fn parse_with(command: clap::Command) -> Invocation {
         if error.use_stderr() && std::env::args_os().skip(1).any(|word| word == "--json") {
             let text = error.render().to_string();
             let text = text.trim().trim_start_matches("error: ");
-            report(&CliError::usage(text), true);
+            // Its exit code is the one below.
+            let _ = report(&CliError::usage(text), true);
             std::process::exit(i32::from(EXIT_USAGE));
         }
         error.exit()

@@ -84,7 +84,7 @@ impl Executor {
         let credentials = options.keyring.for_server(address)?;
         let replication = credentials.replication_test_account();
         let tried = force || known.may_try(address);
-        let replication = Some(&replication).filter(|_| tried);
+        let replication = tried.then_some(&replication);
         let mut found =
             access::check_access(address, &credentials.account, replication, options.node, within).await?;
         if options.checkpoints.has_marker(address) {

@@ -374,7 +374,7 @@ impl Config {
 /// Decodes a file as UTF-8, or as UTF-16 if it has a byte order mark.
 fn decoded(bytes: &[u8]) -> Result<String, String> {
     let wide = |swap: fn([u8; 2]) -> u16| {
-        let words: Vec<u16> = bytes[2..].chunks_exact(2).map(|pair| swap([pair[0], pair[1]])).collect();
+        let words: Vec<u16> = bytes[2..].as_chunks::<2>().0.iter().map(|pair| swap(*pair)).collect();
         String::from_utf16(&words).map_err(|_| "the file is not valid UTF-16".to_owned())
     };
     match bytes {

@@ -108,7 +108,7 @@ async fn recoveries(
 /// Returns a recovery or switchover as orchestrator's recovery object.
 pub fn recovery(record: &pb::RecoveryRecord) -> Value {
     let succeeded = record.state() == pb::RecoveryState::Succeeded;
-    let successor = Some(&record.new_primary).filter(|_| succeeded).map(|address| key(address));
+    let successor = succeeded.then_some(&record.new_primary).map(|address| key(address));
     let lost: Vec<Value> = record.left_behind.iter().map(|left| key(&left.address)).collect();
     let ack = record.acknowledged.as_ref();
     let code =

@@ -243,7 +243,7 @@ pub fn coordinates(text: &str) -> Value {
 
 /// Returns orchestrator's names for a server's problems.
 pub fn problems(member: &pb::Member) -> Vec<&'static str> {
-    let errant = Some("errant_gtid").filter(|_| !errant(member).is_empty());
+    let errant = (!errant(member).is_empty()).then_some("errant_gtid");
     let status = match member.status.as_str() {
         "lag" => Some("replication_lag"),
         "nonreplicating" => Some("not_replicating"),

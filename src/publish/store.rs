@@ -190,7 +190,7 @@ impl StoreClient {
             let compared = keys_to_compare(&stored, wanted, &root, replaces_ips && conflicts == 0);
             // The store is read before the confirmation. If a quorum then confirms this epoch, a higher one there dates from
             // before a restore of the group.
-            let unconfirmed = Some(primary).filter(|_| confirm.is_none());
+            let unconfirmed = confirm.is_none().then_some(primary);
             let Some(revision) = revision_if_outdated(&stored, &compared, &root, unconfirmed) else {
                 return Ok(false);
             };

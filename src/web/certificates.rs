@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rustls_pki_types::{PrivateKeyDer, pem::PemObject};
 use tokio::task::spawn_blocking;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto::ring, server::WebPkiClientVerifier};
+use tokio_rustls::rustls::{RootCertStore, ServerConfig, server::WebPkiClientVerifier};
 
 use quorate_wire::{CertificateFiles, Pems, ReloadableTls, accept::RELOAD_INTERVAL, certificates::chain};
 
@@ -39,7 +39,7 @@ async fn reload_on_change(files: CertificateFiles, mut pems: Pems, current: Relo
 
 fn server_config(pems: &Pems) -> Result<Arc<ServerConfig>, String> {
     let to_text = |error: &dyn std::fmt::Display| error.to_string();
-    let provider = Arc::new(ring::default_provider());
+    let provider = quorate_wire::crypto::provider();
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| to_text(&error))?;

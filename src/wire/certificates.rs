@@ -12,7 +12,6 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use tokio_rustls::rustls::{
     self, RootCertStore, ServerConfig,
-    crypto::ring,
     server::{VerifierBuilderError, WebPkiClientVerifier},
 };
 use x509_cert::{
@@ -85,7 +84,7 @@ impl Pems {
 
     /// Builds the listener's TLS configuration, with an error that callers can match on.
     pub fn server_config(&self) -> Result<Arc<ServerConfig>, ServerConfigError> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = crate::crypto::provider();
         let builder =
             ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
         let builder = match &self.ca {

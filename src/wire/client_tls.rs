@@ -10,7 +10,7 @@ use tokio_rustls::rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     server::ParsedCertificate,
 };
 
@@ -42,7 +42,7 @@ impl Material {
             Some(ca) => certificates(ca)?.into_iter().try_for_each(|ca| roots.add(ca))?,
             None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
         }
-        let provider = Arc::new(ring::default_provider());
+        let provider = crate::crypto::provider();
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Verifier { verification: self.verification, roots, algorithms };
         let builder = ClientConfig::builder_with_provider(provider)

@@ -7,7 +7,6 @@ mod secrets;
 use std::{
     error::Error,
     path::{Path, PathBuf},
-    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -18,7 +17,7 @@ use reqwest::{
 };
 use rustls_pki_types::{PrivateKeyDer, pem::PemObject as _};
 use tokio::{sync::Mutex, task::spawn_blocking};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::ring};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 pub use self::secrets::{Secrets, hide_urls};
 use super::{
@@ -195,7 +194,7 @@ impl TlsMaterial {
         if roots.is_empty() {
             return Err("the CA file contains no certificate".into());
         }
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let builder = ClientConfig::builder_with_provider(crate::crypto::provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let builder = builder.with_root_certificates(roots);
         let Some((cert, key)) = &self.cert_and_key else { return Ok(builder.with_no_client_auth()) };

@@ -5,6 +5,7 @@
 pub mod accept;
 pub mod certificates;
 pub mod client_tls;
+pub mod crypto;
 pub mod dial;
 pub mod http;
 pub mod metrics;

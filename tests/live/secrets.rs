@@ -343,7 +343,7 @@ fn base64(text: &str) -> Vec<u8> {
     let bits =
         text.bytes().filter(|c| *c != b'=').flat_map(|c| (0..6).rev().map(move |at| value(c) >> at & 1));
     let bits: Vec<u8> = bits.collect();
-    bits.chunks_exact(8).map(|byte| byte.iter().fold(0, |sum, bit| sum * 2 + bit)).collect()
+    bits.as_chunks::<8>().0.iter().map(|byte| byte.iter().fold(0, |sum, bit| sum * 2 + bit)).collect()
 }
 
 async fn no_secret_is_shown(flavor: Flavor) {

@@ -198,7 +198,7 @@ export async function startMockNode(state, { port = 0, node, standalone = false 
   }
 }
 
-if (process.argv[1] === new URL(import.meta.url).pathname) {
+if (import.meta.main) {
   const { values } = parseArgs({ options: { port: { type: 'string', default: '7399' }, clusters: { type: 'string', default: '12' }, servers: { type: 'string', default: '6' }, node: { type: 'string' } } })
   const result = await startMockNode(fleet({ clusters: Number(values.clusters), servers: Number(values.servers) }), { port: Number(values.port), node: values.node, standalone: true })
   console.log(result.url)

@@ -18,7 +18,7 @@ const made = await build({
       export { render, createContext } from 'preact'
       export { useContext, useEffect, useLayoutEffect, useMemo, useReducer, useRef, useState } from 'preact/hooks'
       export const html = htm.bind(h)`,
-    resolveDir: new URL('.', import.meta.url).pathname,
+    resolveDir: import.meta.dirname,
   },
   bundle: true, minify: true, format: 'esm', write: false, target: 'es2022', legalComments: 'none',
 })

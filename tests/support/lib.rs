@@ -10,10 +10,10 @@ pub mod states;
 
 use std::path::PathBuf;
 
-/// Returns the path of the program `quorate`. Cargo builds it beside the directory of the test programs.
+/// Returns the path of the program `quorate`. Cargo builds it in a directory above the test programs.
 pub fn program() -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    test.ancestors().nth(2).unwrap().join("quorate")
+    test.ancestors().map(|directory| directory.join("quorate")).find(|path| path.is_file()).unwrap()
 }
 
 pub use server_setup::ports;

@@ -121,7 +121,7 @@ impl BinlogParser {
 
     /// Parses rows, each a one-byte NULL bitmap followed by `id` and `at_ms`.
     fn rows(&mut self, rows: &[u8]) {
-        for row in rows.chunks_exact(1 + 8 + 8) {
+        for row in rows.as_chunks::<{ 1 + 8 + 8 }>().0 {
             let (Some(id), Some(written)) = (number_at(row, 1, 8), number_at(row, 9, 8)) else { continue };
             let at_ms = self.commit_ms.unwrap_or(written as f64);
             self.found.push(Commit { server: self.number, id: id as i64, at_ms });

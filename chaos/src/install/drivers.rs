@@ -24,7 +24,7 @@ pub fn source(name: &str) -> PathBuf {
 /// Installs MariaDB Connector/J and HikariCP, and returns their class path.
 pub fn jdbc() -> Result<String> {
     // Running a source file needs the compiler as well.
-    require(&["java", "javac"], "default-jdk-headless")?;
+    require(&["java", "javac"], "Debian: default-jdk-headless")?;
     let bundle = Bundle::jdbc();
     if !bundle.is_current() {
         bundle
@@ -36,7 +36,7 @@ pub fn jdbc() -> Result<String> {
 
 /// Installs mysql2, and returns its `node_modules` directory.
 pub fn mysql2() -> Result<PathBuf> {
-    require(&["node", "npm"], "nodejs npm")?;
+    require(&["node", "npm"], "Node.js 26")?;
     let dir = install_once("mysql2", "package-lock.json", |dir| {
         for file in ["package.json", "package-lock.json"] {
             fs::copy(source(file), dir.join(file))?;
@@ -60,10 +60,10 @@ pub fn pymysql() -> Result<PathBuf> {
     Ok(dir.join("bin/python"))
 }
 
-/// Fails with `HarnessError::Skipped`, which names the Debian packages, unless all programs are on `PATH`.
-fn require(programs: &[&str], packages: &str) -> Result<()> {
+/// Fails with `HarnessError::Skipped`, which says what to install, unless all programs are on `PATH`.
+fn require(programs: &[&str], source: &str) -> Result<()> {
     match programs.iter().find(|program| on_path(program).is_none()) {
-        Some(missing) => Err(HarnessError::Skipped(format!("no {missing} (Debian: {packages})")).into()),
+        Some(missing) => Err(HarnessError::Skipped(format!("no {missing} ({source})")).into()),
         None => Ok(()),
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     wait, wall,
 };
 use anyhow::{Context, Result};
-use rand::Rng;
+use rand::RngExt;
 use rustix::process::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -255,7 +255,7 @@ impl Writer {
         let results = Arc::new(Mutex::new((Vec::new(), 0)));
         let task_results = results.clone();
         let write = async move {
-            for id in 1.. {
+            for id in 1..i64::MAX {
                 let done = db.exec(&format!("INSERT INTO app.behind VALUES ({id}, @@server_id)")).await;
                 match done {
                     Ok(()) => lock(&task_results).0.push(Ack { id, at: Instant::now() }),

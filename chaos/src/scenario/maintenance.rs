@@ -3,7 +3,7 @@
 use super::{Scenario, desired_state::turn_semi_sync_on, settle::wait_until_settled};
 use crate::{record::Outcome, server::Server, test_env::TestEnv, wait, wall};
 use anyhow::{Context, Result};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

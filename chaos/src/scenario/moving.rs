@@ -8,7 +8,7 @@ use crate::{
     wait,
 };
 use anyhow::{Context, Result};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

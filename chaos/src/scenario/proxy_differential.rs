@@ -14,7 +14,7 @@ use crate::{
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use grammar::{ACCOUNTS, Grammar, Script};
-use rand::Rng;
+use rand::RngExt;
 use std::time::{Duration, Instant};
 use wire::{Connection, Response};
 

@@ -3,7 +3,7 @@
 use super::{Scenario, settle::wait_until_settled};
 use crate::{record::Outcome, test_env::TestEnv};
 use anyhow::{Context, Result, anyhow};
-use rand::Rng;
+use rand::RngExt;
 use std::time::{Duration, Instant};
 
 pub const ALL: &[Scenario] = &[

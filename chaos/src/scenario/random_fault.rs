@@ -12,7 +12,7 @@ use crate::{
     wait,
 };
 use anyhow::{Context, Result};
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use rustix::process::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

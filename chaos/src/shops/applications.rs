@@ -244,7 +244,7 @@ impl Context {
     /// Sends the statements of round 1, 2 and so on, and reconnects after any error.
     async fn repeat(&self, interval: Duration, statements: impl Fn(u64) -> Vec<String>) {
         let (mut server, mut db) = self.connect().await;
-        for round in 1.. {
+        for round in 1..u64::MAX {
             let mut is_usable = self.client.current_server().await == server;
             for statement in statements(round) {
                 is_usable = is_usable && db.exec(&statement).await.is_ok();

@@ -9,7 +9,7 @@ use super::{
 use crate::flavor::Flavor;
 use clap::ValueEnum;
 use rand::{
-    Rng, SeedableRng,
+    RngExt, SeedableRng,
     rngs::StdRng,
     seq::{IndexedRandom, SliceRandom},
 };

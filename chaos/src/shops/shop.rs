@@ -146,7 +146,7 @@ impl PartialEq for Setting {
 mod tests {
     use super::*;
     use crate::shops::draw;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     #[test]
     fn a_drawn_shop_is_read_back_from_its_file() {

@@ -85,7 +85,7 @@ pub fn required(state: &State) -> Vec<(Destination, String)> {
     let mut all = Vec::new();
     for (name, sink) in &state.policy.sinks {
         let commands = sink.hooks().iter().map(|hook| Destination::Command(hook.command.clone()));
-        let single = Some(sink.to.clone()).filter(|_| sink.hooks().is_empty());
+        let single = sink.hooks().is_empty().then(|| sink.to.clone());
         all.extend(commands.chain(single).map(|to| (to, format!("sink `{name}`"))));
     }
     let of_clusters = state.cluster_policies.values().map(|own| &own.effective);

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Inclusive intervals of transaction numbers. Nearly every source has only one.
-type Intervals = SmallVec<[(u64, u64); 1]>;
+type Intervals = SmallVec<(u64, u64), 1>;
 
 /// The origin of a series of transactions. Sources sort like their text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -132,7 +132,7 @@ fn join(mine: &mut Intervals, theirs: &[(u64, u64)]) {
         *b = (*b).max(*d);
         return;
     }
-    mine.extend_from_slice(theirs);
+    mine.extend(theirs);
     normalise(mine);
 }
 
@@ -226,7 +226,7 @@ impl FromStr for MySqlGtids {
                     _ => {
                         // The first allocation of a vector would have room for four sources.
                         sources.reserve_exact(usize::from(sources.is_empty()));
-                        sources.push((source.clone(), Intervals::from_buf([interval])));
+                        sources.push((source.clone(), Intervals::from([interval])));
                     }
                 }
                 any = true;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::log::LogStore;
 use super::sync::SyncedByFlush;
@@ -61,7 +61,7 @@ async fn victim() {
     };
     let mut term = store.vote().expect("vote").map_or(0, |vote| vote.leader_id.term);
     let mut last = store.last_log_id().expect("last").map(|id| id.index());
-    let mut rng = StdRng::from_os_rng();
+    let mut rng = rand::make_rng::<StdRng>();
     loop {
         term += 1;
         log.save_vote(&Vote::new(term, 1)).await.expect("vote");
@@ -126,7 +126,7 @@ fn durable_writes_survive_sigkill() {
     let folder = tempfile::tempdir().expect("tempdir");
     Store::create(folder.path()).expect("create");
     let mut reported = ReportedWrites::default();
-    let mut rng = StdRng::from_os_rng();
+    let mut rng = rand::make_rng::<StdRng>();
     for run in 0..KILLS {
         let mut child = Command::new(std::env::current_exe().expect("exe"))
             .args(["--exact", "store::crash::victim", "--ignored", "--nocapture"])

@@ -59,7 +59,7 @@ fn base64_inner(secret: &[u8], shift: usize) -> Vec<u8> {
     let padded: Vec<u8> = vec![0; shift].into_iter().chain(secret.iter().copied()).collect();
     let bits: Vec<u8> = padded.iter().flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1)).collect();
     let first = (shift * 8).div_ceil(6);
-    let whole = bits.chunks_exact(6).skip(first);
+    let whole = bits.as_chunks::<6>().0.iter().skip(first);
     whole.map(|six| ALPHABET[six.iter().fold(0, |sum, bit| sum * 2 + usize::from(*bit))]).collect()
 }
 

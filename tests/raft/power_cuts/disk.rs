@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 const BLOCK: usize = 4096;

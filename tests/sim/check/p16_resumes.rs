@@ -37,7 +37,7 @@ pub async fn lose_the_primary(sim: &Sim) {
     }
     let lost = sim.with(|world| {
         let (primary, replica) = world.safe_to_lose()?;
-        let frozen = Some(replica).filter(|_| freezes);
+        let frozen = freezes.then_some(replica);
         frozen.into_iter().for_each(|no| world.fleet.freeze(no, world.now));
         world.fleet.kill(primary, Kill::Process, world.now);
         world.log_message(format!("THE PRIMARY, SERVER {}, IS LOST; frozen: {frozen:?}", primary.0));

@@ -497,7 +497,7 @@ impl Fleet {
             channel.relay.push_back((now, txn.clone()));
         }
         if let Some((positions, end)) = channel.positions.as_mut().zip(end) {
-            positions.receive(Some(txn).filter(|_| !own && !had), end);
+            positions.receive((!own && !had).then_some(txn), end);
         }
         let acks = channel.semi_sync;
         server.facts_stale = true;

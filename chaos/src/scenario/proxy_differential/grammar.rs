@@ -2,7 +2,7 @@
 
 use crate::{flavor::Flavor, sql::Account};
 use mysql_common::constants::CapabilityFlags as Flags;
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 /// The accounts and their schemas. `fixtures.sql` says what each may see.
 pub const ACCOUNTS: [(Account, &str); 5] = [
@@ -92,7 +92,7 @@ impl Grammar {
     pub fn script(&self, rng: &mut StdRng, changes: usize) -> Script {
         let (account, schema) = ACCOUNTS[rng.random_range(0..ACCOUNTS.len())];
         let count = rng.random_range(1..=3);
-        let topics: Vec<&Topic> = self.topics.choose_multiple(rng, count).collect();
+        let topics: Vec<&Topic> = self.topics.sample(rng, count).collect();
         // A new MariaDB session has the `FOUND_ROWS()` of an earlier one.
         let mut commands = expand(&["SELECT 1 LIMIT {0|1}"], rng);
         for _ in 0..rng.random_range(2..=5) {

@@ -12,7 +12,7 @@ use crate::{
     wait,
 };
 use anyhow::{Context, Result, ensure};
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::SliceRandom};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -285,8 +285,7 @@ impl<'a> Positions<'a> {
                 .members
                 .values()
                 .filter(|it| must_keep && is_unread(it) && is_sibling(cluster, recovery, it));
-            let old =
-                Some(&recovery.old_primary.server).filter(|_| recovery.kind == RecoveryKind::Switchover);
+            let old = (recovery.kind == RecoveryKind::Switchover).then_some(&recovery.old_primary.server);
             let recorded = unread.map(|it| &it.server).chain(old);
             ways.extend(recorded.filter_map(|server| state.channel_setup(server)?.by_gtid));
         }

@@ -200,7 +200,7 @@ impl Observer {
         let channel =
             facts.as_ref().and_then(|facts| cluster.channel_of(cluster.members.get(server)?, facts));
         let receiver = channel.map(|channel| channel.receiver);
-        let expected = Some(&watched.target.identity).filter(|_| !is_injected(Mutant::StrangerBelieved));
+        let expected = (!is_injected(Mutant::StrangerBelieved)).then_some(&watched.target.identity);
         if let Some(facts) = &facts {
             // A rebuilt server may have other settings than at its last inspection.
             if watched.watch.confirmed != watched.confirmed && last_facts.is_some() {

@@ -53,7 +53,7 @@ impl NodeBackend {
             let (policy, snapshot) = (state.policy_of(id), &published.seen);
             let readiness = self.evaluate_readiness(state, cluster, &probes);
             let is_settled = snapshot.now_ms.saturating_sub(snapshot.shape_since_ms) >= SETTLED_MS;
-            let answer = Some(&readiness.primary_loss).filter(|_| is_settled);
+            let answer = is_settled.then_some(&readiness.primary_loss);
             let mut of_members = member_problems(me, state, cluster, snapshot, answer);
             let of_readiness = answer.and_then(|answer| {
                 let others = published.problems.iter().map(|problem| (problem.code, problem.severity));
