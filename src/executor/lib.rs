@@ -207,7 +207,17 @@ impl Executor {
     /// is confirmed after that time covers the session ([`Permit::confirmed`]).
     pub async fn open(&self, target: &Target, deadline: Duration) -> Result<Instant, String> {
         let until = Instant::now() + deadline;
-        self.session_cache(target).ready(&self.options(), &target.identity, until).await
+        self.session_cache(target).ready(&self.options(), &target.identity, true, until).await
+    }
+
+    /// Like [`Executor::open`], but does not wait for the session lock if the step releases waiting commits. The
+    /// lock's holder may be a write of this node that waits behind them. A late release is harmless, because it names
+    /// only statements that the ackers hold. With an outside channel it may also start an applier, so it needs the lock.
+    pub async fn open_for(&self, step: &Step, deadline: Duration) -> Result<Instant, String> {
+        let (until, options, target) = (Instant::now() + deadline, self.options(), &step.target);
+        let only_releases = matches!(step.action, Action::Tend(ServerCommand::ReleaseCommits { .. }))
+            && options.outside_channel(&target.address).is_none();
+        self.session_cache(target).ready(&options, &target.identity, !only_releases, until).await
     }
 
     /// Runs one step on the open session, within `deadline`. Before every statement it checks that the permit

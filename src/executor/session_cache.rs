@@ -275,12 +275,13 @@ impl SessionCache {
         Ok(())
     }
 
-    /// Ensures, before the deadline `until`, that a session is open and holds this node's session lock.
-    /// Returns the time since which it has held the lock.
+    /// Ensures, before the deadline `until`, that a session is open and, with `needs_lock`, holds this node's
+    /// session lock. Returns the time since which that is so.
     pub(super) async fn ready(
         &self,
         options: &ExecutorContext,
         identity: &Identity,
+        needs_lock: bool,
         until: Instant,
     ) -> Result<Instant, String> {
         let mut inner = self.lock_before(options, until).await?;
@@ -292,7 +293,9 @@ impl SessionCache {
         opening?;
         let opened = inner.current.as_mut().ok_or("the session was closed")?;
         opened.session.attach_driver().await.map_err(|error| error.to_string())?;
-        opened.end_predecessor(options, identity, until).await?;
+        if needs_lock {
+            opened.end_predecessor(options, identity, until).await?;
+        }
         Ok(opened.since)
     }
 

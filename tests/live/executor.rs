@@ -69,7 +69,7 @@ fn permit() -> Permit {
 
 /// Runs a step the way a leader does: opens the session first and issues the permit afterwards.
 async fn run_within(executor: &Executor, step: &Step, deadline: Duration) -> StepEnd {
-    match executor.open(&step.target, deadline).await {
+    match executor.open_for(step, deadline).await {
         Ok(_) => executor.execute(&permit(), step, deadline).await,
         Err(why) => StepEnd::Refused { why },
     }

@@ -248,6 +248,13 @@ impl Servers for SimServers {
         async move { executor.open(&target, deadline).await }.boxed()
     }
 
+    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+        let (executor, step, node) = (self.executor.clone(), step.clone(), self.environment.process.0);
+        let server = step.target.server.clone();
+        self.environment.sim.with(|world| world.record_event(Event::Opening { node, server }));
+        async move { executor.open_for(&step, deadline).await }.boxed()
+    }
+
     fn run(&self, permit: Permit, step: Step, deadline: Duration) -> BoxFuture<'static, StepEnd> {
         let (executor, SimEnvironment { sim, process: (node, _), .. }) =
             (self.executor.clone(), self.environment.clone());

@@ -366,6 +366,10 @@ pub trait Servers: Send + Sync + 'static {
     fn set_nodes(&self, nodes: Vec<u64>);
     /// Opens the executor session to a server if needed, and returns when that session was established.
     fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>>;
+    /// Like `open`, but waits only for what this step needs.
+    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+        self.open(&step.target, deadline)
+    }
     /// Returns the means to copy data between servers, or `None` if the implementation cannot reseed them.
     fn copier(&self) -> Option<Arc<copier::Copier>> {
         None

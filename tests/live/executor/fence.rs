@@ -155,6 +155,32 @@ async fn own_writes_that_hang_do_not_prevent_a_fence(install: Install) {
     assert!(!report.facts.expect("facts").writable());
 }
 
+/// MySQL's own writes have sessions of their own, so only MariaDB's can keep the session lock.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_own_write_that_hangs_does_not_prevent_a_release_of_commits() {
+    scenario(Flavor::MariaDb, release_commits_past_an_own_write).await
+}
+
+async fn release_commits_past_an_own_write(install: Install) {
+    let server = Server::start(&install, 1, &[]).await;
+    let (executor, target) = (executor(1), server.target().await);
+    done(run(&executor, &target, Action::EnableSemiSyncSource { acks: 1 }).await);
+    let client = waiting_client(&server);
+    server.until("a commit waits", wait_sessions(install.flavor), |n| n.is_some_and(|n| n != "0")).await;
+    let marker = Step::new(target.clone(), Action::Tend(ServerCommand::Mark { name: "a".into() }));
+    let end = run_within(&executor, &marker, Duration::from_secs(2)).await;
+    assert!(matches!(end, StepEnd::Unknown { .. }), "it waits behind the client's commit: {end}");
+    let refusal = executor.open(&target, Duration::from_secs(1)).await;
+    assert!(refusal.is_err(), "its session keeps the lock, so other steps must wait");
+
+    let release = |held| Action::Tend(ServerCommand::ReleaseCommits { held });
+    done(run(&executor, &target, release(GtidSet::empty(install.flavor))).await);
+    assert!(!client.is_finished(), "a commit that the ackers lack was released");
+    done(run(&executor, &target, release(unreached_gtids(&target))).await);
+    client.await.expect("the client's task").expect("the released commit succeeds");
+    done(run(&executor, &target, Action::ReadFacts).await);
+}
+
 async fn a_fence_kills_what_blocks_it(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);

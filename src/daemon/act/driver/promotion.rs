@@ -499,7 +499,7 @@ async fn run(
     let Some(turn) = context.within(deadline, queue.lock()).await else {
         return StepEnd::Refused { why: format!("another step is still running on {}", step.target.address) };
     };
-    let since = match context.ports.servers.open(&step.target, left()).await {
+    let since = match context.ports.servers.open_for(&step, left()).await {
         Ok(since) => since,
         Err(why) => return StepEnd::Refused { why },
     };

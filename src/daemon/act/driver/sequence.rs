@@ -114,7 +114,8 @@ impl Driver {
 
     /// Runs one step. An error means that nothing was sent to the server.
     pub async fn step(&self, step: Step, within: Duration) -> Result<StepEnd, StepError> {
-        let permit = self.acquire_permit(&step.target, step.action.changes(), within).await?;
+        self.context.ports.servers.open_for(&step, within).await.map_err(StepError::There)?;
+        let permit = self.confirm_permit(step.action.changes(), within).await?;
         let end = self.context.ports.servers.run(permit, step, within);
         Ok(tokio::select! {
             biased;
@@ -129,20 +130,15 @@ impl Driver {
         target: &Target,
         within: Duration,
     ) -> Result<Permit, StepError> {
-        self.acquire_permit(target, true, within).await
+        self.context.ports.servers.open(target, within).await.map_err(StepError::There)?;
+        self.confirm_permit(true, within).await
     }
 
-    /// Opens the session first and confirms leadership afterwards. In the other order, a node that stalls
+    /// Confirms leadership. The session must be open by then. In the other order, a node that stalls
     /// between the two could connect after the next leader has verified that none of this node's sessions
     /// remain on the server.
-    async fn acquire_permit(
-        &self,
-        target: &Target,
-        changes: bool,
-        within: Duration,
-    ) -> Result<Permit, StepError> {
+    async fn confirm_permit(&self, changes: bool, within: Duration) -> Result<Permit, StepError> {
         let log = &self.context.ports.log;
-        self.context.ports.servers.open(target, within).await.map_err(StepError::There)?;
         let confirmed = Instant::now();
         if changes {
             log.read_barrier().await.map_err(|error| StepError::Here(error.to_string()))?;

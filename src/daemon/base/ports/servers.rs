@@ -329,6 +329,11 @@ impl Servers for SqlServers {
         async move { executor.open(&target, deadline).await }.boxed()
     }
 
+    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+        let (executor, step) = (self.executor.clone(), step.clone());
+        async move { executor.open_for(&step, deadline).await }.boxed()
+    }
+
     fn copier(&self) -> Option<Arc<Copier>> {
         self.copier.clone()
     }
