@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Candidate, DecisionInputs, eligible, errant, not_chosen};
+use super::{Candidate, DecisionInputs, eligible, errant, not_chosen, second_tier};
 use crate::{
     refusal::Considered,
     replicated::{
@@ -37,9 +37,8 @@ impl Drawbacks {
     ) -> Self {
         let of_old = inputs.unlogged.get(&recovery.old_primary.server);
         let unlogged = inputs.unlogged.get(&candidate.member.server).filter(|own| of_old != Some(own));
-        let old_primary = errant::held_by_old_primary(state, recovery, inputs);
         Self {
-            errant: Some(errant_of(candidate, inputs, &old_primary)).filter(|own| !own.is_empty()),
+            errant: Some(errant_of(state, recovery, candidate, inputs)).filter(|own| !own.is_empty()),
             downtime: downtime(state, &candidate.member.server),
             binlog_filters: unlogged.map(|what| {
                 format!("its binlog filters exclude databases ({what}), which its replicas would then lack")
@@ -136,11 +135,23 @@ pub(super) fn remove_unneeded(
 }
 
 /// Returns the transactions that a server wrote itself and that no other server, including the old primary,
-/// is known to have.
-fn errant_of(candidate: &Candidate<'_>, inputs: &DecisionInputs, old_primary: &GtidSet) -> GtidSet {
+/// is known to have. Its own replicas do not count, because they have whatever it writes.
+fn errant_of(
+    state: &State,
+    recovery: &Recovery,
+    candidate: &Candidate<'_>,
+    inputs: &DecisionInputs,
+) -> GtidSet {
+    let old_primary = &errant::held_by_old_primary(state, recovery, inputs);
+    let is_below = |server: &ServerId| {
+        let cluster = state.clusters.get(&recovery.cluster);
+        let sources =
+            cluster.and_then(|it| Some(second_tier::sources(it, recovery, it.members.get(server)?)));
+        sources.into_iter().flatten().any(|source| source.server == candidate.member.server)
+    };
     let mut elsewhere = old_primary.clone();
     for (server, facts) in &inputs.facts {
-        if server != &candidate.member.server {
+        if server != &candidate.member.server && !is_below(server) {
             elsewhere.merge(&facts.executed_or_received());
         }
     }

@@ -80,3 +80,15 @@ fn a_dry_run_does_not_call_the_writes_of_an_intermediate_source_lost() {
     case.member(4).source = Some(id(3));
     assert!(case.decide().unwrap().lost.is_empty());
 }
+
+#[test]
+fn a_dry_run_passes_over_an_errant_server_although_its_replica_has_the_same_transactions() {
+    let mut case = Case::with_kind(RecoveryKind::Switchover);
+    case.set_rule(3, PromotionRule::Prefer);
+    case.member(4).source = Some(id(3));
+    case.recovery.revoked.retain(|read| read.target.server != id(4));
+    (3..=4).for_each(|n| case.facts(n).executed.merge(&set(&format!("{THIRD}:1-2"))));
+    assert_eq!(case.chosen(), id(2), "a dry run has read db4");
+    case.inputs.facts.remove(&id(4));
+    assert_eq!(case.chosen(), id(2), "the switchover has not");
+}
