@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    PKCS_ECDSA_P256_SHA256,
 };
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use std::sync::LazyLock;
 static ISSUER: LazyLock<Option<CertifiedIssuer<'static, KeyPair>>> = LazyLock::new(|| {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, KeyPair::generate().ok()?).ok()
+    CertifiedIssuer::self_signed(params, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).ok()?).ok()
 });
 
 /// The PEM files of one certificate.
@@ -33,7 +34,7 @@ pub fn issue(dir: &Path, name: &str, known_as: &[String]) -> Result<CertFiles> {
     params.distinguished_name.push(DnType::CommonName, name);
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let cert = params.signed_by(&key, issuer)?;
     let file = |end: &str| dir.join(format!("{name}{end}"));
     let files = CertFiles { ca: file("-ca.pem"), cert: file(".pem"), key: file(".key") };

@@ -8,7 +8,7 @@ use std::{
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth},
-    IsCa, Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+    IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
 use x509_cert::{Certificate, der::Decode as _};
 
@@ -53,7 +53,7 @@ pub struct Ca {
 
 impl Ca {
     pub fn generate(group: &str) -> Result<Self, String> {
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = new_key()?;
         let mut params = ca_params(group);
         let start = SystemTime::now() - BACKDATE;
         set_validity(&mut params, start, start + CA_VALIDITY);
@@ -124,7 +124,7 @@ impl Ca {
         params.use_authority_key_identifier_extension = true;
         let start = SystemTime::now() - BACKDATE;
         set_validity(&mut params, start, self.expiry.min(start + CERTIFICATE_VALIDITY));
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = new_key()?;
         let issuer = Issuer::new(ca_params(&self.group), &self.key);
         let certificate = params.signed_by(&key, &issuer).map_err(failed)?.pem();
         Ok(Issued {
@@ -161,4 +161,19 @@ fn set_validity(params: &mut CertificateParams, start: SystemTime, end: SystemTi
 
 fn failed(error: rcgen::Error) -> String {
     format!("cannot create a certificate: {error}")
+}
+
+/// Names the curve, because the library's default differs between its releases.
+fn new_key() -> Result<KeyPair, String> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_on_the_curve_p256() {
+        assert_eq!(Ca::generate("eu").unwrap().key.algorithm(), &PKCS_ECDSA_P256_SHA256);
+    }
 }
