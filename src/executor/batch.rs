@@ -448,6 +448,9 @@ impl<'a> StepRun<'a> {
     /// guard then raises an error on any other server, so that the rest of the batch does not run. As the
     /// check and the change share a round trip, nothing can come between them. The server's start time need
     /// not be compared, because a restart ends the session.
+    ///
+    /// A session without the session lock is invisible to other nodes, so its guard also requires that the
+    /// predecessor still holds that lock.
     fn preamble(&self) -> Vec<String> {
         let mut preamble = Vec::new();
         if self.flavor() == Flavor::MariaDb {
@@ -455,17 +458,29 @@ impl<'a> StepRun<'a> {
             let timeout_s = (self.time_left() + Duration::from_secs(1)).as_secs_f64();
             preamble.push(format!("SET SESSION max_statement_time={timeout_s:.3}"));
         }
-        let condition = match is_injected(Mutant::IdentityNotChecked) {
+        let mut condition = match is_injected(Mutant::IdentityNotChecked) {
             true => "TRUE".to_owned(),
             false => identity_condition(&self.target.identity),
         };
+        if let Some(holder) = self.predecessor() {
+            let is_held = self.options.session_locks().held_by_condition(self.options.node, holder);
+            condition = format!("{condition} AND {is_held}");
+        }
         preamble.push(format!("SELECT ~0 + IF({condition},0,1) AS quorate_identity"));
         preamble
+    }
+
+    /// Returns this node's earlier session, if that holds the session lock in place of the step's.
+    fn predecessor(&self) -> Option<u64> {
+        self.lease.inner.current.as_ref()?.predecessor
     }
 
     async fn on_guard_failed(&mut self, error: SessionError) -> StepEnd {
         if !matches!(error.code(), Some(GUARD_ERROR | UNKNOWN_VARIABLE)) {
             return self.refuse(describe_error(&error));
+        }
+        if self.predecessor().is_some() {
+            return self.refuse("the session that held this node's lock has ended");
         }
         let found = match self.read().await {
             Ok(facts) => facts.identity.to_string(),

@@ -210,14 +210,16 @@ impl Executor {
         self.session_cache(target).ready(&self.options(), &target.identity, true, until).await
     }
 
-    /// Like [`Executor::open`], but does not wait for the session lock if the step releases waiting commits. The
-    /// lock's holder may be a write of this node that waits behind them. A late release is harmless, because it names
-    /// only statements that the ackers hold. With an outside channel it may also start an applier, so it needs the lock.
+    /// Like [`Executor::open`], but a step that ends the wait of commits does not insist on the session lock. Its holder
+    /// may be a write of this node that hangs behind those commits and cannot be killed. The step's changes then run only
+    /// while that session still holds the lock, by which other nodes see that this one may be at work.
     pub async fn open_for(&self, step: &Step, deadline: Duration) -> Result<Instant, String> {
-        let (until, options, target) = (Instant::now() + deadline, self.options(), &step.target);
-        let only_releases = matches!(step.action, Action::Tend(ServerCommand::ReleaseCommits { .. }))
-            && options.outside_channel(&target.address).is_none();
-        self.session_cache(target).ready(&options, &target.identity, !only_releases, until).await
+        let (until, target) = (Instant::now() + deadline, &step.target);
+        let ends_waits = matches!(
+            step.action,
+            Action::Tend(ServerCommand::ReleaseCommits { .. } | ServerCommand::WaitForAcks { acks: 0 })
+        );
+        self.session_cache(target).ready(&self.options(), &target.identity, !ends_waits, until).await
     }
 
     /// Runs one step on the open session, within `deadline`. Before every statement it checks that the permit

@@ -37,6 +37,8 @@ use quorate_session::{
 
 /// Timeout of a ping, and of the first statements on a new session.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a step that can do without the session lock waits for the lock's holder to end.
+const PREDECESSOR_GRACE: Duration = Duration::from_millis(100);
 
 /// An open session and what was learned on it.
 pub(super) struct OpenSession {
@@ -47,7 +49,7 @@ pub(super) struct OpenSession {
     since: Instant,
     /// The connection id of this node's earlier session that still holds the session lock. 0 if it has just
     /// ended.
-    predecessor: Option<u64>,
+    pub(super) predecessor: Option<u64>,
     /// The term in which the other nodes' sessions were confirmed gone from the server. No earlier leader can
     /// confirm a permit in that term, so their later sessions carry no old statements.
     pub(super) cleared_in_term: Option<u64>,
@@ -293,9 +295,7 @@ impl SessionCache {
         opening?;
         let opened = inner.current.as_mut().ok_or("the session was closed")?;
         opened.session.attach_driver().await.map_err(|error| error.to_string())?;
-        if needs_lock {
-            opened.end_predecessor(options, identity, until).await?;
-        }
+        opened.end_predecessor(options, identity, needs_lock, until).await?;
         Ok(opened.since)
     }
 
@@ -388,7 +388,8 @@ impl OpenSession {
     }
 
     /// Kills this node's earlier session if it still holds the session lock, waits until it is gone and takes
-    /// the lock. That session may still be running a statement.
+    /// the lock. That session may still be running a statement. Without `needs_lock`, it is left alone if it outlives
+    /// the kill by `PREDECESSOR_GRACE`.
     ///
     /// Killing this node's own session needs no permit. The server's identity is checked first: if a
     /// different server responds at this address, the lock may belong to this node's valid session to that
@@ -397,6 +398,7 @@ impl OpenSession {
         &mut self,
         options: &ExecutorContext,
         identity: &Identity,
+        needs_lock: bool,
         until: Instant,
     ) -> Result<(), String> {
         let left = || until.saturating_duration_since(Instant::now());
@@ -407,8 +409,11 @@ impl OpenSession {
             checked
                 .map_err(|error| format!("the server could not be confirmed to be {identity}: {error}"))?;
         }
-        let mut killed = BTreeSet::new();
+        let (mut killed, began) = (BTreeSet::new(), Instant::now());
         while let Some(holder) = self.predecessor {
+            if !needs_lock && killed.contains(&holder) && began.elapsed() >= PREDECESSOR_GRACE {
+                return Ok(());
+            }
             if left() <= KILL_POLL_INTERVAL {
                 return Err(format!(
                     "an earlier executor session of this node (connection {holder}) is still open"

@@ -64,6 +64,13 @@ impl SessionLocks {
         }
     }
 
+    /// Returns the condition that a connection holds a node's session lock.
+    pub(super) fn held_by_condition(&self, node: u64, connection: u64) -> String {
+        let holders: Vec<String> =
+            self.with_spares(node).iter().map(|lock| format!("IS_USED_LOCK({lock})")).collect();
+        format!("{connection} IN ({})", holders.join(","))
+    }
+
     /// Returns the statement with which `session` takes a node's session lock without waiting, or reports the
     /// connection that holds it.
     pub(super) fn acquire_statement(&self, node: u64, session: &dyn Link) -> String {

@@ -27,7 +27,7 @@ use super::{
 };
 use grants::{
     Grant, grants, is_housekeeping,
-    reconciler::{is_empty_write, is_persisting, is_probe_write, is_releasing_commits},
+    reconciler::{is_empty_write, is_persisting, is_probe_write},
 };
 
 /// Tolerance for event times, which are whole milliseconds.
@@ -73,9 +73,7 @@ fn late_arrival_note(statement: &Statement, grants: &[Grant]) -> Option<String> 
 fn find_violation(statement: &Statement, grants: &[Grant]) -> Option<String> {
     let Statement { server, node, sql, .. } = statement;
     // These writes may hang, so they have a session of their own, which does not hold a node's session lock.
-    // A release of commits cannot wait for that lock, because its holder may be waiting for them.
-    let is_identified =
-        node.is_some() || is_probe_write(sql) || is_empty_write(sql) || is_releasing_commits(sql);
+    let is_identified = node.is_some() || is_probe_write(sql) || is_empty_write(sql);
     if grants.iter().any(|grant| (is_identified || grant.without_lock) && grant.allows(statement)) {
         return None;
     }

@@ -14,6 +14,8 @@ on_both! {
     a_fence_kills_what_blocks_it,
     a_backup_behind_a_waiting_commit_does_not_prevent_a_fence,
     own_writes_that_hang_do_not_prevent_a_fence,
+    an_own_write_that_hangs_does_not_keep_semi_sync_on,
+    a_step_without_the_session_lock_changes_nothing_once_the_holder_has_ended,
     make_read_only_gives_up_on_a_lock_and_leaves_the_server_writable,
     an_old_primary_that_lost_transactions_must_be_made_writable_manually,
     semi_sync_is_switched_on_and_not_off_under_waiting_commits,
@@ -155,30 +157,72 @@ async fn own_writes_that_hang_do_not_prevent_a_fence(install: Install) {
     assert!(!report.facts.expect("facts").writable());
 }
 
-/// MySQL's own writes have sessions of their own, so only MariaDB's can keep the session lock.
-#[tokio::test(flavor = "multi_thread")]
-async fn an_own_write_that_hangs_does_not_prevent_a_release_of_commits() {
-    scenario(Flavor::MariaDb, release_commits_past_an_own_write).await
-}
-
-async fn release_commits_past_an_own_write(install: Install) {
-    let server = Server::start(&install, 1, &[]).await;
-    let (executor, target) = (executor(1), server.target().await);
-    done(run(&executor, &target, Action::EnableSemiSyncSource { acks: 1 }).await);
-    let client = waiting_client(&server);
-    server.until("a commit waits", wait_sessions(install.flavor), |n| n.is_some_and(|n| n != "0")).await;
-    let marker = Step::new(target.clone(), Action::Tend(ServerCommand::Mark { name: "a".into() }));
-    let end = run_within(&executor, &marker, Duration::from_secs(2)).await;
+/// Leaves a client's commit waiting, and a write of the executor behind it that keeps the session lock.
+async fn hang_behind_a_commit(
+    server: &Server,
+    executor: &Executor,
+) -> tokio::task::JoinHandle<Result<(), mysql_async::Error>> {
+    let target = server.target().await;
+    done(run(executor, &target, Action::EnableSemiSyncSource { acks: 1 }).await);
+    let client = waiting_client(server);
+    let waits = wait_sessions(target.identity.flavor);
+    server.until("a commit waits", waits, |n| n.is_some_and(|n| n != "0")).await;
+    let write = match target.identity.flavor {
+        Flavor::MariaDb => Action::Tend(ServerCommand::Mark { name: "a".into() }),
+        Flavor::MySql => Action::VerifyWrite { recovery: "r1".into(), epoch: 1 },
+    };
+    let end = run_within(executor, &Step::new(target.clone(), write), Duration::from_secs(2)).await;
     assert!(matches!(end, StepEnd::Unknown { .. }), "it waits behind the client's commit: {end}");
     let refusal = executor.open(&target, Duration::from_secs(1)).await;
     assert!(refusal.is_err(), "its session keeps the lock, so other steps must wait");
+    client
+}
 
-    let release = |held| Action::Tend(ServerCommand::ReleaseCommits { held });
-    done(run(&executor, &target, release(GtidSet::empty(install.flavor))).await);
-    assert!(!client.is_finished(), "a commit that the ackers lack was released");
-    done(run(&executor, &target, release(unreached_gtids(&target))).await);
-    client.await.expect("the client's task").expect("the released commit succeeds");
-    done(run(&executor, &target, Action::ReadFacts).await);
+/// MySQL releases commits with a write, which needs a replica.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_own_write_that_hangs_does_not_prevent_a_release_of_commits() {
+    scenario(Flavor::MariaDb, async |install| {
+        let server = Server::start(&install, 1, &[]).await;
+        let (executor, target) = (executor(1), server.target().await);
+        let client = hang_behind_a_commit(&server, &executor).await;
+        let release = |held| Action::Tend(ServerCommand::ReleaseCommits { held });
+        done(run(&executor, &target, release(GtidSet::empty(install.flavor))).await);
+        assert!(!client.is_finished(), "a commit that the ackers lack was released");
+        run(&executor, &target, release(unreached_gtids(&target))).await;
+        client.await.expect("the client's task").expect("the released commit succeeds");
+        done(run(&executor, &target, Action::ReadFacts).await);
+    })
+    .await
+}
+
+async fn an_own_write_that_hangs_does_not_keep_semi_sync_on(install: Install) {
+    let server = Server::start(&install, 1, &[]).await;
+    let (executor, target) = (executor(1), server.target().await);
+    let client = hang_behind_a_commit(&server, &executor).await;
+    let off = Step::new(target.clone(), Action::Tend(ServerCommand::WaitForAcks { acks: 0 }));
+    done(run_within(&executor, &off, WAIT_TIMEOUT).await);
+    client.await.expect("the client's task").expect("the commit succeeds");
+}
+
+async fn a_step_without_the_session_lock_changes_nothing_once_the_holder_has_ended(install: Install) {
+    let server = Server::start(&install, 1, &[]).await;
+    let (executor, target) = (executor(1), server.target().await);
+    let _client = hang_behind_a_commit(&server, &executor).await;
+    let off = Step::new(target.clone(), Action::Tend(ServerCommand::WaitForAcks { acks: 0 }));
+    executor.open_for(&off, WAIT_TIMEOUT).await.expect("a session");
+    let permit = permit();
+
+    // Before the step arrives, another node lets the commits end, and switches semi-sync on again.
+    let other = super::executor(2);
+    done(run_within(&other, &off, WAIT_TIMEOUT).await);
+    let statement = "SELECT IFNULL(MAX(INFO), 'ended') FROM information_schema.PROCESSLIST \
+                   WHERE ID=IS_USED_LOCK('quorate/exec/live/1')";
+    server.until("the write has ended", statement, |info| info == Some("ended")).await;
+    done(run(&other, &target, Action::EnableSemiSyncSource { acks: 1 }).await);
+
+    let end = executor.execute(&permit, &off, WAIT_TIMEOUT).await;
+    assert!(matches!(end, StepEnd::Refused { .. }), "{end}");
+    assert_eq!(server.facts().await.semi_sync.source_enabled, Some(true));
 }
 
 async fn a_fence_kills_what_blocks_it(install: Install) {

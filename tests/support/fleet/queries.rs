@@ -43,6 +43,9 @@ impl SimServer {
             Statement::GuardApplierWaits => false,
             Statement::GuardWritableUntil(until_ms) => !self.switches.read_only && now_ms < *until_ms,
             Statement::GuardLock(name) => self.take_user_lock(id, name).is_none(),
+            Statement::GuardLockHolder(holder, names) => {
+                names.iter().any(|name| self.user_lock_holder(name) == Some(*holder))
+            }
             Statement::GuardSubset(set) => !self.spec.has_gtids() || set.contains(self.log.executed()),
             _ => return None,
         };

@@ -126,6 +126,8 @@ pub enum Statement {
     GuardWritableUntil(u64),
     /// Takes a user-level lock, or raises an error.
     GuardLock(String),
+    /// Raises an error unless this connection holds one of these user-level locks.
+    GuardLockHolder(u64, Vec<String>),
     /// Raises an error if the server has executed anything outside this set.
     GuardSubset(GtidSet),
     ReleaseLock(String),
@@ -430,6 +432,7 @@ impl Statement {
                 | Self::GuardApplierWaits
                 | Self::GuardWritableUntil(_)
                 | Self::GuardLock(_)
+                | Self::GuardLockHolder(..)
                 | Self::GuardSubset(_)
                 | Self::ReadFacts(_)
                 | Self::AskProfile

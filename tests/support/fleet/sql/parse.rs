@@ -117,9 +117,15 @@ fn guard(sql: &str) -> Option<Vec<Statement>> {
         sql.contains("AS quorate_read_only").then_some(Statement::GuardWritableUntil(u64::MAX)),
         write_deadline(sql).map(Statement::GuardWritableUntil),
         between(sql, "GET_LOCK('", '\'').map(|name| Statement::GuardLock(name.to_owned())),
+        lock_holder_guard(sql),
         subset.and_then(|set| GtidSet::parse(Flavor::MySql, set).ok()).map(Statement::GuardSubset),
     ];
     Some(conditions.into_iter().flatten().collect::<Vec<_>>()).filter(|all| !all.is_empty())
+}
+
+fn lock_holder_guard(sql: &str) -> Option<Statement> {
+    let (before, locks) = sql.split_once(" IN (IS_USED_LOCK(")?;
+    Some(Statement::GuardLockHolder(before.rsplit(' ').next()?.parse().ok()?, literals(locks).collect()))
 }
 
 fn session_settings(sql: &str) -> Option<Vec<Statement>> {

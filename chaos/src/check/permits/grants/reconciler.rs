@@ -136,7 +136,7 @@ pub fn is_empty_write(sql: &str) -> bool {
     all_changes(sql, |part| part.starts_with("DROP VIEW IF EXISTS QUORATE."))
 }
 
-pub fn is_releasing_commits(sql: &str) -> bool {
+fn is_releasing_commits(sql: &str) -> bool {
     all_changes(sql, |part| {
         part.starts_with("DROP VIEW IF EXISTS QUORATE.RELEASE_COMMITS") || part.starts_with("KILL QUERY ID ")
     })
