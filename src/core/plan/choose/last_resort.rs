@@ -135,7 +135,8 @@ pub(super) fn remove_unneeded(
 }
 
 /// Returns the transactions that a server wrote itself and that no other server, including the old primary,
-/// is known to have. Its own replicas do not count, because they have whatever it writes.
+/// is known to have. Its own replicas do not count, because they have whatever it writes. Nor do servers that only a dry run
+/// reads, or the dry run would choose another candidate than the recovery.
 fn errant_of(
     state: &State,
     recovery: &Recovery,
@@ -143,15 +144,19 @@ fn errant_of(
     inputs: &DecisionInputs,
 ) -> GtidSet {
     let old_primary = &errant::held_by_old_primary(state, recovery, inputs);
-    let is_below = |server: &ServerId| {
+    let counts = |server: &ServerId| {
         let cluster = state.clusters.get(&recovery.cluster);
-        let sources =
-            cluster.and_then(|it| Some(second_tier::sources(it, recovery, it.members.get(server)?)));
-        sources.into_iter().flatten().any(|source| source.server == candidate.member.server)
+        cluster.and_then(|it| Some((it, it.members.get(server)?))).is_some_and(|(cluster, member)| {
+            let is_read = [Some(server), member.source.as_ref()]
+                .contains(&Some(&recovery.old_primary.server))
+                || recovery.revoked.iter().any(|read| read.target.server == *server);
+            let source = second_tier::source(cluster, recovery, member);
+            is_read && source.is_none_or(|source| source.server != candidate.member.server)
+        })
     };
     let mut elsewhere = old_primary.clone();
     for (server, facts) in &inputs.facts {
-        if server != &candidate.member.server && !is_below(server) {
+        if server != &candidate.member.server && counts(server) {
             elsewhere.merge(&facts.executed_or_received());
         }
     }

@@ -89,6 +89,8 @@ fn a_dry_run_passes_over_an_errant_server_although_its_replica_has_the_same_tran
     case.recovery.revoked.retain(|read| read.target.server != id(4));
     (3..=4).for_each(|n| case.facts(n).executed.merge(&set(&format!("{THIRD}:1-2"))));
     assert_eq!(case.chosen(), id(2), "a dry run has read db4");
+    case.member(4).source = Some(id(2));
+    assert_eq!(case.chosen(), id(2), "even if db4 has been moved since");
     case.inputs.facts.remove(&id(4));
-    assert_eq!(case.chosen(), id(2), "the switchover has not");
+    assert_eq!(case.chosen(), id(2), "the switchover does not read db4");
 }
