@@ -1,6 +1,9 @@
 //! Configures the source side of semi-sync.
 
-use super::{point::admit_readers, sessions::KILL_POLL_INTERVAL};
+use super::{
+    point::admit_readers,
+    sessions::{self, KILL_POLL_INTERVAL},
+};
 use crate::batch::{BatchError, GUARD_ERROR, StepRun, done};
 use quorate_core::{step::StepEnd, structure::boot_settings::TIMEOUT_MAX_MS};
 use quorate_model::{facts::SemiSync, gtid::GtidSet, server::Flavor};
@@ -234,14 +237,19 @@ pub(super) async fn release_applier(run: &mut StepRun<'_>) -> Result<(), StepEnd
 ///
 /// On MariaDB a second waiting commit keeps every later one out of the binlog, so a new transaction would not
 /// help. `KILL QUERY` ends the wait and reports success to the client, which is right only if the replicas
-/// hold the commit.
+/// hold the commit. It does not reach a write of Quorate's own that has timed out, so that one is disconnected.
 pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
     let query = format!("SELECT QUERY_ID AS id FROM information_schema.PROCESSLIST WHERE {WAITS_FOR_ACK}");
+    let mut interrupted = Vec::new();
     loop {
         let result = run.query(&query).await?;
         let waiting: Vec<u64> =
             result.iter().flat_map(|set| set.rows().filter_map(|row| row.number("id"))).collect();
-        // Read after the list: the binlog position then includes every commit in it.
+        let timed_out = match waiting.iter().any(|id| interrupted.contains(id)) {
+            true => sessions::own_sessions(run, &format!("{WAITS_FOR_ACK} AND COMMAND='Killed'")).await?,
+            false => Vec::new(),
+        };
+        // Read after the lists: the binlog position then includes every commit in them.
         let facts = run.facts().await?;
         if waiting.is_empty()
             || !held.contains(&facts.executed.position())
@@ -249,7 +257,11 @@ pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Re
         {
             return Ok(done(facts));
         }
-        for id in waiting {
+        interrupted = match timed_out.is_empty() {
+            true => waiting,
+            false => sessions::kill(run, &timed_out).await.map(|_| Vec::new())?,
+        };
+        for id in &interrupted {
             match run.change(&[format!("KILL QUERY ID {id}")]).await {
                 Ok(_) => {}
                 Err(BatchError::Statement(_, error)) if error.code() == Some(NO_SUCH_QUERY) => {}

@@ -278,14 +278,18 @@ pub(crate) fn kill_own(flavor: Flavor, id: u64) -> Vec<String> {
 
 /// Kills the sessions of Quorate's account that wait for an acknowledgement. Every client must be disconnected.
 pub(super) async fn kill_own_waiting(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
+    let ids = own_sessions(run, WAITS_FOR_ACK).await?;
+    kill(run, &ids).await.map(drop)
+}
+
+/// Returns the connection ids of the sessions of Quorate's account that meet a condition.
+pub(super) async fn own_sessions(run: &mut StepRun<'_>, condition: &str) -> Result<Vec<u64>, StepEnd> {
     let own = run.own_users()?;
     let sql = format!(
-        "SELECT ID AS own_id FROM information_schema.PROCESSLIST WHERE USER IN ({own}) AND {WAITS_FOR_ACK}"
+        "SELECT ID AS own_id FROM information_schema.PROCESSLIST WHERE USER IN ({own}) AND {condition}"
     );
     let sets = run.query(&sql).await?;
-    let ids: Vec<u64> =
-        sets.iter().flat_map(|set| set.rows().filter_map(|row| row.number("own_id"))).collect();
-    kill(run, &ids).await.map(drop)
+    Ok(sets.iter().flat_map(|set| set.rows().filter_map(|row| row.number("own_id"))).collect())
 }
 
 /// Returns the connection ids of the clients that `chosen` selects.

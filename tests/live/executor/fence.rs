@@ -195,6 +195,29 @@ async fn an_own_write_that_hangs_does_not_prevent_a_release_of_commits() {
     .await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_behind_an_own_write_that_has_timed_out_are_released() {
+    scenario(Flavor::MariaDb, async |install| {
+        let server = Server::start(&install, 1, &[]).await;
+        let (executor, target) = (executor(1), server.target().await);
+        done(run(&executor, &target, Action::EnableSemiSyncSource { acks: 1 }).await);
+        let marker = Step::new(target.clone(), Action::Tend(ServerCommand::Mark { name: "a".into() }));
+        run_within(&executor, &marker, Duration::from_secs(1)).await;
+        let client = waiting_client(&server);
+        let both = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
+                    WHERE COMMAND='Killed' OR USER='app' AND STATE='Commit'";
+        server.until("the commit waits behind the marker", both, |n| n == Some("2")).await;
+        // The first attempt may end with the marker's session, whose lock it relies on.
+        for _ in 0..2 {
+            let release = ServerCommand::ReleaseCommits { held: unreached_gtids(&target) };
+            run(&executor, &target, Action::Tend(release)).await;
+        }
+        let answer = tokio::time::timeout(WAIT_TIMEOUT, client).await.expect("the commit is released");
+        answer.expect("the client's task").expect("it succeeds");
+    })
+    .await
+}
+
 async fn an_own_write_that_hangs_does_not_keep_semi_sync_on(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let (executor, target) = (executor(1), server.target().await);
