@@ -322,6 +322,26 @@ impl<'a> StepRun<'a> {
         result
     }
 
+    /// Like [`Self::change`], for statements that are harmless however late they arrive. If they fail because the
+    /// predecessor has ended, the session takes its lock and sends them again.
+    pub(super) async fn change_even_if_late(
+        &mut self,
+        statements: &[String],
+    ) -> Result<ServerFacts, BatchError> {
+        let result = self.change(statements).await;
+        let is_guard_failure = matches!(result, Err(BatchError::StepEnded(_)));
+        let without_lock = self.lease.inner.current.as_mut().filter(|opened| !opened.holds_lock());
+        let Some(opened) = without_lock.filter(|_| is_guard_failure) else { return result };
+        match opened.ping(&self.options).await {
+            Ok(()) if opened.holds_lock() => self.change(statements).await,
+            Ok(()) => result,
+            Err(_) => {
+                self.close_session();
+                result
+            }
+        }
+    }
+
     /// Runs read-only `statements` under the identity guard, and returns the facts read after them.
     pub(super) async fn read_after(&mut self, statements: &[String]) -> Result<ServerFacts, StepEnd> {
         let result = self.send_guarded(statements).await;
@@ -471,7 +491,7 @@ impl<'a> StepRun<'a> {
     }
 
     /// Returns this node's earlier session, if that holds the session lock in place of the step's.
-    fn predecessor(&self) -> Option<u64> {
+    pub(super) fn predecessor(&self) -> Option<u64> {
         self.lease.inner.current.as_ref()?.predecessor
     }
 

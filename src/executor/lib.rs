@@ -212,7 +212,8 @@ impl Executor {
 
     /// Like [`Executor::open`], but a step that ends the wait of commits does not insist on the session lock. Its holder
     /// may be a write of this node that hangs behind those commits and cannot be killed. The step's changes then run only
-    /// while that session still holds the lock, by which other nodes see that this one may be at work.
+    /// while that session still holds the lock, by which other nodes see that this one may be at work. Only a
+    /// release, which is harmless when late, goes on after that.
     pub async fn open_for(&self, step: &Step, deadline: Duration) -> Result<Instant, String> {
         let (until, target) = (Instant::now() + deadline, &step.target);
         let ends_waits = matches!(

@@ -4,7 +4,7 @@ use super::{
     fence,
     filters::filter_statement,
     point::change::{option_prefix, read_setup, setup_options, statement, tls_options},
-    semi_sync, sessions,
+    semi_sync, sessions, verify,
 };
 use crate::batch::{BatchError, StepRun, done};
 use quorate_core::step::StepEnd;
@@ -107,17 +107,22 @@ pub(super) async fn remove(run: &mut StepRun<'_>) -> Result<ServerFacts, StepEnd
 pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
     run.facts().await?;
     let was_running = run.outside.as_ref().is_some_and(|channel| channel.applier_running);
-    let end = semi_sync::release_commits(run, held).await?;
+    // Another leader may not have seen a session without the lock. Its fence makes the server read-only first.
+    let not_fenced = run.predecessor().map(|_| verify::writable_guard());
+    let end = semi_sync::release_commits(run, held).await;
     for _ in (0..APPLIER_EXIT_POLLS).filter(|_| was_running) {
         let Some(channel) = run.outside.clone().filter(|it| it.receiver != Receiver::Stopped) else { break };
         if !channel.applier_running {
             let start = run.syntax()?.control("START", "SQL_THREAD", &channel.name);
-            return Ok(done(run.change_all(&[start]).await?));
+            let started =
+                run.change_even_if_late(&Vec::from_iter(not_fenced.into_iter().chain([start]))).await;
+            let facts = started.map_err(|failure| run.fail(failure))?;
+            return end.map(|_| done(facts));
         }
         run.sleep(sessions::KILL_POLL_INTERVAL).await;
         run.facts().await?;
     }
-    Ok(end)
+    end
 }
 
 /// Creates the channel on the primary if it is missing, and starts it unless an operator had stopped it.

@@ -262,7 +262,7 @@ pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Re
             false => sessions::kill(run, &timed_out).await.map(|_| Vec::new())?,
         };
         for id in &interrupted {
-            match run.change(&[format!("KILL QUERY ID {id}")]).await {
+            match run.change_even_if_late(&[format!("KILL QUERY ID {id}")]).await {
                 Ok(_) => {}
                 Err(BatchError::Statement(_, error)) if error.code() == Some(NO_SUCH_QUERY) => {}
                 Err(failure) => return Err(run.fail(failure)),

@@ -29,7 +29,7 @@ pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> 
     if let Some(obstacle) = run.options.write_obstacle(&run.target().address) {
         return verify_by_settings(run, &obstacle.to_string()).await;
     }
-    let guard = format!("SELECT ~0 + IF({READ_ONLY_IS_OFF},0,1) AS quorate_read_only");
+    let guard = writable_guard();
     let insert = [guard, insert_statement(run, recovery, epoch)];
     let code = |failure: &BatchError| match failure {
         BatchError::Statement(_, error) => error.code(),
@@ -91,4 +91,9 @@ async fn verify_by_settings(run: &mut StepRun<'_>, why: &str) -> Result<StepEnd,
          ({why})"
     ));
     Ok(done(facts))
+}
+
+/// Returns a statement that fails on a read-only server.
+pub(super) fn writable_guard() -> String {
+    format!("SELECT ~0 + IF({READ_ONLY_IS_OFF},0,1) AS quorate_read_only")
 }

@@ -188,7 +188,7 @@ async fn an_own_write_that_hangs_does_not_prevent_a_release_of_commits() {
         let release = |held| Action::Tend(ServerCommand::ReleaseCommits { held });
         done(run(&executor, &target, release(GtidSet::empty(install.flavor))).await);
         assert!(!client.is_finished(), "a commit that the ackers lack was released");
-        run(&executor, &target, release(unreached_gtids(&target))).await;
+        done(run(&executor, &target, release(unreached_gtids(&target))).await);
         client.await.expect("the client's task").expect("the released commit succeeds");
         done(run(&executor, &target, Action::ReadFacts).await);
     })
@@ -207,11 +207,8 @@ async fn commits_behind_an_own_write_that_has_timed_out_are_released() {
         let both = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
                     WHERE COMMAND='Killed' OR USER='app' AND STATE='Commit'";
         server.until("the commit waits behind the marker", both, |n| n == Some("2")).await;
-        // The first attempt may end with the marker's session, whose lock it relies on.
-        for _ in 0..2 {
-            let release = ServerCommand::ReleaseCommits { held: unreached_gtids(&target) };
-            run(&executor, &target, Action::Tend(release)).await;
-        }
+        let release = ServerCommand::ReleaseCommits { held: unreached_gtids(&target) };
+        done(run(&executor, &target, Action::Tend(release)).await);
         let answer = tokio::time::timeout(WAIT_TIMEOUT, client).await.expect("the commit is released");
         answer.expect("the client's task").expect("it succeeds");
     })
