@@ -354,7 +354,7 @@ impl<'a> StepRun<'a> {
         statements: &[String],
     ) -> Result<(ServerFacts, Vec<ResultSet>), BatchError> {
         let facts_sql = self.lease.inner.reader.sql(self.brief);
-        let preamble = self.preamble();
+        let preamble = self.preamble(statements.iter().any(|statement| is_change(statement)));
         let mut sql = preamble.join("; ");
         for statement in statements.iter().flat_map(|statement| start_lock::around(statement)) {
             sql += "; ";
@@ -469,9 +469,9 @@ impl<'a> StepRun<'a> {
     /// check and the change share a round trip, nothing can come between them. The server's start time need
     /// not be compared, because a restart ends the session.
     ///
-    /// A session without the session lock is invisible to other nodes, so its guard also requires that the
+    /// A session without the session lock is invisible to other nodes, so the guard of its changes also requires that the
     /// predecessor still holds that lock.
-    fn preamble(&self) -> Vec<String> {
+    fn preamble(&self, has_changes: bool) -> Vec<String> {
         let mut preamble = Vec::new();
         if self.flavor() == Flavor::MariaDb {
             // A statement ends on the server one second after this node has stopped waiting for it.
@@ -482,7 +482,7 @@ impl<'a> StepRun<'a> {
             true => "TRUE".to_owned(),
             false => identity_condition(&self.target.identity),
         };
-        if let Some(holder) = self.predecessor() {
+        if let Some(holder) = self.predecessor().filter(|_| has_changes) {
             let is_held = self.options.session_locks().held_by_condition(self.options.node, holder);
             condition = format!("{condition} AND {is_held}");
         }

@@ -216,10 +216,14 @@ impl Executor {
     /// release, which is harmless when late, goes on after that.
     pub async fn open_for(&self, step: &Step, deadline: Duration) -> Result<Instant, String> {
         let (until, target) = (Instant::now() + deadline, &step.target);
-        let ends_waits = matches!(
-            step.action,
-            Action::Tend(ServerCommand::ReleaseCommits { .. } | ServerCommand::WaitForAcks { acks: 0 })
-        );
+        let ends_waits = match step.action {
+            Action::Tend(ServerCommand::ReleaseCommits { .. } | ServerCommand::WaitForAcks { acks: 0 }) => {
+                true
+            }
+            // It admits an acker to a full primary.
+            Action::SetConnectionLimit { from, to } => to > from,
+            _ => false,
+        };
         self.session_cache(target).ready(&self.options(), &target.identity, !ends_waits, until).await
     }
 

@@ -14,7 +14,7 @@ on_both! {
     a_fence_kills_what_blocks_it,
     a_backup_behind_a_waiting_commit_does_not_prevent_a_fence,
     own_writes_that_hang_do_not_prevent_a_fence,
-    an_own_write_that_hangs_does_not_keep_semi_sync_on,
+    an_own_write_that_hangs_keeps_neither_ackers_out_nor_semi_sync_on,
     a_step_without_the_session_lock_changes_nothing_once_the_holder_has_ended,
     make_read_only_gives_up_on_a_lock_and_leaves_the_server_writable,
     an_old_primary_that_lost_transactions_must_be_made_writable_manually,
@@ -215,10 +215,12 @@ async fn commits_behind_an_own_write_that_has_timed_out_are_released() {
     .await
 }
 
-async fn an_own_write_that_hangs_does_not_keep_semi_sync_on(install: Install) {
+async fn an_own_write_that_hangs_keeps_neither_ackers_out_nor_semi_sync_on(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let (executor, target) = (executor(1), server.target().await);
     let client = hang_behind_a_commit(&server, &executor).await;
+    let from = server.value("SELECT @@max_connections").await.expect("a limit").parse().expect("a number");
+    done(run(&executor, &target, Action::SetConnectionLimit { from, to: from + 1 }).await);
     let off = Step::new(target.clone(), Action::Tend(ServerCommand::WaitForAcks { acks: 0 }));
     done(run_within(&executor, &off, WAIT_TIMEOUT).await);
     client.await.expect("the client's task").expect("the commit succeeds");
