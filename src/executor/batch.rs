@@ -1,6 +1,8 @@
 //! Sends a step's statements in batches. The permit is checked before every round trip, and each batch of
 //! changes starts with a check of the server's identity and ends by reading its facts.
 
+mod guard;
+
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
@@ -27,8 +29,8 @@ use quorate_model::{
     server::Flavor,
 };
 use quorate_session::{
-    BatchResult, Profile, ReadError, ResultSet, Scope, SessionError, identity_condition,
-    keyring::Credentials, lacks_privilege, literal,
+    BatchResult, Profile, ReadError, ResultSet, Scope, SessionError, keyring::Credentials, lacks_privilege,
+    literal,
 };
 
 /// The state of one running step.
@@ -84,9 +86,6 @@ impl From<StepEnd> for BatchError {
 /// The error that guard statements raise on purpose: BIGINT UNSIGNED value is out of range.
 pub(super) const GUARD_ERROR: u16 = 1690;
 const SYNTAX_ERROR: u16 = 1064;
-/// Unknown system variable. In the identity guard it means that the server is MariaDB where MySQL was
-/// expected, or the reverse.
-const UNKNOWN_VARIABLE: u16 = 1193;
 
 impl<'a> StepRun<'a> {
     pub(super) fn new(
@@ -322,26 +321,6 @@ impl<'a> StepRun<'a> {
         result
     }
 
-    /// Like [`Self::change`], for statements that are harmless however late they arrive. If they fail because the
-    /// predecessor has ended, the session takes its lock and sends them again.
-    pub(super) async fn change_even_if_late(
-        &mut self,
-        statements: &[String],
-    ) -> Result<ServerFacts, BatchError> {
-        let result = self.change(statements).await;
-        let is_guard_failure = matches!(result, Err(BatchError::StepEnded(_)));
-        let without_lock = self.lease.inner.current.as_mut().filter(|opened| !opened.holds_lock());
-        let Some(opened) = without_lock.filter(|_| is_guard_failure) else { return result };
-        match opened.ping(&self.options).await {
-            Ok(()) if opened.holds_lock() => self.change(statements).await,
-            Ok(()) => result,
-            Err(_) => {
-                self.close_session();
-                result
-            }
-        }
-    }
-
     /// Runs read-only `statements` under the identity guard, and returns the facts read after them.
     pub(super) async fn read_after(&mut self, statements: &[String]) -> Result<ServerFacts, StepEnd> {
         let result = self.send_guarded(statements).await;
@@ -460,56 +439,6 @@ impl<'a> StepRun<'a> {
         self.outside = self.options.take_outside_channel(&self.target.address, &mut facts);
         self.options.channels.inherited.add_to(&self.target.address, &mut facts);
         facts
-    }
-
-    /// Returns the statements that start every guarded batch.
-    ///
-    /// On MariaDB the first sets a server-side timeout (MySQL has only `lock_wait_timeout`). The identity
-    /// guard then raises an error on any other server, so that the rest of the batch does not run. As the
-    /// check and the change share a round trip, nothing can come between them. The server's start time need
-    /// not be compared, because a restart ends the session.
-    ///
-    /// A session without the session lock is invisible to other nodes, so the guard of its changes also requires that the
-    /// predecessor still holds that lock.
-    fn preamble(&self, has_changes: bool) -> Vec<String> {
-        let mut preamble = Vec::new();
-        if self.flavor() == Flavor::MariaDb {
-            // A statement ends on the server one second after this node has stopped waiting for it.
-            let timeout_s = (self.time_left() + Duration::from_secs(1)).as_secs_f64();
-            preamble.push(format!("SET SESSION max_statement_time={timeout_s:.3}"));
-        }
-        let mut condition = match is_injected(Mutant::IdentityNotChecked) {
-            true => "TRUE".to_owned(),
-            false => identity_condition(&self.target.identity),
-        };
-        if let Some(holder) = self.predecessor().filter(|_| has_changes) {
-            let is_held = self.options.session_locks().held_by_condition(self.options.node, holder);
-            condition = format!("{condition} AND {is_held}");
-        }
-        preamble.push(format!("SELECT ~0 + IF({condition},0,1) AS quorate_identity"));
-        preamble
-    }
-
-    /// Returns this node's earlier session, if that holds the session lock in place of the step's.
-    pub(super) fn predecessor(&self) -> Option<u64> {
-        self.lease.inner.current.as_ref()?.predecessor
-    }
-
-    async fn on_guard_failed(&mut self, error: SessionError) -> StepEnd {
-        if !matches!(error.code(), Some(GUARD_ERROR | UNKNOWN_VARIABLE)) {
-            return self.refuse(describe_error(&error));
-        }
-        if self.predecessor().is_some() {
-            return self.refuse("the session that held this node's lock has ended");
-        }
-        let found = match self.read().await {
-            Ok(facts) => facts.identity.to_string(),
-            Err(_) => "unknown".to_owned(),
-        };
-        self.refuse(format!(
-            "the server at {} has the identity {found}, but {} was expected",
-            self.target.address, self.target.identity
-        ))
     }
 
     /// Closes the session, so that no later step inherits its settings.

@@ -125,7 +125,7 @@ table! {
         "a leader stamps entries with its wall clock";
     ChangedServerPromoted "changed-server-promoted" "P11" ["core/plan/choose/eligibility.rs", "core/replicated/apply/decisions.rs"]
         "a server whose identity changed, or that is quarantined, can be a candidate";
-    IdentityNotChecked "identity-not-checked" "P11" ["executor/batch.rs"]
+    IdentityNotChecked "identity-not-checked" "P11" ["executor/batch/guard.rs"]
         "statements are sent to whichever server is at the address";
     StrangerBelieved "stranger-believed" "P11" ["daemon/observe/observer/probes.rs"]
         "any server at a member's address is treated as that member";
