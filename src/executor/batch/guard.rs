@@ -53,7 +53,7 @@ impl StepRun<'_> {
             return self.refuse(describe_error(&error));
         }
         if self.predecessor().is_some() {
-            return self.refuse("the session that held this node's lock has ended");
+            return self.refuse("an earlier session of this node ended at the same moment; try again");
         }
         let found = match self.read().await {
             Ok(facts) => facts.identity.to_string(),

@@ -147,8 +147,7 @@ fn errant_of(
     let counts = |server: &ServerId| {
         let cluster = state.clusters.get(&recovery.cluster);
         cluster.and_then(|it| Some((it, it.members.get(server)?))).is_some_and(|(cluster, member)| {
-            let is_read = [Some(server), member.source.as_ref()]
-                .contains(&Some(&recovery.old_primary.server))
+            let is_read = *server == recovery.old_primary.server
                 || recovery.revoked.iter().any(|read| read.target.server == *server);
             let source = second_tier::source(cluster, recovery, member);
             is_read && source.is_none_or(|source| source.server != candidate.member.server)

@@ -101,6 +101,12 @@ impl Case {
         self.state.clusters.values_mut().next().unwrap().members.get_mut(&id(n)).unwrap()
     }
 
+    /// Makes these servers the ones that the recovery stops and reads.
+    fn read(&mut self, servers: impl Iterator<Item = u32>) {
+        self.recovery.revoked =
+            servers.map(|n| Revoked { target: self.member(n).target(), channel: String::new() }).collect();
+    }
+
     fn facts(&mut self, n: u32) -> &mut ServerFacts {
         self.inputs.facts.get_mut(&id(n)).unwrap()
     }
@@ -438,6 +444,7 @@ fn the_candidate_that_strands_fewer_replicas_is_preferred() {
 #[test]
 fn own_transactions_that_other_servers_have_are_not_errant() {
     let mut case = Case::new();
+    case.read(2..=4);
     case.set_rule(3, PromotionRule::Prefer);
     for n in 2..=4 {
         case.facts(n).executed = set(&format!("{PRIMARY}:1-10,{THIRD}:1-2"));

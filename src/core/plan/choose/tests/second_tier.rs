@@ -10,8 +10,7 @@ fn behind_db2() -> Case {
         let Channel { source, source_uuid, .. } = samples::channel(Flavor::MySql, 2);
         (case.channel(n).source, case.channel(n).source_uuid) = (source, source_uuid);
     }
-    case.recovery.revoked =
-        (2..=4).map(|n| Revoked { target: case.member(n).target(), channel: String::new() }).collect();
+    case.read(2..=4);
     case.inputs.passing_all.insert(id(2));
     case
 }
@@ -86,11 +85,15 @@ fn a_dry_run_passes_over_an_errant_server_although_its_replica_has_the_same_tran
     let mut case = Case::with_kind(RecoveryKind::Switchover);
     case.set_rule(3, PromotionRule::Prefer);
     case.member(4).source = Some(id(3));
-    case.recovery.revoked.retain(|read| read.target.server != id(4));
+    case.read(2..=4);
     (3..=4).for_each(|n| case.facts(n).executed.merge(&set(&format!("{THIRD}:1-2"))));
-    assert_eq!(case.chosen(), id(2), "a dry run has read db4");
+    assert_eq!(case.chosen(), id(2), "its own replica proves nothing");
+    case.read(2..=3);
+    assert_eq!(case.chosen(), id(2), "only a dry run reads db4");
     case.member(4).source = Some(id(2));
     assert_eq!(case.chosen(), id(2), "even if db4 has been moved since");
+    (case.member(4).source, case.member(4).channels) = (Some(id(1)), 2);
+    assert_eq!(case.chosen(), id(2), "or is a direct replica that has another source too");
     case.inputs.facts.remove(&id(4));
     assert_eq!(case.chosen(), id(2), "the switchover does not read db4");
 }
