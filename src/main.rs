@@ -148,7 +148,7 @@ fn start_log(journal: LogWriter, format: LogFormat, color: Color) {
     // warns about every heartbeat to a node that is down, which `raft::peers` reports only once.
     let filter = std::env::var("QUORATE_LOG")
         .ok()
-        .and_then(|filter| quorate_daemon::log_filter(&filter).parse().ok())
+        .and_then(|filter| filter.parse().ok())
         .unwrap_or_else(|| tracing_subscriber::EnvFilter::new("info,openraft=error,h2=error"));
     let colour = match color {
         Color::Auto => std::io::stderr().is_terminal(),

@@ -15,7 +15,7 @@ use crate::{harness_error::harness_failure, paths};
 pub const BINARY: &str = "bin";
 /// The target names that stand for the unit tests of a crate, each with its package.
 const LIBRARIES: [(&str, &str); 4] = [
-    ("core", "quorate-core-impl"),
+    ("core", "quorate-core"),
     ("daemon", "quorate-daemon"),
     ("executor", "quorate-executor"),
     ("raft", "quorate-raft"),

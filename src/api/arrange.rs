@@ -60,6 +60,8 @@ service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::backend::LeaderC
     retire_replica(RetireReplicaRequest) -> Changed;
     set_primary(SetPrimaryRequest) -> Changed;
 }
+    type ExportErrantStream = BoxStream<pb::ErrantExportPart>;
+
     async fn export_errant(
         &self,
         request: Request<pb::ExportErrantRequest>,

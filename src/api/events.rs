@@ -70,10 +70,12 @@ service!(Events: events_server::Events, EventsClient<crate::backend::LeaderChann
         Ok(Response::new(Box::pin(batches)))
     }
 
+    type WatchHoldsStream = tonic::codegen::BoxStream<pb::Hold>;
+
     async fn watch_holds(
         &self,
         request: Request<pb::WatchHoldsRequest>,
-    ) -> Result<Response<tonic::codegen::BoxStream<pb::Hold>>, Status> {
+    ) -> Result<Response<Self::WatchHoldsStream>, Status> {
         let input = request.into_inner();
         if input.encoded_len() > HOLD_NAMES_BYTES_MAX {
             return Err(bad_field("clusters", format!("at most {HOLD_NAMES_BYTES_MAX} bytes")));

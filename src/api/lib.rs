@@ -32,10 +32,6 @@ mod status;
 mod topology;
 mod worker_thread;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/api.rs"]
-mod released_methods;
-
 pub use self::{
     bounded_listener::{BoundedListener, Connections, StreamPermit},
     call::authentication::AuthenticationRequired,

@@ -8,10 +8,6 @@ pub mod accounts;
 mod shared;
 pub mod users;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/authorization.rs"]
-mod released_methods;
-
 use std::{collections::BTreeMap, path::PathBuf};
 
 pub use self::shared::{ActiveRules, SharedRules};

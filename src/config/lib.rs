@@ -14,10 +14,6 @@ mod lists;
 mod secret;
 mod sinks;
 mod source;
-
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/config.rs"]
-mod released_methods;
 #[cfg(test)]
 mod tests;
 

@@ -27,10 +27,3 @@ pub mod replicated;
 pub mod samples;
 pub mod step;
 pub mod structure;
-
-#[cfg(feature = "released")]
-#[path = "../../compat/core/messages.rs"]
-pub mod released;
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/core.rs"]
-mod released_methods;

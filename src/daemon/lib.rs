@@ -27,41 +27,7 @@ pub mod observe;
 pub mod process;
 pub mod serve;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/daemon.rs"]
-mod released_methods;
-
 pub use self::process::node::run;
-
-/// The folder of each module that a log filter may name without it.
-const FOLDERS: [(&str, &str); 7] = [
-    ("base", "context group lookup pause_point ports proxies step_alerts watermarks"),
-    ("observe", "discovery node_health observer"),
-    ("act", "driver fencer isolation pre_hooks publisher"),
-    ("lead", "leader procedure reconciler role_changes"),
-    ("exchange", "peer reporter"),
-    ("serve", "backend formation listed_servers observe_mode"),
-    ("process", "disaster_recovery file_limit gauges log_writer node reload renewal settings systemd"),
-];
-
-/// Translates the module paths of released log filters, such as `quorate::daemon::leader=debug`, to those of the crates.
-pub fn log_filter(filter: &str) -> String {
-    let directive = |directive: &str| {
-        let directive = directive
-            .replace("quorate::server", "quorate::daemon")
-            .replace("daemon::reseeder", "daemon::procedure::reseed");
-        let module =
-            directive.strip_prefix("quorate::daemon::").and_then(|path| path.split([':', '=', '[']).next());
-        let folder =
-            FOLDERS.iter().find(|(_, modules)| modules.split(' ').any(|known| Some(known) == module));
-        let directive = match folder {
-            Some((folder, _)) => directive.replacen("daemon::", &format!("daemon::{folder}::"), 1),
-            None => directive,
-        };
-        directive.replacen("quorate::", "quorate_", 1)
-    };
-    filter.split(',').map(directive).collect::<Vec<_>>().join(",")
-}
 
 #[cfg(test)]
 mod tests;

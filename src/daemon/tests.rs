@@ -147,13 +147,3 @@ async fn a_driver_stops_as_soon_as_another_node_owns_the_recovery() {
     assert!(all.iter().any(|what| what.starts_with("stop_receiver")), "{all:?}");
     assert!(foreign.is_empty(), "{foreign:?}");
 }
-
-#[test]
-fn released_log_filters_select_the_same_modules() {
-    assert_eq!(
-        super::log_filter(
-            "info,quorate::server::leader=debug,quorate::daemon::lead=warn,quorate::daemon=trace"
-        ),
-        "info,quorate_daemon::lead::leader=debug,quorate_daemon::lead=warn,quorate_daemon=trace"
-    );
-}

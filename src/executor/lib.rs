@@ -25,10 +25,6 @@ mod start_lock;
 mod write_blockers;
 mod write_probe;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/executor.rs"]
-mod released_methods;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},

@@ -29,7 +29,3 @@ pub mod site;
 pub mod suggest;
 pub mod text;
 pub mod upgrade;
-
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/model.rs"]
-mod released_methods;

@@ -25,10 +25,6 @@ mod tree;
 mod unsupported;
 mod wait;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/orchestrator.rs"]
-mod released_methods;
-
 pub use self::{
     completion::complete,
     request::{canonical_endpoint, decode},

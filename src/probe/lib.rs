@@ -18,10 +18,6 @@ mod schedule;
 mod server_run;
 mod urgent;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/probe.rs"]
-mod released_methods;
-
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,

@@ -142,7 +142,3 @@ pub fn put_packet(out: &mut Vec<u8>, sequence: u8, parts: &[&[u8]]) {
 pub fn put_error(out: &mut Vec<u8>, sequence: u8, code: u16, text: &str) {
     put_packet(out, sequence, &[&[0xff], &code.to_le_bytes(), b"#HY000quorate proxy: ", text.as_bytes()]);
 }
-
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/proxy.rs"]
-mod released_methods;

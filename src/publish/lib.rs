@@ -6,10 +6,6 @@ pub mod command;
 pub mod store;
 pub mod webhook;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/publish.rs"]
-mod released_methods;
-
 use std::{fmt, path::Path, time::Duration};
 
 use quorate_wire::pem;

@@ -32,10 +32,6 @@ mod tls;
 mod types;
 mod validate;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/raft.rs"]
-mod released_methods;
-
 pub use self::disaster_recovery::{DisasterRecoveryError, RebuiltGroup, rebuild_unsafe, restore_into};
 pub use self::error::{ChangeError, InitError, OpenError, PeerError, ProposeError, ReadError};
 pub use self::gate::{Gate, IdentityInterceptor, Peer, Wiped};

@@ -33,10 +33,6 @@ mod socket;
 mod tls;
 mod transport;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/session.rs"]
-mod released_methods;
-
 pub use self::facts::inventory as scheduled_events;
 
 pub use self::{

@@ -16,10 +16,6 @@ pub mod metrics;
 mod orchestrator;
 mod page;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/web.rs"]
-mod released_methods;
-
 use std::sync::{Arc, Mutex};
 
 use axum::{

@@ -14,10 +14,6 @@ pub mod private_file;
 pub mod resolver;
 pub mod server_certificates;
 
-#[cfg(feature = "released")]
-#[path = "../../compat/methods/wire.rs"]
-mod released_methods;
-
 pub use self::{
     accept::{ReloadableTls, TlsIncoming},
     certificates::{CertificateFiles, Pems},

@@ -271,6 +271,27 @@ impl Peer for ByzantinePeer {
             others: vec![pb::Ailing { code: "x".repeat(1 << 20), server: String::new() }],
         }))
     }
+    async fn report_batch(
+        &self,
+        _: Request<pb::ReportBatchRequest>,
+    ) -> Result<Response<pb::ReportBatchResponse>, Status> {
+        Err(Status::unimplemented("not called in this test"))
+    }
+    async fn hold_clients(
+        &self,
+        _: Request<pb::HoldClientsRequest>,
+    ) -> Result<Response<pb::HoldClientsResponse>, Status> {
+        Err(Status::unimplemented("not called in this test"))
+    }
+    async fn reach(&self, _: Request<pb::ReachRequest>) -> Result<Response<pb::ReachResponse>, Status> {
+        Err(Status::unimplemented("not called in this test"))
+    }
+    async fn log_time(
+        &self,
+        _: Request<pb::LogTimeRequest>,
+    ) -> Result<Response<pb::LogTimeResponse>, Status> {
+        Err(Status::unimplemented("not called in this test"))
+    }
     async fn submit(&self, _: Request<SubmitRequest>) -> Result<Response<pb::SubmitResponse>, Status> {
         Ok(Response::new(pb::SubmitResponse { index: u64::MAX, outcome_bytes: vec![0xc1] }))
     }

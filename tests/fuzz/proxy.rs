@@ -122,7 +122,10 @@ fn relay(
     let admission =
         Admission { follow_ups_only: false, allows_snapshot: false, translate_kill: &translate_kill };
     while relay.advance(&mut client, &mut server).is_ok() {
-        let _ = (relay.state.verdict(Checks::default()), relay.statements.restore(&mut Vec::new()));
+        let _ = (
+            relay.state.check_own_state(Checks::default()),
+            relay.statements.restore_within(&Default::default()),
+        );
         let (pieces, inbox) = match relay.is_busy() {
             true if relay.is_uploading() => (&mut from_client, &mut client.inbox),
             true => (&mut from_server, &mut server.inbox),

@@ -242,18 +242,11 @@ fn dependencies_match_the_architecture_table() {
     }
 }
 
-/// Only the declaration of a file of `compat` may name it.
+/// Nothing is kept only for programs that were written against an earlier release.
 #[test]
-fn the_living_code_has_no_released_names() {
+fn no_item_is_deprecated_or_hidden() {
     for source in sources() {
-        for word in [
-            "released::",
-            "released_core",
-            "released_model",
-            "#[deprecated",
-            "#[doc(hidden)]",
-            "use quorate::",
-        ] {
+        for word in ["#[deprecated", "#[doc(hidden)]"] {
             assert!(!source.code.contains(word), "{} has `{word}`", source.path.display());
         }
     }

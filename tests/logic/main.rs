@@ -6,5 +6,4 @@ mod answers;
 mod borders;
 mod docs;
 mod released_log;
-mod released_paths;
 mod state_properties;

@@ -30,7 +30,29 @@ fn every_command_of_level_12_is_written_as_it_was_read() {
     assert!(seen.len() == 81 && seen.iter().all(|name| VARIANTS.contains(name)), "{} {seen:?}", seen.len());
 }
 
-/// Writes logs for `tests/outside`, to compare this code with a release on more of them.
+#[test]
+fn a_replayed_log_gives_the_hash_of_its_release() {
+    let mut logs = String::new();
+    let file = &include_bytes!("../released/72005cbd/logs.jsonl.gz")[..];
+    flate2::read::GzDecoder::new(file).read_to_string(&mut logs).unwrap();
+    let replay = |log: &str| {
+        let mut state = State::default();
+        for (line, index) in log.lines().zip(1..) {
+            if let Ok(voters) = serde_json::from_str(line) {
+                state.set_voters(voters);
+                continue;
+            }
+            let read: Command = serde_json::from_str(line).unwrap();
+            state.apply_entry(index, &Command { change: codec::decode(read.change).unwrap(), ..read });
+        }
+        state.hash()
+    };
+    let expected = include_str!("../released/72005cbd/hashes.txt").lines();
+    let expected: Vec<&str> = expected.filter_map(|line| line.rsplit(' ').next()).collect();
+    assert_eq!(logs.split_terminator("\n\n").map(replay).collect::<Vec<_>>(), expected);
+}
+
+/// Writes logs, to compare this code with a release on more of them.
 #[test]
 #[ignore = "writes the file that QUORATE_LOGS names"]
 fn write_logs() {

@@ -11,7 +11,7 @@ use super::Part;
 use crate::paths;
 
 /// The test programs that only compute, and so have no deadlines.
-const PURE: [&str; 5] = ["quorate_core_impl", "quorate_model_impl", "logic", "model", "sim"];
+const PURE: [&str; 5] = ["quorate_core", "quorate_model", "logic", "model", "sim"];
 /// The test programs that `quick` leaves out.
 const SLOW: [&str; 4] = ["cli_daemon", "fuzz", "model", "raft"];
 /// The modules of the live tests that are jobs of their own, longest first. The rest is one more job.

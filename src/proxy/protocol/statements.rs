@@ -130,7 +130,7 @@ impl Statements {
 
     /// Returns the journal's commands with those that prepare each statement in its place, and the ids of the
     /// statements in the same order.
-    pub(super) fn restore_within(&self, journal: &Journal) -> Result<(Vec<Request>, Vec<u32>), Reason> {
+    pub fn restore_within(&self, journal: &Journal) -> Result<(Vec<Request>, Vec<u32>), Reason> {
         let mut statements: Vec<_> = self.open.iter().collect();
         statements.sort_by_key(|(_, statement)| statement.position);
         let mut requests = Vec::new();

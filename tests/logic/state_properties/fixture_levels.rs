@@ -20,7 +20,6 @@ const BEGIN_AT_FIRST_LEVEL: &[&str] = &[
     "tests/fuzz/log.rs",
     "tests/logic/released_log.rs",
     "tests/logic/state_properties.rs",
-    "tests/outside/main.rs",
     "tests/sim/raft.rs",
     "tests/support/commands.rs",
     // These fix the output of a group at level 1. A test that needs a later feature raises the level.

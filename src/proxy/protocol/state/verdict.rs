@@ -60,7 +60,7 @@ impl SessionState {
     }
 
     /// Returns the state that keeps the session from moving, whatever code the server stores.
-    pub(crate) fn check_own_state(&self, checks: Checks) -> Result<(), Reason> {
+    pub fn check_own_state(&self, checks: Checks) -> Result<(), Reason> {
         if let Some(reason) = self.obstacle.or_else(|| self.open_work()) {
             return Err(reason);
         }

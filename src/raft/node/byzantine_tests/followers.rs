@@ -17,7 +17,7 @@ use crate::types::{NodeInfo, Types, Vote};
 use crate::validate::{self, InvalidMessage};
 use quorate_proto::raft::v1::raft_server::{self, RaftServer};
 use quorate_proto::raft::v1::{
-    Frame, IdentifyRequest, IdentifyResponse, ReadIndexRequest, ReadIndexResponse, SnapshotPart,
+    self as pb, Frame, IdentifyRequest, IdentifyResponse, ReadIndexRequest, ReadIndexResponse, SnapshotPart,
 };
 
 /// A follower that responds to the leader by cycling through a list of prepared responses.
@@ -46,6 +46,24 @@ impl raft_server::Raft for ByzantineFollower {
     }
     async fn read_index(&self, _: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {
         Ok(Response::new(ReadIndexResponse { index: u64::MAX }))
+    }
+    async fn watch_leader(
+        &self,
+        _: Request<pb::WatchLeaderRequest>,
+    ) -> Result<Response<pb::WatchLeaderResponse>, Status> {
+        Err(Status::unimplemented("not called in this test"))
+    }
+    async fn poll_leader(
+        &self,
+        _: Request<pb::PollLeaderRequest>,
+    ) -> Result<Response<pb::PollLeaderResponse>, Status> {
+        Err(Status::unimplemented("not called in this test"))
+    }
+    async fn share_addresses(
+        &self,
+        _: Request<pb::ShareAddressesRequest>,
+    ) -> Result<Response<pb::ShareAddressesResponse>, Status> {
+        Err(Status::unimplemented("not called in this test"))
     }
     async fn identify(&self, _: Request<IdentifyRequest>) -> Result<Response<IdentifyResponse>, Status> {
         Ok(Response::new(IdentifyResponse {
