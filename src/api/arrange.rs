@@ -363,7 +363,7 @@ pub async fn wait_operation(
 ) -> Result<pb::Operation, Status> {
     let has_progress = |state: &State| {
         let found = state.operations.get(&input.operation);
-        found.is_some_and(|o| o.course.ended() || o.steps.len() > input.steps as usize)
+        found.is_some_and(|o| o.status.ended() || o.steps.len() > input.steps as usize)
     };
     lists::wait(&dispatcher, input.timeout_ms, has_progress).await?;
     find_operation(&dispatcher, input.operation)

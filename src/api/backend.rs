@@ -518,7 +518,7 @@ pub trait Backend: Send + Sync + 'static {
     async fn dated_verdicts(&self, cluster: &ClusterId) -> Vec<DatedVerdict>;
 
     /// Discovers a whole replication topology and commits it.
-    async fn discover(&self, wish: DiscoveryRequest) -> Result<DiscoveryResult, Failure>;
+    async fn discover(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure>;
 
     /// Returns this node's configuration, without secrets, and its metrics.
     async fn node_report(&self) -> pb::NodeReport {
@@ -551,15 +551,15 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Plans a change of primary. This may read servers, but changes nothing.
-    async fn plan(&self, wish: &RoleChange) -> Result<PlanView, Failure>;
+    async fn plan(&self, request: &RoleChange) -> Result<PlanView, Failure>;
 
     /// Plans a change of primary as if the replicated state were `state`.
-    async fn plan_in(&self, _state: Arc<State>, wish: &RoleChange) -> Result<PlanView, Failure> {
-        self.plan(wish).await
+    async fn plan_in(&self, _state: Arc<State>, request: &RoleChange) -> Result<PlanView, Failure> {
+        self.plan(request).await
     }
 
     /// Starts a change of primary. Returns the id of the recovery record once the start is committed.
-    async fn start(&self, wish: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure>;
+    async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure>;
 
     /// Creates a new Raft group from these nodes.
     async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure>;

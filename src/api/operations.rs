@@ -227,7 +227,7 @@ async fn get_settings(
                     left_ms: r.until_ms.map(|until| until.saturating_sub(now)),
                 })
                 .collect(),
-            blocks: state.blocks.values().map(|b| block(state, b, now)).collect(),
+            blocks: state.cooldowns.values().map(|b| block(state, b, now)).collect(),
             tags: state
                 .cluster_tags
                 .iter()

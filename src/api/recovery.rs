@@ -233,13 +233,13 @@ async fn start_or_plan(
         Some(Outcome::Refused(refusal)) => return Err(refused(&refusal)),
         _ => {}
     }
-    let wish = dispatcher.read_state(|state| resolve_role_change(state, ask))?;
+    let change = dispatcher.read_state(|state| resolve_role_change(state, ask))?;
     if mutation.validate_only {
-        let mut plan = planned(&dispatcher, &wish).await?;
-        plan.blocked_by.extend(verdict_refusal(&dispatcher, &wish).await?);
+        let mut plan = planned(&dispatcher, &change).await?;
+        plan.blocked_by.extend(verdict_refusal(&dispatcher, &change).await?);
         return Ok(pb::OperationResponse { recovery: None, plan: Some(plan) });
     }
-    match dispatcher.backend.start(&wish, mutation.by, Some(mutation.request_id)).await {
+    match dispatcher.backend.start(&change, mutation.by, Some(mutation.request_id)).await {
         Ok(id) => Ok(started(find_record(&dispatcher, id)?)),
         Err(Failure::Refused(refusal)) => {
             Err(refused(&dispatcher.read_with_time(|state, now_ms| counted_down(refusal, state, now_ms))))
@@ -330,16 +330,17 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
     dispatcher.read_with_time(|state, now_ms| {
         let cluster = or_status(state.find_cluster(&id.0))?;
         let members = cluster_details(state, cluster, &live, log_index, now_ms).members;
-        let (witnesses, agreement) = agreement(state, cluster, &dated_verdicts);
+        let (verdicts, agreement) = agreement(state, cluster, &dated_verdicts);
         let mut against = failover_obstacles(state, cluster, now_ms);
         // If a majority agrees on a failure and no recovery is running, the leader's last refusal explains
         // why.
-        let refused = state.last_refusal(&id).filter(|_| agreement.agreed && cluster.slot.is_none());
+        let refused =
+            state.last_refusal(&id).filter(|_| agreement.agreed && cluster.active_recovery.is_none());
         // The plan has read the servers, and a running recovery has a field of its own.
         let is_covered = |cause: &Cause| {
             matches!(
                 cause,
-                Cause::NotProbed | Cause::VotersNotAsked | Cause::Refused(Refusal::SlotHeld { .. })
+                Cause::NotProbed | Cause::VotersNotAsked | Cause::Refused(Refusal::RecoveryLockHeld { .. })
             )
         };
         let obstacles =
@@ -355,12 +356,12 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
             alias: alias_of(state, &id),
             primary: cluster.primary_member().map(|m| m.address.to_string()).unwrap_or_default(),
             primary_epoch: cluster.epoch,
-            witnesses,
+            witnesses: verdicts,
             agreement: Some(agreement),
             blocks: active_blocks(state, cluster, now_ms),
             against,
-            recovery: cluster.slot,
-            orders: orders(state, &id),
+            recovery: cluster.active_recovery,
+            orders: rejoin_tasks(state, &id),
             plan,
             plan_refusal,
             log_index,
@@ -369,19 +370,19 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
     })
 }
 
-fn orders(state: &State, cluster: &ClusterId) -> Vec<pb::StandingOrder> {
-    let of_cluster = state.orders.values().filter(|order| &order.cluster == cluster);
+fn rejoin_tasks(state: &State, cluster: &ClusterId) -> Vec<pb::StandingOrder> {
+    let of_cluster = state.rejoin_tasks.values().filter(|task| &task.cluster == cluster);
     of_cluster
-        .map(|order| pb::StandingOrder {
-            id: order.id,
-            server: order.target.address.to_string(),
-            stage: stage_name(&order.stage).to_owned(),
-            recovery: order.recovery,
-            text: match &order.stage {
-                RejoinTaskStage::Waiting if order.cause == RejoinCause::LeftBehind => {
+        .map(|task| pb::StandingOrder {
+            id: task.id,
+            server: task.target.address.to_string(),
+            stage: stage_name(&task.stage).to_owned(),
+            recovery: task.recovery,
+            text: match &task.stage {
+                RejoinTaskStage::Waiting if task.cause == RejoinCause::LeftBehind => {
                     "was not repointed at the last change of primary, and has not responded since".into()
                 }
-                RejoinTaskStage::Fenced if order.cause == RejoinCause::LeftBehind => {
+                RejoinTaskStage::Fenced if task.cause == RejoinCause::LeftBehind => {
                     "was not repointed at the last change of primary; it will be once it can replicate".into()
                 }
                 RejoinTaskStage::Waiting => "will be fenced by the first node that reaches it".into(),

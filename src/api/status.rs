@@ -213,7 +213,9 @@ fn refusal_metadata(refusal: &Refusal) -> Vec<(&'static str, String)> {
             ]
         }
         Refusal::StillAnswers { node, what } => vec![("node", node.to_string()), ("seen", what.clone())],
-        Refusal::SlotHeld { what, id } => vec![("held_by", what.clone()), ("recovery", id.to_string())],
+        Refusal::RecoveryLockHeld { what, id } => {
+            vec![("held_by", what.clone()), ("recovery", id.to_string())]
+        }
         Refusal::ClusterBlocked { recovery, left_s } => {
             vec![("recovery", recovery.to_string()), ("left_s", left_s.to_string())]
         }
@@ -257,7 +259,7 @@ fn refusal_metadata(refusal: &Refusal) -> Vec<(&'static str, String)> {
             vec![("candidate", candidate.clone()), ("acks", acks.to_string()), ("left", left.to_string())]
         }
         Refusal::PossibleDataLoss { why }
-        | Refusal::NoWitness { why }
+        | Refusal::NoCanary { why }
         | Refusal::DrainLeavesTooFewAckers { why } => vec![("why", why.clone())],
         Refusal::LongStatement { .. }
         | Refusal::PreparedXa { .. }

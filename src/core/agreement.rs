@@ -218,7 +218,7 @@ pub fn agree_on_canary_check(
                 missing.insert(verdict.node, why);
             }
             Ok(true) => match &verdict.finding {
-                Finding::Failure { evidence, .. } if evidence.needs_witness && evidence.urgent_round_done => {
+                Finding::Failure { evidence, .. } if evidence.needs_canary && evidence.urgent_round_done => {
                     nodes.insert(verdict.node);
                     missing.remove(&verdict.node);
                 }

@@ -81,7 +81,8 @@ pub enum Repair {
     /// Fail over to a new primary.
     ReplacePrimary,
     /// A rejoin task fences the server and points it at the primary.
-    StandingOrder,
+    #[serde(rename = "standing_order")]
+    RejoinTask,
     /// Move the server's replicas to another source.
     MoveReplicas,
     /// Match the number of semi-sync replicas to what commits wait for, if policy allows.
@@ -146,8 +147,8 @@ pub struct Evidence {
     /// Whether only a canary check (restarting one replica's IO thread) can show if the primary is alive: it
     /// does not respond, and every replica that reports a connection has a heartbeat period too long to
     /// confirm that.
-    #[serde(default)]
-    pub needs_witness: bool,
+    #[serde(rename = "needs_witness", default)]
+    pub needs_canary: bool,
     /// A human-readable summary.
     pub text: String,
 }

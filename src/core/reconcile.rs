@@ -72,12 +72,12 @@ fn run_rules(
 ) -> Vec<Intent> {
     let ClusterMemory { history, attempts } = known;
     let context = Context::new(state, view, history);
-    let recovery = view.cluster.slot.and_then(|id| state.recoveries.get(&id));
+    let recovery = view.cluster.active_recovery.and_then(|id| state.recoveries.get(&id));
     let is_rolling_back = recovery.is_some_and(|recovery| recovery.is_rolling_back());
     let mut intents = Vec::new();
     for rule in rules {
-        // No rule acts on a cluster while a recovery runs there (`slot` is the active recovery).
-        let is_free = view.cluster.slot.is_none() || is_rolling_back && rule.runs_in_rollback;
+        // No rule acts on a cluster while a recovery runs there (`active_recovery` is the active recovery).
+        let is_free = view.cluster.active_recovery.is_none() || is_rolling_back && rule.runs_in_rollback;
         let is_allowed = is_free && rule.gate.is_open(&context);
         let findings = if is_allowed { (rule.find)(&context) } else { Vec::new() };
         let resume = |subject: &str, responses: &[Response]| rule.resume(&context, subject, responses);

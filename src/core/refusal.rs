@@ -42,7 +42,8 @@ pub enum Refusal {
     },
     /// Another recovery holds the cluster's recovery lock.
     #[error("{what} {id} is still running in this cluster; wait until it ends")]
-    SlotHeld {
+    #[serde(rename = "slot_held")]
+    RecoveryLockHeld {
         /// `recovery` or `switchover`.
         what: String,
         id: u64,
@@ -97,7 +98,8 @@ pub enum Refusal {
     },
     /// A canary check is not allowed.
     #[error("no replica can be restarted as a canary: {why}")]
-    NoWitness { why: String },
+    #[serde(rename = "no_witness")]
+    NoCanary { why: String },
     /// No object has this name.
     #[error("unknown {what} `{name}`{}", suggest(.near))]
     Unknown {
@@ -248,7 +250,7 @@ impl Refusal {
         match self {
             Self::NoMajority { .. } => "NO_MAJORITY_VERDICT",
             Self::StillAnswers { .. } => "PRIMARY_STILL_ANSWERS",
-            Self::SlotHeld { .. } => "SLOT_HELD",
+            Self::RecoveryLockHeld { .. } => "SLOT_HELD",
             Self::ClusterBlocked { .. } => "CLUSTER_BLOCKED",
             Self::BackOff { .. } => "BACK_OFF",
             Self::Breaker { .. } => "FLEET_BREAKER",
@@ -256,7 +258,7 @@ impl Refusal {
             Self::Downtime { .. } => "DOWNTIME",
             Self::Maintenance { .. } => "MAINTENANCE",
             Self::Outdated { .. } => "OUTDATED",
-            Self::NoWitness { .. } => "NO_WITNESS",
+            Self::NoCanary { .. } => "NO_WITNESS",
             Self::Unknown { .. } => "NOT_FOUND",
             Self::Exists { .. } => "ALREADY_EXISTS",
             Self::WrongPhase { .. } => "WRONG_PHASE",

@@ -141,7 +141,7 @@ pub(crate) fn decision(n: u32) -> crate::replicated::Decision {
 }
 
 /// Returns rejoin task 7 for MySQL server `n`, which was replaced and is fenced.
-pub fn order(n: u32) -> RejoinTask {
+pub fn rejoin_task(n: u32) -> RejoinTask {
     RejoinTask {
         id: 7,
         cluster: ClusterId("c".into()),
@@ -221,7 +221,7 @@ pub fn facts(flavor: Flavor, n: u32) -> ServerFacts {
         dump_clients: None,
         durability: None,
         claims: None,
-        alliance: None,
+        replication_group: None,
         routine: None,
         replica_connections: None,
     }
@@ -242,7 +242,7 @@ pub fn dead(node: u64) -> DatedVerdict {
         replicas: (2..=4).map(|n| (id(n), ReplicaEvidence::Lost)).collect(),
         hard: true,
         urgent_round_done: false,
-        needs_witness: false,
+        needs_canary: false,
         text: String::new(),
     };
     DatedVerdict {

@@ -231,17 +231,18 @@ pub struct Cluster {
     /// The last recorded durability.
     pub durability: Durability,
     /// The recovery lock: the id of the running failover or switchover.
-    pub slot: Option<u64>,
+    #[serde(rename = "slot")]
+    pub active_recovery: Option<u64>,
     /// The number of unsuccessful failovers since the last successful recovery.
     pub failed_attempts: u32,
     /// The log time at which the backoff after an unsuccessful failover ends.
     pub retry_not_before_ms: u64,
     /// The last canary check under the current primary.
-    #[serde(default)]
-    pub witness: Option<CanaryCheck>,
+    #[serde(rename = "witness", default)]
+    pub canary: Option<CanaryCheck>,
     /// Delivery failures of this cluster's events, by the sink's name in policy.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub untold: BTreeMap<String, DeliveryFailure>,
+    #[serde(rename = "untold", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub delivery_failures: BTreeMap<String, DeliveryFailure>,
     /// The state that operators requested.
     #[serde(default, skip_serializing_if = "Desired::is_default")]
     pub desired: Desired,
@@ -298,11 +299,11 @@ impl Cluster {
             generation: 1,
             recoveries: Switch::default(),
             durability: Durability::default(),
-            slot: None,
+            active_recovery: None,
             failed_attempts: 0,
             retry_not_before_ms: 0,
-            witness: None,
-            untold: BTreeMap::new(),
+            canary: None,
+            delivery_failures: BTreeMap::new(),
             desired: Desired::default(),
             starts: Starts::default(),
             retired: BTreeMap::new(),

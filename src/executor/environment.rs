@@ -113,7 +113,7 @@ impl std::fmt::Debug for ExecutorContext {
 impl ExecutorContext {
     pub(super) fn new(options: ExecutorOptions, environment: Arc<dyn Environment>) -> Self {
         let ExecutorOptions { group, node, account, replication, channels, nodes } = options;
-        let (channel_tls, channel_options) = (channels.wish, channels.options.clone());
+        let (channel_tls, channel_options) = (channels.tls, channels.options.clone());
         let keyring = Keyring::single(Credentials { account, replication, channel_tls, channel_options });
         Self {
             group,

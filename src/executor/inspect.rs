@@ -28,7 +28,7 @@ pub struct ChannelConfig {
     pub known: AccessCache,
     /// The default TLS mode, from this node's configuration file. It applies to clusters whose policy sets
     /// none.
-    pub wish: ReplicationTls,
+    pub tls: ReplicationTls,
     /// The TLS options from this node's configuration file. Paths refer to files on the servers.
     pub options: TlsOptions,
     /// A function that returns the obstacle to promoting a server, if any, given its inspection result.
@@ -41,7 +41,7 @@ pub struct ChannelConfig {
 
 impl fmt::Debug for ChannelConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Channels({:?}, {:?})", self.wish, self.options)
+        write!(f, "Channels({:?}, {:?})", self.tls, self.options)
     }
 }
 
@@ -53,7 +53,7 @@ impl ChannelConfig {
 
     /// Returns the TLS mode for the server's channel.
     pub fn tls_mode_for(&self, server: &ServerId) -> ReplicationTls {
-        self.tls_policy(server).unwrap_or(self.wish)
+        self.tls_policy(server).unwrap_or(self.tls)
     }
 
     pub(super) fn tls_policy(&self, server: &ServerId) -> Option<ReplicationTls> {

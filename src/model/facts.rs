@@ -71,8 +71,8 @@ pub struct ServerFacts {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<Vec<OwnershipMarker>>,
     /// The Group Replication or Galera group that the server belongs to; inventory only.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub alliance: Option<ReplicationGroup>,
+    #[serde(rename = "alliance", default, skip_serializing_if = "Option::is_none")]
+    pub replication_group: Option<ReplicationGroup>,
     /// The server's binlog filters and scheduled events; inventory only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routine: Option<FiltersAndEvents>,

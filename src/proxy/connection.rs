@@ -171,7 +171,7 @@ async fn route_client(
 /// the hold time is over.
 async fn hold(listener: &Listener) -> RouteError {
     sleep(HOLD_AFTER.min(listener.shared.hold)).await;
-    let Some(_slot) = listener.hold() else { return RouteError::TooMany };
+    let Some(_permit) = listener.hold() else { return RouteError::TooMany };
     sleep(listener.shared.hold.saturating_sub(HOLD_AFTER)).await;
     RouteError::TimedOut
 }

@@ -41,9 +41,9 @@ impl SharedResources {
 }
 
 /// A waiting client's slot, which is released on drop.
-pub struct WaitSlot<'a>(&'a Listener);
+pub struct WaitPermit<'a>(&'a Listener);
 
-impl Drop for WaitSlot<'_> {
+impl Drop for WaitPermit<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Relaxed);
         self.0.shared.held.fetch_sub(1, Relaxed);
@@ -149,8 +149,8 @@ impl Listener {
     }
 
     /// Takes a waiting slot. Returns `None` if the limit is reached.
-    pub fn hold(&self) -> Option<WaitSlot<'_>> {
-        let held = WaitSlot(self);
+    pub fn hold(&self) -> Option<WaitPermit<'_>> {
+        let held = WaitPermit(self);
         self.waiting.fetch_add(1, Relaxed);
         (self.shared.held.fetch_add(1, Relaxed) < self.shared.held_max).then_some(held)
     }

@@ -203,7 +203,7 @@ impl Applied {
 /// Returns the state unchanged, unless a mutant drops a part of it from snapshots.
 fn with_injected_bugs(mut state: Cow<'_, State>) -> Cow<'_, State> {
     if is_injected(Mutant::BlockForgottenInSnapshot) {
-        state.to_mut().blocks.clear();
+        state.to_mut().cooldowns.clear();
     }
     if is_injected(Mutant::DowntimeIgnoredAfterRestart) {
         state.to_mut().downtimes.clear();

@@ -222,9 +222,9 @@ impl Peers {
         shared_logs.get(&node_id).filter(|(voted_in, _)| *voted_in == term).map(|(_, upto)| *upto)
     }
 
-    pub(super) fn set_orders_appends(&self, node_id: u64, orders: bool) {
+    pub(super) fn set_orders_appends(&self, node_id: u64, is_ordered: bool) {
         let mut ordering = self.ordering_appends.lock().unwrap_or_else(PoisonError::into_inner);
-        match orders {
+        match is_ordered {
             true => ordering.insert(node_id),
             false => ordering.remove(&node_id),
         };

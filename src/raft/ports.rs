@@ -15,7 +15,7 @@ use super::error::OpenError;
 use super::options::Options;
 pub use super::store::StoreError;
 pub use super::store::backend::{
-    Batch, Pair, Pairs, SlotFile, StartQueue, StorageBackend, Tree, UnverifiedDatabase,
+    Batch, MarkFile, Pair, Pairs, StartQueue, StorageBackend, Tree, UnverifiedDatabase,
 };
 pub use super::store::high_water::{BYTES as MARK_BYTES, blank as blank_mark};
 pub use super::store::sync::{Job, Queue, Worker};

@@ -104,7 +104,7 @@ pub(crate) enum Part {
     /// Ownership markers in the schema `quorate`.
     Claims,
     /// Group Replication or Galera.
-    Alliance,
+    ReplicationGroup,
     /// The executor sessions of Quorate nodes, identified by their connection attributes (MySQL).
     Keepers,
     /// Sessions that are committing.
@@ -240,7 +240,8 @@ impl Profile {
                 all.push((Part::Purged, FIRST_EVENTS.to_owned()));
             }
             all.extend(
-                self.replication_group.map(|kind| (Part::Alliance, self.replication_group_query(kind))),
+                self.replication_group
+                    .map(|kind| (Part::ReplicationGroup, self.replication_group_query(kind))),
             );
         }
         // On MariaDB, the ownership markers identify a server whose `server_uid` changed with its network

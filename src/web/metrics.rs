@@ -260,7 +260,7 @@ fn write_cluster_metrics(
     let help = "Whether the cooldown after a recovery blocks the next automatic recovery.";
     gauge("quorate_cluster_blocked", help, flag(state.blocked(&cluster.id)));
     let help = "Whether a recovery or switchover is running.";
-    gauge("quorate_cluster_recovery_running", help, flag(cluster.slot.is_some()));
+    gauge("quorate_cluster_recovery_running", help, flag(cluster.active_recovery.is_some()));
     let help = "Whether automatic recoveries of this cluster are on.";
     gauge("quorate_cluster_recoveries_enabled", help, flag(cluster.recoveries.enabled));
     let Some(history) = state.drills.finished.get(&cluster.id) else { return };

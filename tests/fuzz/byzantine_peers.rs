@@ -109,7 +109,7 @@ async fn invalid_peer_requests_are_rejected_with_a_specific_error() {
         "`request_id`",
     );
     let text = "x".repeat(2 << 20);
-    let huge = Change::SettleWitness { cluster: ClusterId("c1".into()), witness: 1, said: text };
+    let huge = Change::SettleCanary { cluster: ClusterId("c1".into()), canary: 1, said: text };
     assert_rejected(
         "a huge change",
         client.submit(submit(encode(&huge), "b", "")).await,

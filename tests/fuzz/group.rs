@@ -212,7 +212,7 @@ pub fn dead_primary_verdict(node: u64, incarnation: &str, sequence: u64, cluster
         replicas: vec![(server(2), ReplicaEvidence::Lost)],
         hard: true,
         urgent_round_done: true,
-        needs_witness: false,
+        needs_canary: false,
         text: "it refuses connections".into(),
     };
     Verdict {

@@ -64,7 +64,7 @@ fn has_valid_references(state: &State) -> bool {
         let is_running =
             |lock| state.recoveries.get(&lock).is_some_and(|it| it.running() && it.cluster == *id);
         cluster.primary.iter().all(|primary| cluster.members.contains_key(primary))
-            && cluster.slot.is_none_or(is_running)
+            && cluster.active_recovery.is_none_or(is_running)
     })
 }
 

@@ -87,7 +87,7 @@ fn action(
         ScriptAction::ListBlockers(older_than_ms) => Action::ListBlockers { older_than_ms: *older_than_ms },
         ScriptAction::KillWriters => Action::KillWriters,
         ScriptAction::KillPredecessors => Action::KillPredecessors,
-        ScriptAction::Tend(chore) => Action::Tend(chore.clone()),
+        ScriptAction::Tend(command) => Action::Tend(command.clone()),
     }
 }
 

@@ -215,7 +215,7 @@ impl World {
             Origin::Fence { asked_by } => {
                 self.deliver(asked_by, Input::Fence { node: flight.node, end }, flight.action_hash);
             }
-            Origin::Order { id, waiting } => self.order_fenced(id, waiting, end),
+            Origin::Task { id, waiting } => self.task_fenced(id, waiting, end),
             Origin::Rejoin { id } => self.rejoin_ended(flight.node, id, end),
         }
     }

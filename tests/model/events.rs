@@ -35,7 +35,7 @@ pub enum Event {
     /// The leader learns that the old primary is responding while a recovery is being rolled back.
     PrimaryAnswers,
     /// A node fences the server of a rejoin task.
-    FenceByOrder(usize, u64),
+    FenceByTask(usize, u64),
     /// The leader rejoins or quarantines the server of a rejoin task.
     Rejoin(u64),
     /// A frozen server resumes or a dead one restarts, while nothing else is in progress.
@@ -119,7 +119,7 @@ impl World {
         }
         for node in 0..NODES {
             events.extend(self.nodes[node].cut_off.then_some(Event::StepDown(node)));
-            events.extend(self.to_fence(node).into_iter().map(|order| Event::FenceByOrder(node, order)));
+            events.extend(self.to_fence(node).into_iter().map(|task| Event::FenceByTask(node, task)));
         }
         events.extend(self.to_rejoin().into_iter().map(Event::Rejoin));
     }
@@ -227,8 +227,8 @@ impl World {
                 let leader = self.leader.expect("enabled with a leader");
                 self.deliver(leader, Input::Cancel, 0);
             }
-            Event::FenceByOrder(node, order) => self.fence_by_order(node, order),
-            Event::Rejoin(order) => self.rejoin(order),
+            Event::FenceByTask(node, task) => self.fence_by_task(node, task),
+            Event::Rejoin(task) => self.rejoin(task),
             Event::Revive(server) | Event::ReviveEarly(server) => self.revive(server),
             Event::Pause | Event::SlowPause => self.expire_deadlines(),
             Event::Crash(node) => self.crash(node),
@@ -286,8 +286,8 @@ impl World {
     /// Returns whether the cluster is healthy: no recovery is running, every remaining rejoin task is
     /// quarantined, and only the recorded primary is writable.
     pub fn is_healthy(&self) -> bool {
-        let orders = |stage: &RejoinTaskStage| matches!(stage, RejoinTaskStage::Quarantined { .. });
-        let settled = self.state.value.orders.values().all(|order| orders(&order.stage));
+        let rejoin_tasks = |stage: &RejoinTaskStage| matches!(stage, RejoinTaskStage::Quarantined { .. });
+        let settled = self.state.value.rejoin_tasks.values().all(|task| rejoin_tasks(&task.stage));
         let writable: Vec<usize> = (0..SERVERS).filter(|server| self.servers[*server].writable()).collect();
         self.settled() && settled && writable == [self.summary().primary]
     }
@@ -328,8 +328,8 @@ impl World {
                 )
             }
             Event::StepDown(index) => format!("{} learns that it is no longer the leader", node(index)),
-            Event::FenceByOrder(index, order) => {
-                format!("{} fences the server of rejoin task {order}", node(index))
+            Event::FenceByTask(index, task) => {
+                format!("{} fences the server of rejoin task {task}", node(index))
             }
             Event::Crash(index) => format!("{} crashes", node(index)),
             Event::CutOff(index) => format!("{} is cut off from the group", node(index)),

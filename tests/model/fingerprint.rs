@@ -43,7 +43,7 @@ pub fn of_state(now_ms: u64, state: &State) -> u64 {
     let mut hasher = QuickHasher::new();
     let h = &mut hasher;
     print(h, now_ms, &state.clusters);
-    print(h, now_ms, &(&state.orders, &state.blocks, state.recoveries_switch.enabled));
+    print(h, now_ms, &(&state.rejoin_tasks, &state.cooldowns, state.recoveries_switch.enabled));
     for recovery in state.recoveries.values() {
         match recovery.running() {
             true => print(h, now_ms, recovery),

@@ -192,7 +192,7 @@ impl World {
                 flight.term
             ));
         }
-        if matches!(flight.origin, Origin::Order { .. } | Origin::Rejoin { .. }) {
+        if matches!(flight.origin, Origin::Task { .. } | Origin::Rejoin { .. }) {
             return;
         }
         let Some(recovery) = self.recovery(flight.permitted_by).cloned() else { return };
@@ -297,7 +297,7 @@ impl World {
         self.check_stopped_replica();
         self.check_no_loop();
         for server in (0..SERVERS).filter(|server| servers[*server].writable() && *server != brief.primary) {
-            let ordered = brief.orders.iter().any(|(_, of)| *of == server);
+            let ordered = brief.rejoin_tasks.iter().any(|(_, of)| *of == server);
             if !ordered && !self.is_candidate(server) {
                 self.violate(format!(
                     "I11: {} is writable, but is not the primary or the candidate, and has no \
@@ -368,7 +368,7 @@ fn check_start_allowed(before: &State, start: &StartRecovery) -> Result<(), Stri
         return Ok(());
     }
     let nodes: BTreeSet<u64> = start.evidence.iter().map(|t| t.verdict.node).collect();
-    let blocked = before.blocks.values().any(|block| block.lifted.is_none());
+    let blocked = before.cooldowns.values().any(|block| block.lifted.is_none());
     match (nodes.len() < 2, blocked, before.recoveries_switch.enabled) {
         (true, _, _) => Err("P2: a failover started without verdicts from a majority".into()),
         (_, true, _) => Err("P3: a failover started while the cluster was blocked".into()),
@@ -396,12 +396,12 @@ fn ends_once(before: &State, after: &State, audited: &[u64]) -> Result<(), Strin
 /// Checks that at most one recovery runs, and that it holds the recovery lock (P3).
 fn check_recovery_lock(state: &State) -> Result<(), String> {
     let running: Vec<u64> = state.recoveries.values().filter(|r| r.running()).map(|r| r.id).collect();
-    let slot = samples::cluster(state).slot;
-    match running.len() <= 1 && running.first().copied() == slot {
+    let active_recovery = samples::cluster(state).active_recovery;
+    match running.len() <= 1 && running.first().copied() == active_recovery {
         true => Ok(()),
-        false => {
-            Err(format!("P3: recoveries {running:?} are running, but the recovery lock is held by {slot:?}"))
-        }
+        false => Err(format!(
+            "P3: recoveries {running:?} are running, but the recovery lock is held by {active_recovery:?}"
+        )),
     }
 }
 
@@ -409,7 +409,7 @@ fn check_recovery_lock(state: &State) -> Result<(), String> {
 fn refusal_changes_nothing(before: &State, after: &State, outcome: &Outcome) -> Result<(), String> {
     let same = before.clusters == after.clusters
         && before.recoveries == after.recoveries
-        && before.orders == after.orders
-        && before.blocks == after.blocks;
+        && before.rejoin_tasks == after.rejoin_tasks
+        && before.cooldowns == after.cooldowns;
     if same { Ok(()) } else { Err(format!("P7: a refused command changed something: {outcome:?}")) }
 }

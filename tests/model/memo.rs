@@ -75,7 +75,7 @@ pub struct Summary {
     pub primary: usize,
     pub running: Option<RunningRecovery>,
     /// The rejoin tasks, as `(id, server)`.
-    pub orders: Vec<(u64, usize)>,
+    pub rejoin_tasks: Vec<(u64, usize)>,
     pub blocked: bool,
     pub enabled: bool,
     /// Whether an operator's request has been applied.
@@ -307,8 +307,12 @@ impl Summary {
         Self {
             primary: samples::number(cluster.primary.as_ref().expect("the cluster always has a primary")),
             running,
-            orders: state.orders.values().map(|o| (o.id, samples::number(&o.target.server))).collect(),
-            blocked: state.blocks.values().any(|block| block.lifted.is_none()),
+            rejoin_tasks: state
+                .rejoin_tasks
+                .values()
+                .map(|o| (o.id, samples::number(&o.target.server)))
+                .collect(),
+            blocked: state.cooldowns.values().any(|block| block.lifted.is_none()),
             enabled: state.recoveries_switch.enabled,
             request_applied: !state.requests.is_empty(),
         }

@@ -27,45 +27,45 @@ impl World {
         // All nodes behave alike, so only a follower fences here. That is the harder case, because the leader
         // may have to kill its sessions.
         let reaches = !self.nodes[node].cut_off && self.leader.is_some_and(|leader| leader != node);
-        let busy = self.flights.iter().any(|f| matches!(f.origin, Origin::Order { .. }) && !f.abandoned);
-        if !reaches || busy || self.summary().orders.is_empty() {
+        let busy = self.flights.iter().any(|f| matches!(f.origin, Origin::Task { .. }) && !f.abandoned);
+        if !reaches || busy || self.summary().rejoin_tasks.is_empty() {
             return Vec::new();
         }
-        let due = |order: &&RejoinTask| {
-            let server = &self.servers[samples::number(&order.target.server)];
+        let due = |task: &&RejoinTask| {
+            let server = &self.servers[samples::number(&task.target.server)];
             server.up()
-                && (!server.read_only || order.stage == RejoinTaskStage::Waiting)
-                && self.still_applies(order)
+                && (!server.read_only || task.stage == RejoinTaskStage::Waiting)
+                && self.still_applies(task)
         };
-        self.state.value.orders.values().filter(due).map(|order| order.id).collect()
+        self.state.value.rejoin_tasks.values().filter(due).map(|task| task.id).collect()
     }
 
-    fn still_applies(&self, order: &RejoinTask) -> bool {
-        self.summary().primary != samples::number(&order.target.server)
+    fn still_applies(&self, task: &RejoinTask) -> bool {
+        self.summary().primary != samples::number(&task.target.server)
     }
 
-    pub fn fence_by_order(&mut self, node: usize, id: u64) {
-        let order = self.state.value.orders[&id].clone();
-        let waiting = order.stage == RejoinTaskStage::Waiting;
-        self.start_task_step(node, &order, Action::Fence, Origin::Order { id, waiting }, ATTEMPT_MS);
+    pub fn fence_by_task(&mut self, node: usize, id: u64) {
+        let task = self.state.value.rejoin_tasks[&id].clone();
+        let waiting = task.stage == RejoinTaskStage::Waiting;
+        self.start_task_step(node, &task, Action::Fence, Origin::Task { id, waiting }, ATTEMPT_MS);
     }
 
     fn start_task_step(
         &mut self,
         node: usize,
-        order: &RejoinTask,
+        task: &RejoinTask,
         action: Action,
         origin: Origin,
         deadline_ms: u64,
     ) {
-        let step = Step::new(order.target.clone(), action);
+        let step = Step::new(task.target.clone(), action);
         self.flights.push(InFlightStep {
             node,
-            server: samples::number(&order.target.server),
+            server: samples::number(&task.target.server),
             action_hash: fingerprint::of(0, &step.action),
             step: Rc::new(step),
             origin,
-            permitted_by: order.id,
+            permitted_by: task.id,
             term: self.term,
             expires_ms: self.now_ms + deadline_ms,
             progress: Progress::Permitted,
@@ -76,15 +76,15 @@ impl World {
     }
 
     /// Records a successful fence, if the task was still waiting for one.
-    pub fn order_fenced(&mut self, id: u64, waiting: bool, end: StepResult) {
+    pub fn task_fenced(&mut self, id: u64, waiting: bool, end: StepResult) {
         if end.is_done() && waiting {
-            self.advance_order(id, RejoinTaskStage::Fenced);
+            self.advance_task(id, RejoinTaskStage::Fenced);
         }
     }
 
-    fn advance_order(&mut self, order: u64, stage: RejoinTaskStage) {
+    fn advance_task(&mut self, task: u64, stage: RejoinTaskStage) {
         if let Some(leader) = self.leader {
-            let change = memo::change(Change::AdvanceOrder { order, stage });
+            let change = memo::change(Change::AdvanceRejoinTask { task, stage });
             self.apply(leader, self.term, &change, None);
         }
     }
@@ -94,39 +94,43 @@ impl World {
         let brief = self.summary();
         let busy = self.flights.iter().any(|f| matches!(f.origin, Origin::Rejoin { .. }) && !f.abandoned);
         let primary_up = self.servers[brief.primary].up();
-        if self.leader.is_none() || brief.orders.is_empty() || brief.running.is_some() || busy || !primary_up
+        if self.leader.is_none()
+            || brief.rejoin_tasks.is_empty()
+            || brief.running.is_some()
+            || busy
+            || !primary_up
         {
             return Vec::new();
         }
-        let due = |order: &&RejoinTask| {
-            let server = &self.servers[samples::number(&order.target.server)];
-            let stage = matches!(order.stage, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining);
-            stage && server.up() && server.read_only && self.still_applies(order)
+        let due = |task: &&RejoinTask| {
+            let server = &self.servers[samples::number(&task.target.server)];
+            let stage = matches!(task.stage, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining);
+            stage && server.up() && server.read_only && self.still_applies(task)
         };
-        self.state.value.orders.values().filter(due).map(|order| order.id).collect()
+        self.state.value.rejoin_tasks.values().filter(due).map(|task| task.id).collect()
     }
 
     /// Kills stale sessions on the server and compares its GTID set with the primary's. Then quarantines it
     /// or starts to rejoin it.
     pub fn rejoin(&mut self, id: u64) {
         let leader = self.leader.expect("the event is only enabled with a leader");
-        let order = self.state.value.orders[&id].clone();
-        let (server, primary) = (samples::number(&order.target.server), self.summary().primary);
+        let task = self.state.value.rejoin_tasks[&id].clone();
+        let (server, primary) = (samples::number(&task.target.server), self.summary().primary);
         self.flights.retain(|f| {
             !(f.node == leader && f.server == server && f.progress == Progress::Sent && f.abandoned)
         });
         self.kill_stale_sessions(leader, server, u64::MAX);
         let facts = |of: usize| samples::facts(of, &self.servers[of]);
-        match rejoin::compare(&order, false, &facts(server), &facts(primary)) {
+        match rejoin::compare(&task, false, &facts(server), &facts(primary)) {
             Comparison::Errant { errant, why } => {
-                self.advance_order(id, RejoinTaskStage::Quarantined { errant: errant.to_string(), why });
+                self.advance_task(id, RejoinTaskStage::Quarantined { errant: errant.to_string(), why });
             }
             Comparison::Lost { why } | Comparison::Purged { why } => {
-                self.advance_order(id, RejoinTaskStage::Quarantined { errant: String::new(), why });
+                self.advance_task(id, RejoinTaskStage::Quarantined { errant: String::new(), why });
             }
             Comparison::Contained { gtid_slave_pos } => {
-                if order.stage != RejoinTaskStage::Rejoining {
-                    self.advance_order(id, RejoinTaskStage::Rejoining);
+                if task.stage != RejoinTaskStage::Rejoining {
+                    self.advance_task(id, RejoinTaskStage::Rejoining);
                 }
                 let policy = &self.state.value.policy;
                 let options = SourceOptions {
@@ -135,16 +139,16 @@ impl World {
                     connect_retry_s: policy.connect_retry_s,
                     gtid_slave_pos,
                 };
-                let semi_sync_replica = order.semi_sync.then_some(true);
+                let semi_sync_replica = task.semi_sync.then_some(true);
                 let action = Action::Point { channel: String::new(), options, semi_sync_replica, wait: true };
-                self.start_task_step(leader, &order, action, Origin::Rejoin { id }, POINT_MS);
+                self.start_task_step(leader, &task, action, Origin::Rejoin { id }, POINT_MS);
             }
         }
     }
 
     pub fn rejoin_ended(&mut self, node: usize, id: u64, end: StepResult) {
         if self.is_confirmed_leader(node) {
-            self.advance_order(
+            self.advance_task(
                 id,
                 if end.is_done() { RejoinTaskStage::Rejoined } else { RejoinTaskStage::Waiting },
             );

@@ -135,7 +135,7 @@ pub fn facts(server: usize, now: &Server) -> ServerFacts {
         dump_clients: None,
         durability: None,
         claims: None,
-        alliance: None,
+        replication_group: None,
         routine: None,
         replica_connections: None,
     }
@@ -176,7 +176,7 @@ pub fn dead_primary_verdict(node: u64, epoch: u64, primary: usize) -> DatedVerdi
         replicas: replicas.map(|server| (id(server), ReplicaEvidence::Lost)).collect(),
         hard: true,
         urgent_round_done: false,
-        needs_witness: false,
+        needs_canary: false,
         text: String::new(),
     };
     DatedVerdict {

@@ -97,7 +97,7 @@ pub enum Origin {
     Fence { asked_by: usize },
     /// A rejoin task's fence, which any node may run. `waiting` says whether the task was still waiting for
     /// its first fence.
-    Order { id: u64, waiting: bool },
+    Task { id: u64, waiting: bool },
     /// A rejoin task's step in which the leader makes the server a replica of the primary.
     Rejoin { id: u64 },
 }

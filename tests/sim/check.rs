@@ -35,7 +35,7 @@ mod p1_permitted;
 mod p20_exact;
 mod p21_returns;
 mod p2_majority;
-mod p3_one_slot;
+mod p3_one_recovery;
 mod p4_begins_fresh;
 mod p4_ends_once;
 mod p4_one_owner;
@@ -81,7 +81,7 @@ pub struct Violation {
 /// Returns the checkers for a kind of scenario. Some assume that there is only one cluster.
 pub fn all(kind: Kind) -> Vec<Box<dyn Check>> {
     let mut checks: Vec<Box<dyn Check>> = vec![
-        Box::<p3_one_slot::OneRecovery>::default(),
+        Box::<p3_one_recovery::OneRecovery>::default(),
         Box::<p4_ends_once::EndsOnce>::default(),
         Box::<p4_begins_fresh::BeginsFresh>::default(),
         Box::<p4_one_owner::OneOwner>::default(),

@@ -205,12 +205,13 @@ impl World {
     }
 
     fn is_recovery_running(&self) -> bool {
-        self.group.state.clusters.values().any(|cluster| cluster.slot.is_some())
+        self.group.state.clusters.values().any(|cluster| cluster.active_recovery.is_some())
     }
 
     fn recovery_owner(&self) -> Option<u64> {
-        let slot = self.group.state.clusters.values().find_map(|cluster| cluster.slot)?;
-        self.group.state.recoveries.get(&slot).map(|recovery| recovery.owner.0)
+        let active_recovery =
+            self.group.state.clusters.values().find_map(|cluster| cluster.active_recovery)?;
+        self.group.state.recoveries.get(&active_recovery).map(|recovery| recovery.owner.0)
     }
 
     fn procedure_state(&self, command: &Command) -> Option<&'static str> {
@@ -317,7 +318,7 @@ impl World {
                     _ => vec![],
                 }
             }
-            Change::AdvanceOrder { stage, .. } => match stage {
+            Change::AdvanceRejoinTask { stage, .. } => match stage {
                 RejoinTaskStage::Fenced => vec!["old primary fenced"],
                 RejoinTaskStage::Rejoined => vec!["old primary rejoined"],
                 RejoinTaskStage::Quarantined { errant, .. } if errant.is_empty() => {
@@ -326,7 +327,7 @@ impl World {
                 RejoinTaskStage::Quarantined { .. } => vec!["old primary quarantined"],
                 _ => vec![],
             },
-            Change::CallWitness(_) => vec!["canary replica restarted"],
+            Change::StartCanary(_) => vec!["canary replica restarted"],
             Change::RetireAcker { .. } => vec!["stopped acker retired"],
             _ => vec![],
         };

@@ -1,5 +1,5 @@
 //! The simulation's event queue, ordered by due time and then by insertion. Most events are due within a
-//! quarter of a second, so they go into a timer wheel with one slot per millisecond, which needs no
+//! quarter of a second, so they go into a timer wheel with one bucket per millisecond, which needs no
 //! comparisons or moves.
 
 use std::{
@@ -9,7 +9,7 @@ use std::{
 
 /// Time span of the timer wheel.
 const RING_MS: u64 = 256;
-/// Number of slots per word of the occupancy bitmap.
+/// Number of buckets per word of the occupancy bitmap.
 const WORD: u64 = u64::BITS as u64;
 
 struct DistantEvent<T> {
@@ -40,7 +40,7 @@ pub struct EventQueue<T> {
     /// Start time of the wheel. No event is due earlier.
     from: u64,
     ring: Vec<VecDeque<T>>,
-    /// One bit for each non-empty slot.
+    /// One bit for each non-empty bucket.
     occupied: [u64; (RING_MS / WORD) as usize],
     /// Events that are due after the end of the wheel.
     far: BinaryHeap<Reverse<DistantEvent<T>>>,
@@ -66,9 +66,9 @@ impl<T> EventQueue<T> {
     }
 
     fn put(&mut self, at: u64, what: T) {
-        let slot = at % RING_MS;
-        self.ring[slot as usize].push_back(what);
-        self.occupied[(slot / WORD) as usize] |= 1 << (slot % WORD);
+        let bucket = at % RING_MS;
+        self.ring[bucket as usize].push_back(what);
+        self.occupied[(bucket / WORD) as usize] |= 1 << (bucket % WORD);
     }
 
     /// Returns when the next event is due.
@@ -79,7 +79,7 @@ impl<T> EventQueue<T> {
     fn first_in_ring(&self) -> Option<u64> {
         let begin = self.from % RING_MS;
         let words = RING_MS / WORD;
-        // The first word is scanned twice: first its bits from the start slot on, and finally the bits before
+        // The first word is scanned twice: first its bits from the start bucket on, and finally the bits before
         // it.
         (0..=words).find_map(|step| {
             let word = (begin / WORD + step) % words;
@@ -89,8 +89,8 @@ impl<T> EventQueue<T> {
                 _ if step == words => self.occupied[word as usize] & !behind,
                 _ => self.occupied[word as usize],
             };
-            let slot = word * WORD + u64::from(bits.trailing_zeros());
-            (bits != 0).then(|| self.from + (slot + RING_MS - begin) % RING_MS)
+            let bucket = word * WORD + u64::from(bits.trailing_zeros());
+            (bits != 0).then(|| self.from + (bucket + RING_MS - begin) % RING_MS)
         })
     }
 
@@ -100,11 +100,11 @@ impl<T> EventQueue<T> {
             let next = self.next().filter(|next| *next <= now);
             self.advance_to(next.unwrap_or(now));
         }
-        let slot = self.from % RING_MS;
-        let due = &mut self.ring[slot as usize];
+        let bucket = self.from % RING_MS;
+        let due = &mut self.ring[bucket as usize];
         let what = due.pop_front();
         if due.is_empty() {
-            self.occupied[(slot / WORD) as usize] &= !(1 << (slot % WORD));
+            self.occupied[(bucket / WORD) as usize] &= !(1 << (bucket % WORD));
         }
         what
     }

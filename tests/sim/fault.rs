@@ -363,7 +363,7 @@ impl World {
                     return None;
                 }
                 // A server that has been compared, and is about to get its channel, counts as a replica.
-                let is_rejoining = self.group.state.orders.values().any(|task| {
+                let is_rejoining = self.group.state.rejoin_tasks.values().any(|task| {
                     task.stage == quorate_core::structure::rejoin_tasks::RejoinTaskStage::Rejoining
                         && self.server_at(&task.target.address) == Some(no)
                 });
@@ -387,7 +387,7 @@ impl World {
     /// Restarts a receiver as an operator would, waiting for any running recovery, which may depend on it
     /// being stopped.
     pub fn operator_starts_receiver(&mut self, no: ServerNo) {
-        let busy = self.group.state.clusters.values().any(|cluster| cluster.slot.is_some());
+        let busy = self.group.state.clusters.values().any(|cluster| cluster.active_recovery.is_some());
         if busy {
             self.after(OPERATOR_POLL_MS, move |world| world.operator_starts_receiver(no));
         } else if self.is_server_running(no) && Some(no) != self.primary() {

@@ -161,7 +161,7 @@ impl World {
             self.restarted.insert(server);
         }
         self.counts.record("identity changed");
-        if self.group.state.clusters.values().any(|cluster| cluster.slot.is_some()) {
+        if self.group.state.clusters.values().any(|cluster| cluster.active_recovery.is_some()) {
             self.counts.record("identity changed mid-recovery");
         }
     }

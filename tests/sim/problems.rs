@@ -20,10 +20,10 @@ impl World {
             observations: &published.seen.observations,
             policy: state.policy_of(&cluster.id),
             downtimes: &state.downtimes,
-            orders: &state.orders,
+            rejoin_tasks: &state.rejoin_tasks,
             now_ms: published.seen.now_ms,
             urgent_round_done_ms: None,
-            recoveries_running: cluster.slot.is_some() || published.seen.settles,
+            recoveries_running: cluster.active_recovery.is_some() || published.seen.settles,
             moving: &published.seen.moving,
         };
         [published.problems.clone(), members::problems(&view, None)].concat()

@@ -43,8 +43,8 @@ impl World {
         let state = &self.group.state;
         let waits = |stage: &RejoinTaskStage| !matches!(stage, RejoinTaskStage::Quarantined { .. });
         self.now >= self.last_activity_at + QUIET_MS
-            && !state.orders.values().any(|order| waits(&order.stage))
-            && state.clusters.values().all(|cluster| cluster.witness.as_ref().is_none_or(|w| w.settled))
+            && !state.rejoin_tasks.values().any(|order| waits(&order.stage))
+            && state.clusters.values().all(|cluster| cluster.canary.as_ref().is_none_or(|w| w.settled))
             && state.drains.values().all(|drain| !drain.is_running())
             && state.drills.running.is_empty()
             && state.running_reseeds().next().is_none()

@@ -74,7 +74,7 @@ impl World {
     /// Enables semi-sync on replicas at whose address another server has answered. Quorate sends nothing to
     /// such a member until an operator confirms it, so the reconciler cannot repair it.
     fn enable_semi_sync_on_changed_members(&mut self) {
-        let idle = self.group.state.clusters.values().filter(|cluster| cluster.slot.is_none());
+        let idle = self.group.state.clusters.values().filter(|cluster| cluster.active_recovery.is_none());
         let members = idle.flat_map(|cluster| cluster.members.values());
         let changed = members.filter(|member| matches!(member.state, MemberState::Changed { .. }));
         let servers: Vec<ServerNo> =
@@ -95,7 +95,7 @@ impl World {
         let Some(primary) = self.primary().filter(|no| self.fleet.server(*no).switches.read_only) else {
             return;
         };
-        if self.group.state.clusters.values().any(|cluster| cluster.slot.is_some()) {
+        if self.group.state.clusters.values().any(|cluster| cluster.active_recovery.is_some()) {
             return;
         }
         for no in (0..self.fleet.servers().len()).map(ServerNo).filter(|no| *no != primary) {
@@ -111,7 +111,7 @@ impl World {
     /// restart is the reconciler's to repair.
     fn make_doubtful_primary_writable(&mut self) {
         let state = &self.group.state;
-        let idle = state.clusters.values().next().filter(|cluster| cluster.slot.is_none());
+        let idle = state.clusters.values().next().filter(|cluster| cluster.active_recovery.is_none());
         let Some((member, no)) = idle.and_then(|cluster| cluster.primary_member()).zip(self.primary()) else {
             return;
         };
@@ -122,7 +122,7 @@ impl World {
             MemberState::Changed { .. } => true,
             _ => false,
         };
-        let has_rejoin_task = state.orders.values().any(|order| order.target.server == member.server);
+        let has_rejoin_task = state.rejoin_tasks.values().any(|order| order.target.server == member.server);
         if is_doubtful && !has_rejoin_task && self.restarted.contains(&no) && server.switches.read_only {
             self.fleet.set_read_only(no, false, self.now);
             self.log_message(format!("an operator sets read_only=false on server {}", no.0));

@@ -309,14 +309,14 @@ fn describe_payload(payload: &EntryPayload) -> String {
         Change::FinishRecovery { recovery, ending, reason, .. } => {
             format!(" recovery {recovery}: {ending:?}: {reason}")
         }
-        Change::AdvanceOrder { order, stage } => format!(" order {order}: {stage:?}"),
+        Change::AdvanceRejoinTask { task: order, stage } => format!(" order {order}: {stage:?}"),
         Change::ReportVerdict { verdict } => format!(" node {} reports {}", verdict.node, verdict.label()),
         Change::RecordPrimaryRun { run, .. } => format!(" {run:?}"),
         Change::SetDurability { durability, .. } => format!(" {durability:?}"),
         Change::UpdateReseed { update, .. } => format!(" {update:?}"),
         Change::UpdateDrain { drain, update } => format!(" drain {drain}: {update:?}"),
         Change::RecordDrill { change, .. } => format!(" {change:?}"),
-        Change::StartOperation(start) => format!(" {}", start.wish),
+        Change::StartOperation(start) => format!(" {}", start.description),
         Change::UpdateMembers { why, .. } => format!(" {why}"),
         Change::Note { text, .. } | Change::NoteAbout { text, .. } => format!(" {text}"),
         _ => String::new(),

@@ -145,7 +145,7 @@ impl World {
                 | Change::DecidePromotion { .. }
                 | Change::NextCandidate { .. }
                 | Change::Publish { .. }
-                | Change::AdvanceOrder { .. }
+                | Change::AdvanceRejoinTask { .. }
         );
         if judged || command.at_ms == 0 {
             self.proposed.insert((node, term, command.at_ms), self.now);

@@ -237,7 +237,7 @@ impl Draw {
             replicas: vec![],
             hard,
             urgent_round_done: !self.extra.is_multiple_of(3),
-            needs_witness: self.sort % 32 == 3,
+            needs_canary: self.sort % 32 == 3,
             text: "silent".into(),
         };
         let finding = match self.sort % 32 {
@@ -291,9 +291,9 @@ impl Draw {
 
     /// Builds a command that starts a canary check on the nodes' verdicts, or finishes the running one.
     fn canary(&self, state: &State, cluster: &Cluster) -> Change {
-        if let Some(open) = cluster.witness.as_ref().filter(|w| !w.settled && self.extra.is_multiple_of(2)) {
+        if let Some(open) = cluster.canary.as_ref().filter(|w| !w.settled && self.extra.is_multiple_of(2)) {
             let said = "started".into();
-            return Change::SettleWitness { cluster: cluster.id.clone(), witness: open.id, said };
+            return Change::SettleCanary { cluster: cluster.id.clone(), canary: open.id, said };
         }
         let needs_canary = Draw { sort: 3, extra: 1, ..self.clone() };
         let nodes = if self.sort.is_multiple_of(6) { 1 } else { 3 };
@@ -305,7 +305,7 @@ impl Draw {
             let member = cluster.members.keys().nth(usize::from(at) % cluster.members.len().max(1));
             member.cloned().unwrap_or_else(|| server(9, 9))
         };
-        Change::CallWitness(Box::new(StartCanaryCheck {
+        Change::StartCanary(Box::new(StartCanaryCheck {
             cluster: cluster.id.clone(),
             epoch: cluster.epoch,
             generation: cluster.generation + u64::from(self.request == 253),
@@ -317,7 +317,10 @@ impl Draw {
     }
 
     fn recovery(&self, state: &State, cluster: &Cluster) -> u64 {
-        cluster.slot.or_else(|| state.recoveries.keys().next_back().copied()).unwrap_or(u64::from(self.extra))
+        cluster
+            .active_recovery
+            .or_else(|| state.recoveries.keys().next_back().copied())
+            .unwrap_or(u64::from(self.extra))
     }
 
     /// Builds a plausible next command for the cluster's running recovery.
@@ -389,7 +392,7 @@ impl Draw {
     }
 
     fn order(&self, state: &State) -> Change {
-        let ids: Vec<u64> = state.orders.keys().copied().collect();
+        let ids: Vec<u64> = state.rejoin_tasks.keys().copied().collect();
         let order = ids.get(usize::from(self.pick) % ids.len().max(1)).copied().unwrap_or(9);
         let stage = match self.sort % 6 {
             0 => RejoinTaskStage::Waiting,
@@ -398,7 +401,7 @@ impl Draw {
             4 => RejoinTaskStage::Rejoined,
             _ => RejoinTaskStage::Quarantined { errant: "x:1".into(), why: "unacknowledged".into() },
         };
-        Change::AdvanceOrder { order, stage }
+        Change::AdvanceRejoinTask { task: order, stage }
     }
 
     fn acknowledge(&self, state: &State, cluster: &Cluster) -> Change {
@@ -510,7 +513,7 @@ impl Draw {
             2 => self.finish(cluster, recovery),
             3 => Change::RecordSteps { recovery, steps: vec![step(); 90] },
             4 => Change::ForgetCluster { cluster: ClusterId("c9".into()) },
-            5 => Change::AdvanceOrder { order: id, stage: RejoinTaskStage::Rejoined },
+            5 => Change::AdvanceRejoinTask { task: id, stage: RejoinTaskStage::Rejoined },
             6 => Change::RaiseFeatureLevel { level: u32::from(self.extra % 4) },
             _ => Change::SetDowntime { server: server(9, 9), for_ms: Some(u64::MAX), why: String::new() },
         }

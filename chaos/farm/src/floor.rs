@@ -77,10 +77,10 @@ pub fn measure(layout: Layout, clusters: usize, duration: Duration) -> io::Resul
 /// Returns the server to probe. Primaries and replicas take turns.
 fn server_of_turn(turn: usize, clusters: usize) -> usize {
     const REPLICAS: usize = MEMBERS - 1;
-    let slot = turn / 2 % (clusters * REPLICAS);
+    let place = turn / 2 % (clusters * REPLICAS);
     match turn % 2 {
-        0 => slot % clusters * MEMBERS,
-        _ => slot / REPLICAS * MEMBERS + 1 + slot % REPLICAS,
+        0 => place % clusters * MEMBERS,
+        _ => place / REPLICAS * MEMBERS + 1 + place % REPLICAS,
     }
 }
 

@@ -6,7 +6,7 @@ use quorate_proto::v1::{self as pb, operation as parts};
 
 pub fn operation(state: &State, operation: &Operation, now_ms: u64) -> pb::Operation {
     let addresses = Addresses::from_cluster(state.clusters.get(&operation.cluster));
-    let left = match &operation.course {
+    let left = match &operation.status {
         OperationStatus::Unfinished { left, .. } => left.as_slice(),
         _ => &[],
     };
@@ -14,9 +14,9 @@ pub fn operation(state: &State, operation: &Operation, now_ms: u64) -> pb::Opera
         id: operation.id,
         cluster: operation.cluster.0.clone(),
         alias: alias_of(state, &operation.cluster),
-        wish: operation.wish.clone(),
-        state: operation.course.name().to_owned(),
-        why: operation.course.why().to_owned(),
+        wish: operation.description.clone(),
+        state: operation.status.name().to_owned(),
+        why: operation.status.why().to_owned(),
         jobs: jobs(&operation.stages, operation.stage, &addresses),
         steps: operation
             .steps
@@ -56,7 +56,7 @@ pub fn planned(state: &State, start: &StartOperation) -> pb::Operation {
     pb::Operation {
         cluster: start.cluster.0.clone(),
         alias: alias_of(state, &start.cluster),
-        wish: start.wish.clone(),
+        wish: start.description.clone(),
         state: if start.stages.is_empty() { "done" } else { "planned" }.to_owned(),
         jobs: jobs(&start.stages, 0, &addresses),
         ..Default::default()
@@ -76,7 +76,7 @@ fn convert_job(stage: usize, job: &Job, done: usize, addresses: &Addresses) -> p
         done: stage < done,
         ..Default::default()
     };
-    match &job.deed {
+    match &job.kind {
         JobKind::Follow { from, to, .. } => {
             let to = addresses.name(to);
             let from = from.as_ref().map(|from| addresses.name(from)).unwrap_or_default();
@@ -96,7 +96,7 @@ fn convert_job(stage: usize, job: &Job, done: usize, addresses: &Addresses) -> p
                 ..base
             }
         }
-        JobKind::Tend { chore: command, back } => {
+        JobKind::Tend { command, back } => {
             let undone_by = back.as_ref().map(ToString::to_string).unwrap_or_default();
             parts::Job { text: command.to_string(), undone_by, ..base }
         }

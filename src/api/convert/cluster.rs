@@ -61,7 +61,7 @@ pub fn block(state: &State, block: &Cooldown, now_ms: u64) -> pb::Block {
 /// Returns the active recovery cooldowns of a cluster.
 pub(crate) fn active_blocks(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Block> {
     let is_active = |b: &&Cooldown| b.cluster == cluster.id && b.lifted.is_none() && b.until_ms > now_ms;
-    state.blocks.values().filter(is_active).map(|b| block(state, b, now_ms)).collect()
+    state.cooldowns.values().filter(is_active).map(|b| block(state, b, now_ms)).collect()
 }
 
 /// Returns the suspensions and rate limits that currently prevent an automatic failover.
@@ -154,7 +154,7 @@ pub fn summary(state: &State, cluster: &Cluster, problems: Vec<String>) -> pb::C
         members: cluster.members.len() as u32,
         problems,
         blocked: state.blocked(&cluster.id),
-        recovery: cluster.slot,
+        recovery: cluster.active_recovery,
         recoveries_enabled: state.recovers_primary(cluster),
         durability: durability_mode(&shown_durability(state, cluster)).to_owned(),
         readiness: None,
@@ -185,7 +185,7 @@ pub(crate) fn cluster_details(
         members: view.all(),
         problems: Vec::new(),
         blocks: active_blocks(state, cluster, now_ms),
-        recovery: cluster.slot,
+        recovery: cluster.active_recovery,
         recoveries: Some(switch(&cluster.recoveries)),
         maintenance: state.maintenance.get(&cluster.id).map(|p| pause(p, now_ms)),
         paused: failover_obstacles(state, cluster, now_ms),
@@ -203,7 +203,7 @@ fn with_observed_sources<'a>(
     cluster: &'a Cluster,
     live: &BTreeMap<ServerId, SharedLiveServer>,
 ) -> Cow<'a, Cluster> {
-    if cluster.slot.is_none() {
+    if cluster.active_recovery.is_none() {
         return Cow::Borrowed(cluster);
     }
     let source_of = |member: &Member| {
@@ -277,7 +277,7 @@ impl MemberView<'_> {
         let attempt = observed.and_then(|o| o.last_attempt.as_ref());
         let downtime =
             self.state.and_then(|s| s.downtimes.get(&member.server).map(|p| pause(p, self.now_ms)));
-        let order = self.state.and_then(|s| s.rejoin_task_of(&member.server));
+        let task = self.state.and_then(|s| s.rejoin_task_of(&member.server));
         let tags = self.state.and_then(|s| s.tags.get(&member.server));
         let policy = self.state.map(|state| state.policy_of(&self.cluster.id));
         let health = policy
@@ -314,7 +314,7 @@ impl MemberView<'_> {
             last_attempt: attempt.map(|(end, _)| attempt_text(end)).unwrap_or_default(),
             last_attempt_age_ms: attempt.map(|(_, age)| *age),
             fence_unknown: self.fence_unknown(member),
-            standing_order: order.map_or("", |task| self.task_stage(member, &task.stage)).to_owned(),
+            standing_order: task.map_or("", |task| self.task_stage(member, &task.stage)).to_owned(),
         }
     }
 
@@ -328,7 +328,7 @@ impl MemberView<'_> {
     }
 
     fn fence_unknown(&self, member: &Member) -> bool {
-        let running = self.cluster.slot.and_then(|id| self.state?.recoveries.get(&id));
+        let running = self.cluster.active_recovery.and_then(|id| self.state?.recoveries.get(&id));
         running.is_some_and(|r| r.fence_unknown() && r.old_primary.server == member.server)
     }
 
@@ -538,7 +538,7 @@ mod tests {
     fn during_a_recovery_a_replica_is_shown_below_its_current_source() {
         let mut facts = samples::facts(Flavor::MySql, 3);
         facts.channels = vec![samples::channel(Flavor::MySql, 2)];
-        let cluster = Cluster { slot: Some(7), ..samples::cluster(Flavor::MySql, 3) };
+        let cluster = Cluster { active_recovery: Some(7), ..samples::cluster(Flavor::MySql, 3) };
         for (age_ms, source, depth) in [(10, 2, 2), (60_000, 1, 1)] {
             let probed = LiveServer { facts: Some((facts.clone(), age_ms)), last_attempt: None };
             let live = BTreeMap::from([(samples::id(3), probed.into())]);

@@ -108,7 +108,7 @@ fn action_text(action: &Action) -> String {
         }
         Action::Mark { claim: None, .. } => "remove this group's ownership markers".into(),
         Action::EnableEvents { events } => format!("enable {} scheduled events", events.len()),
-        Action::Tend(chore) => chore.to_string(),
+        Action::Tend(command) => command.to_string(),
         Action::ListBlockers { older_than_ms } => {
             format!("look for statements and transactions older than {older_than_ms} ms")
         }

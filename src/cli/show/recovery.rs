@@ -266,8 +266,8 @@ pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryCont
     for problem in &context.problems_now {
         line("wrong now", &format!("{}: {}", problem.code, problem.text));
     }
-    for witness in &record.evidence {
-        line("evidence", &verdict_line(witness));
+    for verdict in &record.evidence {
+        line("evidence", &verdict_line(verdict));
     }
     text.push_str(&candidates(&record.considered, paint));
     if !record.steps.is_empty() {
@@ -433,10 +433,10 @@ pub fn explain(explanation: &pb::ExplainResponse, paint: Style) -> String {
     for refusal in &explanation.against {
         text.push_str(&format!("  {} ({})\n", refusal.text, refusal.reason));
     }
-    for order in &explanation.orders {
+    for task in &explanation.orders {
         let since =
-            if order.recovery == 0 { String::new() } else { format!(" since recovery {}", order.recovery) };
-        let (id, server, stage, what) = (order.id, &order.server, &order.stage, &order.text);
+            if task.recovery == 0 { String::new() } else { format!(" since recovery {}", task.recovery) };
+        let (id, server, stage, what) = (task.id, &task.server, &task.stage, &task.text);
         text.push_str(&format!("\npending fence and rejoin {id}{since}\n  {server} {stage}: {what}\n"));
     }
     text.push('\n');

@@ -20,7 +20,7 @@ fn failure(hard: bool, urgent: bool) -> Finding {
             replicas: vec![],
             hard,
             urgent_round_done: urgent,
-            needs_witness: false,
+            needs_canary: false,
             text: String::new(),
         },
     }
@@ -145,7 +145,7 @@ fn requests_canary(urgent: bool) -> Finding {
     Finding::Failure {
         class: Class::None,
         code: Code::UnreachablePrimary,
-        evidence: Evidence { needs_witness: true, ..evidence },
+        evidence: Evidence { needs_canary: true, ..evidence },
     }
 }
 

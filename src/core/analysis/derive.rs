@@ -237,7 +237,7 @@ impl<'a> PrimaryView<'a> {
             replicas: self.replicas.iter().map(|r| (r.member.server.clone(), r.sign)).collect(),
             hard: self.has_hard_evidence(),
             urgent_round_done: self.urgent_round_done && self.is_unreachable(),
-            needs_witness: self.needs_canary(),
+            needs_canary: self.needs_canary(),
             text,
         }
     }
@@ -246,7 +246,7 @@ impl<'a> PrimaryView<'a> {
 /// Returns the candidates of failed recoveries that are back and fenced. A failover can still promote them.
 fn failed_candidates<'a>(view: &View<'a>) -> impl Iterator<Item = &'a Member> + use<'a> {
     let cluster = view.cluster;
-    let tasks = view.orders.values().filter(move |task| {
+    let tasks = view.rejoin_tasks.values().filter(move |task| {
         (&task.cluster, task.epoch) == (&cluster.id, cluster.epoch)
             && (task.cause, &task.stage) == (RejoinCause::Replaced, &RejoinTaskStage::Fenced)
     });

@@ -96,7 +96,7 @@ fn problem(row: &MemberRow, server: &ServerView<'_>, text: String) -> Problem {
         Some(downtime) => (Severity::Info, format!("{text} (in downtime: {})", downtime.why)),
         None => (row.severity, text),
     };
-    let lacks_task = row.code == Code::LeftBehindReplica && server.order.is_none();
+    let lacks_task = row.code == Code::LeftBehindReplica && server.task.is_none();
     Problem {
         code: row.code,
         orchestrator: orchestrator::name(row.code, &server.replica_summary()),
@@ -107,6 +107,6 @@ fn problem(row: &MemberRow, server: &ServerView<'_>, text: String) -> Problem {
         address: server.member.address.clone(),
         text,
         evidence: None,
-        needs_witness: false,
+        needs_canary: false,
     }
 }

@@ -26,8 +26,8 @@ pub struct View<'a> {
     pub policy: &'a Policy,
     /// The downtimes (`State::downtimes`). A replica in downtime normally does not count as evidence.
     pub downtimes: &'a BTreeMap<ServerId, Suspension>,
-    /// The rejoin tasks (`State::orders`).
-    pub orders: &'a BTreeMap<u64, RejoinTask>,
+    /// The rejoin tasks (`State::rejoin_tasks`).
+    pub rejoin_tasks: &'a BTreeMap<u64, RejoinTask>,
     /// This node's monotonic milliseconds, the clock of the observations.
     pub now_ms: u64,
     /// When this node's last urgent probe round (a probe of all members at once, when the primary is
@@ -60,7 +60,7 @@ pub struct Problem {
     /// The evidence, if the problem concerns a primary that does not respond normally.
     pub evidence: Option<Evidence>,
     /// Whether only a canary check (restarting one replica's IO thread) can show if the primary is dead.
-    pub needs_witness: bool,
+    pub needs_canary: bool,
 }
 
 /// Returns the primary's problems, followed by those of every server. `promotion_refusal` is the reason why a
@@ -159,7 +159,7 @@ fn problem(row: &Row, derived: &PrimaryView<'_>) -> Problem {
         repair: if is_only_reported { Repair::Nothing } else { row.repair },
         subject: derived.primary.server.clone(),
         address: derived.primary.address.clone(),
-        needs_witness: derived.needs_canary(),
+        needs_canary: derived.needs_canary(),
         text,
         evidence,
     }

@@ -20,7 +20,7 @@ pub enum Authorization {
     /// The rejoin task with this id. Its server may be pointed at this primary.
     Rejoin(u64, ServerId),
     /// The restart of the cluster's canary replica, with this id.
-    Witness(ClusterId, u64),
+    Canary(ClusterId, u64),
     /// Follow-up work of the recovery with this id on the server that it promoted.
     Promoted(u64),
     /// Background work on this server, for as long as it is the cluster's primary.
@@ -39,7 +39,7 @@ impl Authorization {
     /// fences.
     pub fn is_valid(&self, state: &State) -> bool {
         let without_recovery =
-            |id: &ClusterId| state.clusters.get(id).filter(|cluster| cluster.slot.is_none());
+            |id: &ClusterId| state.clusters.get(id).filter(|cluster| cluster.active_recovery.is_none());
         let is_primary = |cluster: Option<&Cluster>, server: &ServerId| {
             cluster.is_some_and(|cluster| cluster.primary.as_ref() == Some(server))
         };
@@ -48,16 +48,16 @@ impl Authorization {
                 .operations
                 .get(id)
                 .is_some_and(|operation| stages::next(state, operation) != NextWork::Over),
-            Self::Fence(id) => (state.orders.get(id)).is_some_and(|order| {
-                !is_primary(state.clusters.get(&order.cluster), &order.target.server)
-                    && !state.may_be_chosen_again(order)
+            Self::Fence(id) => (state.rejoin_tasks.get(id)).is_some_and(|task| {
+                !is_primary(state.clusters.get(&task.cluster), &task.target.server)
+                    && !state.may_be_chosen_again(task)
             }),
             Self::Rejoin(id, primary) => state
-                .orders
+                .rejoin_tasks
                 .get(id)
-                .is_some_and(|order| is_primary(without_recovery(&order.cluster), primary)),
-            Self::Witness(cluster, id) => without_recovery(cluster)
-                .and_then(|cluster| cluster.witness.as_ref())
+                .is_some_and(|task| is_primary(without_recovery(&task.cluster), primary)),
+            Self::Canary(cluster, id) => without_recovery(cluster)
+                .and_then(|cluster| cluster.canary.as_ref())
                 .is_some_and(|canary| canary.id == *id),
             Self::Promoted(id) => state.recoveries.get(id).is_some_and(|recovery| {
                 let cluster =
@@ -91,7 +91,7 @@ impl Authorization {
             Self::Operation(id)
             | Self::Fence(id)
             | Self::Rejoin(id, _)
-            | Self::Witness(_, id)
+            | Self::Canary(_, id)
             | Self::Promoted(id)
             | Self::Reseed(id) => Some(*id),
             Self::Primary(..) | Self::Member(..) | Self::Replica(..) => None,
@@ -121,7 +121,7 @@ impl fmt::Display for Authorization {
             Self::Reseed(id) => write!(f, "reseed {id}"),
             Self::Fence(id) => write!(f, "pending fence {id}"),
             Self::Rejoin(id, _) => write!(f, "rejoin task {id}"),
-            Self::Witness(_, id) => write!(f, "canary test {id}"),
+            Self::Canary(_, id) => write!(f, "canary test {id}"),
             Self::Promoted(id) => write!(f, "follow-up of recovery {id}"),
             Self::Primary(cluster, _) | Self::Member(cluster, _) | Self::Replica(cluster, _) => {
                 write!(f, "reconciling {cluster}")
@@ -147,13 +147,11 @@ mod tests {
             Authorization::Member(name.clone(), id(3)),
         ];
         let validity = |active_recovery, primary| {
-            let cluster = Cluster {
-                slot: active_recovery,
-                primary: Some(id(primary)),
-                ..samples::cluster(Flavor::MySql, 3)
-            };
-            let (clusters, orders) = ([(name.clone(), cluster)].into(), [(7, samples::order(3))].into());
-            let state = State { clusters, orders, ..samples::state() };
+            let cluster =
+                Cluster { active_recovery, primary: Some(id(primary)), ..samples::cluster(Flavor::MySql, 3) };
+            let (clusters, rejoin_tasks) =
+                ([(name.clone(), cluster)].into(), [(7, samples::rejoin_task(3))].into());
+            let state = State { clusters, rejoin_tasks, ..samples::state() };
             all.each_ref().map(|authorization| authorization.is_valid(&state))
         };
         assert_eq!(validity(None, 1), [true, true, true, true, false]);

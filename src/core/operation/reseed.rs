@@ -265,7 +265,9 @@ impl<'a> Turn<'a> {
     }
 
     fn without_recovery(&self) -> Decision<()> {
-        self.cluster.slot.map_or(Ok(()), |id| Err(wait(format!("waiting for recovery {id} to end"))))
+        self.cluster
+            .active_recovery
+            .map_or(Ok(()), |id| Err(wait(format!("waiting for recovery {id} to end"))))
     }
 
     /// Fails the reseed if the recipient has become the primary or a source.

@@ -18,11 +18,11 @@ pub enum NextWork {
 
 /// Returns the operation's next piece of work. There is none while a recovery of the cluster runs.
 pub fn next(state: &State, operation: &Operation) -> NextWork {
-    let cluster = state.clusters.get(&operation.cluster).filter(|cluster| cluster.slot.is_none());
+    let cluster = state.clusters.get(&operation.cluster).filter(|cluster| cluster.active_recovery.is_none());
     if cluster.is_none() {
         return NextWork::Over;
     }
-    match &operation.course {
+    match &operation.status {
         OperationStatus::Running => match operation.stages.get(operation.stage) {
             Some(jobs) => NextWork::Do(jobs.clone()),
             None => NextWork::Finish,
@@ -44,7 +44,7 @@ fn rollback_job(state: &State, operation: &Operation, job: &Job) -> Option<Job> 
     let cluster = state.clusters.get(&operation.cluster)?;
     let primary = cluster.primary.as_ref()?;
     let mut reverse = job.rollback_job()?;
-    let JobKind::Follow { to, .. } = &mut reverse.deed else { return Some(reverse) };
+    let JobKind::Follow { to, .. } = &mut reverse.kind else { return Some(reverse) };
     let in_service = |server: &ServerId| {
         let member = cluster.members.get(server);
         member.is_some_and(|member| member.is_in_service()) && state.rejoin_task_of(server).is_none()

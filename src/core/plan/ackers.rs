@@ -58,8 +58,8 @@ impl<'a> Replica<'a> {
 
 /// Returns the job that switches a replica's acknowledgements on or off.
 pub(super) fn switch(member: &Member, on: bool) -> Job {
-    let chore = ServerCommand::Acknowledge { channel: member.channel.clone(), on };
-    Job { server: member.server.clone(), deed: JobKind::Tend { chore, back: None } }
+    let command = ServerCommand::Acknowledge { channel: member.channel.clone(), on };
+    Job { server: member.server.clone(), kind: JobKind::Tend { command, back: None } }
 }
 
 /// The direct replicas of a present or future primary, in order of preference.

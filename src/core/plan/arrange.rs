@@ -5,8 +5,8 @@
 //! either the current or the requested topology, so only the requested edges need to be checked, which
 //! [`rules`] does.
 //!
-//! A job's field `deed` is its kind: `Follow` repoints a replica, `Leave` detaches it, and `Tend` runs the
-//! server command `chore`, which the command `back` rolls back. An acker is a replica that sends semi-sync
+//! A job's field `kind` is its kind: `Follow` repoints a replica, `Leave` detaches it, and `Tend` runs the
+//! server command `command`, which the command `back` rolls back. An acker is a replica that sends semi-sync
 //! acknowledgements to the primary.
 
 pub mod acks;
@@ -61,7 +61,7 @@ impl Plan {
         StartOperation {
             cluster: cluster.id.clone(),
             epoch: cluster.epoch,
-            wish: description,
+            description,
             stages: self.stages,
             through: self.through,
             drained: BTreeSet::new(),
@@ -130,6 +130,6 @@ fn move_job(topology: &ClusterTopology<'_>, server: &ServerId, to: &ServerId) ->
     let replica = topology.entry(server)?;
     // A replica whose source is outside the cluster has already been refused.
     let from = replica.source.cloned();
-    let deed = JobKind::Follow { channel: replica.member.channel.clone(), from, to: to.clone() };
-    Ok(Job { server: server.clone(), deed })
+    let kind = JobKind::Follow { channel: replica.member.channel.clone(), from, to: to.clone() };
+    Ok(Job { server: server.clone(), kind })
 }

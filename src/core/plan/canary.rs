@@ -44,7 +44,7 @@ pub fn choose(
     }
     match eligible.into_iter().min() {
         Some((_, server)) => Ok((server.clone(), candidate)),
-        None => Err(Refusal::NoWitness { why: reasons.join("; ") }),
+        None => Err(Refusal::NoCanary { why: reasons.join("; ") }),
     }
 }
 

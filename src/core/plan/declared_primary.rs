@@ -316,7 +316,7 @@ fn plan_with_loss(
         let why = format!("{} will be compared with {name} and pointed at it", member.address);
         let (id, epoch, server) = (cluster.id.clone(), cluster.epoch + 1, member.server.clone());
         (
-            Change::IssueOrder {
+            Change::CreateRejoinTask {
                 cluster: id,
                 epoch,
                 server,
@@ -340,8 +340,8 @@ fn plan_with_loss(
         accepts_loss && cluster.source_of(channel).is_some() && !is_applied(new_facts, channel)
     };
     let remove = |channel: &Channel| {
-        let chore = ServerCommand::Unpair { channel: channel.name.clone() };
-        let job = Job { server: new.server.clone(), deed: JobKind::Tend { chore, back: None } };
+        let command = ServerCommand::Unpair { channel: channel.name.clone() };
+        let job = Job { server: new.server.clone(), kind: JobKind::Tend { command, back: None } };
         let why =
             format!("remove the channel of {name} from {}, with its unapplied relay log", channel.source);
         let start = Plan { stages: vec![vec![job]], ..Plan::default() }.into_operation(cluster, why.clone());
@@ -398,15 +398,15 @@ mod tests {
         let state = State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..samples::state() };
         let mut new = samples::facts(Flavor::MySql, 2);
         (new.read_only, new.super_read_only, new.channels) = (false, Some(false), Vec::new());
-        let (facts, orders) = ([(id(2), new)].into(), samples::set(&format!("{}:1-20", id(1))));
+        let (facts, rejoin_tasks) = ([(id(2), new)].into(), samples::set(&format!("{}:1-20", id(1))));
         let mut last_seen = LastSeen { watermarks: samples::caught_up([3]), ..LastSeen::default() };
-        last_seen.watermarks.get_mut(&id(3)).unwrap().held = orders.clone();
+        last_seen.watermarks.get_mut(&id(3)).unwrap().held = rejoin_tasks.clone();
         let declare = |accepts_loss| {
             plan_with_history(&state, &cluster, &cluster.members[&id(2)], (&facts, &last_seen), accepts_loss)
         };
         assert!(matches!(declare(false), Err(Refusal::PossibleDataLoss { .. })));
         let Change::DeclarePrimary { decision, .. } = declare(true).unwrap().change else { panic!() };
-        assert_eq!(decision.lost, orders);
+        assert_eq!(decision.lost, rejoin_tasks);
     }
 
     #[test]
@@ -455,7 +455,10 @@ mod tests {
         assert!(matches!(state.apply_entry(50, &command), Outcome::Done { id: 50, .. }));
 
         let (recovery, after) = (&state.recoveries[&50], &state.clusters[&cluster.id]);
-        assert_eq!((recovery.phase, after.slot, &after.primary), (Phase::Published, Some(50), &Some(id(2))));
+        assert_eq!(
+            (recovery.phase, after.active_recovery, &after.primary),
+            (Phase::Published, Some(50), &Some(id(2)))
+        );
         assert!(!recovery.has_had_owner() && !after.is_read_only_by_request());
         assert!(state.rejoin_task_of(&id(1)).is_some());
         let Decision { siblings, special, .. } = recovery.decision.as_ref().unwrap();

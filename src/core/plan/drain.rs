@@ -108,10 +108,10 @@ impl<'a> DrainView<'a> {
             DrainStage::Waiting if self.state.drains.values().any(|other| other.holds(&cluster.id)) => {
                 DrainAction::Wait
             }
-            DrainStage::Waiting if cluster.slot.is_some() => {
-                self.fail(DrainFailure::Refused(Refusal::SlotHeld {
+            DrainStage::Waiting if cluster.active_recovery.is_some() => {
+                self.fail(DrainFailure::Refused(Refusal::RecoveryLockHeld {
                     what: "recovery".into(),
-                    id: cluster.slot.unwrap_or_default(),
+                    id: cluster.active_recovery.unwrap_or_default(),
                 }))
             }
             DrainStage::Waiting if let Some(refusal) = self.holds_back_a_promotion(cluster) => {
@@ -119,7 +119,7 @@ impl<'a> DrainView<'a> {
             }
             DrainStage::Waiting if drains_primary => DrainAction::CheckAndBegin,
             DrainStage::Waiting => DrainAction::Commit(DrainUpdate::Begin { part: self.index }),
-            _ if cluster.slot.is_some() => DrainAction::Wait,
+            _ if cluster.active_recovery.is_some() => DrainAction::Wait,
             // If a failover has made one of the servers the primary, the move is refused.
             DrainStage::Running { epoch, .. }
                 if drains_primary && epoch == cluster.epoch && self.switchover().is_none() =>
@@ -213,7 +213,7 @@ impl<'a> DrainView<'a> {
     }
 
     fn after_operation(&self, cluster: &Cluster, operation: &Operation, now_ms: u64) -> DrainAction {
-        let (how, why) = match &operation.course {
+        let (how, why) = match &operation.status {
             OperationStatus::Running | OperationStatus::Undoing { .. } => return DrainAction::Wait,
             OperationStatus::Done => {
                 return self.finish(cluster, now_ms.saturating_sub(operation.ended_ms.unwrap_or_default()));
@@ -284,7 +284,7 @@ pub fn moves_after_switchover(
                 .map_err(|why| Refusal::CannotFollow { each: vec![why] })?;
         }
         let (channel, from) = (replica.member.channel.clone(), replica.member.source.clone());
-        jobs.push(Job { server: server.clone(), deed: JobKind::Follow { channel, from, to: to.clone() } });
+        jobs.push(Job { server: server.clone(), kind: JobKind::Follow { channel, from, to: to.clone() } });
     }
     let plan = (!jobs.is_empty()).then(|| Plan { stages: vec![jobs], ..Plan::default() });
     Ok(plan.map(|plan| plan.into_operation(cluster, format!("drain {} of replicas", primary.address))))

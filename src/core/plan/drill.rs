@@ -107,7 +107,7 @@ impl DrillView<'_> {
             return self.finish(Some(format!("it did not end within {}", format_seconds(limit_ms / 1_000))));
         }
         // Waiting for any recovery lets the verdict name the server that is the primary afterwards.
-        if self.cluster.slot.is_some() {
+        if self.cluster.active_recovery.is_some() {
             return DrillAction::Wait;
         }
         if let Some(result) = self.unrecorded_switchover(phase) {
@@ -218,8 +218,8 @@ impl DrillView<'_> {
             return DrillAction::Restore { replicas: self.own_replicas().cloned().collect(), below };
         };
         let Some(ended_ms) = operation.ended_ms else { return DrillAction::Wait };
-        let failure = (operation.course != OperationStatus::Done).then(|| {
-            format!("operation {} did not move the replicas back: {}", operation.id, operation.course.why())
+        let failure = (operation.status != OperationStatus::Done).then(|| {
+            format!("operation {} did not move the replicas back: {}", operation.id, operation.status.why())
         });
         let took_ms = ended_ms.saturating_sub(operation.started_ms);
         DrillAction::Record(PhaseResult::new(DrillPhase::Restore, took_ms, failure))

@@ -79,7 +79,9 @@ pub fn to_move<'a>(
     cluster: &Cluster,
     observation_of: impl Fn(&ServerId) -> Option<&'a Observation>,
 ) -> Option<EventMove> {
-    if cluster.slot.is_some() || state.policy_of(&cluster.id).scheduled_events == ScheduledEvents::Leave {
+    if cluster.active_recovery.is_some()
+        || state.policy_of(&cluster.id).scheduled_events == ScheduledEvents::Leave
+    {
         return None;
     }
     let last = last_change(state, cluster)?;
@@ -408,7 +410,7 @@ mod tests {
         left.policy.scheduled_events = ScheduledEvents::Leave;
         assert_eq!(planned_move(&left, &old), None);
         let mut busy = state.clone();
-        busy.clusters.values_mut().for_each(|cluster| cluster.slot = Some(6));
+        busy.clusters.values_mut().for_each(|cluster| cluster.active_recovery = Some(6));
         assert_eq!(planned_move(&busy, &old), None);
         let mut moved = state;
         moved.clusters.values_mut().for_each(|cluster| cluster.epoch = 3);

@@ -37,7 +37,8 @@ pub fn detect(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<ServerFacts>>) -
     // are ignored.
     let others = || {
         let is_reachable = |m: &&Member| {
-            m.server != old.server && facts.get(&m.server).is_some_and(|probed| probed.alliance.is_none())
+            m.server != old.server
+                && facts.get(&m.server).is_some_and(|probed| probed.replication_group.is_none())
         };
         cluster.members.values().filter(is_reachable)
     };
@@ -129,7 +130,7 @@ pub(crate) fn replacement<'a>(
 pub fn is_promoted_by_hand(cluster: &Cluster, member: &Member, facts: &ServerFacts) -> bool {
     cluster.primary.as_ref() != Some(&member.server)
         && member.is_in_service()
-        && facts.alliance.is_none()
+        && facts.replication_group.is_none()
         && is_writable_without_source(facts)
         && !cluster.was_found_writable(&member.server)
 }

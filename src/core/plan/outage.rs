@@ -75,7 +75,7 @@ pub fn is_confirmed_by_replicas(
             observations: &probes.observations,
             policy: state.policy_of(&cluster.id),
             downtimes: &state.downtimes,
-            orders: &state.orders,
+            rejoin_tasks: &state.rejoin_tasks,
             now_ms: probes.now_ms,
             urgent_round_done_ms: None,
             recoveries_running: false,

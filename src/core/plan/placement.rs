@@ -1,6 +1,6 @@
 //! Finds servers that are not in their recorded role: a server that is writable in addition to the primary,
 //! and a replica that a change of the primary left behind. Each gets a rejoin task, which fences and repoints
-//! it. The log calls such a task an order (`Change::IssueOrder`).
+//! it. The log calls such a task an order (`Change::CreateRejoinTask`).
 
 use crate::{
     replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State, state::READINESS_LEVEL},
@@ -33,7 +33,7 @@ pub struct WritableReplica {
 /// exception: operators use them to announce a reboot, after which a server's configuration may leave it
 /// writable.
 pub fn writable_replica(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<WritableReplica> {
-    let cluster = state.cluster_of(server).filter(|cluster| cluster.slot.is_none())?;
+    let cluster = state.cluster_of(server).filter(|cluster| cluster.active_recovery.is_none())?;
     let primary = cluster.primary_member().filter(|primary| primary.server != *server)?;
     // A server that is back at its address after another one ran there stays `Changed` until an operator
     // confirms it, and could take writes meanwhile.
@@ -49,7 +49,7 @@ pub fn writable_replica(state: &State, server: &ServerId, facts: &ServerFacts) -
         || state.feature_level >= READINESS_LEVEL
             && cluster.starts.servers.get(server).is_none_or(|start| start.found_writable)
         // Group Replication and Galera decide themselves which members are writable.
-        || facts.alliance.is_some()
+        || facts.replication_group.is_some()
         // A server that has replicas and no source was promoted by an operator, so the two primaries are only
         // reported. That is not assumed of a server whose identity is in doubt.
         || detached && member.is_in_service() && cluster.replicas_of(server).any(was_placed_by_operator);
@@ -105,9 +105,9 @@ pub(crate) fn displaced(state: &State, id: &ClusterId, epoch: u64) -> Vec<Server
 /// Returns whether an operation moved or detached the server at or after log index `since`.
 pub(crate) fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
     let done =
-        state.operations.range(since..).filter(|(_, operation)| operation.course == OperationStatus::Done);
+        state.operations.range(since..).filter(|(_, operation)| operation.status == OperationStatus::Done);
     let mut jobs = done.flat_map(|(_, operation)| operation.stages.iter().flatten());
-    jobs.any(|job| job.server == *server && !matches!(job.deed, JobKind::Tend { .. }))
+    jobs.any(|job| job.server == *server && !matches!(job.kind, JobKind::Tend { .. }))
 }
 
 /// Returns the channel that a promotion has left on a MySQL server whose fence has got no further than
@@ -128,11 +128,11 @@ impl WritableReplica {
     /// primary must have been read *after* the server: an operator who changes roles manually makes the old
     /// primary read-only before making the new one writable.
     pub fn rejoin_command(&self, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
-        self.order_if(primary.writable(), server, primary)
+        self.task_if(primary.writable(), server, primary)
     }
 
-    /// Like [`Self::order`], and also if the primary only waits for this fence.
-    pub fn order_in(
+    /// Like [`Self::task`], and also if the primary only waits for this fence.
+    pub fn task_in(
         &self,
         state: &State,
         (server, facts): (&ServerId, &ServerFacts),
@@ -140,7 +140,7 @@ impl WritableReplica {
     ) -> Option<Change> {
         // A server that has writes of its own may be the primary of the applications by now.
         let has_nothing_more = facts.gtid_on && primary.executed.contains(&facts.executed);
-        self.order_if(
+        self.task_if(
             primary.writable() || has_nothing_more && self.blocks_reopening(state, server),
             server,
             primary,
@@ -160,8 +160,8 @@ impl WritableReplica {
             && state.suspension_refusal(cluster).is_none()
     }
 
-    fn order_if(&self, keeps_role: bool, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
-        (keeps_role && self.primary.identity.matches(&primary.identity)).then(|| Change::IssueOrder {
+    fn task_if(&self, keeps_role: bool, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
+        (keeps_role && self.primary.identity.matches(&primary.identity)).then(|| Change::CreateRejoinTask {
             cluster: self.cluster.clone(),
             epoch: self.epoch,
             server: server.clone(),
@@ -183,12 +183,13 @@ pub fn left_behind(state: &State) -> Vec<Change> {
 
 /// Returns the changes that create rejoin tasks for the replicas that were left behind in one cluster.
 pub fn left_behind_in(state: &State, cluster: &ClusterId) -> Vec<Change> {
-    let Some(cluster) = state.clusters.get(cluster).filter(|cluster| cluster.slot.is_none()) else {
+    let Some(cluster) = state.clusters.get(cluster).filter(|cluster| cluster.active_recovery.is_none())
+    else {
         return Vec::new();
     };
-    let order = |member: &Member| {
+    let task = |member: &Member| {
         let why = why_left_behind(state, cluster, member)?;
-        state.rejoin_task_of(&member.server).is_none().then(|| Change::IssueOrder {
+        state.rejoin_task_of(&member.server).is_none().then(|| Change::CreateRejoinTask {
             cluster: cluster.id.clone(),
             epoch: cluster.epoch,
             server: member.server.clone(),
@@ -196,7 +197,7 @@ pub fn left_behind_in(state: &State, cluster: &ClusterId) -> Vec<Change> {
             why: format!("left behind ({why}); it will be repointed to the primary once it can replicate"),
         })
     };
-    cluster.members.values().filter_map(order).collect()
+    cluster.members.values().filter_map(task).collect()
 }
 
 /// Returns why a replica should be pointed at the primary, if it should.
@@ -261,7 +262,7 @@ mod tests {
 
     #[test]
     fn only_the_stopped_channel_of_a_half_fenced_former_primary_is_removed() {
-        let blocks = |member_state, offline_mode, receiver| {
+        let cooldowns = |member_state, offline_mode, receiver| {
             let mut state = state();
             let (server, mut facts) = (samples::id(2), samples::facts(Flavor::MySql, 2));
             state.clusters.values_mut().next().unwrap().members.get_mut(&server).unwrap().state =
@@ -271,28 +272,28 @@ mod tests {
                 (false, Some(offline_mode), receiver);
             channel_blocking_fence(&state, &server, &facts).is_some()
         };
-        assert!(blocks(MemberState::Replaced, true, Receiver::Stopped));
-        assert!(!blocks(MemberState::Normal, true, Receiver::Stopped));
-        assert!(!blocks(MemberState::Replaced, false, Receiver::Stopped));
-        assert!(!blocks(MemberState::Replaced, true, Receiver::Running));
+        assert!(cooldowns(MemberState::Replaced, true, Receiver::Stopped));
+        assert!(!cooldowns(MemberState::Normal, true, Receiver::Stopped));
+        assert!(!cooldowns(MemberState::Replaced, false, Receiver::Stopped));
+        assert!(!cooldowns(MemberState::Replaced, true, Receiver::Running));
     }
 
     #[test]
-    fn a_writable_replica_gets_a_fence_order() {
+    fn a_writable_replica_gets_a_fence_task() {
         let mut state = state();
         let found =
             writable_replica(&state, &samples::id(3), &rebooted()).expect("a writable replica is found");
         assert!(!found.detached);
         let primary = samples::facts(Flavor::MySql, 1);
-        let order = found.rejoin_command(&samples::id(3), &primary).expect("both take writes");
-        assert!(matches!(apply(&mut state, 9, order.clone()), Outcome::Done { id: 9, .. }));
-        let issued = &state.orders[&9];
+        let task = found.rejoin_command(&samples::id(3), &primary).expect("both take writes");
+        assert!(matches!(apply(&mut state, 9, task.clone()), Outcome::Done { id: 9, .. }));
+        let issued = &state.rejoin_tasks[&9];
         assert_eq!(
             (issued.cause, issued.stage.clone()),
             (RejoinCause::Writable, crate::structure::rejoin_tasks::RejoinTaskStage::Waiting)
         );
         assert_eq!(writable_replica(&state, &samples::id(3), &rebooted()), None, "an order already exists");
-        assert!(matches!(apply(&mut state, 10, order), Outcome::Done { id: 9, .. }), "one order per server");
+        assert!(matches!(apply(&mut state, 10, task), Outcome::Done { id: 9, .. }), "one order per server");
         // The old primary was made read-only first, so an operator is changing roles.
         let read_only_primary = ServerFacts { read_only: true, super_read_only: Some(true), ..primary };
         assert_eq!(found.rejoin_command(&samples::id(3), &read_only_primary), None);
@@ -311,7 +312,7 @@ mod tests {
             cluster(&mut state).starts.servers.get_mut(&id).unwrap().read_only = Some(false);
             change(&mut state, &mut facts);
             let primary = ServerFacts { read_only: true, ..samples::facts(Flavor::MySql, 1) };
-            writable_replica(&state, &id, &facts).unwrap().order_in(&state, (&id, &facts), &primary).is_some()
+            writable_replica(&state, &id, &facts).unwrap().task_in(&state, (&id, &facts), &primary).is_some()
         };
         assert!(is_fenced(|_, _| {}));
         assert!(!is_fenced(|_, facts| facts.executed.merge(&samples::set(&format!("{}:1", samples::id(3))))));
@@ -351,7 +352,7 @@ mod tests {
             ("read-only", |_, facts| facts.read_only = true),
             ("the primary", |state, _| cluster(state).primary = Some(samples::id(3))),
             ("no known primary", |state, _| cluster(state).primary = None),
-            ("a recovery runs", |state, _| cluster(state).slot = Some(7)),
+            ("a recovery runs", |state, _| cluster(state).active_recovery = Some(7)),
             ("policy only reports", |state, _| state.policy.on_writable_replica = OnWritableReplica::Tell),
         ];
         for (name, change) in cases {
@@ -372,8 +373,8 @@ mod tests {
         cluster(&mut changed).members.get_mut(&id).unwrap().state = MemberState::Changed { what };
         let found =
             writable_replica(&changed, &id, &rebooted()).expect("an unconfirmed server is fenced too");
-        let order = found.rejoin_command(&id, &samples::facts(Flavor::MySql, 1)).expect("both take writes");
-        assert!(matches!(apply(&mut changed, 9, order), Outcome::Done { id: 9, .. }));
+        let task = found.rejoin_command(&id, &samples::facts(Flavor::MySql, 1)).expect("both take writes");
+        assert!(matches!(apply(&mut changed, 9, task), Outcome::Done { id: 9, .. }));
         // A detached server that has a replica was promoted by an operator.
         let (mut state, mut facts) = (state(), rebooted());
         facts.channels.clear();
@@ -404,11 +405,11 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_was_left_behind_gets_an_order_until_it_follows() {
+    fn a_replica_that_was_left_behind_gets_a_task_until_it_follows() {
         let mut state = state_after_failover();
-        let [order] = &left_behind(&state)[..] else { panic!("one order") };
-        apply(&mut state, 9, order.clone());
-        let issued: &RejoinTask = &state.orders[&9];
+        let [task] = &left_behind(&state)[..] else { panic!("one order") };
+        apply(&mut state, 9, task.clone());
+        let issued: &RejoinTask = &state.rejoin_tasks[&9];
         assert_eq!((issued.cause, issued.recovery), (RejoinCause::LeftBehind, 5));
         assert_eq!(left_behind(&state), [], "it has its order");
         for (index, stage) in [(10, "fenced"), (11, "rejoining"), (12, "rejoined")]
@@ -416,9 +417,9 @@ mod tests {
         {
             let stage = serde_json::from_str(&stage).unwrap();
             assert_eq!(state.recoveries[&5].left_behind.len(), 1, "the record names it until then");
-            apply(&mut state, index, Change::AdvanceOrder { order: 9, stage });
+            apply(&mut state, index, Change::AdvanceRejoinTask { task: 9, stage });
         }
-        assert!(state.orders.is_empty() && state.recoveries[&5].left_behind.is_empty());
+        assert!(state.rejoin_tasks.is_empty() && state.recoveries[&5].left_behind.is_empty());
         let member = &cluster(&mut state).members[&samples::id(3)];
         assert_eq!((&member.source, &member.state), (&Some(samples::id(2)), &MemberState::Normal));
     }

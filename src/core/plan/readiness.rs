@@ -247,10 +247,12 @@ fn answer(
     let is_unprobed = |server: &ServerId| {
         probes.observations.get(server).is_none_or(|seen| seen.last_attempt.is_none() && seen.facts.is_none())
     };
-    if matches!(of_start, Some(Refusal::SlotHeld { .. })) {
+    if matches!(of_start, Some(Refusal::RecoveryLockHeld { .. })) {
         // The running recovery is changing the servers.
-        let running =
-            cluster.slot.and_then(|id| state.recoveries.get(&id)).filter(|it| !it.is_rolling_back());
+        let running = cluster
+            .active_recovery
+            .and_then(|id| state.recoveries.get(&id))
+            .filter(|it| !it.is_rolling_back());
         let decision = running.and_then(|it| it.decision.as_ref()).filter(|it| awaits_applier(it, probes));
         causes = Vec::from_iter(
             decision.map(|it| Cause::AppliersBlocked { candidate: it.candidate.address.clone() }),
@@ -291,7 +293,9 @@ fn decide_return(
     primary: &Member,
     probes: &Probes,
 ) -> Option<Result<Opening, opening::Obstacle>> {
-    cluster.primary_run().filter(|run| run.mode == WriteMode::RestartedReadOnly && cluster.slot.is_none())?;
+    cluster
+        .primary_run()
+        .filter(|run| run.mode == WriteMode::RestartedReadOnly && cluster.active_recovery.is_none())?;
     let present = aftermath::Present { cluster, policy: state.policy_of(&cluster.id), probes };
     let facts = cluster.members.values().filter_map(|member| Some((&member.server, present.facts(member)?)));
     let returned = Returned {

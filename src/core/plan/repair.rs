@@ -86,15 +86,15 @@ fn make_writable(
         && opening::check(state, topology.cluster, (primary, facts), read, &Watermarks::new()).is_ok()
         && opening::returned::check_ackers(topology.cluster, (primary, facts), read).is_ok();
     let command = ServerCommand::ReadOnly { on: false };
-    let job = Job { server: primary.server.clone(), deed: JobKind::Tend { chore: command, back: None } };
+    let job = Job { server: primary.server.clone(), kind: JobKind::Tend { command, back: None } };
     if is_allowed { vec![job] } else { Vec::new() }
 }
 
 /// Returns whether the last `quorate read-only` command for the primary was `on`.
 fn was_made_read_only_by_operator(state: &State, primary: &Member) -> bool {
     let switched = |operation: &Operation| {
-        operation.stages.iter().flatten().find_map(|job| match &job.deed {
-            JobKind::Tend { chore: ServerCommand::ReadOnly { on }, .. } if job.server == primary.server => {
+        operation.stages.iter().flatten().find_map(|job| match &job.kind {
+            JobKind::Tend { command: ServerCommand::ReadOnly { on }, .. } if job.server == primary.server => {
                 Some(*on)
             }
             _ => None,

@@ -252,7 +252,7 @@ fn unfit_recipient(state: &State, cluster: &Cluster, member: &Member, facts: &Se
         )
     } else if facts.version.is_binlog_server() {
         "is a binlog server, which holds no data".to_owned()
-    } else if let Some(group) = &facts.alliance {
+    } else if let Some(group) = &facts.replication_group {
         format!("is a member of {group}, which copies data by itself")
     } else if !facts.gtid_on || !facts.log_bin {
         "must write binlogs with GTIDs, or its errant transactions could not be found".to_owned()

@@ -125,7 +125,7 @@ fn is_ready(member: &Member, facts: &ServerFacts) -> bool {
 /// Returns the failover that promoted the current primary, if a second step may follow it now. `own_name` is
 /// the name under which Quorate requests such switchovers.
 pub fn preceding_failover<'a>(state: &'a State, cluster: &Cluster, own_name: &str) -> Option<&'a Recovery> {
-    if state.policy_of(&cluster.id).second_step == SecondStep::Leave || cluster.slot.is_some() {
+    if state.policy_of(&cluster.id).second_step == SecondStep::Leave || cluster.active_recovery.is_some() {
         return None;
     }
     // A drain makes and reports its own switchover.

@@ -57,7 +57,7 @@ pub enum Duty<'a> {
 pub fn duty<'a>(state: &'a State, server: &ServerId, demoted_ms: u64) -> Duty<'a> {
     let Some(cluster) = state.cluster_of(server) else { return Duty::Void };
     let is_unfenced = state.rejoin_task_of(server).is_some_and(|task| task.stage == RejoinTaskStage::Waiting);
-    if cluster.slot.is_some() || is_unfenced {
+    if cluster.active_recovery.is_some() || is_unfenced {
         return Duty::Later;
     }
     let after_ms = state.environment_policy_of(&cluster.id).end_sessions_after_ms;
@@ -223,7 +223,7 @@ mod tests {
             Change::ReplacePrimary { cluster: cluster.id.clone(), epoch, primary: id(2), why },
         );
         assert_eq!((state.demoted().get(&id(1)), duty(&state, &id(1), 10)), (Some(&10), Duty::Later));
-        state.orders.clear();
+        state.rejoin_tasks.clear();
         assert!(matches!(duty(&state, &id(1), 10), Duty::From(3_010, ..)));
         assert_eq!(duty(&state, &id(2), 10), Duty::Void);
     }

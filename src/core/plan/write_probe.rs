@@ -43,7 +43,7 @@ pub fn is_idle(primary: &Observation, interval_ms: u64, now_ms: u64) -> bool {
 fn takes_probe_writes(facts: &ServerFacts) -> bool {
     let by_statement =
         facts.binlog_format.as_deref().is_some_and(|format| format.eq_ignore_ascii_case("STATEMENT"));
-    facts.writable() && facts.gtid_on && facts.log_bin && facts.alliance.is_none() && !by_statement
+    facts.writable() && facts.gtid_on && facts.log_bin && facts.replication_group.is_none() && !by_statement
 }
 
 fn has_enough_receivers(view: &View<'_>, primary: &ServerView<'_>, facts: &ServerFacts) -> bool {
@@ -135,7 +135,7 @@ mod tests {
             observations: &case.observations,
             policy: &case.policy,
             downtimes: &case.downtimes,
-            orders: &BTreeMap::new(),
+            rejoin_tasks: &BTreeMap::new(),
             now_ms: NOW_MS,
             urgent_round_done_ms: None,
             recoveries_running: case.recovery,

@@ -146,7 +146,7 @@ impl HookVariables {
         let address = |member: &Member| member.address.to_string();
         let lost = moved.clone().filter(|member| member.source.as_ref() == Some(&failed.server));
         let lost: Vec<String> =
-            lost.filter(|_| operation.course.ended() && !has_succeeded).map(address).collect();
+            lost.filter(|_| operation.status.ended() && !has_succeeded).map(address).collect();
         self.set_replicas(&moved.map(address).collect::<Vec<_>>(), &lost);
         let source = moves.filter_map(|job| cluster.members.get(job.source()?)).next();
         if let Some(source) = source.filter(|_| has_succeeded) {

@@ -53,8 +53,8 @@ pub fn probe_affects_rules(before: Option<&ServerFacts>, now: &Observation) -> b
         || settings(before) != settings(facts)
         || before.channels.len() != facts.channels.len()
         || !before.channels.iter().zip(&facts.channels).all(|(before, now)| is_same_channel(before, now))
-        || (&before.identity, &before.claims, &before.alliance)
-            != (&facts.identity, &facts.claims, &facts.alliance)
+        || (&before.identity, &before.claims, &before.replication_group)
+            != (&facts.identity, &facts.claims, &facts.replication_group)
 }
 
 fn is_same_channel(before: &Channel, now: &Channel) -> bool {
@@ -82,7 +82,7 @@ pub(super) fn idle_interval_ms(state: &State, view: &ClusterView<'_>) -> u64 {
     };
     let mut intermediates = cluster.members.values().filter(is_intermediate).peekable();
     let has_intermediates = intermediates.peek().is_some();
-    let is_changing = cluster.slot.is_some()
+    let is_changing = cluster.active_recovery.is_some()
         || view.is_settling
         || state.active_operations(&cluster.id).next().is_some()
         || second_step::preceding_failover(state, cluster, view.own_name).is_some();

@@ -176,9 +176,9 @@ impl<'a> Context<'a> {
     /// operation is about to change it, and the facts show the result of the last one.
     pub fn desired(&self) -> Option<&'a Desired> {
         let changes_settings = |job: &Job| {
-            let JobKind::Tend { chore, .. } = &job.deed else { return false };
+            let JobKind::Tend { command, .. } = &job.kind else { return false };
             matches!(
-                chore,
+                command,
                 ServerCommand::Acknowledge { .. }
                     | ServerCommand::WaitForAcks { .. }
                     | ServerCommand::WaitForAcksBestEffort { .. }
@@ -245,7 +245,7 @@ impl<'a> Context<'a> {
             observations: self.view.observations,
             policy: self.policy,
             downtimes: &self.state.downtimes,
-            orders: &self.rejoin_tasks,
+            rejoin_tasks: &self.rejoin_tasks,
             now_ms: self.view.now_ms,
             urgent_round_done_ms: None,
             recoveries_running: self.view.is_settling,
@@ -330,5 +330,5 @@ impl From<StartOperation> for Task {
 
 /// Returns a job that runs the command on a server and is never rolled back.
 pub(super) fn job(server: &ServerId, command: ServerCommand) -> Job {
-    Job { server: server.clone(), deed: JobKind::Tend { chore: command, back: None } }
+    Job { server: server.clone(), kind: JobKind::Tend { command, back: None } }
 }

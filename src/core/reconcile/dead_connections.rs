@@ -99,7 +99,7 @@ fn silent_replicas<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Silent<'a>> 
 fn is_canary_test_due(cx: &Context<'_>) -> bool {
     let verdicts = cx.state.verdicts.get(&cx.cluster.id).into_iter().flat_map(|it| it.values());
     let requests = verdicts.filter(|verdict| {
-        verdict.epoch == cx.cluster.epoch && verdict.failure().is_some_and(|(_, _, it)| it.needs_witness)
+        verdict.epoch == cx.cluster.epoch && verdict.failure().is_some_and(|(_, _, it)| it.needs_canary)
     });
     requests.count() > cx.state.voters.len() / 2
         && cx.state.canary_refusal(cx.cluster, cx.state.log_time_ms).is_none()
@@ -280,6 +280,6 @@ fn is_free_to_attach(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts),
         && source.is_in_service()
         && guard::may(cx.state, cx.cluster, (member, Some(facts)), attach, Chosen::Automatically).is_ok()
         && !cx.view.moving.contains(server)
-        && cx.cluster.witness.as_ref().is_none_or(|canary| canary.settled || canary.target.server != *server)
+        && cx.cluster.canary.as_ref().is_none_or(|canary| canary.settled || canary.target.server != *server)
         && cx.state.rejoin_task_of(server).is_none()
 }

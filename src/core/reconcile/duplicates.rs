@@ -103,7 +103,8 @@ impl Disconnects {
             let overlap = source
                 .and_then(|source| Overlap::find(source, &member.identity))
                 .filter(|overlap| self.overlaps.get(server) != Some(overlap));
-            let is_own_doing = cluster.slot.is_some() || view.is_settling || view.moving.contains(server);
+            let is_own_doing =
+                cluster.active_recovery.is_some() || view.is_settling || view.moving.contains(server);
             if (is_cut || overlap.is_some()) && !is_own_doing && source.is_some() {
                 let times_ms = self.times_ms.entry(server.clone()).or_default();
                 // The replica's probe and the source's list may show the same turn.

@@ -47,14 +47,15 @@ pub(super) fn no_id(cx: &GroupContext<'_>) -> Vec<Finding> {
     if cx.state.group_id.is_some() || cx.state.feature_level < OWNERSHIP_MARKER_LEVEL {
         return Vec::new();
     }
-    let change = cx.state.clusters.values().find(|cluster| cluster.slot.is_none()).map(|cluster| {
-        Change::UpdateMembers {
-            cluster: cluster.id.clone(),
-            generation: cluster.generation,
-            members: Vec::new(),
-            why: "assigned an ID to this group of nodes".to_owned(),
-        }
-    });
+    let change =
+        cx.state.clusters.values().find(|cluster| cluster.active_recovery.is_none()).map(|cluster| {
+            Change::UpdateMembers {
+                cluster: cluster.id.clone(),
+                generation: cluster.generation,
+                members: Vec::new(),
+                why: "assigned an ID to this group of nodes".to_owned(),
+            }
+        });
     change.map(|change| Finding::new(Task::Propose(change))).into_iter().collect()
 }
 

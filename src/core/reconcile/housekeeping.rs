@@ -184,7 +184,7 @@ pub(super) fn unmarked(cx: &Context<'_>) -> Vec<Finding> {
     let semi = &facts.semi_sync;
     let would_hang =
         semi.source_status == Some(true) && semi.source_clients < semi.source_wait_for.or(Some(1));
-    if !facts.writable() || would_hang || facts.alliance.is_some() {
+    if !facts.writable() || would_hang || facts.replication_group.is_some() {
         return Vec::new();
     }
     // The executor refuses until it knows that the replicas can apply the statements.
@@ -237,7 +237,7 @@ pub(super) fn yield_cluster(cx: &Context<'_>, _subject: &str, response: Response
 /// recoveries are disabled.
 pub(super) fn replication_group(cx: &Context<'_>) -> Vec<Finding> {
     let found = cx.primary().filter(|_| cx.cluster.recoveries.enabled).and_then(|(primary, facts)| {
-        let why = ownership::replication_group_reason(facts.alliance.as_ref()?, primary);
+        let why = ownership::replication_group_reason(facts.replication_group.as_ref()?, primary);
         Some(Change::SetRecoveries { cluster: Some(cx.cluster.id.clone()), enabled: false, why })
     });
     found.map(|change| Finding::new(Task::Propose(change))).into_iter().collect()

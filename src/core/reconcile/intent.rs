@@ -64,7 +64,7 @@ pub enum Task {
     /// Compare a fenced server with the primary, then rejoin or quarantine it.
     Rejoin {
         /// The server's rejoin task.
-        order: RejoinTask,
+        task: RejoinTask,
         primary: Target,
     },
     /// Probe all servers of the cluster now, and read a full inventory of the listed ones.
@@ -144,7 +144,7 @@ pub enum Outcome {
 impl From<Refusal> for Outcome {
     fn from(refusal: Refusal) -> Self {
         match &refusal {
-            Refusal::SlotHeld { .. } | Refusal::Held { .. } => Self::Postponed,
+            Refusal::RecoveryLockHeld { .. } | Refusal::Held { .. } => Self::Postponed,
             Refusal::Outdated { what, .. } if what == GENERATION || what == EPOCH => Self::Postponed,
             _ => Self::Failed(refusal.to_string()),
         }

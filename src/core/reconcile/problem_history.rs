@@ -75,7 +75,7 @@ impl Tracker {
             let (text, is_recorded) = (present.get(key), is_open(server, *code));
             let changed_ms = track.absent_since_ms.take().filter(|_| text.is_none()).unwrap_or(now_ms);
             if text.is_none() && is_recorded && !can_end(view, server, *code) {
-                let settled = View { recoveries_running: view.cluster.slot.is_some(), ..*view };
+                let settled = View { recoveries_running: view.cluster.active_recovery.is_some(), ..*view };
                 track.absent_since_ms = can_end(&settled, server, *code).then_some(changed_ms);
                 return true;
             }
@@ -207,7 +207,7 @@ mod tests {
                     observations: &fixture.probes.observations,
                     policy: &fixture.state.policy,
                     downtimes: &fixture.state.downtimes,
-                    orders: &fixture.state.orders,
+                    rejoin_tasks: &fixture.state.rejoin_tasks,
                     now_ms,
                     urgent_round_done_ms: None,
                     recoveries_running: fixture.probes.is_settling,

@@ -65,7 +65,7 @@ fn awaits_choice_of_history(cx: &Context<'_>, replica: &Member) -> bool {
 /// Finds replicas that a change of the primary or a rollback left behind. Each gets a rejoin task.
 pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |change: Change| {
-        let Change::IssueOrder { server, .. } = &change else { return None };
+        let Change::CreateRejoinTask { server, .. } = &change else { return None };
         let facts = cx.fresh.get(server).map(AsRef::as_ref);
         // Only a reading shows whether an operator has stopped a replica in downtime.
         let is_unread = facts.is_none() && cx.state.downtimes.contains_key(server);
@@ -185,7 +185,7 @@ pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
             ) != Some(TableDoubt::Unchecked)
     };
     let finding = |rejoin_task: &RejoinTask| {
-        let task = Task::Rejoin { order: rejoin_task.clone(), primary: primary.target() };
+        let task = Task::Rejoin { task: rejoin_task.clone(), primary: primary.target() };
         Finding::new(task)
             .about(&rejoin_task.target.address)
             .version((rejoin_task.id, cx.reachability_version()))

@@ -140,13 +140,14 @@ pub(super) fn awaits_replicas(cx: &Context<'_>) -> Vec<Finding> {
 /// on it under any leader.
 pub(super) fn replace(cx: &Context<'_>) -> Vec<Finding> {
     let (state, cluster) = (cx.state, cx.cluster);
-    let (Some((_, facts)), Some(Ok(Opening::Replace { is_witness }))) = (cx.primary(), decision(cx)) else {
+    let (Some((_, facts)), Some(Ok(Opening::Replace { has_all_confirmed }))) = (cx.primary(), decision(cx))
+    else {
         return Vec::new();
     };
     if state.feature_level < RESUME_LEVEL || !may_switch_over(cx) {
         return Vec::new();
     }
-    let is_unrecorded = is_witness
+    let is_unrecorded = has_all_confirmed
         && state.feature_level >= RETURN_LEVEL
         && state.confirmed_within(cluster) != Some(&facts.executed);
     let finding = match cluster.primary_run().filter(|_| is_unrecorded) {

@@ -51,7 +51,7 @@ fn on_purpose(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Stopped
     let is_by_hand = cx.state.downtimes.contains_key(server)
         && cx.state.rejoin_task_of(server).is_none()
         && !cx.state.is_stopped_by_restart(&member.server, facts);
-    let is_canary = cx.cluster.witness.as_ref().is_some_and(|c| !c.settled && c.target.server == *server);
+    let is_canary = cx.cluster.canary.as_ref().is_some_and(|c| !c.settled && c.target.server == *server);
     let may_be_ours = || {
         is_canary
             || cx.primary().is_none()

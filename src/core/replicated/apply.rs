@@ -150,9 +150,9 @@ impl State {
                 self.fence_unfinished_again(context, context.index);
                 Ok(done)
             }
-            Change::CallWitness(start) => self.start_canary_check(context, start),
-            Change::SettleWitness { cluster, witness, said } => {
-                self.finish_canary_check(context, cluster, *witness, said)
+            Change::StartCanary(start) => self.start_canary_check(context, start),
+            Change::SettleCanary { cluster, canary, said } => {
+                self.finish_canary_check(context, cluster, *canary, said)
             }
             Change::TakeOver { recovery, evidence } => self.take_over(context, *recovery, evidence),
             Change::DecidePromotion { recovery, decision } => {
@@ -194,10 +194,10 @@ impl State {
             Change::FinishOperation { operation, left, steps } => {
                 self.finish_operation(context, *operation, left, steps)
             }
-            Change::IssueOrder { cluster, epoch, server, cause, why } => {
+            Change::CreateRejoinTask { cluster, epoch, server, cause, why } => {
                 self.create_rejoin_task(context, (cluster, *epoch), server, *cause, why)
             }
-            Change::AdvanceOrder { order, stage } => self.advance_rejoin_task(context, *order, stage),
+            Change::AdvanceRejoinTask { task, stage } => self.advance_rejoin_task(context, *task, stage),
             Change::Acknowledge { scope, comment } => self.acknowledge(context, scope, comment),
             Change::SetRecoveries { cluster, enabled, why } => {
                 let mode = if *enabled { RecoveryMode::Enabled } else { RecoveryMode::Disabled };
@@ -303,7 +303,7 @@ impl State {
             Change::RecordDuplicate { cluster, server, duplicate } => {
                 self.record_duplicate(context, cluster, server, duplicate.as_ref())
             }
-            Change::RecordUnprotectedWrites { order } => self.record_unprotected_writes(context, *order),
+            Change::RecordUnprotectedWrites { task } => self.record_unprotected_writes(context, *task),
             Change::RecordRewind { cluster, generation, server, rewind } => {
                 self.record_rewind(context, (cluster, *generation), server, rewind)
             }

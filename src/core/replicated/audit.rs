@@ -15,7 +15,8 @@ pub enum EventKind {
     /// A node's verdict changed.
     Verdict,
     /// A canary check started or ended.
-    Witness,
+    #[serde(rename = "witness")]
+    Canary,
     /// A failover or switchover started.
     RecoveryStarted,
     /// A recovery was refused.
@@ -74,7 +75,7 @@ impl EventKind {
         Self::Discovered,
         Self::Forgotten,
         Self::Verdict,
-        Self::Witness,
+        Self::Canary,
         Self::RecoveryStarted,
         Self::RecoveryRefused,
         Self::TakenOver,

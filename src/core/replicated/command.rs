@@ -82,8 +82,7 @@ pub struct Command {
 /// A change of the replicated state. A `generation` field holds the structure generation that the change was
 /// planned on; the change is refused if that is outdated. A `why` field holds a human-readable reason.
 ///
-/// Variants keep their stored names: `Witness` stands for a canary check, `Order` for a rejoin task, `Undo`
-/// and `TakeBack` for a rollback, and `Told` for the delivery of an event.
+/// `Undo` and `TakeBack` stand for a rollback, and `Told` for the delivery of an event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
@@ -138,12 +137,15 @@ pub enum Change {
     StartRecovery(Box<StartRecovery>),
     /// Starts a canary check. It is used only if no other evidence shows whether an unresponsive primary is
     /// alive.
-    CallWitness(Box<StartCanaryCheck>),
+    #[serde(rename = "call_witness")]
+    StartCanary(Box<StartCanaryCheck>),
     /// Records that the canary replica's IO thread is running again.
-    SettleWitness {
+    #[serde(rename = "settle_witness")]
+    SettleCanary {
         cluster: ClusterId,
         /// The id of the canary check.
-        witness: u64,
+        #[serde(rename = "witness")]
+        canary: u64,
         /// A description of the result.
         said: String,
     },
@@ -218,7 +220,8 @@ pub enum Change {
         steps: Vec<StepRecord>,
     },
     /// Creates a rejoin task for a member that should be a read-only replica of the primary and is not.
-    IssueOrder {
+    #[serde(rename = "issue_order")]
+    CreateRejoinTask {
         cluster: ClusterId,
         /// The primary epoch in which the problem was seen.
         epoch: u64,
@@ -228,7 +231,12 @@ pub enum Change {
         why: String,
     },
     /// Moves a rejoin task to another stage.
-    AdvanceOrder { order: u64, stage: RejoinTaskStage },
+    #[serde(rename = "advance_order")]
+    AdvanceRejoinTask {
+        #[serde(rename = "order")]
+        task: u64,
+        stage: RejoinTaskStage,
+    },
     /// Acknowledges recoveries and lifts their cooldowns.
     Acknowledge { scope: AckScope, comment: String },
     /// Enables or disables automatic recoveries.
@@ -402,7 +410,10 @@ pub enum Change {
     /// Records that another server uses a member's identity, or with `None` that it no longer does.
     RecordDuplicate { cluster: ClusterId, server: ServerId, duplicate: Option<Duplicate> },
     /// Records that the replaced primary of a rejoin task was found writable without semi-sync.
-    RecordUnprotectedWrites { order: u64 },
+    RecordUnprotectedWrites {
+        #[serde(rename = "order")]
+        task: u64,
+    },
     /// Records that no client saw the errant transactions of a replaced primary commit.
     RecordUnconfirmed(Box<crate::structure::rejoin_tasks::Unconfirmed>),
     /// Announces a reseed that the policy asks for. It waits for the announced time.

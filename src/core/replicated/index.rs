@@ -179,10 +179,10 @@ impl Tables {
         for (id, operation) in &state.operations {
             tables.add(RecordKind::Operation, &operation.cluster, *id);
         }
-        for (id, task) in &state.orders {
+        for (id, task) in &state.rejoin_tasks {
             tables.add(RecordKind::RejoinTask, &task.cluster, *id);
         }
-        for (id, cooldown) in &state.blocks {
+        for (id, cooldown) in &state.cooldowns {
             tables.add(RecordKind::Cooldown, &cooldown.cluster, *id);
         }
         for (id, observation) in &state.observations {
@@ -214,8 +214,8 @@ impl Tables {
     fn drop_removed_records(&mut self, state: &State, id: &ClusterId) {
         self.drop_removed(RecordKind::Recovery, id, &state.recoveries);
         self.drop_removed(RecordKind::Operation, id, &state.operations);
-        self.drop_removed(RecordKind::RejoinTask, id, &state.orders);
-        self.drop_removed(RecordKind::Cooldown, id, &state.blocks);
+        self.drop_removed(RecordKind::RejoinTask, id, &state.rejoin_tasks);
+        self.drop_removed(RecordKind::Cooldown, id, &state.cooldowns);
         self.drop_removed(RecordKind::Observation, id, &state.observations);
     }
 
@@ -224,7 +224,7 @@ impl Tables {
         self.drop_removed_records(state, id);
         let cluster = state.clusters.get(id);
         let cooldowns = self.ids(RecordKind::Cooldown, id).into_iter().flatten();
-        let cooldowns = cooldowns.filter_map(|id| state.blocks.get(id));
+        let cooldowns = cooldowns.filter_map(|id| state.cooldowns.get(id));
         let new = cluster.map_or_else(ClusterKeys::default, |cluster| ClusterKeys {
             members: cluster.members.values().map(|m| (m.server.clone(), m.address.clone())).collect(),
             alias: cluster.alias.clone(),
@@ -244,8 +244,16 @@ impl Tables {
             }
             self.expiries.extend(new.expiry_ms.map(|at_ms| (at_ms, id.clone())));
         }
-        set_listed(&mut self.recovering, id, cluster.is_some_and(|cluster| cluster.slot.is_some()));
-        set_listed(&mut self.undelivered, id, cluster.is_some_and(|cluster| !cluster.untold.is_empty()));
+        set_listed(
+            &mut self.recovering,
+            id,
+            cluster.is_some_and(|cluster| cluster.active_recovery.is_some()),
+        );
+        set_listed(
+            &mut self.undelivered,
+            id,
+            cluster.is_some_and(|cluster| !cluster.delivery_failures.is_empty()),
+        );
         if cluster.is_some() {
             self.keys.insert(id.clone(), new);
         }

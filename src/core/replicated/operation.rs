@@ -40,7 +40,8 @@ pub enum JobKind {
     /// Runs a command that does not move the server in the topology.
     Tend {
         /// The server command to run.
-        chore: ServerCommand,
+        #[serde(rename = "chore")]
+        command: ServerCommand,
         /// The command that rolls this one back, if there is one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         back: Option<ServerCommand>,
@@ -52,13 +53,14 @@ pub enum JobKind {
 pub struct Job {
     pub server: ServerId,
     /// The kind of change, with its parameters.
-    pub deed: JobKind,
+    #[serde(rename = "deed")]
+    pub kind: JobKind,
 }
 
 impl Job {
     /// Returns the job that rolls this one back, if there is one.
     pub fn rollback_job(&self) -> Option<Self> {
-        let kind = match &self.deed {
+        let kind = match &self.kind {
             JobKind::Follow { channel, from: Some(from), to } => {
                 JobKind::Follow { channel: channel.clone(), from: Some(to.clone()), to: from.clone() }
             }
@@ -68,16 +70,16 @@ impl Job {
             JobKind::Leave { channel, from } => {
                 JobKind::Follow { channel: channel.clone(), from: None, to: from.clone() }
             }
-            JobKind::Tend { chore, back } => {
-                JobKind::Tend { chore: back.clone()?, back: Some(chore.clone()) }
+            JobKind::Tend { command, back } => {
+                JobKind::Tend { command: back.clone()?, back: Some(command.clone()) }
             }
         };
-        Some(Self { server: self.server.clone(), deed: kind })
+        Some(Self { server: self.server.clone(), kind })
     }
 
     /// Returns the new source, if the job points the server at one.
     pub fn source(&self) -> Option<&ServerId> {
-        match &self.deed {
+        match &self.kind {
             JobKind::Follow { to, .. } => Some(to),
             JobKind::Leave { .. } | JobKind::Tend { .. } => None,
         }
@@ -85,7 +87,7 @@ impl Job {
 
     /// Returns whether the server replicates from `source` before or after the job.
     pub fn involves_source(&self, source: &ServerId) -> bool {
-        match &self.deed {
+        match &self.kind {
             JobKind::Follow { from, to, .. } => to == source || from.as_ref() == Some(source),
             JobKind::Leave { from, .. } => from == source,
             JobKind::Tend { .. } => false,
@@ -164,7 +166,8 @@ pub struct Operation {
     pub id: u64,
     pub cluster: ClusterId,
     /// A human-readable description of the request.
-    pub wish: String,
+    #[serde(rename = "wish")]
+    pub description: String,
     /// The jobs. Those of one stage run in parallel.
     pub stages: Vec<Vec<Job>>,
     /// Servers that the changed servers replicate through. Their source must not change during the operation.
@@ -185,7 +188,8 @@ pub struct Operation {
     /// The number of finished stages.
     pub stage: usize,
     /// The operation's status.
-    pub course: OperationStatus,
+    #[serde(rename = "course")]
+    pub status: OperationStatus,
     /// The requester.
     pub by: String,
     /// The node and term of the leader that last updated the operation.
@@ -210,7 +214,7 @@ impl Operation {
     /// Returns the server whose GTID set the operation rebuilds, if any.
     pub fn rebuilt_server(&self) -> Option<&ServerId> {
         let job = self.stages.first()?.first()?;
-        matches!(job.deed, JobKind::Tend { chore: ServerCommand::RebuildWithout { .. }, .. })
+        matches!(job.kind, JobKind::Tend { command: ServerCommand::RebuildWithout { .. }, .. })
             .then_some(&job.server)
     }
 

@@ -80,7 +80,7 @@ impl State {
 
     /// Returns the operations of a cluster that have not ended.
     pub fn active_operations<'a>(&'a self, cluster: &'a ClusterId) -> impl Iterator<Item = &'a Operation> {
-        self.operations_of(cluster).filter(|operation| !operation.course.ended())
+        self.operations_of(cluster).filter(|operation| !operation.status.ended())
     }
 
     /// Returns the id of the latest recovery that left `server` behind in this epoch: the one that started the
@@ -408,18 +408,19 @@ impl State {
         if kind == RecoveryKind::Switchover
             && let Some(operation) = self.active_operations(&cluster.id).next()
         {
-            let (server, by) = ("cluster".into(), format!("operation {} ({})", operation.id, operation.wish));
+            let (server, by) =
+                ("cluster".into(), format!("operation {} ({})", operation.id, operation.description));
             return Some(Refusal::Held { server, by });
         }
-        let holder = cluster.slot.and_then(|id| self.recoveries.get(&id))?;
+        let holder = cluster.active_recovery.and_then(|id| self.recoveries.get(&id))?;
         if holder.is_rolling_back() && kind != RecoveryKind::Switchover {
             return None;
         }
-        if is_injected(Mutant::SwitchoverHoldsNoSlot) && holder.kind == RecoveryKind::Switchover {
+        if is_injected(Mutant::SwitchoverHoldsNoLock) && holder.kind == RecoveryKind::Switchover {
             return None;
         }
         let what = if holder.kind == RecoveryKind::Switchover { "switchover" } else { "recovery" };
-        Some(Refusal::SlotHeld { what: what.into(), id: holder.id })
+        Some(Refusal::RecoveryLockHeld { what: what.into(), id: holder.id })
     }
 
     /// Returns the maintenance lock that refuses a switchover. A lock never holds back a failover.

@@ -370,8 +370,8 @@ impl State {
 
     /// Returns a refusal if a recovery, an operation or a canary check may be changing the member.
     pub(super) fn busy_refusal(&self, cluster: &Cluster, member: &Member) -> Option<Refusal> {
-        if let Some(id) = cluster.slot {
-            return Some(Refusal::SlotHeld { what: "recovery".into(), id });
+        if let Some(id) = cluster.active_recovery {
+            return Some(Refusal::RecoveryLockHeld { what: "recovery".into(), id });
         }
         let server = &member.server;
         let operation = self.active_operations(&cluster.id).find(|operation| {
@@ -379,9 +379,8 @@ impl State {
             operation.through.contains(server)
                 || jobs.any(|job| job.server == *server || job.involves_source(server))
         });
-        let canary =
-            cluster.witness.as_ref().filter(|check| !check.settled && check.target.server == *server);
-        let by = operation.map(|operation| format!("operation {} ({})", operation.id, operation.wish));
+        let canary = cluster.canary.as_ref().filter(|check| !check.settled && check.target.server == *server);
+        let by = operation.map(|operation| format!("operation {} ({})", operation.id, operation.description));
         let by = by.or_else(|| canary.map(|check| format!("canary check {}", check.id)))?;
         Some(Refusal::Held { server: member.address.to_string(), by })
     }

@@ -138,9 +138,11 @@ pub struct State {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub operations: BTreeMap<u64, Operation>,
     /// Rejoin tasks, by id.
-    pub orders: BTreeMap<u64, RejoinTask>,
+    #[serde(rename = "orders")]
+    pub rejoin_tasks: BTreeMap<u64, RejoinTask>,
     /// Cooldowns, by the id of the recovery that started them.
-    pub blocks: BTreeMap<u64, Cooldown>,
+    #[serde(rename = "blocks")]
+    pub cooldowns: BTreeMap<u64, Cooldown>,
     pub downtimes: BTreeMap<ServerId, Suspension>,
     pub maintenance: BTreeMap<ClusterId, Suspension>,
     /// Promotion rules.
@@ -210,8 +212,8 @@ impl Default for State {
             clusters: BTreeMap::new(),
             recoveries: BTreeMap::new(),
             operations: BTreeMap::new(),
-            orders: BTreeMap::new(),
-            blocks: BTreeMap::new(),
+            rejoin_tasks: BTreeMap::new(),
+            cooldowns: BTreeMap::new(),
             downtimes: BTreeMap::new(),
             maintenance: BTreeMap::new(),
             rules: BTreeMap::new(),
@@ -266,7 +268,7 @@ impl State {
         of_recoveries.chain(of_operations).for_each(|step| step.result = None);
         state.recoveries.values_mut().for_each(|recovery| recovery.reason.clear());
         for operation in state.operations.values_mut() {
-            match &mut operation.course {
+            match &mut operation.status {
                 OperationStatus::Undoing { why }
                 | OperationStatus::Undone { why }
                 | OperationStatus::Unfinished { why, .. } => why.clear(),

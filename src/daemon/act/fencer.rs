@@ -89,11 +89,11 @@ impl Fencer {
     }
 
     /// Records that a replaced primary can confirm writes that no replica has. The fence does not wait for this.
-    fn record_unprotected_writes(&self, order: u64) {
+    fn record_unprotected_writes(&self, task: u64) {
         let group = self.context.group.clone();
         self.context.start(async move {
-            if let Err(error) = group.submit(Change::RecordUnprotectedWrites { order }, SYSTEM_USER, None).await {
-                tracing::warn!(task = order, %error, "could not record that the old primary is writable without semi-sync");
+            if let Err(error) = group.submit(Change::RecordUnprotectedWrites { task }, SYSTEM_USER, None).await {
+                tracing::warn!(task = task, %error, "could not record that the old primary is writable without semi-sync");
             }
         });
     }
@@ -150,8 +150,7 @@ impl Fencer {
             return tracing::warn!(%server, "a server other than the primary is writable, but is not fenced because the primary \
                  could not be read");
         };
-        let Some(change) =
-            self.context.read(|state| second_writer.order_in(state, (server, facts), &primary))
+        let Some(change) = self.context.read(|state| second_writer.task_in(state, (server, facts), &primary))
         else {
             return;
         };
@@ -184,27 +183,27 @@ impl Fencer {
         }
     }
 
-    async fn fence(&self, order: RejoinTask) {
+    async fn fence(&self, task: RejoinTask) {
         let driver =
-            Driver::new(&self.context, self.context.leadership().term, Authorization::Fence(order.id));
-        let step = Step::new(order.target.clone(), Action::Fence);
+            Driver::new(&self.context, self.context.leadership().term, Authorization::Fence(task.id));
+        let step = Step::new(task.target.clone(), Action::Fence);
         let began_ms = self.context.now_ms();
         let end = match driver.step(step.clone(), FENCE_TIMEOUT).await {
             Ok(end) => end,
             Err(_) if !driver.is_authorized() => return,
             Err(why) => {
-                self.record_attempt(&order.target.server, began_ms, Some(&why.to_string()));
-                return tracing::warn!(server = %order.target.address, %why, "this node could not fence the server");
+                self.record_attempt(&task.target.server, began_ms, Some(&why.to_string()));
+                return tracing::warn!(server = %task.target.address, %why, "this node could not fence the server");
             }
         };
-        tracing::warn!(cluster = %order.cluster, server = %order.target.address, task = order.id, step = %step, end = %end, "fence attempt on {} finished", order.cause.subject());
-        self.record_attempt(&order.target.server, began_ms, end.failure());
-        if let Some(change) = self.context.read(|state| state.record_of_fence(order.recovery, &end)) {
+        tracing::warn!(cluster = %task.cluster, server = %task.target.address, task = task.id, step = %step, end = %end, "fence attempt on {} finished", task.cause.subject());
+        self.record_attempt(&task.target.server, began_ms, end.failure());
+        if let Some(change) = self.context.read(|state| state.record_of_fence(task.recovery, &end)) {
             record_reading(&self.context, change).await;
         }
-        if end.is_done() && order.stage == RejoinTaskStage::Waiting {
-            self.record_fenced(&order).await;
-            self.record(&order, &step, &end, began_ms).await;
+        if end.is_done() && task.stage == RejoinTaskStage::Waiting {
+            self.record_fenced(&task).await;
+            self.record(&task, &step, &end, began_ms).await;
         }
     }
 
@@ -245,10 +244,10 @@ impl Fencer {
     }
 
     /// Records in the log that the server is fenced.
-    async fn record_fenced(&self, order: &RejoinTask) {
-        let change = Change::AdvanceOrder { order: order.id, stage: RejoinTaskStage::Fenced };
+    async fn record_fenced(&self, task: &RejoinTask) {
+        let change = Change::AdvanceRejoinTask { task: task.id, stage: RejoinTaskStage::Fenced };
         if let Err(error) = self.context.group.submit(change, SYSTEM_USER, None).await {
-            tracing::warn!(cluster = %order.cluster, server = %order.target.address, task = order.id, %error, "the server is read-only, but that could not be recorded in the log yet");
+            tracing::warn!(cluster = %task.cluster, server = %task.target.address, task = task.id, %error, "the server is read-only, but that could not be recorded in the log yet");
         }
     }
 }

@@ -133,7 +133,7 @@ pub enum Message {
         said: HookResult,
     },
     /// The event that reports a refused recovery was not committed, or its outcome is unknown.
-    RefusalUntold {
+    RefusalNotCommitted {
         cluster: ClusterId,
         /// The request id of the event's proposal.
         request: String,
@@ -148,17 +148,11 @@ pub enum Message {
     /// A query for the nodes' current verdicts on a cluster's primary.
     Evidence { cluster: ClusterId, reply: oneshot::Sender<Vec<DatedVerdict>> },
     /// The task that restarts a cluster's canary replica has finished.
-    WitnessDone(ClusterId),
+    CanaryDone(ClusterId),
     /// A node's statement that its healthy verdicts still hold.
     Renewal(Renewal),
     /// The check whether this datacenter is lost has ended.
     OutageChecked(String),
-    /// Ignored; kept for programs that were written against an earlier release.
-    OrderDone(u64),
-    /// Ignored, like `OrderDone`.
-    UpkeepDone,
-    /// Ignored, like `OrderDone`.
-    RescuesDone,
 }
 
 /// The channel on which the requester of a recovery receives the result.
@@ -404,18 +398,19 @@ impl Leader {
                 self.propose_start((*start, proposed), by, request_id, Some(reply))
             }
             Message::Consent { cluster, epoch, said } => self.on_hook_finished(&cluster, epoch, said),
-            Message::RefusalUntold { cluster, request } => self.on_refusal_not_committed(&cluster, &request),
+            Message::RefusalNotCommitted { cluster, request } => {
+                self.on_refusal_not_committed(&cluster, &request)
+            }
             Message::TakenOver { id, proposed, result } => self.on_takeover_committed(id, proposed, result),
             Message::Evidence { cluster, reply } => {
                 let _ = reply.send(self.verdicts.dated_verdicts(&cluster, self.context.boottime_ms()));
             }
-            Message::WitnessDone(cluster) => {
+            Message::CanaryDone(cluster) => {
                 self.canary_tasks.remove(&cluster);
                 self.concerned.insert(cluster);
             }
             Message::Renewal(renewal) => self.verdicts.renew(renewal),
             Message::OutageChecked(datacenter) => self.on_outage_checked(&datacenter),
-            Message::OrderDone(_) | Message::UpkeepDone | Message::RescuesDone => {}
         }
     }
 
@@ -485,8 +480,8 @@ impl Leader {
 /// Returns whether the log has unfinished work in a cluster.
 fn is_active(state: &State, id: &ClusterId) -> bool {
     state.clusters.get(id).is_some_and(|cluster| {
-        cluster.slot.is_some()
-            || cluster.witness.as_ref().is_some_and(|check| !check.settled)
+        cluster.active_recovery.is_some()
+            || cluster.canary.as_ref().is_some_and(|check| !check.settled)
             || state.active_operations(id).next().is_some()
     })
 }

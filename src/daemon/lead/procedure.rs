@@ -119,8 +119,10 @@ fn due_tasks(state: &State, led_term: Option<u64>, only_observes: bool) -> Vec<(
             state.drills.running.iter().map(|(cluster, drill)| Task::Drill(cluster.clone(), drill.record.id));
         let reseeds =
             state.running_reseeds().filter(|_| !only_observes).map(|reseed| Task::Reseed(reseed.id));
-        let quarantined =
-            state.orders.values().filter(|task| !only_observes && state.check_automatic_start(task).is_ok());
+        let quarantined = state
+            .rejoin_tasks
+            .values()
+            .filter(|task| !only_observes && state.check_automatic_start(task).is_ok());
         let announcements = quarantined.map(|task| Task::AnnounceReseed(task.id));
         let demoted = state
             .demoted()

@@ -202,7 +202,8 @@ impl Reconciler {
                     }
                 }
                 Changed::Clusters(changed) => {
-                    let is_idle = |id: &ClusterId| state.clusters.get(id).is_none_or(|c| c.slot.is_none());
+                    let is_idle =
+                        |id: &ClusterId| state.clusters.get(id).is_none_or(|c| c.active_recovery.is_none());
                     for id in changed.into_iter().filter(is_idle) {
                         self.schedule.add(Scope::Cluster(id), now_ms);
                     }

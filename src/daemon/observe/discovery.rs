@@ -60,7 +60,7 @@ pub struct DiscoveredTopology {
     /// The only member without a source, or the writable side of a master-master pair.
     pub primary: Option<ServerId>,
     /// The replication group (Group Replication, Galera) that the primary belongs to, if any.
-    pub alliance: Option<ReplicationGroup>,
+    pub replication_group: Option<ReplicationGroup>,
     /// When the primary started, in Unix seconds, if it is writable.
     pub writable_primary_started_at_s: Option<u64>,
     /// The semi-sync protection observed on the primary and its replicas. Asynchronous if there is no
@@ -509,7 +509,7 @@ impl Crawl {
             let above = Via::Source { replica: Some(address.clone()) };
             self.enqueue(externally_reachable(&channel.source, &address), above)?;
         }
-        for peer in facts.alliance.iter().flat_map(|alliance| &alliance.members) {
+        for peer in facts.replication_group.iter().flat_map(|replication_group| &replication_group.members) {
             self.enqueue(externally_reachable(peer, &address), Via::GroupPeer)?;
         }
         let lister = self.read.len();

@@ -91,11 +91,11 @@ fn suspend_automation(state: &mut State, origin: &str) {
     let why = format!("the group was {origin}; check each cluster, then enable recoveries");
     let at_ms = state.log_time_ms;
     state.recoveries_switch = Switch { enabled: false, by: SYSTEM_USER.into(), why, at_ms, observe: false };
-    state.orders.clear();
+    state.rejoin_tasks.clear();
     state.verdicts.clear();
     let has_roles = state.feature_level >= READINESS_LEVEL;
     for cluster in state.clusters.values_mut() {
-        cluster.slot = None;
+        cluster.active_recovery = None;
         cluster.generation += 1;
         // No server is fenced or made writable before it has been seen in its recorded role again.
         cluster.starts.servers.values_mut().for_each(|start| start.found_writable = has_roles);

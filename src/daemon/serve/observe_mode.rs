@@ -82,7 +82,7 @@ impl Candidates {
 fn clusters_to_observe(state: &State, candidates: &BTreeSet<ClusterId>, always: bool) -> Vec<Cluster> {
     let wanted = |cluster: &&Cluster| {
         let open = state.open_observation(&cluster.id).is_some();
-        open || (always || state.is_observed(cluster)) && cluster.slot.is_none()
+        open || (always || state.is_observed(cluster)) && cluster.active_recovery.is_none()
     };
     candidates.iter().filter_map(|id| state.clusters.get(id)).filter(wanted).cloned().collect()
 }

@@ -214,7 +214,7 @@ impl FakePorts {
 
     /// Returns an operation's status.
     pub(crate) fn operation_status(&self, id: u64) -> OperationStatus {
-        lock(&self.state).operations[&id].course.clone()
+        lock(&self.state).operations[&id].status.clone()
     }
 
     /// Waits until an operation has ended, and returns its status.
@@ -231,7 +231,7 @@ impl FakePorts {
 
     /// Returns the id of the cluster's active recovery.
     pub fn active_recovery(&self) -> Option<u64> {
-        lock(&self.state).clusters.values().find_map(|cluster| cluster.slot)
+        lock(&self.state).clusters.values().find_map(|cluster| cluster.active_recovery)
     }
 
     pub fn recovery(&self, id: u64) -> Recovery {

@@ -16,7 +16,7 @@ async fn a_pause_of_this_node_takes_nothing_back() {
     let _actors = actors::start(fakes.ports());
     fakes.stall();
     let wait_for_acks = |acks| ServerCommand::WaitForAcks { acks };
-    let kind = JobKind::Tend { chore: wait_for_acks(0), back: Some(wait_for_acks(1)) };
+    let kind = JobKind::Tend { command: wait_for_acks(0), back: Some(wait_for_acks(1)) };
     let status = run_job(&fakes, kind, false).await;
     assert!(matches!(status, OperationStatus::Done), "{status:?}");
     assert_eq!(fakes.ran().iter().filter(|step| *step == "tend").count(), 2);
@@ -26,7 +26,7 @@ async fn a_pause_of_this_node_takes_nothing_back() {
 async fn a_repair_whose_command_fails_is_not_done() {
     let fakes = FakePorts::new();
     let _actors = actors::start(fakes.ports());
-    let status = run_job(&fakes, JobKind::Tend { chore: REFUSED_COMMAND, back: None }, true).await;
+    let status = run_job(&fakes, JobKind::Tend { command: REFUSED_COMMAND, back: None }, true).await;
     assert!(matches!(status, OperationStatus::Unfinished { .. }), "{status:?}");
 }
 
@@ -34,8 +34,8 @@ async fn run_job(fakes: &FakePorts, kind: JobKind, each: bool) -> OperationStatu
     let started = fakes.commit(Change::StartOperation(Box::new(StartOperation {
         cluster: ClusterId("c".into()),
         epoch: samples::cluster(Flavor::MySql, 4).epoch,
-        wish: "a test".into(),
-        stages: vec![vec![Job { server: samples::id(1), deed: kind }]],
+        description: "a test".into(),
+        stages: vec![vec![Job { server: samples::id(1), kind }]],
         through: [].into(),
         drained: [].into(),
         each,

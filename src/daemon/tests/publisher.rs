@@ -97,7 +97,8 @@ fn start_with_commands(names: &[&str]) -> (Arc<FakePorts>, Arc<RecordingTranspor
 fn failing_sinks(fakes: &FakePorts) -> Vec<String> {
     let mut names = Vec::new();
     let reader = &mut |state: &quorate_core::replicated::State| {
-        names = state.clusters.values().flat_map(|cluster| cluster.untold.keys().cloned()).collect();
+        names =
+            state.clusters.values().flat_map(|cluster| cluster.delivery_failures.keys().cloned()).collect();
     };
     crate::base::ports::Log::with_state(fakes, reader);
     names

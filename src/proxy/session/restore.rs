@@ -77,7 +77,7 @@ impl Session {
         let requests = [&plan.requests[..], &[self.relay.state.restore_status(lost)]].concat();
 
         let (sessions, settings) = (self.sessions.clone(), self.sessions.settings());
-        let slot = sessions.pacing.logins.acquire().await;
+        let permit = sessions.pacing.logins.acquire().await;
         let logging_in =
             async { login::repeat(self.dial(address), &self.relay.login, address, &settings).await };
         let (mut link, greeting) = self.first_login().admit(logging_in).await?;
@@ -85,7 +85,7 @@ impl Session {
             Ok(()) => self.restore(&mut link, &requests, plan, lost).await,
             Err(text) => Err(Failure::lasting(Reason::UnknownState, text)),
         };
-        drop(slot);
+        drop(permit);
         if let Err(failure) = restored {
             link.quit(false);
             return Err(failure);

@@ -52,11 +52,11 @@ pub trait StorageBackend: Send + Sync {
     fn promised(&self, _what: &'static str) {}
 }
 
-/// A small fixed-size file that holds the two slots of the high-water mark.
-pub trait SlotFile: Send {
+/// A small fixed-size file that holds the two copies of the high-water mark.
+pub trait MarkFile: Send {
     /// Reads the whole file.
     fn read(&self) -> io::Result<Vec<u8>>;
-    /// Overwrites bytes at an offset. They are durable after the next [`SlotFile::sync`] at the latest.
+    /// Overwrites bytes at an offset. They are durable after the next [`MarkFile::sync`] at the latest.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Returns when everything written is durable.
     fn sync(&self) -> io::Result<()>;
@@ -71,7 +71,7 @@ pub struct UnverifiedDatabase {
     pub folder: PathBuf,
     pub base: Arc<dyn StorageBackend>,
     /// The file of the high-water mark.
-    pub mark: Box<dyn SlotFile>,
+    pub mark: Box<dyn MarkFile>,
     /// Starts the worker that writes and syncs.
     pub queue: StartQueue,
     /// The directory's lock, kept for as long as the database is open.

@@ -6,14 +6,14 @@
 
 use std::io;
 
-use super::backend::{SlotFile, damaged};
+use super::backend::{MarkFile, damaged};
 use crate::types::{LogId, Vote};
 
 const MAGIC: u32 = 0x5152_4d31;
-const SLOT_BYTES: usize = 64;
+const COPY_BYTES: usize = 64;
 
-/// Size of the file, which has two slots.
-pub const BYTES: usize = SLOT_BYTES * 2;
+/// Size of the file, which has two copies.
+pub const BYTES: usize = COPY_BYTES * 2;
 
 /// Newest log id and vote known to be durable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -35,30 +35,30 @@ impl HighWater {
         (vote.leader_id.term, vote.leader_id.voted_for, vote.committed)
     }
 
-    fn encode(&self, sequence: u64) -> [u8; SLOT_BYTES] {
+    fn encode(&self, sequence: u64) -> [u8; COPY_BYTES] {
         let (last_term, last_next) = self.last.map_or((0, 0), |(term, index)| (term, index + 1));
         let (vote_term, vote_node, committed) = self.vote.unwrap_or_default();
         let flags = u64::from(self.vote.is_some()) | u64::from(committed) << 1;
-        let mut slot = [0; SLOT_BYTES];
-        slot[..4].copy_from_slice(&MAGIC.to_le_bytes());
+        let mut copy = [0; COPY_BYTES];
+        copy[..4].copy_from_slice(&MAGIC.to_le_bytes());
         for (position, word) in
             [sequence, last_term, last_next, vote_term, vote_node, flags].into_iter().enumerate()
         {
-            slot[8 + position * 8..16 + position * 8].copy_from_slice(&word.to_le_bytes());
+            copy[8 + position * 8..16 + position * 8].copy_from_slice(&word.to_le_bytes());
         }
-        let sum = crc32fast::hash(&slot[..SLOT_BYTES - 4]);
-        slot[SLOT_BYTES - 4..].copy_from_slice(&sum.to_le_bytes());
-        slot
+        let sum = crc32fast::hash(&copy[..COPY_BYTES - 4]);
+        copy[COPY_BYTES - 4..].copy_from_slice(&sum.to_le_bytes());
+        copy
     }
 
-    fn decode(slot: &[u8]) -> Option<(u64, HighWater)> {
-        let slot: &[u8; SLOT_BYTES] = slot.try_into().ok()?;
-        let (content, sum) = slot.split_last_chunk::<4>()?;
-        if u32::from_le_bytes(*sum) != crc32fast::hash(content) || slot[..4] != MAGIC.to_le_bytes() {
+    fn decode(copy: &[u8]) -> Option<(u64, HighWater)> {
+        let copy: &[u8; COPY_BYTES] = copy.try_into().ok()?;
+        let (content, sum) = copy.split_last_chunk::<4>()?;
+        if u32::from_le_bytes(*sum) != crc32fast::hash(content) || copy[..4] != MAGIC.to_le_bytes() {
             return None;
         }
         let word = |position: usize| {
-            let bytes = slot[8 + position * 8..16 + position * 8].try_into().unwrap_or_default();
+            let bytes = copy[8 + position * 8..16 + position * 8].try_into().unwrap_or_default();
             u64::from_le_bytes(bytes)
         };
         let last = word(2).checked_sub(1).map(|index| (word(1), index));
@@ -67,10 +67,10 @@ impl HighWater {
     }
 }
 
-/// The file of the high-water mark. Its two slots are written alternately, so a torn write leaves the older
+/// The file of the high-water mark. Its two copies are written alternately, so a torn write leaves the older
 /// value intact.
 pub struct HighWaterFile {
-    slots: Box<dyn SlotFile>,
+    copies: Box<dyn MarkFile>,
     sequence: u64,
     mark: HighWater,
 }
@@ -79,25 +79,25 @@ pub struct HighWaterFile {
 pub fn blank() -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
     for sequence in [1, 2] {
-        let offset = slot_offset(sequence);
-        bytes[offset..offset + SLOT_BYTES].copy_from_slice(&HighWater::default().encode(sequence as u64));
+        let offset = copy_offset(sequence);
+        bytes[offset..offset + COPY_BYTES].copy_from_slice(&HighWater::default().encode(sequence as u64));
     }
     bytes
 }
 
-fn slot_offset(sequence: usize) -> usize {
-    sequence % 2 * SLOT_BYTES
+fn copy_offset(sequence: usize) -> usize {
+    sequence % 2 * COPY_BYTES
 }
 
 impl HighWaterFile {
-    /// Reads the newest intact slot. Fails with `InvalidData` if neither slot is intact.
-    pub fn open(slots: Box<dyn SlotFile>) -> io::Result<Self> {
-        let bytes = slots.read()?;
+    /// Reads the newest intact copy. Fails with `InvalidData` if neither copy is intact.
+    pub fn open(copies: Box<dyn MarkFile>) -> io::Result<Self> {
+        let bytes = copies.read()?;
         let newest =
-            bytes.chunks(SLOT_BYTES).filter_map(HighWater::decode).max_by_key(|(sequence, _)| *sequence);
+            bytes.chunks(COPY_BYTES).filter_map(HighWater::decode).max_by_key(|(sequence, _)| *sequence);
         let (sequence, mark) =
-            newest.ok_or_else(|| damaged("the high-water mark file has no intact slot"))?;
-        Ok(HighWaterFile { slots, sequence, mark })
+            newest.ok_or_else(|| damaged("the high-water mark file has no intact copy"))?;
+        Ok(HighWaterFile { copies, sequence, mark })
     }
 
     pub fn get(&self) -> HighWater {
@@ -107,14 +107,14 @@ impl HighWaterFile {
     /// Writes a new value. It becomes durable when the kernel writes it back, or with [`HighWaterFile::sync`].
     pub fn set(&mut self, mark: HighWater) -> io::Result<()> {
         self.sequence += 1;
-        self.slots.write_at(&mark.encode(self.sequence), slot_offset(self.sequence as usize) as u64)?;
+        self.copies.write_at(&mark.encode(self.sequence), copy_offset(self.sequence as usize) as u64)?;
         self.mark = mark;
         Ok(())
     }
 
     /// Makes the newest value durable.
     pub fn sync(&self) -> io::Result<()> {
-        self.slots.sync()
+        self.copies.sync()
     }
 }
 
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_slot_leaves_the_older_value() {
+    fn a_torn_copy_leaves_the_older_value() {
         let folder = tempfile::tempdir().expect("tempdir");
         let open = || -> File {
             let mut options = OpenOptions::new();
@@ -143,7 +143,7 @@ mod tests {
         file.set(newer).expect("set");
         assert_eq!(read().expect("open").get(), newer);
 
-        let torn = slot_offset(file.sequence as usize) as u64 + 20;
+        let torn = copy_offset(file.sequence as usize) as u64 + 20;
         open().write_all_at(&[0xff; 4], torn).expect("tear");
         assert_eq!(read().expect("open").get(), older);
 

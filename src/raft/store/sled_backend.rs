@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::backend::{Batch, Pairs, SlotFile, StorageBackend, Tree, UnverifiedDatabase, damaged};
+use super::backend::{Batch, MarkFile, Pairs, StorageBackend, Tree, UnverifiedDatabase, damaged};
 use super::sync::{DurableSync, Job, Queue, Worker};
 use super::{StoreError, catch_sled_panic, high_water};
 
@@ -164,7 +164,7 @@ impl StorageBackend for SledBackend {
     }
 }
 
-impl SlotFile for File {
+impl MarkFile for File {
     fn read(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; high_water::BYTES];
         self.read_exact_at(&mut bytes, 0).map_err(|error| damaged(error.to_string()))?;

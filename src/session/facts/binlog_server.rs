@@ -61,7 +61,7 @@ fn facts(version: Version, sets: &[ResultSet]) -> Result<ServerFacts, SessionErr
         dump_clients: None,
         durability: None,
         claims: None,
-        alliance: None,
+        replication_group: None,
         routine: None,
         replica_connections: None,
     })

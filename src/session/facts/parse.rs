@@ -108,8 +108,8 @@ pub(super) fn facts(
         }),
         routine: super::inventory::read(&results),
         replica_connections: status.number("slave_connections"),
-        alliance: results
-            .get(Part::Alliance)
+        replication_group: results
+            .get(Part::ReplicationGroup)
             .zip(profile.replication_group)
             .and_then(|(set, kind)| replication_group::read(kind, set)),
     };

@@ -278,7 +278,7 @@ impl Backend for Fake {
         })
     }
 
-    async fn plan(&self, _wish: &RoleChange) -> Result<PlanView, Failure> {
+    async fn plan(&self, _request: &RoleChange) -> Result<PlanView, Failure> {
         self.plan.lock().unwrap().clone()
     }
 

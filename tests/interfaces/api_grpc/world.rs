@@ -196,7 +196,7 @@ pub fn dead() -> Finding {
         replicas,
         hard: true,
         urgent_round_done: true,
-        needs_witness: false,
+        needs_canary: false,
         text: "db1:3306 refuses connections, and both replicas are disconnected".into(),
     };
     Finding::Failure { class: Class::Primary, code: Code::DeadPrimary, evidence }
@@ -353,7 +353,7 @@ fn facts(n: u32, source: Option<u32>) -> ServerFacts {
         dump_clients: None,
         durability: None,
         claims: None,
-        alliance: None,
+        replication_group: None,
         routine: None,
         replica_connections: None,
     }

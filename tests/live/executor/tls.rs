@@ -86,7 +86,7 @@ async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install)
     }
     // Required TLS never falls back to an unencrypted channel.
     let mut options = options(1);
-    options.channels.wish = ReplicationTls::Required;
+    options.channels.tls = ReplicationTls::Required;
     let step = Step::new(target.clone(), pointed_at(&without));
     let end = run_within(&Executor::new(options), &step, Duration::from_secs(3)).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("does not offer TLS")), "{end}");

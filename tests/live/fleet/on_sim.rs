@@ -309,14 +309,14 @@ impl SimRun {
         self.record(line, outcome);
     }
 
-    fn action(&self, deed: &ScriptAction) -> Action {
+    fn action(&self, kind: &ScriptAction) -> Action {
         let source = |to: usize| SourceOptions {
             source: self.fleet.server(server_no(to)).spec.address.clone(),
             heartbeat_ms: 500,
             connect_retry_s: 1,
             gtid_slave_pos: None,
         };
-        crate::fleet::action(self.flavor, deed, source, &self.executed)
+        crate::fleet::action(self.flavor, kind, source, &self.executed)
     }
 }
 

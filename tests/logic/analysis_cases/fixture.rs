@@ -31,7 +31,7 @@ pub struct Fixture {
     pub observations: BTreeMap<ServerId, Observation>,
     pub policy: Policy,
     pub downtimes: BTreeMap<ServerId, Suspension>,
-    pub orders: BTreeMap<u64, RejoinTask>,
+    pub rejoin_tasks: BTreeMap<u64, RejoinTask>,
     pub promotion_refusal: Option<Refusal>,
     pub urgent_round_done_ms: Option<u64>,
     pub recoveries_running: bool,
@@ -49,7 +49,7 @@ impl Fixture {
             observations: BTreeMap::new(),
             policy: Policy::default(),
             downtimes: BTreeMap::new(),
-            orders: BTreeMap::new(),
+            rejoin_tasks: BTreeMap::new(),
             promotion_refusal: None,
             urgent_round_done_ms: None,
             recoveries_running: false,
@@ -113,7 +113,7 @@ impl Fixture {
             observations: &self.observations,
             policy: &self.policy,
             downtimes: &self.downtimes,
-            orders: &self.orders,
+            rejoin_tasks: &self.rejoin_tasks,
             now_ms: NOW_MS,
             urgent_round_done_ms: self.urgent_round_done_ms,
             recoveries_running: self.recoveries_running,
@@ -135,7 +135,7 @@ impl Fixture {
             since_ms: 0,
             cause: serde_json::from_value(cause.into()).expect("a cause"),
         };
-        self.orders.insert(order.id, order);
+        self.rejoin_tasks.insert(order.id, order);
     }
 
     pub fn problems(&self) -> Vec<Problem> {
@@ -215,7 +215,7 @@ fn facts(identity: Identity, channels: Vec<Channel>) -> ServerFacts {
         dump_clients: None,
         durability: None,
         claims: None,
-        alliance: None,
+        replication_group: None,
         routine: None,
         replica_connections: None,
     }

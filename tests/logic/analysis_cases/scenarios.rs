@@ -104,7 +104,7 @@ fn run_scenario(scenario: &str) -> (String, Vec<Code>) {
     for p in &problems {
         let word = |value: &dyn erased::Named| value.named();
         let hard = p.evidence.as_ref().is_some_and(|e| e.hard);
-        let flags = [(hard, ", hard"), (p.needs_witness, ", needs a witness")];
+        let flags = [(hard, ", hard"), (p.needs_canary, ", needs a witness")];
         let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
         out += &format!(
             "=> {}, class {}, {}, {}{flags}\n   {}\n",
@@ -184,7 +184,7 @@ fn apply_cluster_keyword(fleet: &mut Fixture, word: &str, value: &str) {
         "no_primary" => fleet.cluster.primary = None,
         "untold" => {
             let (event, why) = (EventId { index: 7, part: 0 }, "exit status 1".to_owned());
-            fleet.cluster.untold.insert(value.into(), DeliveryFailure { event, why });
+            fleet.cluster.delivery_failures.insert(value.into(), DeliveryFailure { event, why });
         }
         "policy.failover_stalled_commits_ms" => {
             fleet.policy.failover_stalled_commits_ms = number(word, value)
@@ -354,7 +354,7 @@ fn apply_facts_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str)
         }
         "galera" => {
             let (kind, state) = (ReplicationGroupKind::Galera, "Synced".into());
-            fleet.facts(name).alliance =
+            fleet.facts(name).replication_group =
                 Some(ReplicationGroup { kind, name: value.into(), state, members: vec![] });
         }
         _ => panic!("unknown server keyword `{word}`"),

@@ -45,7 +45,7 @@ pub fn check(
         {
             step.an_early_takeover_has_a_majority_or_no_evidence(*recovery, evidence)?;
         }
-        if let (Change::CallWitness(call), Outcome::Done { .. }) = (&command.change, outcome)
+        if let (Change::StartCanary(call), Outcome::Done { .. }) = (&command.change, outcome)
             && !step.repeated(command)
         {
             step.a_canary_check_runs_once_and_only_if_a_failover_could_start(call)?;
@@ -90,16 +90,16 @@ impl Transition<'_> {
             running.entry(&recovery.cluster).or_default().push(recovery.id);
         }
         for (cluster, ids) in &running {
-            let slot = self.after.clusters.get(*cluster).and_then(|c| c.slot);
+            let active_recovery = self.after.clusters.get(*cluster).and_then(|c| c.active_recovery);
             ensure(
-                ids.len() == 1 && slot == Some(ids[0]),
+                ids.len() == 1 && active_recovery == Some(ids[0]),
                 format!(
                     "{cluster}: recoveries {ids:?} are running, but the recovery lock is held by \
-                     {slot:?} (P3)"
+                     {active_recovery:?} (P3)"
                 ),
             )?;
         }
-        for cluster in self.after.clusters.values().filter(|c| c.slot.is_some()) {
+        for cluster in self.after.clusters.values().filter(|c| c.active_recovery.is_some()) {
             ensure(
                 running.contains_key(&cluster.id),
                 format!("{}: the recovery lock is held, but no recovery is running", cluster.id),
@@ -119,7 +119,7 @@ impl Transition<'_> {
             let by_hand =
                 matches!(entry, Entry::Command(c) if matches!(c.change, Change::FollowPrimary { .. }));
             ensure(
-                !(moved && by_hand) || old.slot.is_none(),
+                !(moved && by_hand) || old.active_recovery.is_none(),
                 format!("{id}: an external primary change was recorded during a recovery"),
             )?;
             ensure(
@@ -254,13 +254,13 @@ impl Transition<'_> {
                 cluster.members.contains_key(primary),
                 format!("{}: primary {primary} is not a member", cluster.id),
             )?;
-            let against = self.after.orders.values().find(|o| &o.target.server == primary);
+            let against = self.after.rejoin_tasks.values().find(|o| &o.target.server == primary);
             ensure(against.is_none(), format!("primary {primary} has a rejoin task, which would fence it"))?;
         }
         for recovery in self.after.recoveries.values().filter(|r| r.running()) {
             let Some(decision) = &recovery.decision else { continue };
             let candidate = &decision.candidate.server;
-            let against = self.after.orders.values().find(|o| &o.target.server == candidate);
+            let against = self.after.rejoin_tasks.values().find(|o| &o.target.server == candidate);
             ensure(
                 against.is_none(),
                 format!("candidate {candidate} has a rejoin task, which would fence it"),
@@ -304,7 +304,7 @@ impl Transition<'_> {
 
     fn expired_blocks_and_suspensions_are_removed(&self, command: &Command) -> CheckResult {
         let now = self.after.log_time_ms;
-        let block = self.after.blocks.values().any(|b| b.lifted.is_none() && b.until_ms <= now);
+        let block = self.after.cooldowns.values().any(|b| b.lifted.is_none() && b.until_ms <= now);
         let pauses = self.after.downtimes.values().chain(self.after.maintenance.values());
         let pause = pauses.into_iter().any(|p| p.until_ms <= now);
         // A repeated request returns before expiry is processed. A suspension of zero length expires with the
@@ -392,7 +392,7 @@ impl Transition<'_> {
     /// block.
     fn no_failover_within_a_block(&self, start: &StartRecovery) -> CheckResult {
         let now = self.after.log_time_ms;
-        let active = self.before.blocks.values().find(|b| {
+        let active = self.before.cooldowns.values().find(|b| {
             b.cluster == start.cluster && b.class == start.class && b.lifted.is_none() && b.until_ms > now
         });
         let waived = start.kind == RecoveryKind::Forced && start.waived.contains(&Waiver::Block);
@@ -445,7 +445,7 @@ impl Transition<'_> {
     /// A recovery starts only if the recovery lock is free, or if a failover supersedes an aborted holder,
     /// which the same command then finishes as cancelled (P3).
     fn only_a_failover_supersedes_and_only_an_aborted_recovery(&self, start: &StartRecovery) -> CheckResult {
-        let holder = self.before.clusters[&start.cluster].slot;
+        let holder = self.before.clusters[&start.cluster].active_recovery;
         let started = &self.after.recoveries[&self.index];
         ensure(
             started.supersedes == holder,
@@ -473,13 +473,13 @@ impl Transition<'_> {
         call: &StartCanaryCheck,
     ) -> CheckResult {
         let cluster = &self.before.clusters[&call.cluster];
-        ensure(cluster.slot.is_none(), "a canary check started during a recovery")?;
+        ensure(cluster.active_recovery.is_none(), "a canary check started during a recovery")?;
         ensure(
             self.after.suspension_refusal(cluster).is_none()
                 && self.after.automatic_rate_refusal(cluster, Class::Primary).is_none(),
             "a canary check started although no failover could start",
         )?;
-        let open = cluster.witness.as_ref().is_some_and(|w| !w.settled || !w.answered);
+        let open = cluster.canary.as_ref().is_some_and(|w| !w.settled || !w.answered);
         ensure(!open, "a second canary check started during one outage")?;
         let replica = cluster.members.get(&call.replica);
         ensure(
@@ -494,7 +494,7 @@ impl Transition<'_> {
             .filter(|t| t.age_ms <= self.before.policy.verdict_fresh_for_ms)
             .map(|t| &t.verdict)
             .filter(|v| voters.get(&v.node) == Some(&v.incarnation) && v.epoch == cluster.epoch)
-            .filter(|v| v.failure().is_some_and(|(_, _, e)| e.needs_witness && e.urgent_round_done))
+            .filter(|v| v.failure().is_some_and(|(_, _, e)| e.needs_canary && e.urgent_round_done))
             .map(|v| v.node)
             .collect();
         ensure(

@@ -175,7 +175,7 @@ fn has_too_few_ackers(world: &World, primary: ServerNo, is_lost: impl Fn(&Member
                 .values()
                 .any(|operation| operation.changed_servers().any(|changed| *changed == member.server));
         // Quorate does not undo an operator's move to gain a semi-sync replica.
-        let requested = state.operations.values().filter(|op| !op.each && op.course == OperationStatus::Done);
+        let requested = state.operations.values().filter(|op| !op.each && op.status == OperationStatus::Done);
         let last_move = requested
             .flat_map(|operation| operation.stages.iter().flatten())
             .filter(|job| job.server == member.server)
@@ -303,9 +303,9 @@ const SLOW_BACKLOG: usize = 20;
 
 /// Checks that every operation has completed or been rolled back.
 fn check_operations_ended(world: &World) -> Result<(), String> {
-    let mut open = world.group.state.operations.values().filter(|operation| !operation.course.ended());
+    let mut open = world.group.state.operations.values().filter(|operation| !operation.status.ended());
     let open = open.find(|operation| !waits_for_a_slow_server(world, operation));
-    open.map_or(Ok(()), |o| Err(format!("operation {} ({}) is {}", o.id, o.wish, o.course.name())))
+    open.map_or(Ok(()), |o| Err(format!("operation {} ({}) is {}", o.id, o.description, o.status.name())))
 }
 
 /// Checks the source of each replica that the last successful recovery reports as repointed.
@@ -324,12 +324,12 @@ fn check_repointed_sources(world: &World, primary: ServerNo) -> Result<(), Strin
         };
         let Some(server_no) = world.server_at(&member.address) else { continue };
         let is_moving = |operation: &Operation| {
-            !operation.course.ended() && operation.changed_servers().any(|changed| changed == id)
+            !operation.status.ended() && operation.changed_servers().any(|changed| changed == id)
         };
         if state
             .operations
             .values()
-            .any(|operation| is_left_unrestored(&operation.course, id) || is_moving(operation))
+            .any(|operation| is_left_unrestored(&operation.status, id) || is_moving(operation))
         {
             continue;
         }
@@ -349,7 +349,7 @@ fn check_repointed_sources(world: &World, primary: ServerNo) -> Result<(), Strin
             (last_success.map(|recovery| recovery.id), reseeds.filter_map(|reseed| reseed.ended_ms).max());
         let later_operations = state.operations.values().rev().take_while(|o| Some(o.id) > placed_at);
         let moved = later_operations
-            .filter(|o| o.course == OperationStatus::Done && o.ended_ms > reseeded_ms)
+            .filter(|o| o.status == OperationStatus::Done && o.ended_ms > reseeded_ms)
             .flat_map(|o| o.stages.iter().flatten());
         let new_source =
             moved.filter(|job| &job.server == id).find_map(|job| cluster.members.get(job.source()?));
@@ -375,7 +375,7 @@ fn check_repointed_sources(world: &World, primary: ServerNo) -> Result<(), Strin
 fn was_rolled_back(world: &World, server: &ServerId, server_no: ServerNo) -> bool {
     let state = &world.group.state;
     let not_completed =
-        state.operations.values().filter(|operation| operation.course != OperationStatus::Done);
+        state.operations.values().filter(|operation| operation.status != OperationStatus::Done);
     let jobs = not_completed
         .flat_map(|operation| operation.stages.iter().flatten())
         .filter(|job| job.server == *server);
@@ -388,6 +388,6 @@ fn was_rolled_back(world: &World, server: &ServerId, server_no: ServerNo) -> boo
 }
 
 /// Returns whether an operation ended and listed the server as not rolled back.
-fn is_left_unrestored(course: &OperationStatus, server: &ServerId) -> bool {
-    matches!(course, OperationStatus::Unfinished { left, .. } if left.iter().any(|(id, _)| id == server))
+fn is_left_unrestored(status: &OperationStatus, server: &ServerId) -> bool {
+    matches!(status, OperationStatus::Unfinished { left, .. } if left.iter().any(|(id, _)| id == server))
 }

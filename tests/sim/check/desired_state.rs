@@ -32,11 +32,12 @@ impl Check for DesiredState {
 pub fn check_semi_sync_restored(world: &World) -> Result<(), String> {
     let state = &world.group.state;
     let (Some(acks), Some(primary)) = (world.semi_sync_acks, world.primary()) else { return Ok(()) };
-    let Some(cluster) = state.clusters.values().next().filter(|cluster| cluster.slot.is_none()) else {
+    let Some(cluster) = state.clusters.values().next().filter(|cluster| cluster.active_recovery.is_none())
+    else {
         return Ok(());
     };
     let source = world.fleet.server(primary);
-    let is_busy = state.operations.values().any(|operation| !operation.course.ended());
+    let is_busy = state.operations.values().any(|operation| !operation.status.ended());
     // The convergence checker verifies that the primary is writable and that operations end.
     if is_busy || !source.runs() || source.switches.read_only {
         return Ok(());

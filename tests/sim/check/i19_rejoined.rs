@@ -40,11 +40,11 @@ impl Check for Rejoined {
 
     fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         let Some((_, command, _)) = applied_command(event) else { return Ok(()) };
-        let Change::AdvanceOrder { order, stage } = &command.change else { return Ok(()) };
+        let Change::AdvanceRejoinTask { task: order, stage } = &command.change else { return Ok(()) };
         // The servers were compared before the proposal, however late it is committed.
         let proposed = world.proposed.get(&(command.node, command.term, command.at_ms));
         let proposed = proposed.copied().unwrap_or(at);
-        if let Some(order) = world.group.state.orders.get(order) {
+        if let Some(order) = world.group.state.rejoin_tasks.get(order) {
             self.targets.insert(order.id, (order.target.address.clone(), order.cause));
         }
         let (id, order) = (*order, self.targets.get(order));
@@ -102,7 +102,7 @@ impl Check for Rejoined {
             .is_empty();
         // A failover that has compared the binlogs of an intermediate source knows no position of the old primary.
         let state = &world.group.state;
-        let recovery = state.orders.get(&id).and_then(|task| state.recoveries.get(&task.recovery));
+        let recovery = state.rejoin_tasks.get(&id).and_then(|task| state.recoveries.get(&task.recovery));
         let has_no_position = !server.spec.has_gtids()
             && recovery.is_some_and(|recovery| {
                 let found = recovery.decision.as_ref().and_then(|made| made.special.by_position.as_ref());

@@ -106,7 +106,7 @@ fn is_primary_down(world: &World) -> bool {
 /// Returns whether the log has conclusive failure verdicts from a majority, no verdict holds them up, and no
 /// recovery is running.
 fn is_failover_due(world: &World) -> bool {
-    let idle = world.group.state.clusters.values().any(|cluster| cluster.slot.is_none());
+    let idle = world.group.state.clusters.values().any(|cluster| cluster.active_recovery.is_none());
     let doubted = voter_verdicts(world).iter().any(|verdict| contradicts_failure(verdict))
         && !is_majority(world, is_hard);
     idle && is_majority(world, calls_for_failover) && !doubted

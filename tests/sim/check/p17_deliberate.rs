@@ -33,12 +33,12 @@ impl Check for Deliberate {
             Some(Change::FinishOperation { operation, .. }) => {
                 let operation = world.group.state.operations.get(operation);
                 let requested = operation
-                    .filter(|operation| !operation.each && operation.course == OperationStatus::Done);
+                    .filter(|operation| !operation.each && operation.status == OperationStatus::Done);
                 let jobs = requested.into_iter().flat_map(|operation| operation.stages.iter().flatten());
                 let stops = jobs.filter(|job| {
                     matches!(
-                        job.deed,
-                        JobKind::Tend { chore: ServerCommand::Replicate { on: false, .. }, .. }
+                        job.kind,
+                        JobKind::Tend { command: ServerCommand::Replicate { on: false, .. }, .. }
                     )
                 });
                 self.stopped.extend(stops.map(|job| (job.server.clone(), world.now)));

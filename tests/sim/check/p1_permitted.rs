@@ -28,7 +28,7 @@ impl Check for Permitted {
         // The end of a reseed may create an operation or a rejoin task.
         let state = &world.group.state;
         let has_follow_up =
-            |index| state.operations.contains_key(&index) || state.orders.contains_key(&index);
+            |index| state.operations.contains_key(&index) || state.rejoin_tasks.contains_key(&index);
         if let Some((index, command, _)) = applied_command(event)
             && (authorizes_steps(&command.change) || has_follow_up(index))
         {
@@ -70,12 +70,12 @@ fn authorizes_steps(change: &Change) -> bool {
         Change::StartRecovery(_)
             | Change::Publish { .. }
             | Change::FinishRecovery { candidate_open: true, .. }
-            | Change::IssueOrder { .. }
+            | Change::CreateRejoinTask { .. }
             | Change::StartOperation(_)
             | Change::StartReseed(_)
             | Change::StartAutomaticReseed(_)
             | Change::ReplacePrimary { .. }
-            | Change::CallWitness(_)
+            | Change::StartCanary(_)
     )
 }
 
@@ -102,7 +102,7 @@ fn is_desired(world: &World, server: ServerNo, action: &str, statement: &Stateme
     match statement {
         _ if action == "restart_receiver" => {
             cluster
-                .witness
+                .canary
                 .as_ref()
                 .is_none_or(|canary| canary.settled || canary.target.server != member.server)
                 && member.source.is_some()

@@ -37,7 +37,7 @@ impl Check for ProceduresEnd {
     fn end(&mut self, world: &World) -> Result<(), String> {
         let state = &world.group.state;
         // `converges` judges the recoveries and operations for which a procedure may be waiting.
-        if state.operations.values().any(|operation| !operation.course.ended())
+        if state.operations.values().any(|operation| !operation.status.ended())
             || state.recoveries.values().any(|recovery| recovery.running())
         {
             return Ok(());
@@ -69,10 +69,11 @@ fn unfinished_reseeds(world: &World) -> impl Iterator<Item = &Reseed> {
 /// inside an incomplete transaction and 120 s for an operator, and `quorate replica start` waits 45 s for the source.
 /// Such an applier also keeps a fence from getting further than `offline_mode`.
 pub fn needs_overtime(world: &World) -> bool {
-    let running = world.group.state.operations.values().filter(|operation| !operation.course.ended());
+    let running = world.group.state.operations.values().filter(|operation| !operation.status.ended());
     let mut jobs = running.flat_map(|operation| operation.stages.iter().flatten());
-    jobs.any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::Replicate { on: true, .. }, .. }))
-        || unfinished_reseeds(world).next().is_some()
+    jobs.any(|job| {
+        matches!(job.kind, JobKind::Tend { command: ServerCommand::Replicate { on: true, .. }, .. })
+    }) || unfinished_reseeds(world).next().is_some()
         || world.fleet.servers().iter().any(|server| {
             server.switches.offline && server.channels.iter().any(|channel| channel.gives_up_ms.is_some())
         })

@@ -87,8 +87,10 @@ impl Check for Acknowledged {
             }
             _ => {}
         }
-        if let Some((Change::AdvanceOrder { order, stage: RejoinTaskStage::Quarantined { why, .. } }, _)) =
-            applied_change(event)
+        if let Some((
+            Change::AdvanceRejoinTask { task: order, stage: RejoinTaskStage::Quarantined { why, .. } },
+            _,
+        )) = applied_change(event)
             && why.starts_with("no confirmed write was lost")
         {
             return self.check_nothing_stranded(*order, world);
@@ -144,7 +146,7 @@ impl Acknowledged {
     /// Checks that the primary has every row which the server of a rejoin task has acknowledged and still holds.
     fn check_nothing_stranded(&self, task: u64, world: &World) -> Result<(), String> {
         let target =
-            world.group.state.orders.get(&task).and_then(|task| world.server_at(&task.target.address));
+            world.group.state.rejoin_tasks.get(&task).and_then(|task| world.server_at(&task.target.address));
         let (Some(old), Some(new)) = (target, world.primary()) else { return Ok(()) };
         if self.timeout_made_finite || may_have_reused_gtids(world) || world.impostors.since(new).is_some() {
             return Ok(());

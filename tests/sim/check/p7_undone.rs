@@ -52,7 +52,7 @@ impl Check for Undone {
         for target in revoked.map(|revoked| &revoked.target) {
             let Some(server_no) = world.server_at(&target.address) else { continue };
             // `converges` checks that operations end.
-            let mut open = state.operations.values().filter(|operation| !operation.course.ended());
+            let mut open = state.operations.values().filter(|operation| !operation.status.ended());
             let is_moving =
                 open.any(|operation| operation.changed_servers().any(|changed| *changed == target.server));
             let holds_lost_transactions = awaits_decision_on_rewind(world)
@@ -96,11 +96,11 @@ fn is_receiver_stopped(world: &World, no: ServerNo) -> bool {
 /// Returns whether the last completed request to stop or start the server's replication was a stop.
 fn is_stopped_on_request(world: &World, server: &ServerId) -> bool {
     let done =
-        world.group.state.operations.values().filter(|op| !op.each && op.course == OperationStatus::Done);
+        world.group.state.operations.values().filter(|op| !op.each && op.status == OperationStatus::Done);
     let jobs =
         done.flat_map(|operation| operation.stages.iter().flatten()).filter(|job| job.server == *server);
-    let last = jobs.rev().find_map(|job| match job.deed {
-        JobKind::Tend { chore: ServerCommand::Replicate { on, .. }, .. } => Some(on),
+    let last = jobs.rev().find_map(|job| match job.kind {
+        JobKind::Tend { command: ServerCommand::Replicate { on, .. }, .. } => Some(on),
         _ => None,
     });
     last == Some(false)

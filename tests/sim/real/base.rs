@@ -11,7 +11,7 @@ use std::{
 use quorate_raft::{
     OpenError, Options,
     ports::{
-        Batch, Directory, Disk, Job, Pairs, Queue, SlotFile, StorageBackend, Tree, UnverifiedDatabase, Worker,
+        Batch, Directory, Disk, Job, MarkFile, Pairs, Queue, StorageBackend, Tree, UnverifiedDatabase, Worker,
     },
 };
 
@@ -51,7 +51,7 @@ impl Disk for SimDisk {
         let found = UnverifiedDatabase {
             folder: PathBuf::from(format!("/node{}/{}", self.node, self.incarnation)),
             base: Arc::new(SimBase(self.disk.clone())),
-            mark: Box::new(SimSlots(self.disk.clone())),
+            mark: Box::new(SimMarkFile(self.disk.clone())),
             queue: Box::new(queue),
             guard: Box::new(()),
         };
@@ -92,9 +92,9 @@ impl StorageBackend for SimBase {
     }
 }
 
-struct SimSlots(Arc<SimulatedDisk>);
+struct SimMarkFile(Arc<SimulatedDisk>);
 
-impl SlotFile for SimSlots {
+impl MarkFile for SimMarkFile {
     fn read(&self) -> io::Result<Vec<u8>> {
         Ok(self.0.mark())
     }

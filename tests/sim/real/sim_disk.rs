@@ -46,7 +46,7 @@ pub struct Lost {
     pub vote: bool,
     /// Number of log entries in those batches.
     pub entries: usize,
-    /// Whether the high-water mark file has a half-written slot.
+    /// Whether the high-water mark file has a half-written copy.
     pub torn: bool,
 }
 

@@ -60,8 +60,8 @@ macro_rules! generators {
 
 generators! {
     common: AdoptCluster, UpdateMembers, SetPrimary, FollowPrimary, ForgetServer, ForgetCluster, SetAlias,
-        SetDurability, ReportVerdict, StartRecovery, CallWitness, SettleWitness, TakeOver, DecidePromotion,
-        NextCandidate, BeginUndo, RecordIntent, Publish, RecordSteps, FinishRecovery, AdvanceOrder,
+        SetDurability, ReportVerdict, StartRecovery, StartCanary, SettleCanary, TakeOver, DecidePromotion,
+        NextCandidate, BeginUndo, RecordIntent, Publish, RecordSteps, FinishRecovery, AdvanceRejoinTask,
         Acknowledge, SetRecoveries, ObserveRecoveries, SetDowntime, SetMaintenance, SetPromotionRule, SetTag,
         SetPolicy, ConfirmMember, Note, Tick, RaiseFeatureLevel;
     |i|
@@ -75,7 +75,7 @@ generators! {
         vec![step()] },
     FinishOperation => Change::FinishOperation { operation: last(&i.state.operations), left: i.flag().then(||
         (i.server(), why())).into_iter().collect(), steps: vec![] },
-    IssueOrder => Change::IssueOrder { cluster: i.id(), epoch: i.cluster.epoch, server: i.server(), cause: if
+    CreateRejoinTask => Change::CreateRejoinTask { cluster: i.id(), epoch: i.cluster.epoch, server: i.server(), cause: if
         i.flag() { RejoinCause::Writable } else { RejoinCause::LeftBehind }, why: why() },
     RecordObservation => Change::RecordObservation(Box::new(ObservedFailure { cluster: i.id(), epoch:
         i.cluster.epoch, code: Code::DeadPrimary, old_primary: "db00:3306".into(), candidate: None, why:
@@ -111,8 +111,8 @@ generators! {
     RecordDuplicate => Change::RecordDuplicate { cluster: i.id(), server: i.server(), duplicate: None },
     StartAutomaticReseed => Change::StartAutomaticReseed(Box::new(i.reseed())),
     RecordUnconfirmed => Change::RecordUnconfirmed(Box::new(quorate_core::structure::rejoin_tasks::Unconfirmed {
-        task: last(&i.state.orders), errant: i.gtids(), shared: i.gtids(), last_binlog: "binlog.000001".into() })),
-    RecordUnprotectedWrites => Change::RecordUnprotectedWrites { order: last(&i.state.orders) },
+        task: last(&i.state.rejoin_tasks), errant: i.gtids(), shared: i.gtids(), last_binlog: "binlog.000001".into() })),
+    RecordUnprotectedWrites => Change::RecordUnprotectedWrites { task: last(&i.state.rejoin_tasks) },
     RecordRewind => Change::RecordRewind { cluster: i.id(), generation: i.cluster.generation, server:
         i.server(), rewind: Box::new(Rewind { lost: i.gtids(), kept: i.gtids(), holders:
         i.cluster.members.keys().take(2).cloned().collect(), is_accepted: false }) },
@@ -231,12 +231,12 @@ impl Input<'_> {
     }
 
     fn operation(&self) -> StartOperation {
-        let chore = ServerCommand::Replicate { channel: String::new(), on: self.flag() };
+        let command = ServerCommand::Replicate { channel: String::new(), on: self.flag() };
         StartOperation {
             cluster: self.id(),
             epoch: self.cluster.epoch,
-            wish: why(),
-            stages: vec![vec![Job { server: self.server(), deed: JobKind::Tend { chore, back: None } }]],
+            description: why(),
+            stages: vec![vec![Job { server: self.server(), kind: JobKind::Tend { command, back: None } }]],
             through: [].into(),
             drained: [].into(),
             each: self.draw.request.is_multiple_of(3),

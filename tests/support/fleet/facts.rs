@@ -88,7 +88,7 @@ impl SimServer {
             dump_clients: None,
             durability: None,
             claims: None,
-            alliance: None,
+            replication_group: None,
             routine: None,
             replica_connections: None,
         }

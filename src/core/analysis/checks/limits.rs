@@ -161,7 +161,7 @@ mod tests {
             observations: &case.observations,
             policy: &case.policy,
             downtimes: &BTreeMap::new(),
-            orders: &BTreeMap::new(),
+            rejoin_tasks: &BTreeMap::new(),
             now_ms: NOW_MS,
             urgent_round_done_ms: None,
             recoveries_running: false,

@@ -120,7 +120,7 @@ mod tests {
             observations: &BTreeMap::from([(id(2), observation)]),
             policy: &Policy::default(),
             downtimes: &Default::default(),
-            orders: &Default::default(),
+            rejoin_tasks: &Default::default(),
             now_ms: 0,
             urgent_round_done_ms: None,
             recoveries_running: false,

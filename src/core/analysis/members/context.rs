@@ -19,7 +19,7 @@ pub(super) fn problems<'a>(view: &View<'a>, server: &ServerView<'a>) -> impl Ite
 
 /// Describes a replica that looks healthy, but gets nothing through one of the intermediate sources above it.
 fn cut_off<'a>(view: &View<'a>, server: &ServerView<'a>) -> Option<String> {
-    let is_replica = !server.is_primary && server.member.is_in_service() && server.order.is_none();
+    let is_replica = !server.is_primary && server.member.is_in_service() && server.task.is_none();
     if !is_replica || view.recoveries_running || replication::is_halted(server) {
         return None;
     }
@@ -33,7 +33,7 @@ fn cut_off<'a>(view: &View<'a>, server: &ServerView<'a>) -> Option<String> {
         let above = source.filter(|source| view.cluster.primary.as_ref() != Some(&source.server))?;
         let above = ServerView::new(view, None, above);
         let is_lost = !receives && matches!(above.presence, ServerReachability::Away { .. });
-        let waits_to_rejoin = above.order.is_some()
+        let waits_to_rejoin = above.task.is_some()
             && above.channel.is_some_and(|channel| channel.receiver == Receiver::Stopped);
         // A move stops replication on purpose, but may fail to get the replica away from a lost source.
         if is_lost || !server.recovery_runs && (waits_to_rejoin || replication::is_halted(&above)) {

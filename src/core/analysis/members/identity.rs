@@ -54,10 +54,10 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Info,
         repair: Repair::Nothing,
         describes: "a server belongs to Group Replication or Galera, so its replicas are not promoted",
-        applies: |s| s.facts.is_some_and(|facts| facts.alliance.is_some()),
+        applies: |s| s.facts.is_some_and(|facts| facts.replication_group.is_some()),
         says: |s| {
-            let alliance = s.facts.and_then(|facts| facts.alliance.as_ref());
-            let group = alliance.map(|a| format!("{a}, {}", a.state)).unwrap_or_default();
+            let replication_group = s.facts.and_then(|facts| facts.replication_group.as_ref());
+            let group = replication_group.map(|a| format!("{a}, {}", a.state)).unwrap_or_default();
             format!("{} belongs to {group}; that group handles its failure", s.title())
         },
     },

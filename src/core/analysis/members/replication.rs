@@ -122,7 +122,7 @@ fn error_cause(number: u32) -> Option<&'static str> {
 /// Describes what is stopped on a server that should replicate. Members that are out of service or have a
 /// rejoin task are covered by other rows.
 fn stopped(s: &ServerView<'_>) -> Option<String> {
-    let in_service = s.member.is_in_service() && s.order.is_none();
+    let in_service = s.member.is_in_service() && s.task.is_none();
     let expected = !s.is_primary && in_service && s.cluster.primary.is_some();
     let facts = s.facts.filter(|_| expected)?;
     let Some(channel) = s.channel else {

@@ -12,7 +12,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         code: Code::WritableReplica,
         class: Class::Settings,
         severity: Severity::Critical,
-        repair: Repair::StandingOrder,
+        repair: Repair::RejoinTask,
         describes: "a server other than the primary is writable (risk of split brain)",
         applies: |s| is_settled_non_primary(s) && s.facts.is_some_and(|facts| facts.writable()),
         says: writable,
@@ -42,13 +42,12 @@ pub(super) const ROWS: &[MemberRow] = &[
         code: Code::LeftBehindReplica,
         class: Class::None,
         severity: Severity::Warning,
-        repair: Repair::StandingOrder,
+        repair: Repair::RejoinTask,
         describes: "the last failover or switchover did not point a replica at the new primary",
         applies: |s| {
             is_settled_non_primary(s)
                 && s.member.is_in_service()
-                && (s.order.is_some_and(|order| order.cause == RejoinCause::LeftBehind)
-                    || dead_end(s).is_some())
+                && (s.task.is_some_and(|task| task.cause == RejoinCause::LeftBehind) || dead_end(s).is_some())
         },
         says: |s| {
             if let Some(end) = dead_end(s) {
@@ -59,9 +58,9 @@ pub(super) const ROWS: &[MemberRow] = &[
                     end.address
                 );
             }
-            let order = s.order.map(|order| order.id).unwrap_or_default();
+            let task = s.task.map(|task| task.id).unwrap_or_default();
             format!(
-                "{} was left behind by the last failover or switchover; rejoin task {order} will \
+                "{} was left behind by the last failover or switchover; rejoin task {task} will \
                  point it at {} {}",
                 s.title(),
                 primary(s),
@@ -96,7 +95,7 @@ pub(super) const ROWS: &[MemberRow] = &[
 /// Returns an out-of-service server in a replica's chain of sources, unless a rejoin task will change that.
 fn dead_end<'a>(s: &ServerView<'a>) -> Option<&'a Member> {
     let members = &s.cluster.members;
-    let sources = std::iter::successors(s.source.filter(|_| s.order.is_none()), |member| {
+    let sources = std::iter::successors(s.source.filter(|_| s.task.is_none()), |member| {
         members.get(member.source.as_ref()?)
     });
     // A ring has no end, so the walk is limited.
@@ -123,8 +122,8 @@ fn primary(s: &ServerView<'_>) -> String {
 }
 
 fn writable(s: &ServerView<'_>) -> String {
-    let what = match (s.order, s.policy.on_writable_replica) {
-        (Some(order), _) => format!("rejoin task {} is making it read-only", order.id),
+    let what = match (s.task, s.policy.on_writable_replica) {
+        (Some(task), _) => format!("rejoin task {} is making it read-only", task.id),
         (None, _) if s.cluster.was_found_writable(&s.member.server) => format!(
             "it was so when it was discovered, so Quorate leaves it alone. If it is a replica, run `quorate \
              read-only on {}`; otherwise put it in downtime",

@@ -86,7 +86,7 @@ pub struct ServerView<'a> {
     /// The server's downtime. It is appended to each of its problems.
     pub downtime: Option<&'a Suspension>,
     /// The server's rejoin task.
-    pub order: Option<&'a RejoinTask>,
+    pub task: Option<&'a RejoinTask>,
     /// The reason why a failover would be refused now, if that was evaluated.
     pub nobody: Option<&'a Refusal>,
     /// Whether a recovery is running in the cluster, the probe results are still settling after one, or an
@@ -133,7 +133,7 @@ impl<'a> ServerView<'a> {
                 .filter(|m| view.downtimes.contains_key(&m.server))
                 .count(),
             downtime: view.downtimes.get(&member.server),
-            order: view.orders.values().find(|order| order.target.server == member.server),
+            task: view.rejoin_tasks.values().find(|task| task.target.server == member.server),
             nobody: failover_refusal,
             recovery_runs: view.recoveries_running || view.moving.contains(&member.server),
             primary_may_change: view.recoveries_running,

@@ -11,9 +11,9 @@ pub(super) const ROWS: &[MemberRow] = &[MemberRow {
     severity: Severity::Warning,
     repair: Repair::Nothing,
     describes: "events cannot be delivered to a hook, webhook or store",
-    applies: |s| s.is_primary && !s.cluster.untold.is_empty(),
+    applies: |s| s.is_primary && !s.cluster.delivery_failures.is_empty(),
     says: |s| {
-        let each = s.cluster.untold.iter().map(|(sink, failure)| {
+        let each = s.cluster.delivery_failures.iter().map(|(sink, failure)| {
             // Such a failure carries the id that follows all events of a log entry.
             // A store's failure concerns the current primary, not one event.
             match failure.event == EventId::after(failure.event.index) {

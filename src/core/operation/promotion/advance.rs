@@ -80,7 +80,7 @@ impl PromotionMachine {
     /// Returns the canary replica if another leader began its restart and the result is still unknown.
     fn other_leaders_canary(&self, context: &Context<'_>) -> Option<Target> {
         let cluster = context.state.clusters.get(&self.recovery.cluster)?;
-        let canary = cluster.witness.as_ref().filter(|w| w.owner != self.recovery.owner && !w.settled)?;
+        let canary = cluster.canary.as_ref().filter(|w| w.owner != self.recovery.owner && !w.settled)?;
         Some(canary.target.clone())
     }
 

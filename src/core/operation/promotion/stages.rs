@@ -242,7 +242,7 @@ impl PromotionMachine {
     /// unresponsive host. It is waited for only if the decision needs it or an operator requested the
     /// failover. In that case the primary may be alive and may have sent it more since the last probe.
     fn waiting_for_stops(&self, context: &Context<'_>) -> bool {
-        let canary = context.state.clusters.get(&self.recovery.cluster).and_then(|c| c.witness.as_ref());
+        let canary = context.state.clusters.get(&self.recovery.cluster).and_then(|c| c.canary.as_ref());
         let canary = canary.filter(|_| self.recovery.requested_by.is_none());
         let mut stopping = self.running.values().filter(|r| r.purpose == StepPurpose::Revoke);
         stopping.any(|r| canary.is_none_or(|canary| canary.target.server != r.step.target.server))

@@ -43,8 +43,8 @@ fn failover_runs_its_stages_in_order() {
     assert!(order.is_sorted(), "{:?}", world.trace);
     assert_eq!(world.recovery().ending, Some(Ending::Succeeded));
     assert_eq!(world.state.clusters[&ClusterId("c".into())].primary, Some(id(2)));
-    assert_eq!(world.state.blocks.len(), 1);
-    assert_eq!(world.state.orders.len(), 1);
+    assert_eq!(world.state.cooldowns.len(), 1);
+    assert_eq!(world.state.rejoin_tasks.len(), 1);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn semi_sync_failover_is_rolled_back_if_too_many_ackers_are_unreachable() {
         world.trace.contains(&"start_receiver db3".to_owned()),
         "a step with an unknown result is rolled back too"
     );
-    assert!(world.state.blocks.is_empty(), "an incomplete recovery must not start a cooldown");
+    assert!(world.state.cooldowns.is_empty(), "an incomplete recovery must not start a cooldown");
 }
 
 #[test]
@@ -169,11 +169,11 @@ fn server_rejoining_the_replaced_primary_is_compared_again() {
         since_ms: 0,
         cause: Default::default(),
     };
-    world.state.orders.insert(7, order);
+    world.state.rejoin_tasks.insert(7, order);
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Succeeded));
-    assert_eq!(world.state.orders[&7].stage, RejoinTaskStage::Fenced);
-    let outcome = world.commit(Change::AdvanceOrder { order: 7, stage: RejoinTaskStage::Rejoined });
+    assert_eq!(world.state.rejoin_tasks[&7].stage, RejoinTaskStage::Fenced);
+    let outcome = world.commit(Change::AdvanceRejoinTask { task: 7, stage: RejoinTaskStage::Rejoined });
     assert!(matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
 }
 
@@ -251,7 +251,8 @@ fn possibly_writable_candidate_is_fenced_before_another_is_promoted() {
             MemberState::Replaced,
             "it must not be a candidate in the next recovery"
         );
-        let ordered: Vec<_> = world.state.orders.values().map(|o| (&o.target.server, &o.stage)).collect();
+        let ordered: Vec<_> =
+            world.state.rejoin_tasks.values().map(|o| (&o.target.server, &o.stage)).collect();
         assert_eq!(ordered, [(&id(2), &RejoinTaskStage::Waiting)]);
     }
 }
@@ -278,8 +279,8 @@ fn a_switchover_fences_before_it_decides_and_keeps_the_old_primary_as_a_replica(
     assert!(world.position("make_read_only") < world.position("decide_promotion"), "{:?}", world.trace);
     assert!(world.trace.contains(&"point db1".to_owned()));
     assert_eq!(world.recovery().ending, Some(Ending::Succeeded));
-    assert!(world.state.blocks.is_empty());
-    assert!(world.state.orders.is_empty());
+    assert!(world.state.cooldowns.is_empty());
+    assert!(world.state.rejoin_tasks.is_empty());
 }
 
 #[test]
@@ -325,7 +326,7 @@ fn next_leader_finishes_the_recovery_from_any_step() {
         assert!(cleared.starts_with("kill_predecessors"), "{point}: {cleared}");
         let ends = world.state.audit.iter().filter(|a| a.kind == crate::replicated::EventKind::RecoveryEnded);
         assert_eq!(ends.count(), 1, "{point}");
-        assert!(world.state.clusters[&ClusterId("c".into())].slot.is_none());
+        assert!(world.state.clusters[&ClusterId("c".into())].active_recovery.is_none());
     }
 }
 

@@ -186,7 +186,9 @@ impl ReseedMachine {
             return copy_failed(attempt, "it stood still while the donor's replication fell behind".into());
         }
         let version = turn.cluster.members.get(&donor.server).and_then(|m| m.version.parse::<Version>().ok());
-        if turn.cluster.slot.is_some() && version.is_some_and(|v| !v.at_least(FIRST_NON_BLOCKING_DONOR)) {
+        if turn.cluster.active_recovery.is_some()
+            && version.is_some_and(|v| !v.at_least(FIRST_NON_BLOCKING_DONOR))
+        {
             return copy_failed(
                 attempt,
                 "it was stopped, because the donor's lock would delay a recovery".into(),

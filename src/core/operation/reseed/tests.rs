@@ -231,7 +231,7 @@ fn a_new_leader_can_take_over_after_every_turn() {
             let mut other = world.clone();
             assert!(other.finish().starts_with("done"), "{flavor} {stages:?}: {:?}", other.reseed());
             assert_eq!(other.reseed().attempts.len(), 1, "{flavor} {stages:?}");
-            assert!(other.is_in_service() && other.fixture.state.orders.is_empty());
+            assert!(other.is_in_service() && other.fixture.state.rejoin_tasks.is_empty());
             assert_eq!(other.fixture.facts(4).channels[0].delay_s, 60);
             assert_eq!(other.fixture.facts(4).semi_sync.replica_enabled, Some(false));
             let is_recorded = other.fixture.cluster().durability.ackers().contains(&id(4));

@@ -14,24 +14,24 @@ use quorate_model::{facts::Receiver, server::ClusterId};
 pub(crate) const RESTART_TIMEOUT_MS: u64 = 10_000;
 
 /// Returns the sequence that the leader runs right after committing its choice of a canary.
-pub fn restart(cluster: ClusterId, witness: CanaryCheck) -> impl Sequence {
-    Restart { cluster, witness, phase: Phase::Start }
+pub fn restart(cluster: ClusterId, canary: CanaryCheck) -> impl Sequence {
+    Restart { cluster, canary, phase: Phase::Start }
 }
 
 /// Returns the sequence for a restart whose result is unknown. It kills earlier leaders' sessions, which
 /// could still send a statement, and then starts the receiver. If the primary is still silent and the receiver still
 /// connected, the restart never happened, and is made now.
-pub fn settle(cluster: ClusterId, witness: CanaryCheck) -> impl Sequence {
-    Restart { cluster, witness, phase: Phase::Interrupted }
+pub fn settle(cluster: ClusterId, canary: CanaryCheck) -> impl Sequence {
+    Restart { cluster, canary, phase: Phase::Interrupted }
 }
 
-fn settled(cluster: &ClusterId, witness: &CanaryCheck, message: String) -> NextAction {
-    NextAction::Commit(Change::SettleWitness { cluster: cluster.clone(), witness: witness.id, said: message })
+fn settled(cluster: &ClusterId, canary: &CanaryCheck, message: String) -> NextAction {
+    NextAction::Commit(Change::SettleCanary { cluster: cluster.clone(), canary: canary.id, said: message })
 }
 
 struct Restart {
     cluster: ClusterId,
-    witness: CanaryCheck,
+    canary: CanaryCheck,
     phase: Phase,
 }
 
@@ -46,28 +46,28 @@ enum Phase {
 
 impl Sequence for Restart {
     fn next(&mut self, last: ActionResult, _: &SequenceContext<'_>) -> Result<NextAction, String> {
-        let Self { cluster, witness, phase } = self;
+        let Self { cluster, canary, phase } = self;
         let is_untested = |report: &StepReport| {
-            let channel = report.facts.as_ref().and_then(|facts| facts.channel(&witness.channel));
-            !witness.answered && channel.is_some_and(|channel| channel.receiver == Receiver::Running)
+            let channel = report.facts.as_ref().and_then(|facts| facts.channel(&canary.channel));
+            !canary.answered && channel.is_some_and(|channel| channel.receiver == Receiver::Running)
         };
         let message = match (&phase, last) {
             (Phase::Interrupted, _) => {
                 *phase = Phase::Cleared;
-                return Ok(NextAction::run(&witness.target, Action::KillPredecessors, STEP_TIMEOUT_MS));
+                return Ok(NextAction::run(&canary.target, Action::KillPredecessors, STEP_TIMEOUT_MS));
             }
             (Phase::Cleared, Ok(_)) => {
                 *phase = Phase::Started;
-                let start = Action::StartReceiver { channel: witness.channel.clone() };
-                return Ok(NextAction::run(&witness.target, start, STEP_TIMEOUT_MS));
+                let start = Action::StartReceiver { channel: canary.channel.clone() };
+                return Ok(NextAction::run(&canary.target, start, STEP_TIMEOUT_MS));
             }
             (Phase::Started, Ok(report)) if !is_untested(&report) => {
                 "its IO thread is confirmed started".to_owned()
             }
             (Phase::Start, _) | (Phase::Started, Ok(_)) => {
                 *phase = Phase::Restarted;
-                let restart = Action::RestartReceiver { channel: witness.channel.clone() };
-                return Ok(NextAction::run(&witness.target, restart, RESTART_TIMEOUT_MS));
+                let restart = Action::RestartReceiver { channel: canary.channel.clone() };
+                return Ok(NextAction::run(&canary.target, restart, RESTART_TIMEOUT_MS));
             }
             (Phase::Restarted, Ok(_)) => "its receiver was restarted".to_owned(),
             (Phase::Restarted, Err(ActionFailure { why, may_land: false })) => {
@@ -78,6 +78,6 @@ impl Sequence for Restart {
             (_, Err(failure)) => return Err(failure.why),
         };
         *phase = Phase::Settled;
-        Ok(settled(cluster, witness, message))
+        Ok(settled(cluster, canary, message))
     }
 }

@@ -30,8 +30,8 @@ pub fn sequence_for(
     until_ms: u64,
 ) -> Result<Box<dyn Sequence>, String> {
     let server = target(state, &job.server).ok_or("the server is no longer a member of the cluster")?;
-    Ok(match &job.deed {
-        JobKind::Tend { chore: command, .. } => Box::new(FixedSequence::new(vec![NextAction::run(
+    Ok(match &job.kind {
+        JobKind::Tend { command, .. } => Box::new(FixedSequence::new(vec![NextAction::run(
             &server,
             Action::Tend(command.clone()),
             POINT_TIMEOUT_MS,
@@ -47,9 +47,9 @@ pub fn sequence_for(
 
 /// Returns the history text for a finished job. `note` is the summary that its sequence ended with.
 pub fn describe_result(job: &Job, note: &str) -> String {
-    match &job.deed {
-        JobKind::Tend { chore, .. } if note.is_empty() => format!("{DONE}: {chore}"),
-        JobKind::Tend { chore, .. } => format!("{DONE}: {chore}: {note}"),
+    match &job.kind {
+        JobKind::Tend { command, .. } if note.is_empty() => format!("{DONE}: {command}"),
+        JobKind::Tend { command, .. } => format!("{DONE}: {command}: {note}"),
         JobKind::Leave { .. } => format!("{DONE}: detached from its source"),
         JobKind::Follow { .. } => format!("{DONE}: {note}"),
     }

@@ -37,7 +37,7 @@ const REFETCH_TIMEOUT_MS: u64 = 300_000;
 
 /// One attempt to rejoin a server.
 pub struct Rejoin {
-    order: RejoinTask,
+    task: RejoinTask,
     primary: Target,
     phase: Phase,
     /// The command that records the comparison once the server has rejoined, which by position is its last part.
@@ -84,7 +84,7 @@ enum Phase {
 
 impl Sequence for Rejoin {
     fn next(&mut self, last: ActionResult, context: &SequenceContext<'_>) -> Result<NextAction, String> {
-        let server = &self.order.target;
+        let server = &self.task.target;
         let (phase, action) = match mem::replace(&mut self.phase, Phase::Recorded) {
             Phase::Start => (Phase::FirstRead, NextAction::read(server)),
             Phase::FirstRead => self.begin(context.state, &facts(last)?)?,
@@ -95,7 +95,7 @@ impl Sequence for Rejoin {
             Phase::Compared(returned) => {
                 let primary = facts(last)?;
                 self.check_outside_channel(context.state, &returned, &primary)?;
-                match origin::shutdown_check(context.state, &self.order, &returned, &primary) {
+                match origin::shutdown_check(context.state, &self.task, &returned, &primary) {
                     Some(check) => (
                         Phase::ShutdownChecked(Box::new((returned, primary))),
                         NextAction::run(server, check, STEP_TIMEOUT_MS),
@@ -149,10 +149,10 @@ impl Sequence for Rejoin {
 }
 
 impl Rejoin {
-    /// Creates an attempt for the server that `order` names.
-    pub fn new(order: RejoinTask, primary: Target) -> Self {
+    /// Creates an attempt for the server that `task` names.
+    pub fn new(task: RejoinTask, primary: Target) -> Self {
         Self {
-            order,
+            task,
             primary,
             phase: Phase::Start,
             comparison: None,
@@ -166,19 +166,19 @@ impl Rejoin {
 
     /// Returns whether the server is a replica that was merely found writable. It keeps its current source.
     fn keeps_its_source(&self) -> bool {
-        self.order.cause == RejoinCause::Writable
+        self.task.cause == RejoinCause::Writable
     }
 
     /// Returns the junction of the recovery that caused the task, if that worked by position.
     fn by_position<'a>(&self, state: &'a State) -> Option<&'a ByPosition> {
-        state.recoveries.get(&self.order.recovery)?.decision.as_ref()?.special.by_position.as_deref()
+        state.recoveries.get(&self.task.recovery)?.decision.as_ref()?.special.by_position.as_deref()
     }
 
     /// Returns a junction whose origin is the server exactly if that is the old primary, because only then must its own
     /// writes end there. The recovery may have compared the binlogs of an intermediate source instead.
     fn as_seen_by_server(&self, state: &State, found: &ByPosition) -> ByPosition {
-        let (mut found, server) = (found.clone(), &self.order.target);
-        let recovery = state.recoveries.get(&self.order.recovery);
+        let (mut found, server) = (found.clone(), &self.task.target);
+        let recovery = state.recoveries.get(&self.task.recovery);
         let is_old_primary = recovery.is_some_and(|it| it.old_primary.server == server.server);
         match (is_old_primary, found.junction.on_origin(&server.address).is_some()) {
             (true, false) if found.junction.on(&server.address).is_none() => {
@@ -192,7 +192,7 @@ impl Rejoin {
 
     fn begin(&self, state: &State, returned: &ServerFacts) -> Result<(Phase, NextAction), String> {
         let is_served = |channel: &Channel| {
-            let cluster = state.clusters.get(&self.order.cluster);
+            let cluster = state.clusters.get(&self.task.cluster);
             let source = cluster.and_then(|cluster| Some((cluster, cluster.source_of(channel)?)));
             // A source that was left behind too may not have its own task yet.
             let is_in_service = source.is_some_and(|(cluster, source)| {
@@ -204,10 +204,10 @@ impl Rejoin {
         };
         // Its position is valid where it is, such as below an old primary that has rejoined.
         if self.by_position(state).is_some()
-            && self.order.cause == RejoinCause::LeftBehind
+            && self.task.cause == RejoinCause::LeftBehind
             && returned.channels.iter().any(is_served)
         {
-            let is_due = self.order.stage != RejoinTaskStage::Rejoining;
+            let is_due = self.task.stage != RejoinTaskStage::Rejoining;
             return Ok(
                 self.join(is_due.then(|| self.advance(RejoinTaskStage::Rejoining)).into_iter().collect())
             );
@@ -222,21 +222,20 @@ impl Rejoin {
         // An earlier leader's session could still send a statement.
         Ok((
             Phase::SessionsKilled,
-            NextAction::run(&self.order.target, Action::KillPredecessors, STEP_TIMEOUT_MS),
+            NextAction::run(&self.task.target, Action::KillPredecessors, STEP_TIMEOUT_MS),
         ))
     }
 
     fn reason_to_wait(&self, state: &State, returned: &ServerFacts) -> Option<String> {
         if let Some(doubt @ TableDoubt::Unchecked) =
-            state.table_doubt(&self.order.target.server, Some(returned))
+            state.table_doubt(&self.task.target.server, Some(returned))
         {
             return Some(format!("it {doubt}"));
         }
         let cluster =
-            state.clusters.get(&self.order.cluster).filter(|_| self.order.cause == RejoinCause::LeftBehind);
+            state.clusters.get(&self.task.cluster).filter(|_| self.task.cause == RejoinCause::LeftBehind);
         let is_stopped = cluster.is_some_and(|cluster| {
-            manual::of(state, cluster, &self.order.target.server, Some(returned))
-                == Some(ManualState::Stopped)
+            manual::of(state, cluster, &self.task.target.server, Some(returned)) == Some(ManualState::Stopped)
         });
         // Matching a channel by position applies its relay log first. Pointing one that uses GTIDs does not.
         let is_matched =
@@ -244,7 +243,7 @@ impl Rejoin {
         match is_stopped {
             true => Some("an operator has stopped its replication; start it on the server".into()),
             false if is_matched || self.is_in_place(returned) => None,
-            false => rejoin::reason_to_wait(&self.order, returned),
+            false => rejoin::reason_to_wait(&self.task, returned),
         }
     }
 
@@ -252,7 +251,7 @@ impl Rejoin {
     /// relay log does not matter, however slowly it is applied.
     fn is_in_place(&self, returned: &ServerFacts) -> bool {
         let Target { identity, address, .. } = &self.primary;
-        let is_lagging = rejoin::reason_to_wait(&self.order, returned).is_some();
+        let is_lagging = rejoin::reason_to_wait(&self.task, returned).is_some();
         is_lagging
             && matches!(&returned.channels[..], [one] if one.is_from(identity, address) && one.replicates())
     }
@@ -268,7 +267,7 @@ impl Rejoin {
             {
                 Some(channel) => {
                     let stop = Action::StopReceiver { channel: channel.name.clone() };
-                    (Phase::Stopped, NextAction::run(&self.order.target, stop, STEP_TIMEOUT_MS))
+                    (Phase::Stopped, NextAction::run(&self.task.target, stop, STEP_TIMEOUT_MS))
                 }
                 None => (Phase::Compared(returned), NextAction::read(&self.primary)),
             },
@@ -283,7 +282,7 @@ impl Rejoin {
         primary: &ServerFacts,
     ) -> Result<(), String> {
         let ahead = returned.executed.subtract(&primary.executed);
-        let cluster = state.clusters.get(&self.order.cluster).filter(|_| !ahead.is_empty());
+        let cluster = state.clusters.get(&self.task.cluster).filter(|_| !ahead.is_empty());
         match cluster.is_some_and(|cluster| state.from_outside(cluster, primary, &ahead) == ahead) {
             true => Err(format!("the primary has not got {ahead} from the outside source yet")),
             false => Ok(()),
@@ -296,11 +295,11 @@ impl Rejoin {
         (returned, primary): (&ServerFacts, &ServerFacts),
         possible_shutdown: Option<&str>,
     ) -> (Phase, NextAction) {
-        let (server, cluster) = (&self.order.target.server, state.clusters.get(&self.order.cluster));
+        let (server, cluster) = (&self.task.target.server, state.clusters.get(&self.task.cluster));
         let recorded = || state.channel_setup(server)?.by_gtid;
         self.had_gtids =
             returned.channel(&self.channel(state, returned)).map(|it| it.by_gtid).or_else(recorded);
-        let baseline = origin::baseline(state, &self.order, returned, primary);
+        let baseline = origin::baseline(state, &self.task, returned, primary);
         self.baseline = baseline.map(Box::new).map(Change::RecordUnconfirmed);
         let history =
             cluster.map(|c| guard::shares_history(c, (server, Some(returned)), &self.primary.server));
@@ -314,7 +313,7 @@ impl Rejoin {
         {
             return (Phase::Recorded, NextAction::Done("its promotion will be resumed".into()));
         }
-        let mut known = Circumstances::of(state, &self.order, returned, primary);
+        let mut known = Circumstances::of(state, &self.task, returned, primary);
         known.may_have_released |= possible_shutdown.is_some();
         let mut primary = primary.clone();
         if let Some(errant) =
@@ -323,40 +322,40 @@ impl Rejoin {
             // The server skips these transactions when it rejoins.
             primary.purged = primary.purged.map(|purged| purged.subtract(errant));
         }
-        let task = (&self.order, &known);
+        let known_task = (&self.task, &known);
         let quarantine = |errant: Option<&GtidSet>, why| {
-            let evidence = origin::evidence(state, task, returned, &primary).map(Box::new);
-            let comparison = errant.and_then(|_| origin::comparison(state, task, returned, errant));
+            let evidence = origin::evidence(state, known_task, returned, &primary).map(Box::new);
+            let comparison = errant.and_then(|_| origin::comparison(state, known_task, returned, errant));
             let stage = RejoinTaskStage::Quarantined {
                 errant: errant.map(GtidSet::to_string).unwrap_or_default(),
                 why,
             };
-            let end = Change::AdvanceOrder { order: self.order.id, stage };
+            let end = Change::AdvanceRejoinTask { task: self.task.id, stage };
             let evidence = evidence.map(Change::RecordUnconfirmed).or_else(|| self.baseline.clone());
             record(evidence.into_iter().chain(comparison).chain([end]).collect())
         };
-        self.comparison = origin::comparison(state, task, returned, None);
+        self.comparison = origin::comparison(state, known_task, returned, None);
         let doubt = self.doubt_about_tables(state, returned, &primary);
-        match rejoin::compare(&self.order, known.missed_an_acker, returned, &primary) {
+        match rejoin::compare(&self.task, known.missed_an_acker, returned, &primary) {
             Comparison::Errant { errant, .. } => {
                 let found = possible_shutdown.map(|why| format!(" ({why})")).unwrap_or_default();
                 let also =
                     doubt.map(|it| format!(". It also {it}; {}", rejoin::REBUILD_ADVICE)).unwrap_or_default();
                 quarantine(
                     Some(&errant),
-                    format!("{}{found}{also}", origin::explain(&self.order, &known, returned)),
+                    format!("{}{found}{also}", origin::explain(&self.task, &known, returned)),
                 )
             }
             _ if let Some(doubt) = doubt => quarantine(None, format!("{doubt}; {}", rejoin::REBUILD_ADVICE)),
             Comparison::Lost { why } => {
                 let cluster = cluster.filter(|_| !self.keeps_its_source());
                 let Some(trimmed) =
-                    cluster.and_then(|it| rejoin::trimmed(it, &self.order, returned, &primary))
+                    cluster.and_then(|it| rejoin::trimmed(it, &self.task, returned, &primary))
                 else {
                     return quarantine(None, why);
                 };
                 let options =
-                    SourceOptions::for_address(&self.primary.address, state.policy_of(&self.order.cluster));
+                    SourceOptions::for_address(&self.primary.address, state.policy_of(&self.task.cluster));
                 let refetch = Action::RefetchTrimmed {
                     channel: self.channel(state, returned),
                     options,
@@ -365,15 +364,15 @@ impl Rejoin {
                 let then = self.rejoin_actions(state, (returned, &primary), Some(trimmed.to_string()));
                 (
                     Phase::Refetching { then, otherwise: why },
-                    NextAction::run(&self.order.target, refetch, REFETCH_TIMEOUT_MS),
+                    NextAction::run(&self.task.target, refetch, REFETCH_TIMEOUT_MS),
                 )
             }
             Comparison::Purged { why } => quarantine(None, why),
             Comparison::Contained { .. } if self.keeps_its_source() => {
-                let address = &self.order.target.address;
+                let address = &self.task.target.address;
                 self.alert = (!returned.gtid_on).then(|| Change::Note {
                     kind: EventKind::Alert,
-                    cluster: Some(self.order.cluster.clone()),
+                    cluster: Some(self.task.cluster.clone()),
                     server: Some(address.to_string()),
                     text: format!(
                         "{address} was writable, and without GTIDs nothing shows whether clients wrote on it. Compare \
@@ -396,15 +395,15 @@ impl Rejoin {
         returned: &ServerFacts,
         primary: &ServerFacts,
     ) -> Option<String> {
-        let server = &self.order.target.server;
+        let server = &self.task.target.server;
         // A former co-primary that restarts gets its successor's transactions from its partner, before any node reaches it.
         let through_filters = || {
-            let source = state.clusters.get(&self.order.cluster)?.source_of(returned.channels.first()?)?;
+            let source = state.clusters.get(&self.task.cluster)?.source_of(returned.channels.first()?)?;
             let later =
                 returned.executed.written_by(&primary.identity).subtract(&self.promotion(state)?.must_hold);
             let is_filtered = source.server != self.primary.server
                 && state.withholds((&source.server, state.relay(&source.server, None)?), server);
-            (self.order.cause == RejoinCause::Replaced && is_filtered && !later.is_empty()).then(|| {
+            (self.task.cause == RejoinCause::Replaced && is_filtered && !later.is_empty()).then(|| {
                 format!("has received {later} through {}, which filters out some data", source.address)
             })
         };
@@ -413,7 +412,7 @@ impl Rejoin {
 
     /// Returns the decision that promoted the current primary, if the task comes from that recovery.
     fn promotion<'a>(&self, state: &'a State) -> Option<&'a Decision> {
-        let decision = state.recoveries.get(&self.order.recovery)?.decision.as_ref()?;
+        let decision = state.recoveries.get(&self.task.recovery)?.decision.as_ref()?;
         (decision.candidate.server == self.primary.server).then_some(decision)
     }
 
@@ -423,8 +422,8 @@ impl Rejoin {
         (returned, primary): (&ServerFacts, &ServerFacts),
         position: Option<String>,
     ) -> VecDeque<NextAction> {
-        let (server, mut actions) = (&self.order.target, VecDeque::new());
-        if self.order.stage != RejoinTaskStage::Rejoining {
+        let (server, mut actions) = (&self.task.target, VecDeque::new());
+        if self.task.stage != RejoinTaskStage::Rejoining {
             actions.push_back(self.advance(RejoinTaskStage::Rejoining));
         }
         let was_source = returned.semi_sync.source_enabled == Some(true);
@@ -444,17 +443,17 @@ impl Rejoin {
                 .map(|action| NextAction::run(server, action, POINT_TIMEOUT_MS)),
         );
         // A replica's `gtid_slave_pos` is more reliable than its binlog, which may contain a local `FLUSH`.
-        let was_replica = self.order.cause == RejoinCause::LeftBehind && !returned.channels.is_empty();
+        let was_replica = self.task.cause == RejoinCause::LeftBehind && !returned.channels.is_empty();
         let options = SourceOptions {
             gtid_slave_pos: position.filter(|_| !was_replica),
-            ..SourceOptions::for_address(&self.primary.address, state.policy_of(&self.order.cluster))
+            ..SourceOptions::for_address(&self.primary.address, state.policy_of(&self.task.cluster))
         };
         let semi_sync_replica = match self.is_too_close(state) {
             true => returned.semi_sync.replica_enabled.map(|_| false),
-            false => (was_source && self.order.semi_sync).then_some(true),
+            false => (was_source && self.task.semi_sync).then_some(true),
         };
         // A fence's `offline_mode` keeps replicas out, and is lifted only once the failed candidate has rejoined.
-        let is_failed_candidate = state.clusters.get(&self.order.cluster).is_some_and(|cluster| {
+        let is_failed_candidate = state.clusters.get(&self.task.cluster).is_some_and(|cluster| {
             state.failed_promotions(cluster).any(|(_, failed)| failed.candidate.server == server.server)
         });
         let wait = !(is_failed_candidate && primary.offline_mode == Some(true));
@@ -480,7 +479,7 @@ impl Rejoin {
     /// broken channel from the primary may date from before that server was rebuilt.
     fn keeps_positions(&self, state: &State, returned: &ServerFacts) -> bool {
         self.had_gtids == Some(false)
-            && state.policy_of(&self.order.cluster).failover_by_position
+            && state.policy_of(&self.task.cluster).failover_by_position
             && returned.channels.iter().all(|it| it.source != self.primary.address || it.replicates())
     }
 
@@ -492,14 +491,14 @@ impl Rejoin {
 
     /// Returns the alert for a server whose new channel uses GTIDs, because no position could be found for it.
     fn switch_alert(&self, state: &State, pointed: &StepReport) -> Option<Change> {
-        let of_successor = self.by_position(state).filter(|_| self.order.cause == RejoinCause::Replaced);
+        let of_successor = self.by_position(state).filter(|_| self.task.cause == RejoinCause::Replaced);
         let had_gtids = self.had_gtids.or(of_successor.map(|found| found.by_gtid))?;
         let has_gtids = pointed.facts.as_ref()?.channels.iter().any(|channel| channel.by_gtid);
-        let address = &self.order.target.address;
+        let address = &self.task.target.address;
         let why = self.unmatched.as_deref().unwrap_or("nothing showed its binlog position");
         (has_gtids && !had_gtids).then(|| Change::Note {
             kind: EventKind::Alert,
-            cluster: Some(self.order.cluster.clone()),
+            cluster: Some(self.task.cluster.clone()),
             server: Some(address.to_string()),
             text: format!("{address} now replicates by GTID, because {why}"),
         })
@@ -508,7 +507,7 @@ impl Rejoin {
     /// Returns the name of the channel through which the server is to replicate.
     fn channel(&self, state: &State, returned: &ServerFacts) -> String {
         let member =
-            state.clusters.get(&self.order.cluster).and_then(|it| it.members.get(&self.order.target.server));
+            state.clusters.get(&self.task.cluster).and_then(|it| it.members.get(&self.task.target.server));
         match &returned.channels[..] {
             [channel] => channel.name.clone(),
             _ => member.map(|member| member.channel.clone()).unwrap_or_default(),
@@ -517,9 +516,9 @@ impl Rejoin {
 
     /// Returns whether the server must not acknowledge, because it may be in the primary's datacenter.
     fn is_too_close(&self, state: &State) -> bool {
-        state.clusters.get(&self.order.cluster).is_some_and(|cluster| {
+        state.clusters.get(&self.task.cluster).is_some_and(|cluster| {
             let members =
-                cluster.members.get(&self.primary.server).zip(cluster.members.get(&self.order.target.server));
+                cluster.members.get(&self.primary.server).zip(cluster.members.get(&self.task.target.server));
             members.is_some_and(|(primary, member)| {
                 !acker_placement::is_allowed(state, cluster, primary, member)
             })
@@ -530,7 +529,7 @@ impl Rejoin {
         match actions.pop_front() {
             Some(next) => (Phase::Joining(actions), next),
             None => {
-                let end = Change::AdvanceOrder { order: self.order.id, stage: RejoinTaskStage::Rejoined };
+                let end = Change::AdvanceRejoinTask { task: self.task.id, stage: RejoinTaskStage::Rejoined };
                 record(self.comparison.iter().chain(&self.alert).cloned().chain([end]).collect())
             }
         }
@@ -538,15 +537,15 @@ impl Rejoin {
 
     /// Quarantines the server. Retrying would not help, so operators are notified once.
     fn quarantine(&self, errant: String, why: String) -> (Phase, NextAction) {
-        let end = Change::AdvanceOrder {
-            order: self.order.id,
+        let end = Change::AdvanceRejoinTask {
+            task: self.task.id,
             stage: RejoinTaskStage::Quarantined { errant, why },
         };
         record(self.baseline.iter().cloned().chain([end]).collect())
     }
 
     fn advance(&self, stage: RejoinTaskStage) -> NextAction {
-        NextAction::Commit(Change::AdvanceOrder { order: self.order.id, stage })
+        NextAction::Commit(Change::AdvanceRejoinTask { task: self.task.id, stage })
     }
 }
 

@@ -48,7 +48,7 @@ fn run_in(
                     action => trace.push(format!("{n} {}", action.name())),
                 }
             }
-            Ok(NextAction::Commit(Change::AdvanceOrder { stage, .. })) => {
+            Ok(NextAction::Commit(Change::AdvanceRejoinTask { stage, .. })) => {
                 trace.extend(format!("{stage:?}").split(' ').next().map(str::to_owned));
             }
             Ok(NextAction::Commit(change)) => trace.push(change.name().to_owned()),
@@ -77,7 +77,7 @@ fn facts_up_to(n: u32, until: u32) -> ServerFacts {
 /// Returns the sequence that moves server 3 below server `to`.
 fn moving(to: u32, is_rollback: bool) -> Box<dyn Sequence> {
     let kind = JobKind::Follow { channel: String::new(), from: None, to: id(to) };
-    job::sequence_for(&state(), &Job { server: id(3), deed: kind }, is_rollback, 1_000).unwrap()
+    job::sequence_for(&state(), &Job { server: id(3), kind }, is_rollback, 1_000).unwrap()
 }
 
 #[test]
@@ -125,8 +125,8 @@ fn a_move_does_not_wait_for_a_source_below_a_former_primary() {
     let cluster = state.clusters.values_mut().next().unwrap();
     cluster.primary = Some(id(4));
     cluster.members.get_mut(&id(4)).unwrap().source = None;
-    let task = samples::order(1);
-    state.orders.insert(task.id, task);
+    let task = samples::rejoin_task(1);
+    state.rejoin_tasks.insert(task.id, task);
     let trace = run_in(&state, &mut *moving(2, true), |n, action| {
         assert_eq!(*action, Action::ReadFacts);
         let mut facts = facts_up_to(n, if n == 2 { 9 } else { 12 });
@@ -275,7 +275,7 @@ fn failed_move_by_position_restarts_replication_from_the_old_source() {
 #[test]
 fn a_returned_server_is_pointed_only_when_the_primary_holds_all_that_it_has() {
     let rejoined = |returned: ServerFacts, points: bool| {
-        let mut rejoin = Rejoin::new(samples::order(3), samples::member(Flavor::MySql, 1).target());
+        let mut rejoin = Rejoin::new(samples::rejoin_task(3), samples::member(Flavor::MySql, 1).target());
         let trace = run_sequence(&mut rejoin, |n, action| match (n, action) {
             (1, _) => reports(facts_up_to(1, 9)),
             (_, Action::Point { .. }) if !points => fails(true),
@@ -364,7 +364,7 @@ fn an_alert_is_recorded_if_a_former_primary_rejoins_by_gtid_instead_of_by_positi
     for by_gtid in [false, true] {
         let primary = samples::member(Flavor::MySql, 1).target();
         let state = after_failover_by_position(Flavor::MySql, &primary);
-        let trace = run_in(&state, &mut Rejoin::new(samples::order(3), primary), |n, action| {
+        let trace = run_in(&state, &mut Rejoin::new(samples::rejoin_task(3), primary), |n, action| {
             let mut facts = facts_up_to(n, 9);
             match action {
                 Action::PointByPosition(_) => facts.channels[0].by_gtid = by_gtid,
@@ -382,7 +382,7 @@ fn a_replica_by_position_that_missed_a_failover_uses_gtids_only_if_it_cannot_be_
     for (unmatched, is_broken) in [(None, false), (Some("it has no marker"), false), (None, true)] {
         let mut state = state();
         state.policy.failover_by_position = true;
-        let task = RejoinTask { cause: RejoinCause::LeftBehind, ..samples::order(3) };
+        let task = RejoinTask { cause: RejoinCause::LeftBehind, ..samples::rejoin_task(3) };
         let mut rejoin = Rejoin::new(task, samples::member(Flavor::MySql, 2).target());
         let trace = run_in(&state, &mut rejoin, |n, action| {
             let mut facts = facts_up_to(n, 9);
@@ -405,7 +405,8 @@ fn a_replica_with_gtids_applies_its_relay_log_before_it_rejoins_after_a_recovery
     returned.channels[0].received = GtidSet::parse(Flavor::MariaDb, "0-1-9000").unwrap();
     let primary = samples::member(Flavor::MariaDb, 2).target();
     let state = after_failover_by_position(Flavor::MariaDb, &primary);
-    let mut rejoin = Rejoin::new(RejoinTask { cause: RejoinCause::LeftBehind, ..samples::order(3) }, primary);
+    let mut rejoin =
+        Rejoin::new(RejoinTask { cause: RejoinCause::LeftBehind, ..samples::rejoin_task(3) }, primary);
     let context = SequenceContext { state: &state, ms: 0 };
     rejoin.next(Ok(StepReport::default()), &context).unwrap();
     let why = rejoin.next(reports(returned), &context).err();
@@ -417,8 +418,8 @@ fn own_writes_of_a_left_behind_former_primary_lead_to_quarantine() {
     for (channels, end) in [(vec![samples::channel(Flavor::MySql, 1)], "Rejoined"), (vec![], "Quarantined")] {
         let returned =
             ServerFacts { channels, executed: samples::set(&format!("{}:1", id(3))), ..facts_up_to(3, 1) };
-        let order = RejoinTask { cause: RejoinCause::LeftBehind, ..samples::order(3) };
-        let mut rejoin = Rejoin::new(order, samples::member(Flavor::MySql, 1).target());
+        let task = RejoinTask { cause: RejoinCause::LeftBehind, ..samples::rejoin_task(3) };
+        let mut rejoin = Rejoin::new(task, samples::member(Flavor::MySql, 1).target());
         let trace = run_sequence(&mut rejoin, |n, _| {
             reports(if n == 1 { facts_up_to(1, 9) } else { returned.clone() })
         });
@@ -432,7 +433,7 @@ fn a_quarantine_after_a_waived_loss_does_not_claim_that_nothing_was_lost() {
         [(None, "no confirmed write was lost"), (Some(Waiver::Loss), "client writes may be lost")]
     {
         let mut state = state();
-        let old_primary = samples::order(3).target;
+        let old_primary = samples::rejoin_task(3).target;
         let recovery = Recovery {
             waived: waived.into_iter().collect(),
             old_primary,
@@ -443,14 +444,14 @@ fn a_quarantine_after_a_waived_loss_does_not_claim_that_nothing_was_lost() {
         returned.channels.clear();
         returned.executed = samples::set(&format!("{}:1", id(3)));
         returned.semi_sync = samples::lossless_source();
-        let task = RejoinTask { semi_sync: true, ..samples::order(3) };
+        let task = RejoinTask { semi_sync: true, ..samples::rejoin_task(3) };
         let mut rejoin = Rejoin::new(task, samples::member(Flavor::MySql, 1).target());
         let mut last = Ok(StepReport::default());
         let why = loop {
             last = match rejoin.next(last, &SequenceContext { state: &state, ms: 0 }).unwrap() {
                 NextAction::Run(step, _) if step.target.server == id(1) => reports(facts_up_to(1, 9)),
                 NextAction::Run(..) => reports(returned.clone()),
-                NextAction::Commit(Change::AdvanceOrder {
+                NextAction::Commit(Change::AdvanceRejoinTask {
                     stage: RejoinTaskStage::Quarantined { why, .. },
                     ..
                 }) => break why,

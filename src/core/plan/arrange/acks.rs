@@ -56,10 +56,10 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
             replica.acknowledges != on && !(on && is_drained)
         };
         let job = |replica: Replica<'_>| {
-            let chore = |on| ServerCommand::Acknowledge { channel: replica.member.channel.clone(), on };
+            let command = |on| ServerCommand::Acknowledge { channel: replica.member.channel.clone(), on };
             Job {
                 server: replica.member.server.clone(),
-                deed: JobKind::Tend { chore: chore(on), back: Some(chore(!on)) },
+                kind: JobKind::Tend { command: command(on), back: Some(command(!on)) },
             }
         };
         replicas.into_iter().filter(needs_change).map(job).collect()
@@ -67,9 +67,9 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
     let (replicas, local) = (switch(replicas, on), switch(local, false));
     let semi = &facts.semi_sync;
     let current_acks = if semi.source_enabled == Some(true) { semi.source_wait_for.unwrap_or(1) } else { 0 };
-    let chore = ServerCommand::WaitForAcks { acks };
-    let deed = JobKind::Tend { chore, back: Some(ServerCommand::WaitForAcks { acks: current_acks }) };
-    let source = Job { server: primary.server.clone(), deed };
+    let command = ServerCommand::WaitForAcks { acks };
+    let kind = JobKind::Tend { command, back: Some(ServerCommand::WaitForAcks { acks: current_acks }) };
+    let source = Job { server: primary.server.clone(), kind };
     // The job also records the request as the desired state, so it runs whenever that differs.
     let goal = if on { SemiSyncGoal::On { acks } } else { SemiSyncGoal::Off };
     let is_set = goal.is_met_by(semi) && !(on && semi.source_after_sync == Some(false));

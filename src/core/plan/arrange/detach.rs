@@ -34,8 +34,8 @@ pub fn plan(topology: &ClusterTopology<'_>, servers: &[ServerId]) -> Result<Plan
                 downstream.join(", ")
             ));
         }
-        let deed = JobKind::Leave { channel: replica.member.channel.clone(), from: from.clone() };
-        jobs.push(Job { server: server.clone(), deed });
+        let kind = JobKind::Leave { channel: replica.member.channel.clone(), from: from.clone() };
+        jobs.push(Job { server: server.clone(), kind });
     }
     if !refusals.is_empty() {
         return Err(Refusal::CannotFollow { each: refusals });

@@ -38,7 +38,7 @@ pub(crate) fn plan_adopt(
         ))),
         _ => Ok(vec![Job {
             server: primary,
-            deed: JobKind::Tend { chore: ServerCommand::CommitEmpty { set }, back: None },
+            kind: JobKind::Tend { command: ServerCommand::CommitEmpty { set }, back: None },
         }]),
     }
 }
@@ -117,7 +117,7 @@ pub(crate) fn plan_rebuild(
     // There is no rollback: a server whose GTID set was only partly restored must not be started.
     Ok(vec![Job {
         server: server.clone(),
-        deed: JobKind::Tend { chore: ServerCommand::RebuildWithout { channel, set }, back: None },
+        kind: JobKind::Tend { command: ServerCommand::RebuildWithout { channel, set }, back: None },
     }])
 }
 

@@ -54,7 +54,7 @@ fn moved_away<'a>(
     let mut newest = state.operations.values().rev();
     let last_drain = newest.find(|operation| {
         operation.drained.contains(server)
-            && operation.course == OperationStatus::Done
+            && operation.status == OperationStatus::Done
             && operation.stages.iter().flatten().any(|job| job.source().is_some())
     });
     let jobs = last_drain.into_iter().flat_map(|operation| operation.stages.iter().flatten());
@@ -79,9 +79,9 @@ fn source_before_detach<'a>(
     topology: &ClusterTopology<'_>,
     server: &ServerId,
 ) -> Result<&'a ServerId, Refusal> {
-    let done = state.operations.values().rev().filter(|operation| operation.course == OperationStatus::Done);
+    let done = state.operations.values().rev().filter(|operation| operation.status == OperationStatus::Done);
     let mut former_sources =
-        done.flat_map(|operation| operation.stages.iter().flatten()).filter_map(|job| match &job.deed {
+        done.flat_map(|operation| operation.stages.iter().flatten()).filter_map(|job| match &job.kind {
             JobKind::Leave { from, .. } if job.server == *server => Some(from),
             _ => None,
         });

@@ -26,7 +26,7 @@ pub fn for_plan(topology: &ClusterTopology<'_>, plan: &Plan) -> Vec<String> {
 
 /// Returns a warning for each replica that does not become a semi-sync replica because its applier is stopped.
 fn left_out_of_semi_sync(topology: &ClusterTopology<'_>, job: &Job) -> Vec<String> {
-    if !matches!(job.deed, JobKind::Tend { chore: ServerCommand::WaitForAcks { acks: 1.. }, .. }) {
+    if !matches!(job.kind, JobKind::Tend { command: ServerCommand::WaitForAcks { acks: 1.. }, .. }) {
         return Vec::new();
     }
     let left_out = topology.replicas_of(&job.server).filter(|replica| acks::is_left_out(topology, replica));
@@ -42,18 +42,18 @@ fn left_out_of_semi_sync(topology: &ClusterTopology<'_>, job: &Job) -> Vec<Strin
 
 fn for_job(topology: &ClusterTopology<'_>, job: &Job) -> Option<String> {
     let server = topology.name(&job.server);
-    match &job.deed {
+    match &job.kind {
         JobKind::Follow { to, .. } => catch_up_note(topology, &job.server, to),
         JobKind::Leave { .. } => {
             Some(format!("{server} will stop receiving transactions until you run `quorate attach {server}`"))
         }
         JobKind::Tend {
-            chore: ServerCommand::Replicate { channel, on: true } | ServerCommand::StartApplier { channel },
+            command: ServerCommand::Replicate { channel, on: true } | ServerCommand::StartApplier { channel },
             ..
         } => failed_applier_note(topology, &job.server, channel)
             .or_else(|| dead_source_note(topology, &job.server)),
-        JobKind::Tend { chore, .. } => {
-            for_command(topology, &job.server, chore).map(|what| format!("{server}: {what}"))
+        JobKind::Tend { command, .. } => {
+            for_command(topology, &job.server, command).map(|what| format!("{server}: {what}"))
         }
     }
 }
@@ -81,7 +81,7 @@ fn dead_source_note(topology: &ClusterTopology<'_>, server: &ServerId) -> Option
 /// Returns a warning if the job ends a state that an operator has set.
 fn override_note(topology: &ClusterTopology<'_>, job: &Job) -> Option<String> {
     let server = topology.name(&job.server);
-    match (&job.deed, manual::recorded(topology.cluster, &job.server)?) {
+    match (&job.kind, manual::recorded(topology.cluster, &job.server)?) {
         (JobKind::Tend { .. }, _) | (_, ManualState::Delayed) => None,
         (_, ManualState::Stopped) => {
             Some(format!("an operator has stopped the replication of {server}; this starts it again"))
@@ -143,8 +143,9 @@ fn for_command(
 
 /// Returns a note on what happens to the settings of `semi-sync on` when a server restarts.
 fn after_restarts(topology: &ClusterTopology<'_>, plan: &Plan) -> Option<String> {
-    let switches_on =
-        |job: &Job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::WaitForAcks { acks: 1.. }, .. });
+    let switches_on = |job: &Job| {
+        matches!(job.kind, JobKind::Tend { command: ServerCommand::WaitForAcks { acks: 1.. }, .. })
+    };
     let is_old = |server: &ServerId| {
         let facts = topology.entry(server).ok().and_then(|entry| entry.facts);
         facts.is_some_and(|facts| facts.identity.flavor.is_before_mysql_8(&facts.version))
@@ -174,7 +175,7 @@ fn fewer_ackers(topology: &ClusterTopology<'_>, plan: &Plan) -> Option<String> {
     let leaves_primary = |job: &&Job| {
         ackers.contains(&job.server)
             && topology.source_of(&job.server) == Some(primary)
-            && matches!(&job.deed, JobKind::Follow { to, .. } if to != primary)
+            && matches!(&job.kind, JobKind::Follow { to, .. } if to != primary)
     };
     let leaving_count = plan.stages.iter().flatten().filter(leaves_primary).count();
     (leaving_count > 0).then(|| {

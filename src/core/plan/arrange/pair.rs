@@ -30,7 +30,7 @@ pub fn plan(
         return refuse(format!("the primary of {} is unknown or unreachable", topology.cluster.name()));
     };
     let pair_channel = facts.channels.iter().find(|channel| channel.is_from(&partner.member.identity, name));
-    let (chore, back, description) = match (on, pair_channel) {
+    let (command, back, description) = match (on, pair_channel) {
         (true, Some(_)) => return Ok((Plan::default(), format!("pair {} with {name}", primary.address))),
         (true, None) => {
             if let Some(why) = obstacle(partner, &primary.server, facts) {
@@ -46,8 +46,8 @@ pub fn plan(
             )
         }
         (false, Some(found)) => {
-            let chore = ServerCommand::Unpair { channel: found.name.clone() };
-            (chore, None, format!("unpair {} and {name}", primary.address))
+            let command = ServerCommand::Unpair { channel: found.name.clone() };
+            (command, None, format!("unpair {} and {name}", primary.address))
         }
         // The pair exists only in the desired state and has no channel, for example while the co-primary is
         // down.
@@ -63,7 +63,7 @@ pub fn plan(
         }
         (false, None) => return refuse(format!("{} does not replicate from {name}", primary.address)),
     };
-    let job = Job { server: primary.server.clone(), deed: JobKind::Tend { chore, back } };
+    let job = Job { server: primary.server.clone(), kind: JobKind::Tend { command, back } };
     Ok((Plan { stages: vec![vec![job]], ..Plan::default() }, description))
 }
 

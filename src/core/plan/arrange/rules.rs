@@ -181,8 +181,8 @@ fn replica_obstacle<'a>(
     if order.topology.cluster.primary.as_ref() == Some(&replica.member.server) {
         return Some("it is the primary; use `quorate switchover` to change the primary".into());
     }
-    if let Some(alliance) = &facts.alliance {
-        return Some(format!("it is a member of {alliance}, which manages its own replication"));
+    if let Some(replication_group) = &facts.replication_group {
+        return Some(format!("it is a member of {replication_group}, which manages its own replication"));
     }
     match (facts.channels.len(), replica.source) {
         (0, _) if facts.writable() => Some(format!(
@@ -206,13 +206,13 @@ fn replica_obstacle<'a>(
 pub fn check_detach(replica: &TopologyEntry<'_>) -> Result<(), String> {
     let facts = facts_if_in_service(replica)?;
     let address = &replica.member.address;
-    match (&facts.channels[..], &facts.alliance) {
+    match (&facts.channels[..], &facts.replication_group) {
         _ if replica.member.is_binlog_server() => Err(format!(
             "{address} is a binlog server, which would lose its replication account when detached; \
              use `quorate replica stop {address}` instead"
         )),
-        (_, Some(alliance)) => {
-            Err(format!("{address} is a member of {alliance}, which manages its own replication"))
+        (_, Some(replication_group)) => {
+            Err(format!("{address} is a member of {replication_group}, which manages its own replication"))
         }
         ([channel], _) if !channel.by_gtid => Err(format!(
             "{address} replicates by file and position, so it could not be attached again; switch it \
@@ -279,7 +279,8 @@ fn source_obstacle(
     let is_accepted = cluster.was_found_writable(server)
         && manual::recorded(cluster, server).is_none()
         && cluster.replicas_of(server).next().is_some();
-    if facts.writable() && order.topology.closes_replicas && facts.alliance.is_none() && !is_accepted {
+    if facts.writable() && order.topology.closes_replicas && facts.replication_group.is_none() && !is_accepted
+    {
         return Some(format!(
             "{address} is writable, and client writes on it would spread; run `quorate read-only on \
              {address}` first"

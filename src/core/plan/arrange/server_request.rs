@@ -97,9 +97,9 @@ pub fn plan(
     if !(*request == ServerRequest::Start && awaits_new_source(state, topology, entry)) {
         check_keeps_relay_log(topology, entry, request)?;
     }
-    let job = |chore: ServerCommand, back: Option<ServerCommand>| Job {
+    let job = |command: ServerCommand, back: Option<ServerCommand>| Job {
         server: server.clone(),
-        deed: JobKind::Tend { chore, back },
+        kind: JobKind::Tend { command, back },
     };
     let replicate = |on: bool| -> Result<ServerCommand, Refusal> {
         Ok(ServerCommand::Replicate { channel: only_channel(entry)?, on })
@@ -175,8 +175,8 @@ pub fn plan(
                 &topology.entry(source)?.member.address,
                 state.policy_of(&topology.cluster.id),
             );
-            let chore = ServerCommand::RenewAccount { channel: only_channel(entry)?, options };
-            (vec![job(chore, None)], format!("update the replication account on {name}"))
+            let command = ServerCommand::RenewAccount { channel: only_channel(entry)?, options };
+            (vec![job(command, None)], format!("update the replication account on {name}"))
         }
         ServerRequest::Acknowledge(on) => {
             let jobs = match entry.facts.is_some() && topology.acknowledges(server) == *on {

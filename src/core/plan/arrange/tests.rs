@@ -333,7 +333,7 @@ fn return_and_attach_restore_the_former_sources() {
         let operation = Operation {
             id,
             cluster: cluster.id.clone(),
-            wish: String::new(),
+            description: String::new(),
             stages,
             through: BTreeSet::new(),
             each: false,
@@ -341,7 +341,7 @@ fn return_and_attach_restore_the_former_sources() {
             agreed: Vec::new(),
             across_datacenters: None,
             stage: 1,
-            course: OperationStatus::Done,
+            status: OperationStatus::Done,
             by: String::new(),
             owner: (1, 1),
             steps: Vec::new(),
@@ -378,7 +378,7 @@ fn return_and_attach_restore_the_former_sources() {
         move_request::edges(&state, &topology, &MoveRequest::Attach { servers: ids(&[4]) }).unwrap();
     assert_eq!(edges, Edges::from([(samples::id(4), samples::id(1))]));
     let attach = plan(&topology, &edges).unwrap();
-    assert!(matches!(&attach.stages[0][0].deed, JobKind::Follow { from: None, .. }));
+    assert!(matches!(&attach.stages[0][0].kind, JobKind::Follow { from: None, .. }));
     // Writes that the server took while it was detached are errant.
     facts.get_mut(&samples::id(4)).unwrap().executed = samples::set(&format!("{}:1-3", samples::id(4)));
     let why = plan(&ClusterTopology::new(&after, &facts), &edges).unwrap_err().to_string();
@@ -387,7 +387,7 @@ fn return_and_attach_restore_the_former_sources() {
     // Server 3 was returned and then moved up again, so a second return leaves it where it is.
     let follow = |from, to| {
         let (from, to) = (Some(samples::id(from)), samples::id(to));
-        vec![vec![Job { server: samples::id(3), deed: JobKind::Follow { channel: String::new(), from, to } }]]
+        vec![vec![Job { server: samples::id(3), kind: JobKind::Follow { channel: String::new(), from, to } }]]
     };
     done(follow(1, 2), &[]);
     let (state, after) = done(follow(2, 1), &[]);

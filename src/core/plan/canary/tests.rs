@@ -165,7 +165,7 @@ fn each_rule_passes_a_replica_over() {
 fn a_second_canary_is_refused_until_the_first_has_finished() {
     let mut case = Case::new();
     // `settled`: the check has finished. `answered`: the primary has responded since.
-    let witness = |settled, answered| crate::structure::CanaryCheck {
+    let canary = |settled, answered| crate::structure::CanaryCheck {
         id: 9,
         target: member(3).target(),
         channel: String::new(),
@@ -177,7 +177,7 @@ fn a_second_canary_is_refused_until_the_first_has_finished() {
     for (settled, answered, allowed) in
         [(false, false, false), (true, false, false), (false, true, false), (true, true, true)]
     {
-        case.cluster().witness = Some(witness(settled, answered));
+        case.cluster().canary = Some(canary(settled, answered));
         let cluster = &case.state.clusters[&ClusterId("c".into())];
         let refused = case.state.canary_refusal(cluster, 3_600_000);
         assert_eq!(refused.is_none(), allowed, "settled {settled}, answered {answered}: {refused:?}");

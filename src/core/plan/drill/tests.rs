@@ -206,10 +206,10 @@ fn a_failed_verification_still_switches_back() {
 #[test]
 fn a_drill_stops_after_a_failover_a_downtime_or_its_time_limit() {
     let mut world = World::switched_over();
-    world.cluster().slot = Some(9);
+    world.cluster().active_recovery = Some(9);
     assert_eq!(world.next(), DrillAction::Wait);
     assert!(matches!(world.view().next_action(TIME_LIMIT_MS + 5_011), DrillAction::Finish(_)));
-    world.cluster().slot = None;
+    world.cluster().active_recovery = None;
     world.promote(1, RecoveryKind::Failover, None);
     let (failure, commands) = world.verdict();
     assert_eq!(failure, "failover 4 of db2:3306 interrupted it");
@@ -278,7 +278,10 @@ fn one_drill_runs_at_a_time_and_the_history_is_bounded() {
     assert!(!serde_json::to_string(&world.state).unwrap().contains("drills"));
     for round in 0..=DRILLS_KEPT {
         let Outcome::Done { id: drill, .. } = world.start() else { panic!("round {round}") };
-        assert_eq!(world.start(), Outcome::Refused(Refusal::SlotHeld { what: "drill".into(), id: drill }));
+        assert_eq!(
+            world.start(),
+            Outcome::Refused(Refusal::RecoveryLockHeld { what: "drill".into(), id: drill })
+        );
         let failure = (round > 0).then(|| "broken".to_owned());
         world.change(DrillChange::Finish {
             drill,

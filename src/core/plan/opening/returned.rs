@@ -34,7 +34,7 @@ pub(crate) enum Opening {
     /// tables may lack some.
     Replace {
         /// Whether the primary still has everything that it confirmed, so that the failover needs no acker's word.
-        is_witness: bool,
+        has_all_confirmed: bool,
     },
 }
 
@@ -58,7 +58,9 @@ impl Returned<'_> {
             Ok(()) => check_ackers(self.cluster, self.primary, self.read()).map(|()| Opening::Reopen),
             Err(Obstacle::Rewind) if self.has_only_lost_its_tail() => self.replace(),
             // The unread replica may have trimmed transactions. A new primary writes other GTIDs, which shows that.
-            Err(Obstacle::UnreadReplica(_)) if self.may_be_replaced() && self.is_witness() => self.replace(),
+            Err(Obstacle::UnreadReplica(_)) if self.may_be_replaced() && self.has_all_confirmed() => {
+                self.replace()
+            }
             // Its binlog is whole, so a replica that has all of it has the commits which its tables may lack.
             Err(obstacle @ Obstacle::Tables(TableDoubt::Crashed))
                 if self.primary.1.gtid_on && self.has_taken_no_write() =>
@@ -101,7 +103,7 @@ impl Returned<'_> {
 
     /// Checks that no unreachable replica can hold a transaction that the primary has lost.
     fn check_unread(&self) -> Result<(), Obstacle> {
-        let is_whole = self.has_witness() || self.was_read_before() && self.has_all_that_it_showed();
+        let is_whole = self.has_proving_replica() || self.was_read_before() && self.has_all_that_it_showed();
         if self.was_just_promoted() || self.syncs() && !self.trims() && is_whole {
             return Ok(());
         }
@@ -141,7 +143,7 @@ impl Returned<'_> {
 
     /// Returns whether a replica that had kept up has been read. That would show a restore from a backup, against which
     /// durable settings do not help.
-    fn has_witness(&self) -> bool {
+    fn has_proving_replica(&self) -> bool {
         !self.is_behind_checkpoint()
             && self.cluster.replicas_of(&self.primary.0.server).any(|member| {
                 self.state.replica_record(&member.server).keeps_up
@@ -181,7 +183,7 @@ impl Returned<'_> {
     }
 
     /// Returns whether the primary trims only commits that it has not confirmed, and has lost nothing else.
-    fn is_witness(&self) -> bool {
+    fn has_all_confirmed(&self) -> bool {
         let (member, facts) = self.primary;
         // The setting of the run that has crashed counts.
         let syncs_after_commit =
@@ -189,7 +191,7 @@ impl Returned<'_> {
         let lost = self.cluster.rewinds.get(&member.server).map(|rewind| &rewind.lost);
         self.syncs()
             && syncs_after_commit
-            && (self.has_witness() || self.was_read_before())
+            && (self.has_proving_replica() || self.was_read_before())
             && lost.is_none_or(|lost| could_be_trimmed(facts, lost))
     }
 
@@ -227,7 +229,7 @@ impl Returned<'_> {
             })
         };
         match self.cluster.replicas_of(&primary.server).any(has_everything) {
-            true => Ok(Opening::Replace { is_witness: self.is_witness() }),
+            true => Ok(Opening::Replace { has_all_confirmed: self.has_all_confirmed() }),
             false => Err(Obstacle::NoSuccessor),
         }
     }

@@ -127,7 +127,7 @@ impl<'a> Aftermath<'a> {
             observations,
             policy: self.state.policy_of(&self.cluster.id),
             downtimes: &self.state.downtimes,
-            orders: &self.state.orders,
+            rejoin_tasks: &self.state.rejoin_tasks,
             now_ms: self.at_ms,
             urgent_round_done_ms: Some(self.at_ms),
             recoveries_running: false,

@@ -183,10 +183,10 @@ impl<'a> Assessor<'a> {
             observations: &self.probes.observations,
             policy: self.policy(),
             downtimes: &self.state.downtimes,
-            orders: &self.state.orders,
+            rejoin_tasks: &self.state.rejoin_tasks,
             now_ms: self.probes.now_ms,
             urgent_round_done_ms: None,
-            recoveries_running: self.cluster.slot.is_some(),
+            recoveries_running: self.cluster.active_recovery.is_some(),
             moving: &NO_SERVERS,
         }
     }
@@ -196,7 +196,7 @@ impl<'a> Assessor<'a> {
     }
 
     fn recovery(&self) -> Option<&'a Recovery> {
-        self.state.recoveries.get(&self.cluster.slot?)
+        self.state.recoveries.get(&self.cluster.active_recovery?)
     }
 
     /// Returns a member other than the primary that takes writes.

@@ -97,7 +97,7 @@ impl Cause {
             Self::Refused(Refusal::RecoveriesDisabled { .. } | Refusal::OnlyObserves) => Nature::Disabled,
             Self::Refused(Refusal::Downtime { .. } | Refusal::Maintenance { .. }) => Nature::Suspended,
             Self::Refused(
-                Refusal::SlotHeld { .. } | Refusal::ClusterBlocked { .. } | Refusal::BackOff { .. },
+                Refusal::RecoveryLockHeld { .. } | Refusal::ClusterBlocked { .. } | Refusal::BackOff { .. },
             )
             | Self::NoLeader
             | Self::NoQuorum { .. }

@@ -81,11 +81,11 @@ impl Outlook {
 
     /// Carries out the jobs of an operation.
     pub fn run(&mut self, stages: &[Vec<Job>]) {
-        for Job { server, deed } in stages.iter().flatten() {
-            match deed {
+        for Job { server, kind } in stages.iter().flatten() {
+            match kind {
                 JobKind::Follow { to, .. } => self.set_source(server, Some(to)),
                 JobKind::Leave { .. } => self.set_source(server, None),
-                JobKind::Tend { chore, .. } => self.run_command(server, chore),
+                JobKind::Tend { command, .. } => self.run_command(server, command),
             }
         }
         self.update_ackers();

@@ -98,12 +98,12 @@ fn the_loss_of_a_datacenter_has_its_own_answer() {
     assert_eq!(reasons(&of_datacenter(&fixture).unwrap()), ["NO_MAJORITY_VERDICT"]);
 }
 
-fn job(n: u32, deed: JobKind) -> Vec<Vec<Job>> {
-    vec![vec![Job { server: id(n), deed }]]
+fn job(n: u32, kind: JobKind) -> Vec<Vec<Job>> {
+    vec![vec![Job { server: id(n), kind }]]
 }
 
-fn command(n: u32, chore: ServerCommand) -> Vec<Vec<Job>> {
-    job(n, JobKind::Tend { chore, back: None })
+fn command(n: u32, command: ServerCommand) -> Vec<Vec<Job>> {
+    job(n, JobKind::Tend { command, back: None })
 }
 
 #[test]

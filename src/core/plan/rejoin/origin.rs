@@ -351,7 +351,8 @@ mod tests {
         };
         let returned =
             ServerFacts { semi_sync: samples::lossless_source(), ..samples::facts(Flavor::MySql, 1) };
-        let mut case = Case { state, task: RejoinTask { semi_sync: true, ..samples::order(1) }, returned };
+        let mut case =
+            Case { state, task: RejoinTask { semi_sync: true, ..samples::rejoin_task(1) }, returned };
         change(&mut case);
         let known =
             Circumstances::of(&case.state, &case.task, &case.returned, &samples::facts(Flavor::MySql, 2));
@@ -436,7 +437,7 @@ mod tests {
                     },
                 );
             }
-            let task = RejoinTask { semi_sync: true, cluster: cluster.id, ..samples::order(1) };
+            let task = RejoinTask { semi_sync: true, cluster: cluster.id, ..samples::rejoin_task(1) };
             let returned = ServerFacts { semi_sync: samples::lossless_source(), ..facts(1, 12) };
             let known = Circumstances::of(&state, &task, &returned, &facts(2, 10));
             assert_eq!(were_unconfirmed(&task, &known, &returned), expected, "{fences:?}");

@@ -140,7 +140,7 @@ fn an_unsafe_reseed_is_refused_on_both_flavors() {
         (|s| s.facts(4).replicas = listed(77), "has replicas (server_id 77)"),
         (|s| s.facts(4).replicas = listed(READER_SERVER_ID_BASE + 5), "planned"),
         (|s| s.facts(4).replicas = None, "cannot be listed"),
-        (|s| s.cluster().slot = Some(9), "recovery 9 is still running"),
+        (|s| s.cluster().active_recovery = Some(9), "recovery 9 is still running"),
         (|s| s.readings.recipient = Err("refused".into()), "start it first"),
         (|s| drop(s.readings.members.remove(&id(1))), "does not respond"),
         (|s| s.facts(4).log_bin = false, "must write binlogs"),

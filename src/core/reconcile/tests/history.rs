@@ -72,7 +72,7 @@ fn trimmed(w: &mut World) {
 }
 
 /// Makes a primary that trims its binlog sync each commit before it confirms it.
-fn as_witness(w: &mut World) {
+fn with_all_confirmed(w: &mut World) {
     w.inspect(1, "USAGE", &[("rpl_status", "IDLE_SLAVE"), ("innodb_flush_log_at_trx_commit", "3")]);
     (w.facts(1).durability, w.facts(1).connections) = (Some((1, 1)), Some((5, 151)));
     w.replica_record(1).synced_after_commit = true;
@@ -144,10 +144,10 @@ pub(super) const TABLES: &[Table] = &[
         ("the replicas have what it lacks", trimmed, "waived: [Block, Verdict]"),
         ("it did not sync its commits", |w| { trimmed(w); w.inspect(1, "USAGE", &[]); w.start(1).wrote_unsynced = true }, "Forced"),
         ("no replica has caught up with it", |w| { trimmed(w); (2..=3).for_each(|n| w.facts(n).executed = primary_gtids(9)) }, NOTHING),
-        ("it has kept all that it confirmed", |w| { trimmed(w); as_witness(w) }, "RecordReturnedPrimary"),
-        ("it syncs after commits only since its restart", |w| { trimmed(w); as_witness(w); w.replica_record(1).synced_after_commit = false }, "Forced"),
-        ("it lacks more than a crash trims", |w| { trimmed(w); as_witness(w); w.facts(1).connections = Some((0, 0)) }, "Forced"),
-        ("an unreachable replica may have what it trimmed", |w| { trimmed(w); as_witness(w); w.cluster().rewinds.clear(); w.kill(3) }, "RecordReturnedPrimary"),
+        ("it has kept all that it confirmed", |w| { trimmed(w); with_all_confirmed(w) }, "RecordReturnedPrimary"),
+        ("it syncs after commits only since its restart", |w| { trimmed(w); with_all_confirmed(w); w.replica_record(1).synced_after_commit = false }, "Forced"),
+        ("it lacks more than a crash trims", |w| { trimmed(w); with_all_confirmed(w); w.facts(1).connections = Some((0, 0)) }, "Forced"),
+        ("an unreachable replica may have what it trimmed", |w| { trimmed(w); with_all_confirmed(w); w.cluster().rewinds.clear(); w.kill(3) }, "RecordReturnedPrimary"),
         ("it lost them in another way", |w| { trimmed(w); w.inspect(1, "USAGE", &[]); }, NOTHING),
         ("it has written since", |w| { trimmed(w); w.facts(1).executed = primary_gtids(11); }, NOTHING),
         ("it started writable", |w| { trimmed(w); w.observation(1).boot.as_mut().unwrap().read_only = false; }, NOTHING),

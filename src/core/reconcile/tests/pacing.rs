@@ -80,7 +80,7 @@ fn a_repair_behind_another_operation_is_retried_soon_and_not_reported() {
 fn nothing_starts_twice_and_nothing_starts_during_a_recovery() {
     let mut world = without_semi_sync();
     assert_eq!(attempts(&mut world, RESTORE, 10_000, None).0, [0]);
-    world.cluster().slot = Some(9);
+    world.cluster().active_recovery = Some(9);
     assert_eq!(reconcile(&world.state, &world.view(NOW_MS), &mut Memory::default()), []);
 }
 

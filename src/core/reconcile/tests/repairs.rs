@@ -105,7 +105,7 @@ pub(crate) fn failed_promotion(w: &mut World) {
     (recovery.ending, recovery.left_behind) = (Some(Ending::Failed), Vec::new());
     recovery.decision.as_mut().unwrap().must_hold = primary_gtids(10);
     w.member(2).state = MemberState::Replaced;
-    w.state.orders.insert(7, RejoinTask { epoch: 2, ..samples::order(2) });
+    w.state.rejoin_tasks.insert(7, RejoinTask { epoch: 2, ..samples::rejoin_task(2) });
     w.set_read_only(1, true);
     w.cluster().starts.primary =
         Some(PrimaryRun { epoch: 2, started_at_s: 1, mode: WriteMode::RestartedReadOnly });
@@ -150,7 +150,7 @@ pub(crate) fn acker_follows_primary(w: &mut World) {
     diverged(w);
     with_acker(w, 3);
     w.state.recoveries.get_mut(&5).unwrap().decision.as_mut().unwrap().semi_sync_acks = Some(1);
-    w.state.orders.get_mut(&7).unwrap().semi_sync = true;
+    w.state.rejoin_tasks.get_mut(&7).unwrap().semi_sync = true;
     w.facts(3).executed = primary_gtids(11);
 }
 
@@ -190,7 +190,7 @@ pub(crate) fn with_acker(w: &mut World, n: u32) {
 fn below_earlier_primary(w: &mut World) {
     w.cluster().epoch = 3;
     w.member(3).state = MemberState::Replaced;
-    w.state.orders.insert(7, samples::order(3));
+    w.state.rejoin_tasks.insert(7, samples::rejoin_task(3));
     w.follow(2, 3);
 }
 
@@ -239,11 +239,11 @@ pub const TABLES: &[Table] = &[
         ("a failed candidate has not been compared", |w| { stopped_by_failed_failover(w); out_of_retries(w) }, NOTHING),
     ]),
     ("rejoin a server", &[
-        ("it is fenced", |w| drop(w.state.orders.insert(7, samples::order(3))), "Rejoin"),
-        ("it is not fenced yet", |w| w.state.orders.entry(7).or_insert(samples::order(3)).stage = RejoinTaskStage::Waiting, NOTHING),
+        ("it is fenced", |w| drop(w.state.rejoin_tasks.insert(7, samples::rejoin_task(3))), "Rejoin"),
+        ("it is not fenced yet", |w| w.state.rejoin_tasks.entry(7).or_insert(samples::rejoin_task(3)).stage = RejoinTaskStage::Waiting, NOTHING),
         ("it is a failed candidate without writes", failed_promotion, "Rejoin"),
         ("its acker has a write that it has lost", |w| { written_and_acknowledged(w); w.facts(2).executed = primary_gtids(10) }, NOTHING),
-        ("policy forbids it", |w| { w.state.orders.insert(7, samples::order(3)); w.state.policy.rejoin = false; }, NOTHING),
+        ("policy forbids it", |w| { w.state.rejoin_tasks.insert(7, samples::rejoin_task(3)); w.state.policy.rejoin = false; }, NOTHING),
     ]),
     ("resume a promotion that has failed", &[
         ("the candidate has written", |w| { failed_promotion(w); with_candidates_write(w, 2) }, "Switchover"),
@@ -364,7 +364,7 @@ pub const TABLES: &[Table] = &[
         ("the inventory was outdated", |w| { foreign_marker(w); w.non_members.insert(samples::address(1), samples::facts(Flavor::MySql, 1)); }, "Refresh"),
     ]),
     ("leave the cluster to its replication group", &[("the primary is in one", |w| {
-        w.facts(1).alliance = Some(ReplicationGroup { kind: ReplicationGroupKind::Galera, name: "g".into(), state: "Synced".into(), members: vec![] });
+        w.facts(1).replication_group = Some(ReplicationGroup { kind: ReplicationGroupKind::Galera, name: "g".into(), state: "Synced".into(), members: vec![] });
     }, "enabled: false")]),
     ("write a Pseudo-GTID marker", &[
         ("a replica has no GTID", |w| { w.state.policy.binlog_marks_ms = 500; w.facts(2).channels[0].by_gtid = false; }, "Mark { name"),

@@ -74,7 +74,7 @@ fn crashed(w: &mut World) {
 fn rejoined_candidate(w: &mut World) {
     failed_promotion(w);
     w.member(2).state = MemberState::Normal;
-    w.state.orders.clear();
+    w.state.rejoin_tasks.clear();
 }
 
 /// Kills server 2, and restarts server 3 with the replica side off.
@@ -295,7 +295,7 @@ pub const TABLES: &[Table] = &[
         ("that acker is down", |w| { overtaken(w); w.kill(3) }, "may hold later writes"),
         ("that acker still follows the candidate", |w| { overtaken(w); w.follow(3, 2) }, "may hold later writes"),
         ("the candidate was found writable without semi-sync", |w| {
-            overtaken(w); w.state.orders.get_mut(&7).unwrap().semi_sync = false;
+            overtaken(w); w.state.rejoin_tasks.get_mut(&7).unwrap().semi_sync = false;
         }, "may hold later writes"),
         ("it has rejoined", rejoined_candidate, "ReadOnly { on: false }"),
         ("it has rejoined, and another server runs at its address", |w| {

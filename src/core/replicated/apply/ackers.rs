@@ -13,8 +13,8 @@ impl State {
     /// Returns why a member cannot leave the record of ackers now, as far as the log shows.
     pub fn retirement_refusal(&self, cluster: &Cluster, member: &Member) -> Option<Refusal> {
         let (server, address) = (&member.server, &member.address);
-        if let Some(id) = cluster.slot {
-            return Some(Refusal::SlotHeld { what: "recovery".into(), id });
+        if let Some(id) = cluster.active_recovery {
+            return Some(Refusal::RecoveryLockHeld { what: "recovery".into(), id });
         }
         if !cluster.durability.ackers().contains(server) {
             let why =
@@ -25,7 +25,7 @@ impl State {
         let operation = self
             .active_operations(&cluster.id)
             .find(|operation| operation.changed_servers().any(|changed| changed == server))
-            .map(|operation| format!("operation {} ({})", operation.id, operation.wish));
+            .map(|operation| format!("operation {} ({})", operation.id, operation.description));
         let rejoin = || self.rejoining(&cluster.id).contains(server).then(|| "its rejoin task".to_owned());
         operation.or_else(rejoin).map(|by| Refusal::Held { server: address.to_string(), by })
     }
@@ -76,8 +76,8 @@ impl State {
         server: &ServerId,
     ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_mut(id)?;
-        if let Some(id) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id });
+        if let Some(id) = cluster.active_recovery {
+            return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id });
         }
         let (Some(cause), Some(member)) = (cluster.retired.remove(server), cluster.members.get(server))
         else {
@@ -123,7 +123,7 @@ impl State {
         context: &mut Context<'_>,
         id: u64,
     ) -> Result<Applied, Refusal> {
-        let task = self.orders.get_mut(&id).ok_or_else(|| unknown("rejoin task", &id.to_string()))?;
+        let task = self.rejoin_tasks.get_mut(&id).ok_or_else(|| unknown("rejoin task", &id.to_string()))?;
         if std::mem::replace(&mut task.semi_sync, false) {
             let (cluster, address, recovery) =
                 (task.cluster.clone(), task.target.address.to_string(), task.recovery_id());

@@ -16,7 +16,7 @@ use crate::{
 
 impl State {
     pub(super) fn record_unconfirmed(&mut self, evidence: &Unconfirmed) -> Result<Applied, Refusal> {
-        let task = self.orders.get(&evidence.task).cloned();
+        let task = self.rejoin_tasks.get(&evidence.task).cloned();
         let task = task.ok_or_else(|| unknown("standing order", &evidence.task.to_string()))?;
         let open: Vec<_> =
             self.rejoin_tasks_of(&task.cluster).map(|task| (task.id, task.target.server.clone())).collect();

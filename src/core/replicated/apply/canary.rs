@@ -29,7 +29,7 @@ impl State {
         let vote_context = self.vote_context(&start.cluster, start.epoch, &start.subject);
         let nodes = agreement::agree_on_canary_check(&vote_context, &start.evidence)?;
         self.check_canary_replica(cluster, &start.replica, &start.candidate)
-            .map_err(|why| Refusal::NoWitness { why })?;
+            .map_err(|why| Refusal::NoCanary { why })?;
         let member = &cluster.members[&start.replica];
         let check = CanaryCheck {
             id: context.index,
@@ -41,13 +41,13 @@ impl State {
             answered: false,
         };
         let address = member.address.to_string();
-        self.cluster_mut(&start.cluster)?.witness = Some(check);
+        self.cluster_mut(&start.cluster)?.canary = Some(check);
         let text = format!(
             "{} voters cannot tell whether the unresponsive primary is alive; restarting the IO \
              thread of {address} as a canary",
             nodes.len()
         );
-        self.audit(context, EventKind::Witness, Some(&start.cluster), Some(address), None, text);
+        self.audit(context, EventKind::Canary, Some(&start.cluster), Some(address), None, text);
         Ok(Applied { id: Some(context.index), ..Applied::default() })
     }
 
@@ -58,20 +58,20 @@ impl State {
         check_id: u64,
         result: &str,
     ) -> Result<Applied, Refusal> {
-        let check = self.cluster_mut(id)?.witness.as_mut().filter(|w| w.id == check_id);
+        let check = self.cluster_mut(id)?.canary.as_mut().filter(|w| w.id == check_id);
         let Some(check) = check else { return Err(unknown("witness", &check_id.to_string())) };
         if std::mem::replace(&mut check.settled, true) {
             return Ok(Applied::default());
         }
         let address = check.target.address.to_string();
-        self.audit(context, EventKind::Witness, Some(id), Some(address), None, result.to_owned());
+        self.audit(context, EventKind::Canary, Some(id), Some(address), None, result.to_owned());
         Ok(Applied::default())
     }
 
     /// Returns the refusal if no canary check may start in this cluster at this log time. The evidence is not
     /// checked.
     pub fn canary_refusal(&self, cluster: &Cluster, log_now_ms: u64) -> Option<Refusal> {
-        let refuse = |why: String| Some(Refusal::NoWitness { why });
+        let refuse = |why: String| Some(Refusal::NoCanary { why });
         let min_interval_ms = self.policy_of(&cluster.id).witness_pause_ms;
         if min_interval_ms == 0 {
             return refuse("policy `witness_pause_ms` is 0".into());
@@ -83,7 +83,7 @@ impl State {
         {
             return Some(refusal);
         }
-        let last = cluster.witness.as_ref()?;
+        let last = cluster.canary.as_ref()?;
         if !last.settled {
             return refuse(format!(
                 "the IO thread of the previous canary, {}, has not been seen running again",

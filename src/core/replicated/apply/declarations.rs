@@ -19,8 +19,8 @@ impl State {
     ) -> Result<StartRecovery, Refusal> {
         let cluster = self.cluster_to_replace_primary_of(id, epoch)?;
         // A rollback is not superseded, because it may be about to make the old primary writable.
-        if let Some(recovery) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery });
+        if let Some(recovery) = cluster.active_recovery {
+            return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id: recovery });
         }
         let subject = cluster.primary.clone().ok_or_else(|| unknown("primary", &id.0))?;
         self.check_decision(id, &subject, decision)?;

@@ -63,7 +63,7 @@ impl State {
         let done = self
             .operations
             .values()
-            .filter(|op| op.cluster == cluster.id && op.course == OperationStatus::Done);
+            .filter(|op| op.cluster == cluster.id && op.status == OperationStatus::Done);
         done.for_each(|operation| apply_operation_to_desired(&mut desired, cluster, operation));
         let recorded = Desired::from_recorded(&cluster.durability);
         match cluster.durability {
@@ -81,7 +81,7 @@ impl State {
 
     /// Makes the result of an operator's finished operation the desired state.
     pub(super) fn adopt_operation_result(&mut self, operation: &Operation) {
-        if self.feature_level < DESIRED_STATE_LEVEL || operation.course != OperationStatus::Done {
+        if self.feature_level < DESIRED_STATE_LEVEL || operation.status != OperationStatus::Done {
             return;
         }
         if let Some(cluster) = self.clusters.get_mut(&operation.cluster) {
@@ -94,7 +94,10 @@ impl State {
             cluster.desired = desired;
             let makes_writable = |job: &Job| {
                 cluster.primary.as_ref() == Some(&job.server)
-                    && matches!(job.deed, JobKind::Tend { chore: ServerCommand::ReadOnly { on: false }, .. })
+                    && matches!(
+                        job.kind,
+                        JobKind::Tend { command: ServerCommand::ReadOnly { on: false }, .. }
+                    )
             };
             // The operation may have failed on that server, if it was an automatic repair.
             let has_failed = operation.steps.iter().any(|step| !step.is_done());
@@ -193,8 +196,8 @@ fn promoted_run(cluster: &Cluster) -> PrimaryRun {
 
 /// Records that the servers which an operator has made read-only are not other applications' primaries.
 fn record_ordinary_replicas(cluster: &mut Cluster, operation: &Operation) {
-    for Job { server, deed: kind } in operation.stages.iter().flatten() {
-        if let JobKind::Tend { chore: ServerCommand::ReadOnly { on: true }, .. } = kind
+    for Job { server, kind } in operation.stages.iter().flatten() {
+        if let JobKind::Tend { command: ServerCommand::ReadOnly { on: true }, .. } = kind
             && let Some(start) = cluster.starts.servers.get_mut(server)
         {
             (start.found_writable, start.has_own_writes) = (false, false);
@@ -204,13 +207,13 @@ fn record_ordinary_replicas(cluster: &mut Cluster, operation: &Operation) {
 
 /// Records which replicas an operation has stopped, and which it has started.
 fn record_stopped_threads(desired: &mut Desired, operation: &Operation) {
-    for Job { server, deed: kind } in operation.stages.iter().flatten() {
+    for Job { server, kind } in operation.stages.iter().flatten() {
         match kind {
-            JobKind::Tend { chore: ServerCommand::Replicate { on: false, .. }, .. } => {
+            JobKind::Tend { command: ServerCommand::Replicate { on: false, .. }, .. } => {
                 desired.stopped.insert(server.clone(), StoppedThreads { receiver: true, applier: true })
             }
             JobKind::Tend {
-                chore: ServerCommand::Replicate { .. } | ServerCommand::StartApplier { .. },
+                command: ServerCommand::Replicate { .. } | ServerCommand::StartApplier { .. },
                 ..
             }
             | JobKind::Follow { .. }
@@ -224,8 +227,8 @@ fn record_stopped_threads(desired: &mut Desired, operation: &Operation) {
 /// request nothing.
 fn apply_operation_to_desired(desired: &mut Desired, cluster: &Cluster, operation: &Operation) {
     let jobs = || operation.stages.iter().flatten().filter(|_| !operation.each);
-    for Job { server, deed: kind } in jobs() {
-        let JobKind::Tend { chore: command, .. } = kind else { continue };
+    for Job { server, kind } in jobs() {
+        let JobKind::Tend { command, .. } = kind else { continue };
         match command {
             ServerCommand::WaitForAcks { acks: 0 } => desired.semi_sync = SemiSyncGoal::Off,
             ServerCommand::WaitForAcks { acks } => desired.semi_sync = SemiSyncGoal::On { acks: *acks },
@@ -245,7 +248,7 @@ fn apply_operation_to_desired(desired: &mut Desired, cluster: &Cluster, operatio
         }
     }
     if jobs()
-        .any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::WaitForAcks { acks: 0 }, .. }))
+        .any(|job| matches!(job.kind, JobKind::Tend { command: ServerCommand::WaitForAcks { acks: 0 }, .. }))
     {
         desired.ackers.clear();
         desired.across_datacenters = false;
@@ -288,7 +291,7 @@ mod tests {
 
     /// Runs an operation of one job to its end. `is_repair` marks it as the reconciler's.
     fn run(state: &mut State, server: u32, command: ServerCommand, is_repair: bool) {
-        let job = Job { server: id(server), deed: JobKind::Tend { chore: command, back: None } };
+        let job = Job { server: id(server), kind: JobKind::Tend { command, back: None } };
         let mut start =
             Plan { stages: vec![vec![job]], ..Plan::default() }.into_operation(cluster(state), "t".into());
         start.each = is_repair;

@@ -24,7 +24,7 @@ impl State {
     pub fn drill_refusal(&self, cluster: &Cluster) -> Option<Refusal> {
         let running = self.drills.running.get(&cluster.id);
         running
-            .map(|running| Refusal::SlotHeld { what: "drill".into(), id: running.record.id })
+            .map(|running| Refusal::RecoveryLockHeld { what: "drill".into(), id: running.record.id })
             .or_else(|| self.recovery_lock_refusal(cluster, RecoveryKind::Switchover))
             .or_else(|| self.start_lock_refusal(cluster, RecoveryKind::Switchover))
             .or_else(|| self.drill_suspension(cluster))

@@ -17,7 +17,7 @@ impl State {
 
     fn assert_cluster(&self, id: &ClusterId) {
         let Some(cluster) = self.clusters.get(id) else { return };
-        if let Some(recovery_id) = cluster.slot {
+        if let Some(recovery_id) = cluster.active_recovery {
             let holder = self.recoveries.get(&recovery_id);
             let is_held = holder.is_some_and(|recovery| recovery.running() && recovery.cluster == *id);
             assert!(

@@ -64,7 +64,7 @@ impl State {
         if !operation.agreed.is_empty() {
             return Ok(());
         }
-        let moves = operation.stages.iter().flatten().filter(|job| !matches!(job.deed, JobKind::Tend { .. }));
+        let moves = operation.stages.iter().flatten().filter(|job| !matches!(job.kind, JobKind::Tend { .. }));
         let mut servers = moves.flat_map(|job| job.source().into_iter().chain([&job.server]));
         servers.find_map(|server| self.lock_refusal(cluster, server)).map_or(Ok(()), Err)
     }

@@ -85,8 +85,8 @@ impl State {
         why: &str,
     ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_at_generation(id, generation)?;
-        if let Some(recovery_id) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
+        if let Some(recovery_id) = cluster.active_recovery {
+            return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id: recovery_id });
         }
         for member in members {
             check_id(&member.server)?;
@@ -163,8 +163,8 @@ impl State {
         why: &str,
     ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_at_generation(id, generation)?;
-        if let Some(recovery_id) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
+        if let Some(recovery_id) = cluster.active_recovery {
+            return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id: recovery_id });
         }
         if cluster.primary.is_none() || cluster.primary.as_ref() == Some(primary) {
             return Err(Refusal::Invalid(
@@ -183,7 +183,7 @@ impl State {
         cluster.primary = Some(primary.clone());
         cluster.epoch += 1;
         cluster.generation += 1;
-        cluster.witness = None;
+        cluster.canary = None;
         if let Some(member) = cluster.members.get_mut(primary) {
             member.source = None;
             member.channels = 0;
@@ -246,8 +246,8 @@ impl State {
         server: &ServerId,
     ) -> Result<Applied, Refusal> {
         let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
-        if let Some(recovery_id) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
+        if let Some(recovery_id) = cluster.active_recovery {
+            return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id: recovery_id });
         }
         if cluster.primary.as_ref() == Some(server) {
             return Err(Refusal::Invalid(
@@ -268,8 +268,8 @@ impl State {
         cluster.retired.retain(|retired, _| retired != server || may_be_counted);
         cluster.duplicates.remove(server);
         cluster.forget_rewinds_of(server);
-        if cluster.witness.as_ref().is_some_and(|check| check.target.server == *server) {
-            cluster.witness = None;
+        if cluster.canary.as_ref().is_some_and(|check| check.target.server == *server) {
+            cluster.canary = None;
         }
         self.remove_rejoin_tasks(id, server);
         self.downtimes.remove(server);
@@ -289,8 +289,8 @@ impl State {
         id: &ClusterId,
     ) -> Result<Applied, Refusal> {
         let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
-        if let Some(recovery_id) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
+        if let Some(recovery_id) = cluster.active_recovery {
+            return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id: recovery_id });
         }
         let text = format!("removed cluster {} and its {} members", cluster.name(), cluster.members.len());
         let servers: Vec<ServerId> = cluster.members.keys().cloned().collect();
@@ -319,10 +319,10 @@ impl State {
     /// Removes the records of a forgotten cluster. Its recoveries stay in the history.
     fn remove_records(&mut self, cluster: &ClusterId) {
         for id in self.rejoin_tasks_of(cluster).map(|task| task.id).collect::<Vec<_>>() {
-            self.orders.remove(&id);
+            self.rejoin_tasks.remove(&id);
         }
         for id in self.cooldowns_of(cluster).map(|cooldown| cooldown.recovery).collect::<Vec<_>>() {
-            self.blocks.remove(&id);
+            self.cooldowns.remove(&id);
         }
         for id in self.observations_of(cluster).map(|observation| observation.id).collect::<Vec<_>>() {
             self.observations.remove(&id);
@@ -493,7 +493,7 @@ mod tests {
         let task: RejoinTask = serde_json::from_value(task).expect("a valid rejoin task");
         let mut state = State { feature_level, ..samples::state() };
         state.clusters.insert(id.clone(), cluster);
-        state.orders.insert(7, task);
+        state.rejoin_tasks.insert(7, task);
         member.identity.server_uid = Some("another".into());
         let change =
             Change::UpdateMembers { cluster: id, generation: 1, members: vec![member], why: "t".into() };
@@ -506,10 +506,10 @@ mod tests {
     #[test]
     fn a_rejoin_task_follows_an_identity_change() {
         let state = after_identity_change(crate::replicated::state::FEATURE_LEVEL);
-        assert_eq!(state.orders[&7].target.identity.server_uid.as_deref(), Some("another"));
+        assert_eq!(state.rejoin_tasks[&7].target.identity.server_uid.as_deref(), Some("another"));
         assert!(state.group_id.is_some());
         // At level 1 the result must match that of the first release.
         let state = after_identity_change(1);
-        assert_eq!((state.orders[&7].target.identity.server_uid.clone(), state.group_id), (None, None));
+        assert_eq!((state.rejoin_tasks[&7].target.identity.server_uid.clone(), state.group_id), (None, None));
     }
 }

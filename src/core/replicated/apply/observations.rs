@@ -138,9 +138,14 @@ mod tests {
         }
         // Another tool may be promoting this server, so it must not be made read-only.
         let (server, why) = (samples::id(2), "takes writes".to_owned());
-        let order =
-            Change::IssueOrder { cluster: id.clone(), epoch, server, cause: RejoinCause::Writable, why };
-        assert!(matches!(apply(&mut state, 2, order), Answer::Refused(_)));
+        let task = Change::CreateRejoinTask {
+            cluster: id.clone(),
+            epoch,
+            server,
+            cause: RejoinCause::Writable,
+            why,
+        };
+        assert!(matches!(apply(&mut state, 2, task), Answer::Refused(_)));
 
         let failure = ObservedFailure {
             cluster: id.clone(),

@@ -2,8 +2,8 @@
 //!
 //! Every event text here must start with `operation ID`, because `State::operation_of` parses it.
 //!
-//! Stored fields keep their released names: `course` is an operation's status, `wish` its description, `deed`
-//! the kind of a job, `chore` a server command and `back` the command that rolls it back.
+//! Stored fields keep their released names: `status` is an operation's status, `description` its description, `kind`
+//! the kind of a job, `command` a server command and `back` the command that rolls it back.
 
 mod conflicts;
 
@@ -41,8 +41,8 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let cluster =
             self.clusters.get(&start.cluster).ok_or_else(|| unknown("cluster", &start.cluster.0))?;
-        if let Some(recovery_id) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
+        if let Some(recovery_id) = cluster.active_recovery {
+            return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id: recovery_id });
         }
         if cluster.epoch != start.epoch {
             let (then, now) = (start.epoch, cluster.epoch);
@@ -51,7 +51,7 @@ impl State {
         let operation = Operation {
             id: context.index,
             cluster: start.cluster.clone(),
-            wish: start.wish.clone(),
+            description: start.description.clone(),
             stages: start.stages.clone(),
             through: start.through.clone(),
             drained: start.drained.clone(),
@@ -59,7 +59,7 @@ impl State {
             agreed: start.agreed.clone(),
             across_datacenters: start.across_datacenters,
             stage: 0,
-            course: OperationStatus::Running,
+            status: OperationStatus::Running,
             by: context.command.by.clone(),
             owner: (context.command.node, context.command.term),
             steps: Vec::new(),
@@ -72,7 +72,7 @@ impl State {
         let agreed = start.agreed.iter().map(|agreed| self.check_agreement(cluster, agreed));
         let agreed = agreed.collect::<Result<String, Refusal>>()?;
         let (id, cluster_id) = (operation.id, operation.cluster.clone());
-        let text = format!("{OPERATION}{id} started: {}{agreed}", operation.wish);
+        let text = format!("{OPERATION}{id} started: {}{agreed}", operation.description);
         self.operations.insert(id, operation);
         self.indexes.add(RecordKind::Operation, &cluster_id, id);
         self.audit(context, EventKind::OperationStarted, Some(&cluster_id), None, None, text);
@@ -134,7 +134,7 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let operation = self.active_operation_mut(context, id)?;
         let is_next = stage == operation.stage || stage == operation.stage + 1;
-        if is_next && operation.course == OperationStatus::Running && stage <= operation.stages.len() {
+        if is_next && operation.status == OperationStatus::Running && stage <= operation.stages.len() {
             operation.stage = stage;
         }
         append_steps(operation, steps);
@@ -151,8 +151,8 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let operation = self.active_operation_mut(context, id)?;
         append_steps(operation, steps);
-        if operation.course == OperationStatus::Running {
-            operation.course = OperationStatus::Undoing { why: why.to_owned() };
+        if operation.status == OperationStatus::Running {
+            operation.status = OperationStatus::Undoing { why: why.to_owned() };
             let (cluster, text) =
                 (operation.cluster.clone(), format!("{OPERATION}{id} is being rolled back: {why}"));
             self.audit(context, EventKind::OperationUndoing, Some(&cluster), None, None, text);
@@ -171,8 +171,8 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let now_ms = self.log_time_ms;
         let operation = self.active_operation(context, id)?;
-        let was_undone = operation.course != OperationStatus::Running;
-        let course = match operation.course.clone() {
+        let was_undone = operation.status != OperationStatus::Running;
+        let status = match operation.status.clone() {
             OperationStatus::Running if operation.stage == operation.stages.len() && left.is_empty() => {
                 OperationStatus::Done
             }
@@ -187,7 +187,7 @@ impl State {
             _ => return Err(Refusal::Invalid(format!("{OPERATION}{id} still has unfinished jobs"))),
         };
         let operation = self.active_operation_mut(context, id)?;
-        operation.course = course;
+        operation.status = status;
         append_steps(operation, steps);
         operation.ended_ms = Some(now_ms);
         let operation = operation.clone();
@@ -202,8 +202,8 @@ impl State {
     }
 
     fn end_text(&self, operation: &Operation) -> String {
-        let (id, description) = (operation.id, &operation.wish);
-        match &operation.course {
+        let (id, description) = (operation.id, &operation.description);
+        match &operation.status {
             OperationStatus::Unfinished { why, left } => {
                 let members = self.clusters.get(&operation.cluster).map(|cluster| &cluster.members);
                 let name = |server: &ServerId| {
@@ -234,7 +234,7 @@ impl State {
         let Some(cluster) = self.clusters.get_mut(&operation.cluster) else { return };
         let mut changed = false;
         let moved = |job: &&Job| left.iter().all(|(server, _)| *server != job.server);
-        for Job { server, deed: kind } in operation.stages.iter().flatten().filter(moved) {
+        for Job { server, kind } in operation.stages.iter().flatten().filter(moved) {
             let (channel, source) = match kind {
                 JobKind::Follow { channel, to, .. } => (channel, Some(to.clone())),
                 JobKind::Leave { channel, .. } => (channel, None),
@@ -265,9 +265,9 @@ impl State {
             self.recoveries.get(&recovery_id).map(|recovery| recovery.old_primary.server.clone());
         for id in self.active_operations(cluster).map(|operation| operation.id).collect::<Vec<_>>() {
             let Some(operation) = self.operations.get_mut(&id) else { continue };
-            let description = operation.wish.clone();
-            if operation.course == OperationStatus::Running {
-                operation.course =
+            let description = operation.description.clone();
+            if operation.status == OperationStatus::Running {
+                operation.status =
                     OperationStatus::Undoing { why: format!("interrupted by recovery {recovery_id}") };
             }
             texts.push((id, format!(
@@ -309,7 +309,7 @@ impl State {
         let jobs = || self.active_operations(cluster).flat_map(|operation| operation.stages.iter().flatten());
         let acknowledges = |job: &Job| {
             let on = |command: &ServerCommand| matches!(command, ServerCommand::Acknowledge { on: true, .. });
-            let JobKind::Tend { chore: command, back: rollback } = &job.deed else { return false };
+            let JobKind::Tend { command, back: rollback } = &job.kind else { return false };
             self.feature_level >= REPAIR_LEVEL && (on(command) || rollback.as_ref().is_some_and(on))
         };
         let new_ackers = jobs().filter(|job| job.involves_source(primary) || acknowledges(job));
@@ -319,8 +319,8 @@ impl State {
             _ => None,
         };
         // A rollback can restore the previous value at any time, so both values count.
-        let fewest = jobs().filter_map(|job| match &job.deed {
-            JobKind::Tend { chore: command, back: rollback } => {
+        let fewest = jobs().filter_map(|job| match &job.kind {
+            JobKind::Tend { command, back: rollback } => {
                 required_acks(command).into_iter().chain(rollback.as_ref().and_then(required_acks)).min()
             }
             _ => None,
@@ -346,9 +346,9 @@ impl State {
     fn active_operation(&self, context: &Context<'_>, id: u64) -> Result<&Operation, Refusal> {
         match self.operations.get(&id) {
             None => Err(unknown("operation", &id.to_string())),
-            Some(operation) if operation.course.ended() => Err(Refusal::Invalid(format!(
+            Some(operation) if operation.status.ended() => Err(Refusal::Invalid(format!(
                 "{OPERATION}{id} has already ended: {}",
-                operation.course.name()
+                operation.status.name()
             ))),
             Some(operation) if operation.owner.1 > context.command.term => {
                 Err(Refusal::Invalid(format!("{OPERATION}{id} belongs to the leader of a newer term")))
@@ -389,13 +389,13 @@ mod tests {
 
     /// Returns the command that moves `server` below `to`, which replicates through `through`.
     fn start(server: u32, to: u32, through: &[u32]) -> Change {
-        let deed =
+        let kind =
             JobKind::Follow { channel: String::new(), from: Some(samples::id(1)), to: samples::id(to) };
         Change::StartOperation(Box::new(StartOperation {
             cluster: ClusterId("c".into()),
             epoch: 1,
-            wish: format!("move {server}"),
-            stages: vec![vec![Job { server: samples::id(server), deed }]],
+            description: format!("move {server}"),
+            stages: vec![vec![Job { server: samples::id(server), kind }]],
             through: through.iter().map(|n| samples::id(*n)).collect(),
             drained: BTreeSet::new(),
             each: false,
@@ -411,7 +411,7 @@ mod tests {
     #[test]
     fn a_move_does_not_delay_the_repair_of_a_restarted_primary() {
         let writable = || ServerCommand::ReadOnly { on: false };
-        for (feature_level, server, chore, each, starts) in [
+        for (feature_level, server, command, each, starts) in [
             (10, 1, writable(), true, true),
             (9, 1, writable(), true, false),
             (10, 1, writable(), false, false),
@@ -421,7 +421,7 @@ mod tests {
             let mut state = State { feature_level, ..state() };
             assert!(is_done(&apply(&mut state, 1, start(3, 2, &[1, 2]))));
             let Change::StartOperation(mut repair) = start(server, 2, &[]) else { unreachable!() };
-            (repair.stages[0][0].deed, repair.each) = (JobKind::Tend { chore, back: None }, each);
+            (repair.stages[0][0].kind, repair.each) = (JobKind::Tend { command, back: None }, each);
             let repair = Change::StartOperation(repair);
             assert_eq!(is_done(&apply(&mut state, 2, repair.clone())), starts, "{feature_level} {repair:?}");
             assert!(!is_done(&apply(&mut state, 3, repair)), "only one operation may change the primary");
@@ -429,7 +429,7 @@ mod tests {
     }
 
     fn status_name(state: &State, id: u64) -> &'static str {
-        state.operations[&id].course.name()
+        state.operations[&id].status.name()
     }
 
     #[test]
@@ -565,14 +565,14 @@ mod tests {
             let before = Durability::SemiSync { acks: 2, ackers: ackers.clone() };
             state.clusters.get_mut(&id).unwrap().durability = before;
             state.operations.clear();
-            let deed = JobKind::Tend {
-                chore: ServerCommand::WaitForAcks { acks },
+            let kind = JobKind::Tend {
+                command: ServerCommand::WaitForAcks { acks },
                 back: Some(ServerCommand::WaitForAcks { acks: 2 }),
             };
             let Change::StartOperation(mut start) = start(3, 2, &[]) else {
                 panic!("expected StartOperation")
             };
-            start.stages = vec![vec![Job { server: samples::id(1), deed }]];
+            start.stages = vec![vec![Job { server: samples::id(1), kind }]];
             assert!(is_done(&apply(&mut state, 20 + u64::from(acks), Change::StartOperation(start))));
             let now = state.clusters[&id].durability.to_string();
             assert!(now.contains(expected), "{now}");

@@ -64,7 +64,7 @@ impl State {
                     Some(Acknowledgement { by: by.clone(), comment: comment.to_owned(), at_ms: now });
                 acknowledged.push((id, recovery.cluster.clone()));
             }
-            if let Some(cooldown) = self.blocks.get_mut(&id).filter(|cooldown| cooldown.lifted.is_none()) {
+            if let Some(cooldown) = self.cooldowns.get_mut(&id).filter(|cooldown| cooldown.lifted.is_none()) {
                 cooldown.lifted = Some((by.clone(), comment.to_owned(), now));
                 lifted.push((id, cooldown.cluster.clone()));
             }

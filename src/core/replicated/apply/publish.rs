@@ -1,5 +1,5 @@
 //! Tracks the delivery of events to sinks. The cursors are committed, so a new leader continues where the
-//! previous one stopped. `Cluster::untold` holds a cluster's delivery failures.
+//! previous one stopped. `Cluster::delivery_failures` holds a cluster's delivery failures.
 
 mod progress;
 mod selection;
@@ -66,7 +66,7 @@ impl State {
         self.cursors.retain(|name, _| sinks.contains_key(name));
         self.sink_progress.retain(|name, _| sinks.contains_key(name));
         for cluster in self.clusters.values_mut() {
-            cluster.untold.retain(|name, _| sinks.contains_key(name));
+            cluster.delivery_failures.retain(|name, _| sinks.contains_key(name));
         }
         for (name, sink) in &sinks {
             let keeps_cursor = before.get(name).zip(self.cursors.get(name)).is_some_and(|(old, cursor)| {
@@ -106,7 +106,7 @@ impl State {
             *cursor = event;
         }
         let mut cluster = id.and_then(|id| self.clusters.get_mut(id));
-        let before = cluster.as_mut().and_then(|cluster| cluster.untold.remove(sink));
+        let before = cluster.as_mut().and_then(|cluster| cluster.delivery_failures.remove(sink));
         let text = match status {
             DeliveryStatus::Taken => return Ok(Applied::default()),
             DeliveryStatus::Failing { why } => {
@@ -114,7 +114,7 @@ impl State {
                 let text =
                     format!("delivery of event {event} to sink `{sink}` failed and will be retried: {why}");
                 if let Some(cluster) = cluster {
-                    cluster.untold.insert(sink.to_owned(), DeliveryFailure { event, why });
+                    cluster.delivery_failures.insert(sink.to_owned(), DeliveryFailure { event, why });
                 }
                 text
             }
@@ -212,7 +212,7 @@ mod tests {
         log.subscribe_to(&["published", "verdict"]);
         assert_eq!(log.next(), Some(second));
         log.record_status(second, DeliveryStatus::Taken);
-        log.note(EventKind::Witness);
+        log.note(EventKind::Canary);
         log.subscribe_to(&["witness"]);
         assert_eq!(log.next(), None);
     }
@@ -223,7 +223,7 @@ mod tests {
         log.0.feature_level = samples::older_level(7);
         log.subscribe_to(&["published", "alert"]);
         let event = log.note(EventKind::Published);
-        let failures = |log: &Log| log.0.clusters.values().next().unwrap().untold.len();
+        let failures = |log: &Log| log.0.clusters.values().next().unwrap().delivery_failures.len();
         for _ in 0..2 {
             log.record_status(event, DeliveryStatus::Failing { why: "exit status 1".into() });
             assert_eq!((failures(&log), log.next(), log.alerts()), (1, Some(event), 1));

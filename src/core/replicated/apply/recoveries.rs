@@ -1,6 +1,5 @@
 //! Applies the commands of a recovery: its start checks, its decision, the new primary, its end and the
-//! cooldown. Stored fields keep their released names: `slot` is a cluster's recovery lock, `orders` are the
-//! rejoin tasks, `blocks` the cooldowns, and `witness` is the canary check.
+//! cooldown.
 
 use super::{Applied, Context, members::unknown};
 use crate::replicated::audit::EventSubject;
@@ -52,7 +51,7 @@ impl State {
         if verdict.finding == Finding::Healthy
             && let Some(cluster) = self.clusters.get_mut(&verdict.cluster)
             && verdict.epoch == cluster.epoch
-            && let Some(canary_check) = &mut cluster.witness
+            && let Some(canary_check) = &mut cluster.canary
         {
             canary_check.answered = true;
         }
@@ -131,7 +130,7 @@ impl State {
             left_behind: Vec::new(),
             acknowledged: None,
             undo: None,
-            supersedes: self.clusters[&start.cluster].slot,
+            supersedes: self.clusters[&start.cluster].active_recovery,
             passed_over: Vec::new(),
             voters: self.voters.keys().copied().collect(),
         };
@@ -148,7 +147,7 @@ impl State {
         }
         self.recoveries.insert(id, recovery);
         self.indexes.add(RecordKind::Recovery, &start.cluster, id);
-        self.cluster_mut(&start.cluster)?.slot = Some(id);
+        self.cluster_mut(&start.cluster)?.active_recovery = Some(id);
         if start.kind == RecoveryKind::Failover
             && !self.is_exempt_from_breaker(&self.clusters[&start.cluster])
         {
@@ -344,7 +343,7 @@ impl State {
         cluster.epoch += 1;
         cluster.generation += 1;
         // The canary replica is pointed at the new primary like every other replica.
-        cluster.witness = None;
+        cluster.canary = None;
         if let Some(member) = cluster.members.get_mut(&new.server) {
             member.source = None;
             member.channels = 0;
@@ -438,7 +437,7 @@ impl State {
 
     fn release_recovery_lock(&mut self, ended: &Recovery, repointed: &[ServerId]) {
         let Some(cluster) = self.clusters.get_mut(&ended.cluster) else { return };
-        cluster.slot = None;
+        cluster.active_recovery = None;
         if repointed.is_empty() {
             return;
         }
@@ -481,7 +480,7 @@ impl State {
             until_ms: self.cooldown_until_ms(for_ms),
             lifted: None,
         };
-        self.blocks.insert(ended.id, cooldown);
+        self.cooldowns.insert(ended.id, cooldown);
         self.indexes.add(RecordKind::Cooldown, &ended.cluster, ended.id);
         let text = format!(
             "cooldown started: further failovers are blocked for {}, or until recovery {} is acknowledged",

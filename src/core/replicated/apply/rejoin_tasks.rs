@@ -1,5 +1,5 @@
 //! Applies the commands that create a rejoin task and advance it: fenced, rejoining, and finally rejoined or
-//! quarantined. The log calls a rejoin task an order, and stores the tasks in `State::orders`.
+//! quarantined. The log calls a rejoin task an order, and stores the tasks in `State::rejoin_tasks`.
 
 use super::{Applied, Context, members::unknown};
 use crate::{
@@ -34,8 +34,8 @@ impl State {
         why: &str,
     ) -> Result<Applied, Refusal> {
         let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
-        if let Some(recovery_id) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
+        if let Some(recovery_id) = cluster.active_recovery {
+            return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id: recovery_id });
         }
         if cluster.epoch != epoch {
             return Err(Refusal::Outdated { what: EPOCH.into(), then: epoch, now: cluster.epoch });
@@ -81,20 +81,20 @@ impl State {
 
     pub(super) fn add_rejoin_task(&mut self, task: RejoinTask) {
         self.indexes.add(RecordKind::RejoinTask, &task.cluster, task.id);
-        self.orders.insert(task.id, task);
+        self.rejoin_tasks.insert(task.id, task);
     }
 
     pub(super) fn remove_rejoin_tasks(&mut self, cluster: &ClusterId, server: &ServerId) {
         let tasks = self.rejoin_tasks_of(cluster).filter(|task| task.target.server == *server);
         for id in tasks.map(|task| task.id).collect::<Vec<_>>() {
-            self.orders.remove(&id);
+            self.rejoin_tasks.remove(&id);
         }
     }
 
     /// Calls `update` for each rejoin task of a cluster.
     pub(super) fn update_rejoin_tasks(&mut self, cluster: &ClusterId, update: impl Fn(&mut RejoinTask)) {
         for id in self.rejoin_tasks_of(cluster).map(|task| task.id).collect::<Vec<_>>() {
-            self.orders.entry(id).and_modify(&update);
+            self.rejoin_tasks.entry(id).and_modify(&update);
         }
     }
 
@@ -104,7 +104,7 @@ impl State {
         id: u64,
         stage: &RejoinTaskStage,
     ) -> Result<Applied, Refusal> {
-        let Some(task) = self.orders.get_mut(&id) else {
+        let Some(task) = self.rejoin_tasks.get_mut(&id) else {
             return Err(unknown("standing order", &id.to_string()));
         };
         let legal = matches!(
@@ -132,11 +132,11 @@ impl State {
             return Ok(Applied { id: Some(id), ..Applied::default() });
         }
         // No server is pointed at the primary while a recovery may replace that primary.
-        let active_recovery = self.clusters.get(&task.cluster).and_then(|cluster| cluster.slot);
+        let active_recovery = self.clusters.get(&task.cluster).and_then(|cluster| cluster.active_recovery);
         if let (Some(active_recovery), RejoinTaskStage::Rejoining | RejoinTaskStage::Rejoined) =
             (active_recovery, stage)
         {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: active_recovery });
+            return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id: active_recovery });
         }
         task.stage = stage.clone();
         let task = task.clone();
@@ -205,7 +205,7 @@ impl State {
 
     fn update_member_for_stage(&mut self, task: &RejoinTask, stage: &RejoinTaskStage) {
         if *stage == RejoinTaskStage::Rejoined {
-            self.orders.remove(&task.id);
+            self.rejoin_tasks.remove(&task.id);
             if let Some(recovery) = self.recoveries.get_mut(&task.recovery) {
                 // A server that has rejoined is no longer listed as left behind.
                 let was_left = |(server, _): &(ServerId, String)| *server == task.target.server;
@@ -297,7 +297,7 @@ mod tests {
         let mut cluster = samples::cluster(Flavor::MySql, 3);
         cluster.primary = Some(samples::id(2));
         cluster.durability = before;
-        cluster.slot = active_recovery;
+        cluster.active_recovery = active_recovery;
         let id = cluster.id.clone();
         let mut state = samples::state();
         state.clusters.insert(id.clone(), cluster);
@@ -312,13 +312,13 @@ mod tests {
             since_ms: 0,
             cause: RejoinCause::Replaced,
         };
-        state.orders.insert(7, task);
+        state.rejoin_tasks.insert(7, task);
         advance(&mut state, 9, stage);
         state
     }
 
     fn advance(state: &mut State, index: u64, stage: RejoinTaskStage) {
-        state.apply_entry(index, &command(Change::AdvanceOrder { order: 7, stage }));
+        state.apply_entry(index, &command(Change::AdvanceRejoinTask { task: 7, stage }));
     }
 
     fn command(change: Change) -> Command {
@@ -357,7 +357,7 @@ mod tests {
             (12, RejoinTaskStage::Fenced, RejoinTaskStage::Fenced),
         ] {
             advance(&mut state, index, stage);
-            assert_eq!(state.orders[&7].stage, expected, "{index}");
+            assert_eq!(state.rejoin_tasks[&7].stage, expected, "{index}");
         }
     }
 
@@ -368,7 +368,7 @@ mod tests {
             [(None, RejoinTaskStage::Rejoining), (Some(5), RejoinTaskStage::Fenced)]
         {
             let state = state_after_advancing(Durability::Async, RejoinTaskStage::Rejoining, active_recovery);
-            assert_eq!(state.orders[&7].stage, expected, "{active_recovery:?}");
+            assert_eq!(state.rejoin_tasks[&7].stage, expected, "{active_recovery:?}");
         }
     }
 

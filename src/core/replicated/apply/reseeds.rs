@@ -345,7 +345,7 @@ impl State {
             && reseed.prior_role == Some(PriorRole::PlainReplica)
             && reseed.errant.is_empty()
         {
-            self.order_rejoin(context, reseed);
+            self.create_rejoin_task_after(context, reseed);
             format!("{address} keeps its data, and will be pointed at the primary again")
         } else {
             let why =
@@ -371,7 +371,7 @@ impl State {
     }
 
     /// Ends the quarantine of a recipient whose data is unchanged. A rejoin task compares it with the primary.
-    fn order_rejoin(&mut self, context: &Context<'_>, reseed: &Reseed) {
+    fn create_rejoin_task_after(&mut self, context: &Context<'_>, reseed: &Reseed) {
         let Some(task) = self.rejoin_task_of(&reseed.server).cloned() else { return };
         let Some(cluster) = self.clusters.get_mut(&reseed.cluster) else { return };
         cluster.members.entry(reseed.server.clone()).and_modify(|member| member.state = MemberState::Normal);
@@ -404,15 +404,18 @@ impl State {
         if !member.is_in_service() || member.source.is_none() || is_rejoining {
             return;
         }
-        let chore = ServerCommand::Acknowledge { channel: member.channel.clone(), on: true };
+        let command = ServerCommand::Acknowledge { channel: member.channel.clone(), on: true };
         let start = StartOperation {
             cluster: reseed.cluster.clone(),
             epoch: cluster.epoch,
             // The state hash covers this text, so it must not change.
-            wish: format!("make {} a semi-sync replica again after reseed {}", reseed.address, reseed.id),
+            description: format!(
+                "make {} a semi-sync replica again after reseed {}",
+                reseed.address, reseed.id
+            ),
             stages: vec![vec![Job {
                 server: reseed.server.clone(),
-                deed: JobKind::Tend { chore, back: None },
+                kind: JobKind::Tend { command, back: None },
             }]],
             through: Default::default(),
             drained: Default::default(),
@@ -479,7 +482,7 @@ impl State {
             if let Some(Member { state: MemberState::Quarantined { why, .. }, .. }) = member {
                 why.clear();
             }
-            for task in self.orders.values_mut().filter(|task| task.target.server == reseed.server) {
+            for task in self.rejoin_tasks.values_mut().filter(|task| task.target.server == reseed.server) {
                 if let RejoinTaskStage::Quarantined { why, .. } = &mut task.stage {
                     why.clear();
                 }

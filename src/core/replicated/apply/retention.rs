@@ -25,7 +25,7 @@ impl State {
             .collect();
         expired.sort();
         for (recovery, cluster) in expired {
-            self.blocks.remove(&recovery);
+            self.cooldowns.remove(&recovery);
             let text = format!("the cooldown after recovery {recovery} has expired");
             self.audit(context, EventKind::Unblocked, Some(&cluster), None, Some(recovery), text);
         }
@@ -70,7 +70,7 @@ impl State {
         }
         let problem_events = &mut self.indexes.records_mut().problems.events;
         problem_events.drain(..problem_events.len().saturating_sub(self.policy.audit_keep as usize));
-        let count = |state: &Self| state.operations.len() + state.recoveries.len() + state.blocks.len();
+        let count = |state: &Self| state.operations.len() + state.recoveries.len() + state.cooldowns.len();
         let (before, keep) = (count(self), self.policy.recoveries_keep as usize);
         self.trim_operations(keep);
         self.trim_recoveries(keep);
@@ -81,7 +81,7 @@ impl State {
     /// Removes the oldest finished operations beyond `keep`.
     fn trim_operations(&mut self, keep: usize) {
         let surplus = self.operations.len().saturating_sub(keep);
-        let ended = self.operations.values().filter(|operation| operation.course.ended());
+        let ended = self.operations.values().filter(|operation| operation.status.ended());
         let gone: Vec<u64> = ended.map(|operation| operation.id).take(surplus).collect();
         for operation in gone.iter().filter_map(|id| self.operations.remove(id)) {
             self.indexes.touch(&operation.cluster);
@@ -107,7 +107,7 @@ impl State {
             if self.recoveries.get(&id).is_some_and(|recovery| !self.is_needed(recovery))
                 && let Some(recovery) = self.recoveries.remove(&id)
             {
-                self.blocks.remove(&id);
+                self.cooldowns.remove(&id);
                 self.indexes.records_mut().notes.remove(&id);
                 self.indexes.touch(&recovery.cluster);
             }
@@ -117,7 +117,7 @@ impl State {
     /// Returns whether a recovery's record must stay. Repairs, hooks and the next recovery read the last one
     /// that ended in a cluster. One that has failed under the current primary says who may have later writes.
     fn is_needed(&self, recovery: &Recovery) -> bool {
-        let cooldown = self.blocks.get(&recovery.id);
+        let cooldown = self.cooldowns.get(&recovery.id);
         if self.feature_level < FLEET_LEVEL {
             return recovery.running() || cooldown.is_some();
         }
@@ -138,14 +138,14 @@ impl State {
             return;
         }
         let lifted_at = |cooldown: &Cooldown| cooldown.lifted.as_ref().map(|(_, _, at_ms)| *at_ms);
-        self.blocks.retain(|_, cooldown| {
+        self.cooldowns.retain(|_, cooldown| {
             let is_kept = lifted_at(cooldown).is_none_or(|at_ms| at_ms >= horizon);
             if !is_kept {
                 self.indexes.touch(&cooldown.cluster);
             }
             is_kept
         });
-        let oldest = self.blocks.values().filter_map(lifted_at).min();
+        let oldest = self.cooldowns.values().filter_map(lifted_at).min();
         self.indexes.set_oldest_lift(oldest.unwrap_or(self.log_time_ms));
     }
 }

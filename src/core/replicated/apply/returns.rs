@@ -62,8 +62,8 @@ impl State {
         has_crashed: bool,
     ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_mut(id)?;
-        if let Some(recovery) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery });
+        if let Some(recovery) = cluster.active_recovery {
+            return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id: recovery });
         }
         let is_primary = cluster.primary.as_ref() == Some(server);
         let member = cluster.members.get(server).ok_or_else(|| unknown("server", &server.0))?.clone();

@@ -103,7 +103,7 @@ impl State {
         recovery.ended_wall_ms = Some(wall);
         let cluster = recovery.cluster.clone();
         if let Some(cluster) = self.clusters.get_mut(&cluster) {
-            cluster.slot = None;
+            cluster.active_recovery = None;
         }
         let text = format!("recovery {holder} cancelled: {reason}");
         self.audit(context, EventKind::RecoveryEnded, Some(&cluster), None, Some(holder), text);

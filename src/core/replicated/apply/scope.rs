@@ -19,8 +19,8 @@ impl State {
             | Change::SetCredentials { cluster, .. }
             | Change::AdoptWithCredentials { cluster, .. }
             | Change::SetDurability { cluster, .. }
-            | Change::SettleWitness { cluster, .. }
-            | Change::IssueOrder { cluster, .. }
+            | Change::SettleCanary { cluster, .. }
+            | Change::CreateRejoinTask { cluster, .. }
             | Change::SetRecoveries { cluster: Some(cluster), .. }
             | Change::ObserveRecoveries { cluster: Some(cluster), .. }
             | Change::SetMaintenance { cluster, .. }
@@ -46,10 +46,12 @@ impl State {
             Change::RecordTold { cluster, .. } => cluster.as_ref(),
             Change::ReportVerdict { verdict } => Some(&verdict.cluster),
             Change::StartRecovery(start) => Some(&start.cluster),
-            Change::CallWitness(start) => Some(&start.cluster),
+            Change::StartCanary(start) => Some(&start.cluster),
             Change::StartOperation(start) => Some(&start.cluster),
             Change::StartReseed(start) | Change::StartAutomaticReseed(start) => Some(&start.cluster),
-            Change::RecordUnconfirmed(evidence) => self.orders.get(&evidence.task).map(|task| &task.cluster),
+            Change::RecordUnconfirmed(evidence) => {
+                self.rejoin_tasks.get(&evidence.task).map(|task| &task.cluster)
+            }
             Change::RecordObservation(failure) => Some(&failure.cluster),
             Change::TakeOver { recovery, .. }
             | Change::DecidePromotion { recovery, .. }
@@ -69,8 +71,8 @@ impl State {
             Change::AdvanceOperation { operation, .. }
             | Change::UndoOperation { operation, .. }
             | Change::FinishOperation { operation, .. } => self.operations.get(operation).map(|o| &o.cluster),
-            Change::AdvanceOrder { order, .. } | Change::RecordUnprotectedWrites { order } => {
-                self.orders.get(order).map(|task| &task.cluster)
+            Change::AdvanceRejoinTask { task, .. } | Change::RecordUnprotectedWrites { task } => {
+                self.rejoin_tasks.get(task).map(|task| &task.cluster)
             }
             Change::SetRecoveries { cluster: None, .. }
             | Change::ObserveRecoveries { cluster: None, .. }

@@ -57,7 +57,7 @@ impl State {
         let cluster = self.clusters.get(id).filter(|cluster| cluster.id == *id)?;
         self.check_consistency(cluster).is_ok().then(|| ClusterBefore {
             cluster: cluster.clone(),
-            recovery: cluster.slot.map(|id| RecoveryProgress::of(&self.recoveries[&id])),
+            recovery: cluster.active_recovery.map(|id| RecoveryProgress::of(&self.recoveries[&id])),
             rejoin_tasks: self.rejoin_tasks_of(id).map(|task| task.id).collect(),
         })
     }
@@ -66,7 +66,7 @@ impl State {
     pub(super) fn check_transition(&self, before: &ClusterBefore, change: &Change, outcome: &Outcome) {
         let (old, id, name) = (&before.cluster, &before.cluster.id, change.name());
         let Some(new) = self.clusters.get(id) else {
-            invariant!(old.slot.is_none(), "{name} removed cluster {id} during a recovery");
+            invariant!(old.active_recovery.is_none(), "{name} removed cluster {id} during a recovery");
             invariant!(self.rejoin_tasks_of(id).next().is_none(), "{name} left rejoin tasks of cluster {id}");
             return;
         };
@@ -82,7 +82,7 @@ impl State {
                     == (old.generation, &old.primary, &old.members),
             "{name} changed the topology of cluster {id} without raising its generation"
         );
-        let recovery = old.slot.and_then(|id| self.recoveries.get(&id)).map(RecoveryProgress::of);
+        let recovery = old.active_recovery.and_then(|id| self.recoveries.get(&id)).map(RecoveryProgress::of);
         if let Some(was) = before.recovery {
             invariant!(
                 recovery.is_some_and(|is| is_legal_progress(was, is, change)),
@@ -106,7 +106,10 @@ impl State {
         )?;
         let mut fenced = BTreeSet::new();
         for task in self.rejoin_tasks_of(&cluster.id) {
-            require(self.orders.get(&task.id) == Some(task), "each rejoin task is stored under its id")?;
+            require(
+                self.rejoin_tasks.get(&task.id) == Some(task),
+                "each rejoin task is stored under its id",
+            )?;
             require(cluster.members.contains_key(&task.target.server), "only members have rejoin tasks")?;
             fenced.insert(&task.target.server);
         }
@@ -114,7 +117,7 @@ impl State {
         let mut running = self.recoveries_of(&cluster.id).filter(|recovery| recovery.running());
         let holder = running.next();
         require(
-            holder.map(|recovery| recovery.id) == cluster.slot && running.next().is_none(),
+            holder.map(|recovery| recovery.id) == cluster.active_recovery && running.next().is_none(),
             "the only running recovery holds the recovery lock (P3)",
         )?;
         let Some(recovery) = holder else { return Ok(()) };
@@ -173,7 +176,7 @@ mod tests {
 
     /// Checks a faulty implementation of a command during a failover, and returns the message of the panic.
     fn violation_of(outcome: &Outcome, apply: fn(&mut State, &mut Cluster)) -> Option<String> {
-        let mut cluster = Cluster { slot: Some(0), ..samples::cluster(Flavor::MySql, 3) };
+        let mut cluster = Cluster { active_recovery: Some(0), ..samples::cluster(Flavor::MySql, 3) };
         let mut state = samples::state();
         state.recoveries.insert(0, samples::recovery(Flavor::MySql));
         state.clusters.insert(cluster.id.clone(), cluster.clone());
@@ -189,10 +192,10 @@ mod tests {
     fn faulty_commands_violate_an_invariant() {
         type Row = (fn(&mut State, &mut Cluster), &'static str);
         let rows: [Row; 6] = [
-            (|_, cluster| cluster.slot = None, "holds the recovery lock"),
+            (|_, cluster| cluster.active_recovery = None, "holds the recovery lock"),
             (|_, cluster| cluster.primary = Some(id(2)), "only its publication"),
             (|_, cluster| drop(cluster.members.remove(&id(3))), "without raising its generation"),
-            (|state, _| drop(state.orders.insert(7, samples::order(1))), "fences the primary"),
+            (|state, _| drop(state.rejoin_tasks.insert(7, samples::rejoin_task(1))), "fences the primary"),
             (|state, _| state.recoveries.values_mut().for_each(|r| r.owner.1 = 0), "moved the recovery"),
             (|_, cluster| cluster.failed_attempts = 1, "was refused, but changed"),
         ];

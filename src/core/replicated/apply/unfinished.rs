@@ -94,7 +94,7 @@ impl State {
         let Some(cluster) = self.recoveries.get(&id).and_then(|r| self.clusters.get(&r.cluster)) else {
             return;
         };
-        let running = cluster.slot.and_then(|id| self.recoveries.get(&id));
+        let running = cluster.active_recovery.and_then(|id| self.recoveries.get(&id));
         let chosen = running.and_then(|r| r.decision.as_ref()).map(|decision| &decision.candidate.server);
         let needs_task = |member: &&Member| {
             self.unfinished_promotion(cluster, member).is_some()
@@ -103,7 +103,9 @@ impl State {
         };
         let Some(member) = cluster.members.values().find(needs_task) else { return };
         let failed = self.failed_promotions(cluster).rfind(|(_, d)| d.candidate.server == member.server);
-        let Some((failed, _)) = failed.filter(|_| !self.orders.contains_key(&context.index)) else { return };
+        let Some((failed, _)) = failed.filter(|_| !self.rejoin_tasks.contains_key(&context.index)) else {
+            return;
+        };
         self.add_rejoin_task(RejoinTask {
             id: context.index,
             cluster: cluster.id.clone(),

@@ -45,7 +45,7 @@ impl Change {
             Self::SetPolicy { policy, .. } => policy.level(),
             Self::TakeBack { .. } => TAKE_BACK_LEVEL,
             Self::RecordRefusal { .. } | Self::LiftBackoff { .. } => READINESS_LEVEL,
-            Self::IssueOrder { .. } => 2,
+            Self::CreateRejoinTask { .. } => 2,
             Self::RecordTold { .. } => SINKS_LEVEL,
             Self::StartOperation(start) => start.level(),
             Self::RecordSites { .. } => SITES_LEVEL,
@@ -110,8 +110,8 @@ impl Change {
             | Self::SetDurability { .. }
             | Self::ReportVerdict { .. }
             | Self::StartRecovery(_)
-            | Self::CallWitness(_)
-            | Self::SettleWitness { .. }
+            | Self::StartCanary(_)
+            | Self::SettleCanary { .. }
             | Self::TakeOver { .. }
             | Self::DecidePromotion { .. }
             | Self::NextCandidate { .. }
@@ -120,7 +120,7 @@ impl Change {
             | Self::Publish { .. }
             | Self::RecordSteps { .. }
             | Self::FinishRecovery { .. }
-            | Self::AdvanceOrder { .. }
+            | Self::AdvanceRejoinTask { .. }
             | Self::Acknowledge { .. }
             | Self::SetRecoveries { .. }
             | Self::SetDowntime { .. }
@@ -139,11 +139,11 @@ impl Change {
         matches!(
             self,
             Self::StartRecovery(_)
-                | Self::CallWitness(_)
+                | Self::StartCanary(_)
                 | Self::StartOperation(_)
                 | Self::StartReseed(_)
                 | Self::StartAutomaticReseed(_)
-                | Self::IssueOrder { .. }
+                | Self::CreateRejoinTask { .. }
                 | Self::ReplacePrimary { .. }
                 | Self::DeclarePrimary { .. }
         )
@@ -162,8 +162,8 @@ impl Change {
             Self::SetDurability { .. } => "set_durability",
             Self::ReportVerdict { .. } => "report_verdict",
             Self::StartRecovery(_) => "start_recovery",
-            Self::CallWitness(_) => "call_witness",
-            Self::SettleWitness { .. } => "settle_witness",
+            Self::StartCanary(_) => "call_witness",
+            Self::SettleCanary { .. } => "settle_witness",
             Self::TakeOver { .. } => "take_over",
             Self::DecidePromotion { .. } => "decide_promotion",
             Self::NextCandidate { .. } => "next_candidate",
@@ -179,8 +179,8 @@ impl Change {
             Self::AdvanceOperation { .. } => "advance_operation",
             Self::UndoOperation { .. } => "undo_operation",
             Self::FinishOperation { .. } => "finish_operation",
-            Self::IssueOrder { .. } => "issue_order",
-            Self::AdvanceOrder { .. } => "advance_order",
+            Self::CreateRejoinTask { .. } => "issue_order",
+            Self::AdvanceRejoinTask { .. } => "advance_order",
             Self::Acknowledge { .. } => "acknowledge",
             Self::SetRecoveries { .. } => "set_recoveries",
             Self::ObserveRecoveries { .. } => "observe_recoveries",

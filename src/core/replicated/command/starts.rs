@@ -74,7 +74,8 @@ pub struct StartOperation {
     /// The primary epoch that the operation was planned in.
     pub epoch: u64,
     /// A human-readable description of the request.
-    pub wish: String,
+    #[serde(rename = "wish")]
+    pub description: String,
     /// The jobs, grouped in stages.
     pub stages: Vec<Vec<Job>>,
     /// Servers that the changed servers replicate through. Their source must not change during the operation.
@@ -96,16 +97,16 @@ pub struct StartOperation {
 impl StartOperation {
     /// Returns the highest feature level that any part of the command needs.
     pub(super) fn level(&self) -> u32 {
-        let level = |job: &Job| match &job.deed {
+        let level = |job: &Job| match &job.kind {
             _ if self.across_datacenters.is_some() => READINESS_LEVEL,
-            JobKind::Tend { chore: ServerCommand::StartApplier { .. }, .. } => READINESS_LEVEL,
-            JobKind::Tend { chore: ServerCommand::WaitForAcksBestEffort { .. }, .. } => DESIRED_STATE_LEVEL,
+            JobKind::Tend { command: ServerCommand::StartApplier { .. }, .. } => READINESS_LEVEL,
+            JobKind::Tend { command: ServerCommand::WaitForAcksBestEffort { .. }, .. } => DESIRED_STATE_LEVEL,
             _ if !self.agreed.is_empty() => AGREEMENT_LEVEL,
             JobKind::Tend {
-                chore: ServerCommand::RebuildWithout { .. } | ServerCommand::RenewAccount { .. },
+                command: ServerCommand::RebuildWithout { .. } | ServerCommand::RenewAccount { .. },
                 ..
             } => REBUILD_LEVEL,
-            JobKind::Tend { chore: ServerCommand::Pair { .. } | ServerCommand::Unpair { .. }, .. } => {
+            JobKind::Tend { command: ServerCommand::Pair { .. } | ServerCommand::Unpair { .. }, .. } => {
                 REPAIR_LEVEL
             }
             _ => OPERATIONS_LEVEL,

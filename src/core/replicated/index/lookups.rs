@@ -78,12 +78,12 @@ impl State {
         &'a self,
         cluster: &ClusterId,
     ) -> impl DoubleEndedIterator<Item = &'a RejoinTask> {
-        self.records_of(RecordKind::RejoinTask, &self.orders, cluster, |task| &task.cluster)
+        self.records_of(RecordKind::RejoinTask, &self.rejoin_tasks, cluster, |task| &task.cluster)
     }
 
     /// Returns the cooldowns of a cluster, oldest first, including those that were lifted.
     pub fn cooldowns_of<'a>(&'a self, cluster: &ClusterId) -> impl DoubleEndedIterator<Item = &'a Cooldown> {
-        self.records_of(RecordKind::Cooldown, &self.blocks, cluster, |cooldown| &cooldown.cluster)
+        self.records_of(RecordKind::Cooldown, &self.cooldowns, cluster, |cooldown| &cooldown.cluster)
     }
 
     /// Returns the failures of a cluster that were seen in observe mode, oldest first.
@@ -113,19 +113,20 @@ impl State {
         let is_for_server = |task: &&RejoinTask| &task.target.server == server;
         match self.indexes.tables() {
             Some(tables) => self.rejoin_tasks_of(tables.by_server.get(server)?).find(is_for_server),
-            None => self.orders.values().find(is_for_server),
+            None => self.rejoin_tasks.values().find(is_for_server),
         }
     }
 
     /// Returns the recoveries that hold a recovery lock, sorted by cluster.
     pub fn running_recoveries(&self) -> impl Iterator<Item = &Recovery> {
         let clusters = self.listed_clusters(|tables| &tables.recovering);
-        clusters.filter_map(|cluster| self.recoveries.get(&cluster.slot?))
+        clusters.filter_map(|cluster| self.recoveries.get(&cluster.active_recovery?))
     }
 
     /// Returns the clusters for which the delivery of an event has failed.
     pub fn clusters_with_delivery_failures(&self) -> impl Iterator<Item = &Cluster> {
-        self.listed_clusters(|tables| &tables.undelivered).filter(|cluster| !cluster.untold.is_empty())
+        self.listed_clusters(|tables| &tables.undelivered)
+            .filter(|cluster| !cluster.delivery_failures.is_empty())
     }
 
     /// Returns the clusters in one of the indexes' lists, or all clusters without indexes.

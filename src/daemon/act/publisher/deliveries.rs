@@ -219,7 +219,7 @@ impl Deliveries {
         let reported: BTreeMap<EventId, Option<ClusterId>> = self.sender.context.read(|state| {
             let group_event = state.sink_progress.get(name).and_then(|progress| progress.failed_group_event);
             let failures = state.clusters_with_delivery_failures().filter_map(|cluster| {
-                let event = cluster.untold.get(name)?.event;
+                let event = cluster.delivery_failures.get(name)?.event;
                 Some((event, (Some(event) != group_event).then(|| cluster.id.clone())))
             });
             failures.filter(|(event, cluster)| state.is_handled(name, cluster.as_ref(), *event)).collect()

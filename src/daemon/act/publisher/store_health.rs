@@ -51,7 +51,7 @@ fn remember(context: &NodeContext, sink: &str, id: &ClusterId, failure: Option<S
 
 fn is_in_log(state: &State, sink: &str, id: &ClusterId, failure: Option<&str>) -> bool {
     let Some(cluster) = state.clusters.get(id) else { return true };
-    match (cluster.untold.get(sink), failure) {
+    match (cluster.delivery_failures.get(sink), failure) {
         // The log keeps only the start of a long error.
         (Some(known), Some(why)) => why.starts_with(&known.why),
         (known, _) => known.is_none() && failure.is_none(),
@@ -71,7 +71,7 @@ pub(crate) fn problems(context: &NodeContext, cut_off: &[u64]) -> Vec<ProblemVie
                 .into_iter()
                 .flatten()
                 .filter_map(|(id, why)| Some((state.clusters.get(id)?, why)))
-                .filter(|(cluster, _)| !is_leader || !cluster.untold.contains_key(sink));
+                .filter(|(cluster, _)| !is_leader || !cluster.delivery_failures.contains_key(sink));
             if let Some((cluster, why)) = failing.next() {
                 let clusters = match failing.count() {
                     0 => cluster.name().to_owned(),

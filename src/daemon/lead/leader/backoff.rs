@@ -142,7 +142,10 @@ impl Leader {
         if let Some(logged) = self.context.read(|state| Logged::read(state, id)) {
             self.settle_refusal(id, logged, true);
         }
-        if self.context.read(|state| state.clusters.get(id).is_none_or(|cluster| cluster.slot.is_none())) {
+        if self
+            .context
+            .read(|state| state.clusters.get(id).is_none_or(|cluster| cluster.active_recovery.is_none()))
+        {
             self.undecided.0.remove(id);
         }
     }

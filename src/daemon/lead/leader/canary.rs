@@ -66,13 +66,12 @@ impl Leader {
     /// receiver running again.
     pub(super) fn reconcile_canary(&mut self, id: &ClusterId) {
         let unsettled: Option<CanaryCheck> = self.context.read(|state| {
-            let cluster = state.clusters.get(id).filter(|cluster| cluster.slot.is_none())?;
-            cluster.witness.as_ref().filter(|check| !check.settled).cloned()
+            let cluster = state.clusters.get(id).filter(|cluster| cluster.active_recovery.is_none())?;
+            cluster.canary.as_ref().filter(|check| !check.settled).cloned()
         });
         let Some(check) = unsettled.filter(|_| !self.canary_tasks.contains(id)) else { return };
         let (context, cluster) = (self.context.clone(), id.clone());
-        let driver =
-            Driver::new(&context, self.leadership.term, Authorization::Witness(id.clone(), check.id));
+        let driver = Driver::new(&context, self.leadership.term, Authorization::Canary(id.clone(), check.id));
         self.spawn_canary_task(id.clone(), async move {
             if let Err(why) = driver.run(&mut sequence::canary::settle(cluster.clone(), check)).await {
                 tracing::warn!(%cluster, %why, "could not confirm that the canary replica's IO thread is running again; will retry");
@@ -86,14 +85,14 @@ impl Leader {
         let inbox = self.inbox.clone();
         self.work.spawn(self.context.task(async move {
             work.await;
-            let _ = inbox.send(Message::WitnessDone(cluster)).await;
+            let _ = inbox.send(Message::CanaryDone(cluster)).await;
         }));
     }
 }
 
 /// Returns whether a verdict says that only a canary check can decide.
 pub(super) fn requests_canary(dated: &DatedVerdict) -> bool {
-    dated.verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness)
+    dated.verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_canary)
 }
 
 /// Returns whether a majority of the verdicts asks for a canary check.
@@ -127,7 +126,7 @@ impl CanaryRun {
         let (replica, candidate) =
             self.context.read(|state| canary::choose(state, &self.cluster, &request, &inputs))?;
         let Some(subject) = self.cluster.primary.clone() else { return Ok(()) };
-        let change = Change::CallWitness(Box::new(StartCanaryCheck {
+        let change = Change::StartCanary(Box::new(StartCanaryCheck {
             cluster: self.cluster.id.clone(),
             epoch: self.cluster.epoch,
             generation: self.cluster.generation,
@@ -168,7 +167,7 @@ impl CanaryRun {
     /// Restarts the canary's receiver, unless the commit was late: by then the situation may have changed.
     async fn restart(&self) {
         let (check, within_ms) = self.context.read(|state| {
-            let check = state.clusters.get(&self.cluster.id).and_then(|c| c.witness.clone());
+            let check = state.clusters.get(&self.cluster.id).and_then(|c| c.canary.clone());
             (check, state.policy.start_within_ms)
         });
         let Some(check) = check.filter(|w| w.owner == (self.context.node_id(), self.term)) else {
@@ -178,7 +177,7 @@ impl CanaryRun {
         if self.proposed.elapsed_ms(&self.context) > within_ms {
             return tracing::warn!(%cluster, "skipping the canary replica test because its commit took too long");
         }
-        let driver = Driver::new(&self.context, self.term, Authorization::Witness(cluster.clone(), check.id));
+        let driver = Driver::new(&self.context, self.term, Authorization::Canary(cluster.clone(), check.id));
         if let Err(why) = driver.run(&mut sequence::canary::restart(cluster.clone(), check)).await {
             tracing::warn!(%cluster, %why, "could not confirm the restart of the canary replica's IO thread");
         }

@@ -224,7 +224,7 @@ impl Worker {
     /// purged set, and the next plan may be made before the next regular one.
     async fn reread_binlogs(&self, operation: &Operation) {
         let purges =
-            |job: &&Job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::PurgeLogs { .. }, .. });
+            |job: &&Job| matches!(job.kind, JobKind::Tend { command: ServerCommand::PurgeLogs { .. }, .. });
         let servers: Vec<ServerId> =
             operation.stages.iter().flatten().filter(purges).map(|job| job.server.clone()).collect();
         if !servers.is_empty() {

@@ -249,7 +249,7 @@ impl Leader {
     /// while after the last response.
     fn abort_if_primary_recovered(&self, cluster: &ClusterId) {
         let obsolete = self.context.read(|state| {
-            let recovery = state.recoveries.get(&state.clusters.get(cluster)?.slot?)?;
+            let recovery = state.recoveries.get(&state.clusters.get(cluster)?.active_recovery?)?;
             (!recovery.is_rolling_back() && recovery.phase < Phase::Intent).then_some(())?;
             let for_ms = state.policy_of(cluster).silence_ms;
             let dated_verdicts = self.verdicts.persisted_for(cluster, self.context.boottime_ms(), for_ms);
@@ -267,7 +267,8 @@ impl Leader {
         cluster: &ClusterId,
         read: impl FnOnce(&Recovery) -> T,
     ) -> Option<T> {
-        self.context.read(|state| state.recoveries.get(&state.clusters.get(cluster)?.slot?).map(read))
+        self.context
+            .read(|state| state.recoveries.get(&state.clusters.get(cluster)?.active_recovery?).map(read))
     }
 
     fn notify_primary_reachable(&self, cluster: &ClusterId, id: u64, evidence: &str) {

@@ -98,7 +98,7 @@ impl Leader {
             let event: Result<Committed, _> = group.propose(term, note, SYSTEM_USER, Some(request.clone())).await;
             if let Err(error) = event {
                 tracing::info!(%cluster, %error, "could not record the refused recovery in the log; will retry");
-                let _ = inbox.send(Message::RefusalUntold { cluster, request }).await;
+                let _ = inbox.send(Message::RefusalNotCommitted { cluster, request }).await;
             }
         }));
     }

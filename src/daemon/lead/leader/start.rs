@@ -55,7 +55,7 @@ impl Leader {
         let failing = verdict.failure().is_some_and(|(_, code, _)| {
             rows::repair(code) != Repair::Nothing && code != Code::PrimaryCannotCommit
         });
-        let needs_canary = verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness);
+        let needs_canary = verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_canary);
         self.store_verdict(verdict, judged_ms);
         let had_failure = self.admission.is_waiting(&cluster)
             || self.refusals.has_refusal(&cluster)

@@ -67,9 +67,9 @@ fn novelty(state: &State, verdict: &Verdict) -> Novelty {
     let was_failure = logged.is_some_and(|logged| logged.failure().is_some());
     match &verdict.finding {
         _ if logged.is_some_and(|logged| logged.label() == verdict.label()) => Novelty::None,
-        Finding::Healthy if cluster.slot.is_some() => Novelty::Urgent,
-        Finding::Failure { .. } if cluster.slot.is_some() && !was_failure => Novelty::Urgent,
-        _ if cluster.slot.is_some() => Novelty::AfterRecovery,
+        Finding::Healthy if cluster.active_recovery.is_some() => Novelty::Urgent,
+        Finding::Failure { .. } if cluster.active_recovery.is_some() && !was_failure => Novelty::Urgent,
+        _ if cluster.active_recovery.is_some() => Novelty::AfterRecovery,
         Finding::Failure { .. } => Novelty::Failure,
         _ if was_failure => Novelty::Failure,
         _ => Novelty::Routine,

@@ -30,7 +30,7 @@ impl Procedure for Announcer {
     async fn turn(&mut self, interval: Duration) -> Turn {
         let node = &self.leading.node;
         let found = node.read(|state| {
-            let task = state.orders.get(&self.task)?;
+            let task = state.rejoin_tasks.get(&self.task)?;
             let last_binlog = state.check_automatic_start(task).ok()?.last_binlog.clone();
             Some((task.clone(), state.clusters.get(&task.cluster)?.clone(), last_binlog))
         });

@@ -85,7 +85,10 @@ impl Runner {
             self.leading.start_operation(&reading, &part.request, &part.by, Some(request_id)).await?;
         self.commit(
             part,
-            DrainUpdate::Planned { part: part.index, plan: MovePlan { description: start.wish, notes } },
+            DrainUpdate::Planned {
+                part: part.index,
+                plan: MovePlan { description: start.description, notes },
+            },
         )
         .await
     }

@@ -49,7 +49,8 @@ impl Runner {
 
     /// Returns the epoch and the last recovery, unless a recovery is running.
     fn position(&self, state: &State) -> Option<(u64, Option<u64>)> {
-        let cluster = state.clusters.get(&self.cluster).filter(|cluster| cluster.slot.is_none())?;
+        let cluster =
+            state.clusters.get(&self.cluster).filter(|cluster| cluster.active_recovery.is_none())?;
         Some((cluster.epoch, state.last_recovery_id(&self.cluster)))
     }
 

@@ -94,14 +94,14 @@ impl Worker {
             Task::Run { warrant, step, timeout_ms, then } => {
                 self.run(cluster, warrant, step, Duration::from_millis(timeout_ms), then).await
             }
-            Task::Rejoin { order, primary } => {
+            Task::Rejoin { task, primary } => {
                 let driver = Driver::new(
                     &self.context,
                     self.term,
-                    Authorization::Rejoin(order.id, primary.server.clone()),
+                    Authorization::Rejoin(task.id, primary.server.clone()),
                 );
                 driver
-                    .run(&mut Rejoin::new(order, primary))
+                    .run(&mut Rejoin::new(task, primary))
                     .await
                     .map_or_else(Outcome::from, |_| Outcome::Done)
             }
@@ -152,7 +152,7 @@ impl Worker {
 
     pub async fn propose(&self, change: Change) -> Outcome {
         let repair = match &change {
-            Change::StartOperation(start) => Some((start.cluster.clone(), start.wish.clone())),
+            Change::StartOperation(start) => Some((start.cluster.clone(), start.description.clone())),
             _ => None,
         };
         let name = change.name();

@@ -439,7 +439,7 @@ fn describe_blockers(blockers: &[Blocker]) -> String {
 fn replication_group_refusal(cluster: &Cluster, snapshot: &ProbeSnapshot) -> Option<Refusal> {
     let primary = cluster.primary_member()?;
     let facts = snapshot.observations.get(&primary.server)?.facts.as_ref()?;
-    Some(Refusal::Invalid(replication_group_reason(facts.alliance.as_ref()?, primary)))
+    Some(Refusal::Invalid(replication_group_reason(facts.replication_group.as_ref()?, primary)))
 }
 
 /// Returns the refusals for what would block the fence. What only deserves a warning is added to `warnings`.

@@ -41,7 +41,7 @@ impl RoleChanges {
     ) -> Result<u64, Failure> {
         let first_epoch = epoch.unwrap_or(self.cluster(&request.cluster)?.epoch);
         match self.start_now(request, epoch, by, request_id).await {
-            Err(Failure::Refused(Refusal::SlotHeld { id, .. }))
+            Err(Failure::Refused(Refusal::RecoveryLockHeld { id, .. }))
                 if request.kind == RecoveryKind::Forced && self.is_refused_soon(id).await =>
             {
                 self.start_now(request, Some(first_epoch), by, request_id).await

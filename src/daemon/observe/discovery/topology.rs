@@ -94,7 +94,7 @@ pub(super) fn build_topology(
     check_replication_loop(&members, writer.as_ref())?;
     if let [(_, facts)] = &read[..]
         && facts.channels.is_empty()
-        && facts.alliance.is_none()
+        && facts.replication_group.is_none()
         && facts.replicas.iter().flatten().count() == 0
     {
         return Err(NotAdoptable::Alone(seed.clone()).into());
@@ -116,8 +116,8 @@ pub(super) fn build_topology(
         writable_primary_started_at_s: read.iter().zip(&members).find_map(|((_, facts), member)| {
             facts.started_at_s.filter(|_| facts.writable() && primary.as_ref() == Some(&member.server))
         }),
-        alliance: read.iter().zip(&members).find_map(|((_, facts), member)| {
-            facts.alliance.clone().filter(|_| primary.as_ref() == Some(&member.server))
+        replication_group: read.iter().zip(&members).find_map(|((_, facts), member)| {
+            facts.replication_group.clone().filter(|_| primary.as_ref() == Some(&member.server))
         }),
         flavor,
         members,
@@ -239,7 +239,7 @@ fn primary(members: &[Member], read: &[ServerReading]) -> Option<ServerId> {
     if let [root] = &roots[..] {
         return Some(id(root));
     }
-    if roots.iter().any(|(_, facts)| facts.alliance.is_none()) {
+    if roots.iter().any(|(_, facts)| facts.replication_group.is_none()) {
         return None;
     }
     let has_replicas = |(root, _): &&(&Member, &ServerFacts)| {

@@ -364,16 +364,16 @@ impl ClusterWatch {
 
     /// Returns the input of the analysis at `now_ms`.
     pub fn view(&self, now_ms: u64) -> View<'_> {
-        let ClusterRecord { cluster, downtimes, orders, .. } = &*self.record;
+        let ClusterRecord { cluster, downtimes, rejoin_tasks, .. } = &*self.record;
         View {
             cluster,
             observations: &self.observations,
             policy: self.record.policy_for(self.primary_observation()),
             downtimes,
-            orders,
+            rejoin_tasks,
             now_ms,
             urgent_round_done_ms: self.round.silent_ms,
-            recoveries_running: cluster.slot.is_some() || self.is_settling(now_ms),
+            recoveries_running: cluster.active_recovery.is_some() || self.is_settling(now_ms),
             moving: self.topology.as_ref().map_or(&NO_SERVERS, |topology| &topology.moving),
         }
     }

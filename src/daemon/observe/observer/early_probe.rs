@@ -68,7 +68,7 @@ impl ClusterWatch {
     /// Counts the early probe as the urgent round that `finding` calls for. Returns whether it did.
     pub(super) fn count_early_probe(&mut self, finding: &Finding, now_ms: u64) -> bool {
         let needs_round = matches!(finding, Finding::Failure { code, evidence, .. }
-            if !evidence.urgent_round_done && (rows::repair(*code) != Repair::Nothing || evidence.needs_witness));
+            if !evidence.urgent_round_done && (rows::repair(*code) != Repair::Nothing || evidence.needs_canary));
         let ended_ms = self.round.early.unanswered_ms(now_ms).filter(|_| needs_round);
         self.round.silent_ms = self.round.silent_ms.max(ended_ms);
         ended_ms.is_some()

@@ -123,7 +123,7 @@ impl ProbeSnapshot {
                 .any(|operation| operation.changed_servers().any(|changed| changed == server))
         };
         self.epoch != cluster.epoch
-            || self.is_recovering && cluster.slot.is_none()
+            || self.is_recovering && cluster.active_recovery.is_none()
             || !self.moving.iter().all(is_in_operation)
     }
 }

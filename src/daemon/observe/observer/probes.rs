@@ -206,7 +206,7 @@ impl Observer {
             if watched.watch.confirmed != watched.confirmed && last_facts.is_some() {
                 watched.probe.inventory_now();
             }
-            if cluster.slot.is_none()
+            if cluster.active_recovery.is_none()
                 && last_facts.as_ref().is_some_and(|last| may_be_reconfigured(last, facts))
             {
                 watched.probe.inspect_now();

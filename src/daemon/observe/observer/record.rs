@@ -34,7 +34,7 @@ pub(super) struct ClusterRecord {
     /// The downtimes of the members.
     pub downtimes: BTreeMap<ServerId, Suspension>,
     /// The cluster's rejoin tasks.
-    pub orders: BTreeMap<u64, RejoinTask>,
+    pub rejoin_tasks: BTreeMap<u64, RejoinTask>,
     pub outside: Option<Box<OutsideChannel>>,
     /// The start time of the run in which each member is on record as caught up.
     pub caught_up: BTreeMap<ServerId, u64>,
@@ -67,13 +67,13 @@ impl ClusterRecord {
             policy,
             policy_when_gone,
             downtimes: downtimes.map(|(server, downtime)| (server.clone(), downtime.clone())).collect(),
-            orders: state.rejoin_tasks_of(&cluster.id).map(|task| (task.id, task.clone())).collect(),
+            rejoin_tasks: state.rejoin_tasks_of(&cluster.id).map(|task| (task.id, task.clone())).collect(),
             outside: state.outside_record(&cluster.id).cloned().map(Box::new),
             caught_up: (cluster.members.keys())
                 .filter_map(|server| Some((server.clone(), state.replica_record(server).caught_up_in?)))
                 .collect(),
-            is_contested: cluster.slot.is_some()
-                || cluster.witness.as_ref().is_some_and(|canary_check| !canary_check.answered)
+            is_contested: cluster.active_recovery.is_some()
+                || cluster.canary.as_ref().is_some_and(|canary_check| !canary_check.answered)
                 || logged.any(contests),
         }
     }
@@ -149,10 +149,10 @@ impl TopologyVersion {
 
     pub fn new(cluster: &Cluster, state: &State) -> Self {
         let operations = || state.operations_of(&cluster.id);
-        let unfinished = operations().filter(|operation| !operation.course.ended());
+        let unfinished = operations().filter(|operation| !operation.status.ended());
         let moving = unfinished.flat_map(|operation| operation.changed_servers()).cloned().collect();
         let rebuilt = operations()
-            .filter(|operation| operation.course.ended())
+            .filter(|operation| operation.status.ended())
             .filter_map(|operation| Some((operation.id, operation.rebuilt_server()?.clone())))
             .collect();
         let last_ended = (
@@ -160,9 +160,15 @@ impl TopologyVersion {
                 .recoveries_of(&cluster.id)
                 .rfind(|recovery| !recovery.running())
                 .map(|recovery| recovery.id),
-            operations().filter(|operation| operation.course.ended()).map(|operation| operation.id).max(),
+            operations().filter(|operation| operation.status.ended()).map(|operation| operation.id).max(),
         );
-        Self { epoch: cluster.epoch, is_recovering: cluster.slot.is_some(), moving, rebuilt, last_ended }
+        Self {
+            epoch: cluster.epoch,
+            is_recovering: cluster.active_recovery.is_some(),
+            moving,
+            rebuilt,
+            last_ended,
+        }
     }
 }
 
@@ -260,10 +266,10 @@ mod tests {
             since_ms: 0,
             cause: Default::default(),
         };
-        state.orders.insert(7, task);
+        state.rejoin_tasks.insert(7, task);
         member.state = MemberState::Replaced;
         statuses.push(MemberStatus::of(&member, &state));
-        state.orders.get_mut(&7).expect("the order").stage = RejoinTaskStage::Fenced;
+        state.rejoin_tasks.get_mut(&7).expect("the order").stage = RejoinTaskStage::Fenced;
         statuses.push(MemberStatus::of(&member, &state));
         assert!(statuses.windows(2).all(|two| two[0] != two[1]));
         assert_eq!(

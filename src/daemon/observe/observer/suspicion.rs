@@ -65,8 +65,8 @@ impl ClusterWatch {
             return;
         }
         self.round.suspected_since_ms.get_or_insert(now_ms);
-        let is_proven =
-            self.record.cluster.slot.is_some() || self.last_report.is_some_and(|(key, _)| key.is_hard());
+        let is_proven = self.record.cluster.active_recovery.is_some()
+            || self.last_report.is_some_and(|(key, _)| key.is_hard());
         let interval_ms = if is_proven && self.primary_gone() {
             SLOW_PROBE_INTERVAL_MS
         } else if !is_proven && self.round.early.unanswered_ms(now_ms).is_some() {
@@ -120,7 +120,7 @@ impl ClusterWatch {
         let mut failing = self.observations.iter().filter(|(_, observation)| {
             is_gone(observation) || matches!(observation.last_attempt, Some((_, ProbeResult::Silent { .. })))
         });
-        self.is_alert = cluster.slot.is_some()
+        self.is_alert = cluster.active_recovery.is_some()
             || failing.any(|(server, _)| {
                 self.primary.as_ref() == Some(server) || cluster.replicas_of(server).next().is_some()
             });

@@ -398,10 +398,10 @@ pub(super) fn move_last_inventory(observation: &mut Observation, facts: &mut Ser
 /// Fills in the facts that only an inventory reads from the previous observation.
 pub fn fill_from_last_inventory(observation: &Observation, mut facts: ServerFacts) -> ServerFacts {
     if let Some(before) = &observation.facts {
-        // Only an inventory reads `durability`. An inventory without a replication group (`alliance`) means
+        // Only an inventory reads `durability`. An inventory without a replication group (`replication_group`) means
         // that the server has left the group, so the old value is kept only after a regular probe.
         if facts.durability.is_none() {
-            facts.alliance = facts.alliance.or_else(|| before.alliance.clone());
+            facts.replication_group = facts.replication_group.or_else(|| before.replication_group.clone());
         }
         facts.purged = facts.purged.or_else(|| before.purged.clone());
         facts.replicas = facts.replicas.or_else(|| before.replicas.clone());

@@ -36,7 +36,10 @@ impl NodeBackend {
         // In a large fleet, a cluster without a recovery and without any problem needs no second evaluation.
         let is_at_rest = self.raft.read(|state| {
             is_large_fleet(state)
-                && state.clusters.get(id).is_some_and(|it| it.slot.is_none() && !it.is_read_only_by_request())
+                && state
+                    .clusters
+                    .get(id)
+                    .is_some_and(|it| it.active_recovery.is_none() && !it.is_read_only_by_request())
         });
         if is_at_rest && self.cached_problems(id).is_some_and(|problems| problems.is_empty()) {
             return Writes::Working;

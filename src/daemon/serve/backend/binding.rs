@@ -79,7 +79,7 @@ impl NodeBackend {
     /// the cluster. The marker stays if the primary is unreachable.
     pub(super) async fn remove_ownership_marker(&self, id: &ClusterId) {
         let (primary, own_marker) = self.context.read(|state| {
-            let cluster = state.clusters.get(id).filter(|cluster| cluster.slot.is_none());
+            let cluster = state.clusters.get(id).filter(|cluster| cluster.active_recovery.is_none());
             (cluster.and_then(|cluster| cluster.primary_member().cloned()), ownership::own_claim(state, id))
         });
         if let Some((primary, own_marker)) = primary.zip(own_marker)

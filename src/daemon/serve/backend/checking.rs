@@ -249,10 +249,10 @@ impl NodeBackend {
                 observations: &snapshot.observations,
                 policy: state.policy_of(&cluster.id),
                 downtimes: &state.downtimes,
-                orders: &state.orders,
+                rejoin_tasks: &state.rejoin_tasks,
                 now_ms: snapshot.now_ms,
                 urgent_round_done_ms: None,
-                recoveries_running: cluster.slot.is_some(),
+                recoveries_running: cluster.active_recovery.is_some(),
                 moving: &snapshot.moving,
             };
             let of_server = |member: &&Member| {

@@ -281,7 +281,7 @@ impl NodeBackend {
                 // The reconciler makes the same record, so a failure here costs nothing else.
                 let _ = self.submit(change, &request.by, None).await;
             }
-            self.defer_to_replication_group(&cluster, found.alliance.as_ref(), &request.by).await;
+            self.defer_to_replication_group(&cluster, found.replication_group.as_ref(), &request.by).await;
         } else if !adopted {
             warnings.extend(self.add_new_members(&cluster, &found, request).await?);
             let servers = self.cluster(&cluster)?.members.into_keys().collect();

@@ -275,10 +275,10 @@ pub(super) fn analysis_view<'a>(
         observations: &snapshot.observations,
         policy: state.policy_of(&cluster.id),
         downtimes: &state.downtimes,
-        orders: &state.orders,
+        rejoin_tasks: &state.rejoin_tasks,
         now_ms: snapshot.now_ms,
         urgent_round_done_ms: None,
-        recoveries_running: cluster.slot.is_some() || snapshot.settles,
+        recoveries_running: cluster.active_recovery.is_some() || snapshot.settles,
         moving: &snapshot.moving,
     }
 }
@@ -295,7 +295,7 @@ fn problem_view(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
             Repair::AdjustAckers if policy.semi_sync_ackers != Ackers::AsTheyAre => "adjust_ackers",
             Repair::OpenPrimary if repairable::makes_primary_writable(policy) => "open_primary",
             Repair::RestoreDesiredState => "restore_desired_state",
-            Repair::AdjustAckers | Repair::OpenPrimary | Repair::StandingOrder | Repair::Nothing => "nothing",
+            Repair::AdjustAckers | Repair::OpenPrimary | Repair::RejoinTask | Repair::Nothing => "nothing",
         },
         server: Some(problem.subject.clone()),
         text: problem.text.clone(),

@@ -7,8 +7,8 @@ use test_support::fleet::{Account, BackupLock, Statement};
 /// A timeout that is long enough for every step that can finish.
 const LONG_MS: u64 = 30_000;
 
-fn step(server: usize, deed: ScriptAction) -> Line {
-    Line::Step(server, deed, LONG_MS)
+fn step(server: usize, kind: ScriptAction) -> Line {
+    Line::Step(server, kind, LONG_MS)
 }
 
 /// Returns the start of a failover: server 2 has replicated the test-write table from server 1, a backup

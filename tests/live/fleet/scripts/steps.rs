@@ -9,8 +9,8 @@ use test_support::fleet::{Account, Statement, Thread};
 /// A timeout that is long enough for every step that can finish.
 const LONG_MS: u64 = 30_000;
 
-fn step(server: usize, deed: ScriptAction) -> Line {
-    Line::Step(server, deed, LONG_MS)
+fn step(server: usize, kind: ScriptAction) -> Line {
+    Line::Step(server, kind, LONG_MS)
 }
 
 /// Returns lines after which server 2 replicates from server 1 and has its first row.
@@ -47,7 +47,7 @@ pub fn scripts() -> Vec<Script> {
                     ScriptAction::VerifyWrite(2),
                     ScriptAction::ReadFacts,
                 ];
-                lines.extend(twice.into_iter().flat_map(|deed| [step(2, deed.clone()), step(2, deed)]));
+                lines.extend(twice.into_iter().flat_map(|kind| [step(2, kind.clone()), step(2, kind)]));
                 lines.extend([
                     Line::Fault(1, Fault::Boot),
                     Line::StepOutcome(1, ScriptAction::Point(2, Some(true), true, true), LONG_MS),
@@ -370,7 +370,7 @@ pub fn scripts() -> Vec<Script> {
         flavors: BOTH,
         servers: 2,
         lines: |_| {
-            let tend = |server, chore| Line::StepOutcome(server, ScriptAction::Tend(chore), LONG_MS);
+            let tend = |server, command| Line::StepOutcome(server, ScriptAction::Tend(command), LONG_MS);
             let acknowledge = |on| ServerCommand::Acknowledge { channel: String::new(), on };
             let replicate = |on| ServerCommand::Replicate { channel: String::new(), on };
             let lines = vec![

@@ -8,7 +8,7 @@ use super::*;
 fn with_canary(n: u32, owner: (u64, u64), settled: bool, semi_sync: Option<(u32, Vec<ServerId>)>) -> World {
     let mut world = World::new(RecoveryKind::Failover, semi_sync);
     let cluster = world.state.clusters.get_mut(&ClusterId("c".into())).unwrap();
-    cluster.witness = Some(crate::structure::CanaryCheck {
+    cluster.canary = Some(crate::structure::CanaryCheck {
         id: 9,
         target: member(n).target(),
         channel: String::new(),

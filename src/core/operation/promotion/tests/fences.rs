@@ -176,7 +176,7 @@ fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
     };
     assert!(matches!(
         world.commit(start(RecoveryKind::Switchover)),
-        Outcome::Refused(Refusal::SlotHeld { .. })
+        Outcome::Refused(Refusal::RecoveryLockHeld { .. })
     ));
     let Outcome::Done { id: second, .. } = world.commit(start(RecoveryKind::Failover)) else {
         panic!("refused")
@@ -217,7 +217,7 @@ fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
     world.settle(effects);
     world.wait(1_000);
     assert_eq!(world.state.recoveries[&second].ending, Some(Ending::Succeeded));
-    assert_eq!(world.state.orders.len(), 1);
+    assert_eq!(world.state.rejoin_tasks.len(), 1);
 }
 
 #[test]

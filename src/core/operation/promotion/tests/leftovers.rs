@@ -114,7 +114,7 @@ fn run_with_dying_candidate(world: &mut World) {
 /// Returns the servers that get a rejoin task.
 pub(super) fn to_rejoin(world: &World) -> Vec<ServerId> {
     let server = |change| match change {
-        Change::IssueOrder { server, .. } => server,
+        Change::CreateRejoinTask { server, .. } => server,
         other => panic!("{other:?}"),
     };
     crate::plan::placement::left_behind(&world.state).into_iter().map(server).collect()
@@ -189,9 +189,9 @@ fn a_candidate_that_dies_before_it_is_made_writable_is_given_up_and_rejoins() {
         assert_eq!(to_rejoin(&world), [id(2)]);
 
         let task = crate::plan::placement::left_behind(&world.state).remove(0);
-        let Outcome::Done { id: order, .. } = world.commit(task) else { panic!("no rejoin task") };
+        let Outcome::Done { id: task, .. } = world.commit(task) else { panic!("no rejoin task") };
         for stage in [RejoinTaskStage::Rejoining, RejoinTaskStage::Rejoined] {
-            world.commit(Change::AdvanceOrder { order, stage });
+            world.commit(Change::AdvanceRejoinTask { task, stage });
         }
         assert_eq!(to_rejoin(&world), [], "it rejoins once");
     }

@@ -202,7 +202,7 @@ impl Case {
                 Setting::PrimaryInDowntime => drop(state.downtimes.insert(id(1), suspension.clone())),
                 Setting::Cooldown => {
                     let (cluster, class) = (cluster.clone(), Class::Primary);
-                    state.blocks.insert(
+                    state.cooldowns.insert(
                         1,
                         Cooldown { recovery: 1, cluster, class, until_ms: u64::MAX, lifted: None },
                     );
@@ -247,7 +247,7 @@ impl Case {
             observations: &fixture.probes.observations,
             policy: &state.policy,
             downtimes: &state.downtimes,
-            orders: &state.orders,
+            rejoin_tasks: &state.rejoin_tasks,
             now_ms: at_ms,
             urgent_round_done_ms: Some(at_ms),
             recoveries_running: false,

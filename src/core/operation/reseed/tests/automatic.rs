@@ -27,12 +27,12 @@ impl World {
     fn quarantine(&mut self, n: u32) {
         let (cluster, epoch) = (ClusterId("c".into()), self.fixture.cluster().epoch);
         let (cause, why) = (RejoinCause::Replaced, String::new());
-        self.commit(Change::IssueOrder { cluster, epoch, server: id(n), cause, why }).unwrap();
+        self.commit(Change::CreateRejoinTask { cluster, epoch, server: id(n), cause, why }).unwrap();
         let (task, errant, shared) = (self.index, written(self.flavor, n, 12), written(self.flavor, 1, 10));
         let stage = RejoinTaskStage::Quarantined { errant: errant.to_string(), why: String::new() };
         let evidence = Unconfirmed { task, errant, shared, last_binlog: "binlog.000001".into() };
         self.commit(Change::RecordUnconfirmed(Box::new(evidence))).unwrap();
-        self.commit(Change::AdvanceOrder { order: task, stage }).unwrap();
+        self.commit(Change::AdvanceRejoinTask { task, stage }).unwrap();
     }
 
     fn plan_automatic(&self, next: &NextBinlog) -> Result<StartReseed, String> {

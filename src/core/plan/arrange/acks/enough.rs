@@ -153,16 +153,16 @@ fn required(topology: &ClusterTopology<'_>) -> Option<usize> {
 fn stops_acknowledging(job: &Job, plan: &Plan) -> bool {
     let starts_again = |later: &Job| {
         later.server == job.server
-            && matches!(later.deed, JobKind::Tend { chore: ServerCommand::Replicate { on: true, .. }, .. })
+            && matches!(later.kind, JobKind::Tend { command: ServerCommand::Replicate { on: true, .. }, .. })
     };
-    match &job.deed {
+    match &job.kind {
         JobKind::Follow { .. } | JobKind::Leave { .. } => true,
-        JobKind::Tend { chore: ServerCommand::Replicate { on: false, .. }, .. } => {
+        JobKind::Tend { command: ServerCommand::Replicate { on: false, .. }, .. } => {
             !plan.stages.iter().flatten().any(starts_again)
         }
-        JobKind::Tend { chore, .. } => {
+        JobKind::Tend { command, .. } => {
             matches!(
-                chore,
+                command,
                 ServerCommand::Acknowledge { on: false, .. } | ServerCommand::RebuildWithout { .. }
             )
         }
@@ -247,8 +247,9 @@ pub fn check(
     // No job may be inserted before a `RebuildWithout` job (a GTID reset), because such an operation is
     // recognised by its first job.
     let may_enlist = !is_relocated
-        && !jobs()
-            .any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::RebuildWithout { .. }, .. }));
+        && !jobs().any(|job| {
+            matches!(job.kind, JobKind::Tend { command: ServerCommand::RebuildWithout { .. }, .. })
+        });
     let mut view = view(state, topology);
     view.replicas.retain(|replica| {
         may_enlist && !drained.contains(replica.server()) && jobs().all(|job| job.server != *replica.server())

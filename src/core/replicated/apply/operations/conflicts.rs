@@ -26,7 +26,10 @@ impl State {
             if let Some(server) = operation.conflicting_server(other) {
                 let address = cluster.members.get(server).map(|m| m.address.to_string());
                 let server = address.unwrap_or_else(|| server.0.clone());
-                return Err(Refusal::Held { server, by: format!("operation {} ({})", other.id, other.wish) });
+                return Err(Refusal::Held {
+                    server,
+                    by: format!("operation {} ({})", other.id, other.description),
+                });
             }
         }
         self.check_stops(operation)
@@ -35,7 +38,7 @@ impl State {
     /// Refuses to stop the replication of a server that is being reseeded, because the reseed would start it again.
     fn check_stops(&self, operation: &Operation) -> Result<(), Refusal> {
         let stops = |job: &&Job| {
-            matches!(job.deed, JobKind::Tend { chore: ServerCommand::Replicate { on: false, .. }, .. })
+            matches!(job.kind, JobKind::Tend { command: ServerCommand::Replicate { on: false, .. }, .. })
         };
         let mut jobs = operation.stages.iter().flatten().filter(stops);
         let reseed = jobs.find_map(|job| self.running_reseeds().find(|reseed| reseed.server == job.server));
@@ -49,10 +52,10 @@ impl State {
 /// lost in a restart. Replicas can be moved meanwhile. Semi-sync counts only while it protects the cluster,
 /// because otherwise a move may take away the replicas that commits would wait for.
 fn restores_primary(cluster: &Cluster, operation: &Operation) -> bool {
-    let restores = |job: &Job| match &job.deed {
+    let restores = |job: &Job| match &job.kind {
         _ if cluster.primary.as_ref() != Some(&job.server) => false,
-        JobKind::Tend { chore: ServerCommand::ReadOnly { .. }, .. } => true,
-        JobKind::Tend { chore: ServerCommand::WaitForAcks { .. }, .. } => {
+        JobKind::Tend { command: ServerCommand::ReadOnly { .. }, .. } => true,
+        JobKind::Tend { command: ServerCommand::WaitForAcks { .. }, .. } => {
             matches!(cluster.durability, Durability::SemiSync { .. })
         }
         _ => false,

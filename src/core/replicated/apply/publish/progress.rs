@@ -1,5 +1,5 @@
 //! Records deliveries from feature level 8 on. Each cluster advances on its own, and every failure is stored
-//! in `Cluster::untold`, from where it is reported as a problem.
+//! in `Cluster::delivery_failures`, from where it is reported as a problem.
 
 use super::{Context, ERROR_CHARS_MAX};
 use crate::replicated::{AuditEntry, EventKind, State, command::DeliveryStatus};
@@ -62,16 +62,17 @@ impl State {
         id: Option<&ClusterId>,
         status: &DeliveryStatus,
     ) {
-        let was_failing =
-            self.clusters_with_delivery_failures().any(|cluster| cluster.untold.contains_key(name));
+        let was_failing = self
+            .clusters_with_delivery_failures()
+            .any(|cluster| cluster.delivery_failures.contains_key(name));
         let Some(cluster) = id.and_then(|id| self.clusters.get_mut(id)) else { return };
         let (DeliveryStatus::Failing { why } | DeliveryStatus::GivenUp { why }) = status else {
-            cluster.untold.remove(name);
+            cluster.delivery_failures.remove(name);
             return;
         };
         let why: String = why.chars().take(ERROR_CHARS_MAX).collect();
         let text = format!("sink `{name}` cannot publish the primary: {why}");
-        cluster.untold.insert(name.to_owned(), DeliveryFailure { event, why });
+        cluster.delivery_failures.insert(name.to_owned(), DeliveryFailure { event, why });
         if !was_failing {
             self.audit(context, EventKind::Alert, id, None, None, text);
         }
@@ -92,7 +93,7 @@ impl State {
         let is_repeated = match id {
             Some(id) => self.clusters.get_mut(id).is_some_and(|cluster| {
                 cluster
-                    .untold
+                    .delivery_failures
                     .insert(name.to_owned(), failure.clone())
                     .is_some_and(|known| known.event == *event)
             }),
@@ -100,8 +101,8 @@ impl State {
                 progress.failed_group_event = Some(*event);
                 self.indexes.touch_all();
                 for cluster in self.clusters.values_mut() {
-                    if cluster.untold.get(name).is_none_or(|known| Some(known.event) == before) {
-                        cluster.untold.insert(name.to_owned(), failure.clone());
+                    if cluster.delivery_failures.get(name).is_none_or(|known| Some(known.event) == before) {
+                        cluster.delivery_failures.insert(name.to_owned(), failure.clone());
                     }
                 }
                 before == Some(*event)
@@ -125,9 +126,11 @@ impl State {
     /// hooks, so its success proves nothing.
     fn clear_resolved_failure(&mut self, name: &str, event: EventId, id: Option<&ClusterId>) {
         let failed = match id {
-            Some(id) => {
-                self.clusters.get(id).and_then(|cluster| cluster.untold.get(name)).map(|known| known.event)
-            }
+            Some(id) => self
+                .clusters
+                .get(id)
+                .and_then(|cluster| cluster.delivery_failures.get(name))
+                .map(|known| known.event),
             None => self.sink_progress.get(name).and_then(|progress| progress.failed_group_event),
         };
         let kind = |event| self.event(event).map(|entry| entry.kind);
@@ -142,10 +145,10 @@ impl State {
 
     pub(super) fn clear_failures(&mut self, name: &str, is_over: impl Fn(&DeliveryFailure) -> bool) {
         let failing = self.clusters_with_delivery_failures();
-        let resolved = failing.filter(|cluster| cluster.untold.get(name).is_some_and(&is_over));
+        let resolved = failing.filter(|cluster| cluster.delivery_failures.get(name).is_some_and(&is_over));
         for id in resolved.map(|cluster| cluster.id.clone()).collect::<Vec<_>>() {
             self.indexes.touch(&id);
-            self.clusters.entry(id).and_modify(|cluster| drop(cluster.untold.remove(name)));
+            self.clusters.entry(id).and_modify(|cluster| drop(cluster.delivery_failures.remove(name)));
         }
     }
 

@@ -46,7 +46,7 @@ impl State {
             EventKind::RecoveryEnded => {
                 self.recoveries.get(&entry.recovery?)?.ending == Some(Ending::Succeeded)
             }
-            EventKind::OperationEnded => self.operation_of(entry)?.course == OperationStatus::Done,
+            EventKind::OperationEnded => self.operation_of(entry)?.status == OperationStatus::Done,
             _ => return None,
         };
         Some(if has_succeeded { ChangeOutcome::Succeeded } else { ChangeOutcome::Failed })

@@ -22,7 +22,7 @@ impl Worker {
     pub(super) async fn run_job(&self, job: Job, is_rollback: bool) -> JobOutcome {
         let at_ms = self.context.now_ms();
         let result = self.run_with_retries(&job, is_rollback, at_ms + job::CATCH_UP_MS).await;
-        let name = match &job.deed {
+        let name = match &job.kind {
             JobKind::Follow { .. } => "follow",
             JobKind::Leave { .. } => "leave",
             JobKind::Tend { .. } => "tend",
@@ -53,10 +53,10 @@ impl Worker {
     /// Records a job's result, so that a job that waits long or fails in one operation after another raises an
     /// alert.
     fn record_attempt(&self, job: &Job, address: &str, began_ms: u64, error: Option<&StepError>) {
-        let goal = match &job.deed {
+        let goal = match &job.kind {
             JobKind::Follow { .. } => format!("move {address}"),
             JobKind::Leave { .. } => format!("detach {address}"),
-            JobKind::Tend { chore: command, .. } => format!("run \"{command}\" on {address}"),
+            JobKind::Tend { command, .. } => format!("run \"{command}\" on {address}"),
         };
         let cluster = self.context.read(|state| Some(state.operations.get(&self.id)?.cluster.clone()));
         let why = error.map(|error| format!("{error} (operation {})", self.id));
@@ -73,7 +73,7 @@ impl Worker {
         until_ms: u64,
     ) -> Result<String, StepError> {
         let is_single_attempt =
-            matches!(&job.deed, JobKind::Tend { chore: command, .. } if !command.is_idempotent());
+            matches!(&job.kind, JobKind::Tend { command, .. } if !command.is_idempotent());
         let mut attempts_left = if is_single_attempt { 1 } else { MAX_ATTEMPTS };
         loop {
             let mut sequence = self

@@ -133,8 +133,8 @@ fn switched(request: &ChangeRequest, datacenters: [&str; 4], change: fn(&mut Clu
         Ok(planned) => planned,
         Err(refusal) => return refusal.to_string(),
     };
-    let switch = |job: &Job| match &job.deed {
-        JobKind::Tend { chore: ServerCommand::Acknowledge { on, .. }, .. } => {
+    let switch = |job: &Job| match &job.kind {
+        JobKind::Tend { command: ServerCommand::Acknowledge { on, .. }, .. } => {
             Some(format!("{}{}", if *on { '+' } else { '-' }, job.server.0.chars().last()?))
         }
         _ => None,
