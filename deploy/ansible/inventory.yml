@@ -11,7 +11,7 @@ quorate:
       hosts:
         quorate3.example: {quorate_node_id: 3}
   vars:
-    quorate_package: "{{ playbook_dir }}/quorate_0.5.0-1_amd64.deb"
+    quorate_package: "{{ playbook_dir }}/quorate_0.6.0-1_amd64.deb"
     quorate_init_dir: "{{ playbook_dir }}/pki"
     quorate_policy_file: "{{ playbook_dir }}/policy.toml"
     quorate_discover:

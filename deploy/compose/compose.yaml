@@ -9,7 +9,7 @@ x-server: &server
     MARIADB_INITDB_SKIP_TZINFO: "1"
 
 x-quorate: &quorate
-  image: ${QUORATE_IMAGE:-quorate:0.5.0}
+  image: ${QUORATE_IMAGE:-quorate:0.6.0}
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
