@@ -77,7 +77,6 @@ pub async fn evidence(
         states,
         usage: env.meter.peaks(),
         thawed: env.thawed.clone(),
-        has_earlier_release: group.node_spec().previous.is_some(),
         voters: env.voters,
         fresh_for_ms: setting("verdict_fresh_for_ms", FRESH_FOR_MS),
         block_for_ms: setting("block_for_ms", BLOCK_FOR_MS),

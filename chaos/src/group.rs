@@ -128,15 +128,14 @@ impl Group {
             ["nodes", "init"].into_iter().chain(members.iter().map(String::as_str)).collect();
         let first = [self.nodes[0].endpoint()];
         // The first node may not be listening yet (exit code 3), nor the others that it contacts. Such
-        // refusals change nothing, so retry. Earlier releases word the second refusal differently.
+        // refusals change nothing, so retry.
         let mut last_output = String::new();
         wait::every(Duration::from_millis(50), "`nodes init` to be accepted", READY_WITHIN, async || {
             match self.run(&first, &args, 10).await.inspect(|(_, output)| last_output.clone_from(output)) {
                 Ok((0, _)) => Some(Ok(())),
                 Ok((3, _)) if self.nodes[0].is_running() => None,
                 Ok((1, output))
-                    if (output.contains("is not responding") || output.contains("does not answer"))
-                        && self.nodes.iter().all(|n| n.is_running()) =>
+                    if output.contains("is not responding") && self.nodes.iter().all(|n| n.is_running()) =>
                 {
                     None
                 }

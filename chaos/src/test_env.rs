@@ -285,7 +285,7 @@ impl<'a> TestEnv<'a> {
     }
 
     /// Waits until the primary has the group's ownership marker, so that timings are not measured right after
-    /// adoption. An earlier release creates no marker, and the wait then times out harmlessly.
+    /// adoption.
     async fn wait_for_ownership_marker(&self) {
         const MARKER_EXISTS: &str = "SELECT COUNT(*)>0 FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
             AND TABLE_NAME LIKE 'in_care_of_%'";

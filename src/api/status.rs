@@ -278,7 +278,7 @@ fn refusal_metadata(refusal: &Refusal) -> Vec<(&'static str, String)> {
 mod tests {
     use super::*;
 
-    /// The expected bytes are those that the first release sends.
+    /// Clients decode these bytes, so they must not change.
     #[test]
     fn error_details_keep_their_encoding() {
         let status = status(Code::Unavailable, "R", "t", vec![("k", "v".into())], Some(1_500));

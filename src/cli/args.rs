@@ -135,7 +135,6 @@ pub struct Connect {
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-#[allow(clippy::manual_non_exhaustive)] // the hidden variant is a released name
 pub enum Command {
     /// Show nodes, primaries, problems and cooldowns at a glance.
     #[command(after_help = STATUS_HELP)]
@@ -144,11 +143,7 @@ pub enum Command {
         cluster: Option<String>,
     },
     /// List clusters with their primaries and problems.
-    #[command(name = "clusters")]
-    ListClusters(PageArgs),
-    /// The released form of `ListClusters`, which lists all clusters.
-    #[command(skip)]
-    Clusters,
+    Clusters(PageArgs),
     /// Show a cluster's replication topology.
     #[command(after_help = TREE_HELP)]
     Topology {

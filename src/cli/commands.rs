@@ -79,8 +79,7 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
     let mut session = Session::new(&cli.connect)?;
     let session = &mut session;
     match cli.verb {
-        Command::ListClusters(page) => clusters(session, out, &page).await,
-        Command::Clusters => clusters(session, out, &PageArgs::default()).await,
+        Command::Clusters(page) => clusters(session, out, &page).await,
         Command::Status { cluster } => status::run(session, out, cluster).await,
         Command::Topology { cluster, plain, table } => {
             show_topology(session, out, cluster, plain, table).await
@@ -241,9 +240,9 @@ async fn show_topology(
     let mut has_markers = false;
     if response.members.iter().any(pseudo_gtid::is_by_position) {
         let request = pb::GetClusterPolicyRequest { cluster: response.cluster.clone(), stale };
-        // An older node lacks the method, and the tree then lacks a label.
-        has_markers = ask!(session, settings::policy, get_cluster_policy, request)
-            .is_ok_and(pseudo_gtid::are_markers_written);
+        let policy = ask!(session, settings::policy, get_cluster_policy, request);
+        // Without the policy, the tree only lacks a label.
+        has_markers = policy.is_ok_and(pseudo_gtid::are_markers_written);
     }
     if plain {
         let tree = show::tree::members(&response, has_markers, Style(false));
@@ -380,17 +379,7 @@ async fn one_recovery(session: &mut Session, out: &Printer, id: u64) -> Result<(
     let request = pb::GetRecoveryRequest { recovery: id, stale: session.stale };
     let record = ask!(session, recovery, get_recovery, request)?;
     let request = pb::GetRecoveryContextRequest { recovery: id, stale: session.stale };
-    let context = session
-        .call(request, |channel, request| async move {
-            match recovery(channel).get_recovery_context(request).await {
-                // A node of an earlier release keeps no history.
-                Err(status) if status.code() == tonic::Code::Unimplemented => {
-                    Ok(tonic::Response::new(pb::RecoveryContext::default()))
-                }
-                response => response,
-            }
-        })
-        .await?;
+    let context = ask!(session, recovery, get_recovery_context, request)?;
     let json = || {
         let mut json = json::derive(&record);
         json["context"] = json::derive(&context);

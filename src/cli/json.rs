@@ -2,7 +2,7 @@
 //!
 //! The JSON is derived from the protobuf descriptors, so a field that is added to a message appears without a
 //! change here. A key is the field's name, an enum value is its lower-case name without the prefix, and an
-//! unset field or an empty string is null. Keys are stable, so the tables below list the released exceptions
+//! unset field or an empty string is null. Keys are stable, so the tables below list the exceptions
 //! to these rules.
 
 use std::collections::BTreeMap;

@@ -13,9 +13,6 @@ use super::{
 };
 use quorate_proto::v1 as pb;
 
-/// Until every node supports locks, a maintenance is a downtime whose reason starts with this.
-const DOWNTIME_PREFIX: &str = "maintenance: ";
-
 /// Handles this module's endpoints. Returns `None` for any other endpoint.
 pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult> {
     let (endpoint, parts) = request.route();
@@ -37,14 +34,7 @@ pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult
 }
 
 async fn locks(group: &dyn Group) -> Result<Vec<pb::ServerLock>, ApiError> {
-    let pb::Settings { mut locks, downtimes, .. } = rpc(group, pb::GetSettingsRequest::default()).await?;
-    // Such a downtime is listed with the id 0, which no lock has.
-    locks.extend(downtimes.into_iter().filter_map(|downtime| {
-        let mut pause = downtime.pause?;
-        pause.why = pause.why.strip_prefix(DOWNTIME_PREFIX)?.to_owned();
-        Some(pb::ServerLock { address: downtime.address, pause: Some(pause), ..Default::default() })
-    }));
-    Ok(locks)
+    Ok(rpc(group, pb::GetSettingsRequest::default()).await?.locks)
 }
 
 /// Returns a server's address and its lock.
@@ -68,23 +58,11 @@ async fn begin(
     let address = lookup::server(group, host, port).await?.address().to_owned();
     let (server, by, why) = (address.clone(), by.to_owned(), why.to_owned());
     let request = pb::SetServerLockRequest { server, for_ms, why, by, ..Default::default() };
-    match rpc(group, request.clone()).await {
-        Err(failed) if ["FEATURE_LEVEL", "UNIMPLEMENTED"].contains(&failed.reason.as_str()) => {
-            let pb::SetServerLockRequest { server, why, by, .. } = request;
-            let why = format!("{DOWNTIME_PREFIX}{why}");
-            rpc(group, pb::SetDowntimeRequest { server, for_ms, why, by, ..Default::default() }).await?;
-        }
-        result => drop(result?),
-    }
+    rpc(group, request).await?;
     ApiResponse::done(format!("Maintenance begun: {address}"), key(&address))
 }
 
 async fn end(group: &dyn Group, lock: pb::ServerLock) -> Result<(), ApiError> {
-    if lock.id == 0 {
-        return rpc(group, pb::SetDowntimeRequest { server: lock.address, ..Default::default() })
-            .await
-            .map(drop);
-    }
     rpc(group, pb::SetServerLockRequest { server: lock.address, lock: lock.id, ..Default::default() })
         .await
         .map(drop)

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, sleep_until};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{
     facts::PrimaryEvent, forward::REQUEST_STARTS_WITHIN, node::Node, session::BOUNDARY_DEADLINE,
@@ -20,16 +20,12 @@ const BOUNDARY_MARGIN: Duration = Duration::from_millis(70);
 /// How long clients keep waiting for a decided switchover after its hold has expired.
 const ABANDON_AFTER: Duration = Duration::from_secs(10);
 
-/// Serves a node's requests to hold clients. Returns if the node's version does not support holds.
+/// Serves a node's requests to hold clients. Never returns.
 pub async fn serve(node: &Node, state: &Arc<ProxyState>) {
     loop {
-        match subscribe(node, state).await {
-            Ok(()) => {}
-            Err(status) if status.code() == Code::Unimplemented => return,
-            Err(status) => {
-                tracing::debug!(node = node.name, "the stream of holds ended: {}", status.message());
-                sleep(RETRY_INTERVAL).await;
-            }
+        if let Err(status) = subscribe(node, state).await {
+            tracing::debug!(node = node.name, "the stream of holds ended: {}", status.message());
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }

@@ -145,8 +145,6 @@ pub struct Evidence {
     pub usage: BTreeMap<u64, Usage>,
     /// Nodes that were frozen and resumed.
     pub thawed: Vec<Thawed>,
-    /// Whether some nodes ran an earlier release.
-    pub has_earlier_release: bool,
     /// Number of voting nodes.
     pub voters: usize,
     /// Policy `verdict_fresh_for_ms`.
@@ -217,7 +215,6 @@ pub mod samples {
                 states: Some([1, 2, 3].map(state).to_vec()),
                 usage: BTreeMap::from([(1, Usage { rss_kib: 50 * 1024, disk_kib: 1024 })]),
                 thawed: Vec::new(),
-                has_earlier_release: false,
                 voters: 3,
                 fresh_for_ms: 2_000,
                 block_for_ms: 1_800_000,

@@ -62,11 +62,9 @@ pub fn text(value: &Value, key: &str) -> String {
 }
 
 /// Splits a verdict event such as `node 2 reports DeadPrimary: refused` into the node and its verdict.
-///
-/// Earlier releases write `says` instead of `reports`.
 pub fn parse_verdict(message: &str) -> Option<(u64, &str)> {
     let (node, rest) = message.strip_prefix("node ")?.split_once(' ')?;
-    let verdict = rest.strip_prefix("reports ").or_else(|| rest.strip_prefix("says "))?;
+    let verdict = rest.strip_prefix("reports ")?;
     Some((node.parse().ok()?, verdict))
 }
 
@@ -191,10 +189,8 @@ pub mod tests {
     }
 
     #[test]
-    fn verdicts_of_this_and_earlier_releases_are_parsed() {
-        for message in ["node 12 reports DeadPrimary: refused", "node 12 says DeadPrimary: refused"] {
-            assert_eq!(parse_verdict(message), Some((12, "DeadPrimary: refused")));
-        }
+    fn verdicts_are_parsed() {
+        assert_eq!(parse_verdict("node 12 reports DeadPrimary: refused"), Some((12, "DeadPrimary: refused")));
         assert_eq!(parse_verdict("node 2 took over recovery 10"), None);
     }
 

@@ -123,7 +123,6 @@ pub struct Status {
     pub recovery: Option<u64>,
     pub paused: Vec<Obstacle>,
     pub readiness: Readiness,
-    /// Absent in the output of an earlier release.
     pub assessment: Option<Assessment>,
 }
 

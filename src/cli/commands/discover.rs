@@ -36,8 +36,7 @@ pub struct Options<'a> {
     pub dry_run: bool,
 }
 
-/// Sends a request. Named credentials have a method of their own, which an older node refuses instead of logging in
-/// with its default ones.
+/// Sends a request. Named credentials have a method of their own.
 async fn send(
     session: &mut Session,
     request: pb::DiscoverRequest,

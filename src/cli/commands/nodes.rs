@@ -3,17 +3,16 @@
 use std::{fs, io::Write, os::unix::fs::OpenOptionsExt as _, path::Path};
 
 use serde_json::json;
-use tonic::{Code, transport::Channel};
+use tonic::transport::Channel;
 
 use super::ask;
 use crate::{
     Printer,
     args::NodesCommand,
     connect::Session,
-    error::{CliError, EXIT_FAILED, EXIT_NO_LEADER},
+    error::{CliError, EXIT_NO_LEADER},
     json, show,
 };
-use quorate_model::upgrade::{self, NodeRelease, Release, Upgrade};
 use quorate_proto::v1::{self as pb, nodes_client::NodesClient};
 
 /// Only the owner may read a backup.
@@ -43,7 +42,7 @@ pub async fn run(session: &mut Session, out: &Printer, verb: NodesCommand) -> Re
             let request = pb::TransferLeaderRequest { to: to.unwrap_or_default(), by };
             ask!(session, nodes, transfer_leader, request)
         }
-        NodesCommand::FinishUpgrade => finish_upgrade(session).await,
+        NodesCommand::FinishUpgrade => ask!(session, nodes, finish_upgrade, pb::FinishUpgradeRequest { by }),
         NodesCommand::Restore { .. } | NodesCommand::Rebuild { .. } => {
             return Err(CliError::usage("not a client command"));
         }
@@ -75,15 +74,12 @@ async fn init(session: &mut Session, out: &Printer, texts: &[String]) -> Result<
 }
 
 async fn status(session: &mut Session, out: &Printer) -> Result<(), CliError> {
-    let mut group = ask!(
+    let group = ask!(
         session,
         nodes,
         status,
         pb::StatusRequest { stale: session.stale, skip_state_hashes: !out.json }
     )?;
-    if group.upgrade.is_none() {
-        group.upgrade = mixed_upgrade(&group);
-    }
     out.print(|| json::derive(&group), |paint| show::group::status(&group, paint))?;
     if !group.initialised && !session.stale {
         return Err(CliError::new(
@@ -96,45 +92,6 @@ async fn status(session: &mut Session, out: &Printer) -> Result<(), CliError> {
         Some(why) => Err(CliError::new(EXIT_NO_LEADER, "NO_LEADER", why)),
         None => Ok(()),
     }
-}
-
-/// Describes the upgrade from the response of a release before 0.2.0, if another node runs a newer one.
-fn mixed_upgrade(group: &pb::GroupStatus) -> Option<pb::UpgradeStatus> {
-    let old = &group.nodes.iter().find(|node| node.id == group.answered_by)?.version;
-    let node = |node: &pb::Node| NodeRelease {
-        id: node.id,
-        is_voter: node.voter,
-        release: (!node.version.is_empty()).then(|| Release {
-            version: node.version.clone(),
-            level: node.feature_level,
-            // A newer node tells an old one that it supports only the level in force, if it holds the upgrade.
-            holds: node.version != *old && node.feature_level <= group.feature_level,
-        }),
-    };
-    let upgrade = Upgrade { level: group.feature_level, nodes: group.nodes.iter().map(node).collect() };
-    (upgrade.phase() == upgrade::Phase::Mixed).then(|| pb::UpgradeStatus {
-        phase: pb::UpgradePhase::Mixed.into(),
-        can_roll_back: upgrade.can_roll_back(),
-        text: upgrade.summary(),
-        next_step: upgrade.next_step().unwrap_or_default(),
-    })
-}
-
-/// Finishes the upgrade. A release before 0.2.0 does not know the call, so the client words that refusal.
-async fn finish_upgrade(session: &mut Session) -> Result<pb::NodesChanged, CliError> {
-    let request = pb::FinishUpgradeRequest { by: session.by.clone() };
-    let error = match ask!(session, nodes, finish_upgrade, request) {
-        Err(error) if error.text.starts_with(Code::Unimplemented.description()) => error,
-        other => return other,
-    };
-    let group = ask!(session, nodes, status, pb::StatusRequest { stale: false, skip_state_hashes: true })?;
-    let is_old = |node: &&pb::Node| node.version.starts_with("0.1.");
-    let old: Vec<u64> = group.nodes.iter().filter(is_old).map(|node| node.id).collect();
-    if old.is_empty() {
-        return Err(error);
-    }
-    let why = upgrade::refusal(&format!("{} must be upgraded first", upgrade::name(&old)));
-    Err(CliError::new(EXIT_FAILED, "MEMBERSHIP_REFUSED", why))
 }
 
 /// Returns an error message if the group is initialised but has no leader.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::{
     Printer,
     args::PageArgs,
-    error::{CliError, EXIT_FAILED},
+    error::CliError,
     show::style::{Style, sanitize},
 };
 
@@ -15,7 +15,7 @@ pub struct Listing<'a, T> {
     pub name: &'static str,
     pub entries: &'a [T],
     pub next_page_token: &'a str,
-    /// The number of entries on all pages. A release without pages reports 0.
+    /// The number of entries on all pages.
     pub total_size: u32,
 }
 
@@ -34,18 +34,13 @@ impl<T> Listing<'_, T> {
             return out.print(|| as_json(entries), |paint| as_text(entries, paint));
         }
         let is_continued = !page.token().is_empty();
-        if is_continued && total_size == 0 && !entries.is_empty() {
-            let text = "the node runs a release without pages; omit --page-token";
-            return Err(CliError::new(EXIT_FAILED, "NOT_IMPLEMENTED", text));
-        }
-        let total = entries.len().max(total_size as usize);
         let json = || {
             let mut value = match as_json(entries) {
                 object @ Value::Object(_) => object,
                 list => json!({ name: list }),
             };
             value["next_page_token"] = (!token.is_empty()).then_some(token).into();
-            value["total_size"] = total.into();
+            value["total_size"] = total_size.into();
             value
         };
         out.print(json, |paint| match is_continued && entries.is_empty() {
@@ -54,7 +49,7 @@ impl<T> Listing<'_, T> {
         })?;
         if !out.json && !token.is_empty() {
             let (count, token) = (entries.len(), sanitize(token, false));
-            eprintln!("{count} of {total} {name}; for the next page, add\n--page-token {token}");
+            eprintln!("{count} of {total_size} {name}; for the next page, add\n--page-token {token}");
         }
         Ok(())
     }

@@ -53,22 +53,13 @@ pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) 
     no_leader.map_or(Ok(()), |message| Err(CliError::new(EXIT_NO_LEADER, "NO_LEADER", message)))
 }
 
-/// Returns whether one cluster, or each, takes writes. A node of an earlier release does not say.
+/// Returns whether one cluster, or each, takes writes.
 async fn assessments(
     session: &mut Session,
     cluster: String,
     stale: bool,
 ) -> Result<Vec<pb::Assessment>, CliError> {
-    let response =
-        session.call(pb::ListAssessmentsRequest { cluster, stale }, |channel, request| async move {
-            match topology(channel).list_assessments(request).await {
-                Err(status) if status.code() == tonic::Code::Unimplemented => {
-                    Ok(tonic::Response::new(Default::default()))
-                }
-                response => response,
-            }
-        });
-    Ok(response.await?.assessments)
+    Ok(ask!(session, topology, list_assessments, pb::ListAssessmentsRequest { cluster, stale })?.assessments)
 }
 
 /// Prints the clusters that take no writes, ahead of another command's text. That command reports any error.
@@ -91,12 +82,6 @@ async fn all_clusters(session: &mut Session, stale: bool) -> Result<Vec<pb::Clus
     let mut all = Vec::new();
     loop {
         let page = ask!(session, topology, list_clusters, request.clone())?;
-        // The first release, which may lead during an upgrade, returns only the summaries.
-        if page.whole.is_empty() {
-            for pb::ClusterSummary { cluster, .. } in page.clusters {
-                all.push(ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?);
-            }
-        }
         all.extend(page.whole);
         if page.next_page_token.is_empty() {
             break;

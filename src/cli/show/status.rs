@@ -9,7 +9,6 @@ const ROWS_MAX: usize = 10;
 
 /// The responses that the overview is made from.
 pub struct Status<'a> {
-    /// Empty if the node is of an earlier release.
     pub assessments: &'a [pb::Assessment],
     pub group: &'a pb::GroupStatus,
     /// The problems of the nodes themselves.
@@ -60,7 +59,7 @@ pub(super) fn has_fault(readiness: &pb::Readiness) -> bool {
     readiness.obstacles.iter().any(|obstacle| obstacle.severity == "warning")
 }
 
-/// Returns whether a cluster's primary would not be replaced. A node of an earlier release does not say.
+/// Returns whether a cluster's primary would not be replaced.
 fn is_unready(cluster: &pb::Cluster) -> bool {
     cluster.readiness.as_ref().is_some_and(|readiness| !readiness.ready)
 }

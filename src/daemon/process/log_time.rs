@@ -98,18 +98,9 @@ async fn keep_current(raft: Raft, node: NodeContext, path: PathBuf, mut saved: O
 
 async fn ask(raft: &Raft, node: &NodeContext, voter: u64) {
     let Ok(channel) = raft.peer_channel(voter) else { return };
-    let reading =
-        match PeerClient::new(channel).log_time(LogTimeRequest {}).await.map(tonic::Response::into_inner) {
-            Ok(LogTimeResponse { entry_ms, now_ms, presumed_ms }) => {
-                Reading { entry_ms, now_ms, presumed_ms }
-            }
-            // An earlier release measures nothing.
-            Err(status) if status.code() == tonic::Code::Unimplemented => {
-                Reading { presumed_ms: Some(0), ..Reading::default() }
-            }
-            Err(_) => return,
-        };
-    node.group.record_log_time_of(voter, reading);
+    let Ok(response) = PeerClient::new(channel).log_time(LogTimeRequest {}).await else { return };
+    let LogTimeResponse { entry_ms, now_ms, presumed_ms } = response.into_inner();
+    node.group.record_log_time_of(voter, Reading { entry_ms, now_ms, presumed_ms });
 }
 
 #[cfg(test)]

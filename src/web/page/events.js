@@ -15,7 +15,7 @@ const TONES = {
 /** The number of events that a list shows until it is expanded. */
 const FOLDED_LENGTH = 12
 
-/** Returns whether an event only says that a node finds the primary healthy. Earlier releases wrote "says healthy". @param {AuditEvent} event */
+/** Returns whether an event only says that a node finds the primary healthy. @param {AuditEvent} event */
 export const isRoutine = event => event.routine
 
 /** @param {{ event: AuditEvent, brief?: boolean }} props `brief` omits the cluster name. */

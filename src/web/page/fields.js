@@ -39,9 +39,7 @@ export const DATACENTER = {
   name: 'datacenter', label: 'Datacenter', kind: 'choice', required: true,
   async options() {
     const { value } = await read('Topology', 'ListClusters', { figures: true })
-    // A leader of an earlier release returns no figures.
-    const whole = value.figures.length ? [] : (await read('Topology', 'ListClusters', { whole: true })).value.whole
-    const names = new Set([...value.figures.flatMap(one => one.datacenters), ...whole.flatMap(cluster => cluster.members.map(member => member.datacenter))])
+    const names = new Set(value.figures.flatMap(one => one.datacenters))
     return [PLACEHOLDER, ...[...names].filter(Boolean).sort().map(choice)]
   },
 }

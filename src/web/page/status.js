@@ -46,7 +46,7 @@ export const isFailover = r => r.kind !== 'KIND_SWITCHOVER' && r.state !== 'RECO
 /** Returns whether a finished failover has not been acknowledged yet. @param {RecoveryRecord} r */
 export const needsAcknowledgement = r => !r.acknowledged && r.state !== 'RECOVERY_STATE_RUNNING' && r.kind !== 'KIND_SWITCHOVER'
 
-/** Returns whether a primary would not be replaced. A node of an earlier release does not say. @param {Readiness | undefined} readiness */
+/** Returns whether a primary would not be replaced. @param {Readiness | undefined} readiness */
 export const isUnready = readiness => readiness?.ready === false
 
 /** Returns whether a fault, and not an operator's choice, prevents a failover. @param {Readiness | undefined} readiness */

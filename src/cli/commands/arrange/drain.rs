@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use tokio::time::{Duration, Instant, sleep};
-use tonic::{Code, Status};
 
 use super::{UNREACHABLE_TIMEOUT, client, show};
 use crate::{
     Printer,
     args::DrainArgs,
-    commands::operate,
+    commands::{ask, operate},
     connect::Session,
     duration::format_duration,
     error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
@@ -115,28 +114,9 @@ enum Call {
 impl Call {
     async fn send(&self, session: &mut Session) -> Result<pb::DrainStatus, CliError> {
         match self {
-            Self::Drain(request) => {
-                let call = |channel, request| async move {
-                    client(channel).drain_servers(request).await.map_err(explain_old_version)
-                };
-                session.call(request.clone(), call).await
-            }
-            Self::Return(request) => {
-                let call = |channel, request| async move {
-                    client(channel).return_servers(request).await.map_err(explain_old_version)
-                };
-                session.call(request.clone(), call).await
-            }
+            Self::Drain(request) => ask!(session, client, drain_servers, request.clone()),
+            Self::Return(request) => ask!(session, client, return_servers, request.clone()),
         }
-    }
-}
-
-fn explain_old_version(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::unimplemented(
-            "this node or the leader runs an older version of Quorate; finish the upgrade, or use the `quorate` command of that version",
-        ),
-        _ => status,
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn hold_before_fence(context: &NodeContext, recovery: &Recovery
         Some(responses) => Some(responses),
         None => context.within(CONFIRM_TIMEOUT, all).await,
     };
-    // A node that is down, or that runs the previous release, has no proxies to wait for.
+    // A node that is down has no proxies to wait for.
     if !responses.is_some_and(|(local_confirmed, others)| local_confirmed && !others.contains(&Ok(false))) {
         tracing::warn!(
             recovery = recovery.id,

@@ -18,7 +18,7 @@ use quorate_core::{
 use quorate_model::server::ClusterId;
 
 /// How far a node's sequence number may run ahead of the log before a verdict is logged only to record that
-/// number. Nodes of the previous release add only 1,000 when they restart.
+/// number.
 const LOG_SEQUENCE_EVERY: u64 = 200;
 /// A gap between two equal verdicts above which they do not count as continuous: a different verdict may have
 /// been lost in between, or the leader's machine was suspended. An unchanged verdict is repeated or

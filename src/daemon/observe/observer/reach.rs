@@ -23,8 +23,6 @@ pub(crate) struct Reach {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Reply {
     Reach(Reach),
-    /// The node runs a release that cannot say.
-    Unsupported,
     LacksLog,
     /// The node has just started, and has not tried every server yet.
     Starting,
@@ -63,20 +61,19 @@ impl Reaches {
         }
     }
 
-    /// Returns what a node can do for a cluster, or `None` if its release cannot say.
-    pub(crate) fn voter(&self, node: u64, cluster: &Cluster, now_ms: u64) -> Option<Voter> {
+    /// Returns what a node can do for a cluster.
+    pub(crate) fn voter(&self, node: u64, cluster: &Cluster, now_ms: u64) -> Voter {
         let entries = self.lock();
         let entry = entries.get(&node).filter(|entry| now_ms.saturating_sub(entry.asked_ms) < AGE_MAX_MS);
-        Some(match entry.map(|entry| &entry.reply) {
+        match entry.map(|entry| &entry.reply) {
             None | Some(Reply::Starting) => Voter::Unknown,
             Some(Reply::None) => Voter::Silent,
             Some(Reply::LacksLog) => Voter::LacksLog,
-            Some(Reply::Unsupported) => return None,
             Some(Reply::Reach(Reach { unread, can_lead })) => Voter::Responding {
                 unread: cluster.members.keys().filter(|server| unread.contains(server)).cloned().collect(),
                 can_lead: *can_lead,
             },
-        })
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Entry>> {
@@ -94,15 +91,13 @@ mod tests {
     fn a_node_is_silent_after_two_failed_requests_and_unknown_without_recent_ones() {
         let (reaches, cluster) = (Reaches::default(), samples::cluster(Flavor::MySql, 2));
         let voter = |now_ms| reaches.voter(2, &cluster, now_ms);
-        let responding = Some(Voter::Responding { unread: [id(2)].into(), can_lead: true });
-        assert_eq!(voter(0), Some(Voter::Unknown));
+        let responding = Voter::Responding { unread: [id(2)].into(), can_lead: true };
+        assert_eq!(voter(0), Voter::Unknown);
         reaches.record(2, Reply::Reach(Reach { unread: [id(2), id(9)].into(), can_lead: true }), 0);
-        assert_eq!((voter(0), voter(AGE_MAX_MS)), (responding.clone(), Some(Voter::Unknown)));
+        assert_eq!((voter(0), voter(AGE_MAX_MS)), (responding.clone(), Voter::Unknown));
         reaches.record(2, Reply::None, 1_000);
         assert_eq!(voter(1_000), responding);
         reaches.record(2, Reply::None, 2_000);
-        assert_eq!(voter(2_000), Some(Voter::Silent));
-        reaches.record(2, Reply::Unsupported, 3_000);
-        assert_eq!(voter(3_000), None);
+        assert_eq!(voter(2_000), Voter::Silent);
     }
 }

@@ -358,12 +358,7 @@ impl NodeBackend {
                 let channel = self.raft.peer_channel(node).map_err(|error| error.to_string())?;
                 let request = CheckRequest { target: target.to_owned(), own: true };
                 let response = TopologyClient::new(channel).check(request).await;
-                response.map_err(|status| match status.code() {
-                    tonic::Code::Unimplemented => {
-                        "the node runs an older release that does not support `check`".to_owned()
-                    }
-                    _ => status.message().to_owned(),
-                })
+                response.map_err(|status| status.message().to_owned())
             };
             let response = tokio::time::timeout(CHECK_TIMEOUT + Duration::from_secs(1), response).await;
             let response = response.unwrap_or_else(|_| Err("the request timed out".into()));

@@ -96,7 +96,6 @@ impl NodeBackend {
                 let unread = unread_servers.into_iter().map(ServerId).collect();
                 (Reply::Reach(Reach { unread, can_lead }), is_fit_to_lead)
             }
-            Err(status) if status.code() == tonic::Code::Unimplemented => (Reply::Unsupported, true),
             Err(_) => (Reply::None, false),
         }
     }
@@ -109,7 +108,7 @@ impl NodeBackend {
             let voter = |node: u64| match node == self.raft.node_id() {
                 // The probes show this node's own view, and are newer than its entry.
                 true => Some(own.clone()),
-                false => self.views.reaches().voter(node, state.clusters.get(id)?, now_ms),
+                false => Some(self.views.reaches().voter(node, state.clusters.get(id)?, now_ms)),
             };
             state.voters.keys().filter_map(|node| Some((*node, voter(*node)?))).collect()
         })

@@ -13,10 +13,7 @@ const RESTART_MS: f64 = 3_000.0;
 pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
     let Some(adopted) = events.iter().find(|event| event.kind == "discovered") else { return Vec::new() };
     let persist = Grant::any("the persisting of boot settings".into(), adopted.time_ms, f64::INFINITY);
-    // Earlier releases persisted the sides of semi-sync that fitted a server's role.
-    let persisting: fn(&str) -> bool =
-        if evidence.has_earlier_release { is_persisting } else { is_persisting_sides_off };
-    let mut grants = vec![Grant { only: Some(persisting), ..persist }];
+    let mut grants = vec![Grant { only: Some(is_persisting_sides_off), ..persist }];
     let names_primary = |event: &&Event| {
         event.kind == "published"
             || (event.kind == "discovered" && event.text.contains(" is the primary"))
