@@ -19,7 +19,7 @@ use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::{Code, Status};
+use tonic::Status;
 
 pub use self::finding::LeaderFinding;
 use self::rank::Standing;
@@ -98,13 +98,6 @@ impl LeaderWatcher {
                 Ok(()) => {
                     self.finding.clear();
                     delay = Duration::ZERO;
-                    continue;
-                }
-                // A leader of an earlier release cannot hold a call, so it is polled.
-                Err(status) if status.code() == Code::Unimplemented => {
-                    self.finding.clear();
-                    delay = Duration::ZERO;
-                    sleep(self.profile.heartbeat_interval()).await;
                     continue;
                 }
                 Err(status) if is_connection_refused(&status) => {

@@ -24,6 +24,7 @@ mod peers;
 pub mod ports;
 mod quorum;
 mod read_index;
+mod release_0_5;
 mod runtime;
 mod service;
 mod store;

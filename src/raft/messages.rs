@@ -48,10 +48,7 @@ impl AppendResponse {
 pub struct VoteMessage {
     vote: Vote,
     last_log_id: Option<LogId>,
-    /// Whether a leader has authorized this election, which overrides its lease.
-    #[serde(default)]
-    leadership_transfer: bool,
-    /// That leader's vote. Releases up to 0.2.0 neither send nor read it.
+    /// The vote of the leader that has authorized this election, which overrides its lease.
     #[serde(default)]
     leadership_transfer_from: Option<Vote>,
 }
@@ -59,46 +56,11 @@ pub struct VoteMessage {
 impl VoteMessage {
     pub fn new(request: &VoteRequest<Types>) -> Self {
         let VoteRequest { vote, last_log_id, leadership_transfer_from } = *request;
-        Self {
-            vote,
-            last_log_id,
-            leadership_transfer: leadership_transfer_from.is_some(),
-            leadership_transfer_from,
-        }
+        Self { vote, last_log_id, leadership_transfer_from }
     }
 
-    /// Converts the message on a voter whose vote is `own`. A transfer that names no leader overrides the lease of
-    /// whichever leader the voter follows. That is safe, because no read relies on a lease.
-    pub(crate) fn into_request(self, own: Vote) -> VoteRequest<Types> {
-        let from = self.leadership_transfer_from.or(self.leadership_transfer.then_some(own));
-        VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from: from }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct ReleasedVoteRequest {
-        vote: Vote,
-        last_log_id: Option<LogId>,
-        leadership_transfer: bool,
-    }
-
-    fn recode<T: serde::de::DeserializeOwned>(message: &impl Serialize) -> T {
-        rmp_serde::from_slice(&rmp_serde::to_vec_named(message).unwrap()).unwrap()
-    }
-
-    #[test]
-    fn a_transfer_is_understood_by_and_from_a_released_node() {
-        let leader = Vote::new_committed(4, 1);
-        for leadership_transfer in [false, true] {
-            let released =
-                ReleasedVoteRequest { vote: Vote::new(5, 2), last_log_id: None, leadership_transfer };
-            let request = recode::<VoteMessage>(&released).into_request(leader);
-            assert_eq!(request.leadership_transfer_from, leadership_transfer.then_some(leader));
-            assert_eq!(recode::<ReleasedVoteRequest>(&VoteMessage::new(&request)), released);
-        }
+    pub(crate) fn into_request(self) -> VoteRequest<Types> {
+        let Self { vote, last_log_id, leadership_transfer_from } = self;
+        VoteRequest { vote, last_log_id, leadership_transfer_from }
     }
 }

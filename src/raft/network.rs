@@ -22,7 +22,6 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
-pub use self::pipeline::{LOST_INDEX, NO_QUORUM, ORDERS_APPENDS, PIPELINED};
 use super::gate;
 use super::messages::{AppendResponse, VoteMessage};
 use super::pace::Call;

@@ -3,7 +3,7 @@
 //!
 //! Each kind of traffic has its own connection, so that a snapshot cannot delay heartbeats, for example.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::time::Instant;
@@ -37,7 +37,9 @@ pub struct Contact {
     /// The time of the last response.
     pub answered: Option<Instant>,
     /// The error of the last call, if that call failed.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
+    /// Whether the peer has ever responded to an append.
+    pub has_answered_append: bool,
     /// This node's term as leader, and an entry that the peer acknowledged in that term and no longer has.
     pub lost: Option<(u64, LogId)>,
     /// Whether the peer has said that its directory is an older copy.
@@ -67,8 +69,6 @@ pub struct Peers {
     acknowledged: Mutex<HashMap<u64, (u64, LogId)>>,
     /// For each peer, the last term in which it voted for this node, and the entry up to which their logs were equal.
     shared_logs: Mutex<HashMap<u64, (u64, LogId)>>,
-    /// The peers that accept pipelined appends, according to their last response.
-    ordering_appends: Mutex<HashSet<u64>>,
     /// The nodes of the latest membership. openraft's clients only know the addresses from when they were
     /// created.
     members: Mutex<HashMap<u64, NodeInfo>>,
@@ -86,7 +86,6 @@ impl Peers {
             members: Mutex::default(),
             acknowledged: Mutex::default(),
             shared_logs: Mutex::default(),
-            ordering_appends: Mutex::default(),
         })
     }
 
@@ -222,24 +221,11 @@ impl Peers {
         shared_logs.get(&node_id).filter(|(voted_in, _)| *voted_in == term).map(|(_, upto)| *upto)
     }
 
-    pub(super) fn set_orders_appends(&self, node_id: u64, is_ordered: bool) {
-        let mut ordering = self.ordering_appends.lock().unwrap_or_else(PoisonError::into_inner);
-        match is_ordered {
-            true => ordering.insert(node_id),
-            false => ordering.remove(&node_id),
-        };
-    }
-
-    /// Returns whether `node_id` accepts pipelined appends.
-    pub(super) fn orders_appends(&self, node_id: u64) -> bool {
-        self.ordering_appends.lock().unwrap_or_else(PoisonError::into_inner).contains(&node_id)
-    }
-
     pub(super) fn record_response(&self, node_id: u64) {
         let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
         let contact = contacts.entry(node_id).or_default();
         contact.answered = Some(Instant::now());
-        if contact.trouble.take().is_some() {
+        if contact.error.take().is_some() {
             tracing::info!(node = node_id, "peer is responding again");
         }
     }
@@ -248,10 +234,10 @@ impl Peers {
         let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
         let contact = contacts.entry(node_id).or_default();
         // Log only when the error changes, because many calls fail every second.
-        if contact.trouble.as_ref() != Some(&error) {
+        if contact.error.as_ref() != Some(&error) {
             tracing::warn!(node = node_id, "call to peer failed: {error}");
         }
-        contact.trouble = Some(error);
+        contact.error = Some(error);
     }
 }
 

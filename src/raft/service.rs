@@ -8,10 +8,9 @@ use std::time::Duration;
 use bytes::BytesMut;
 use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::addresses;
@@ -20,10 +19,11 @@ use super::election::{LeaderFinding, WATCH_DURATION};
 use super::gate::{CallKind, Gate, Peer, RESTORED_TEXT};
 use super::machine::{AppliedState, SnapshotImage, StateMachine};
 use super::messages::{AppendResponse, VoteMessage};
-use super::network::{LOST_INDEX, MESSAGE_BYTES_MAX, NO_QUORUM, ORDERS_APPENDS, PIPELINED, last_log_id};
+use super::network::{MESSAGE_BYTES_MAX, last_log_id};
 use super::options::Options;
 use super::peers::Peers;
 use super::read_index::{ReadIndex, Unconfirmed};
+use super::release_0_5;
 use super::runtime;
 use super::store::Store;
 use super::store::sync::DurableSync;
@@ -31,9 +31,9 @@ use super::types::{Entry, LogId, Snapshot, SnapshotMeta, Types, Vote};
 use super::validate::{self, InvalidMessage};
 use quorate_proto::raft::v1::raft_server::{self, RaftServer};
 use quorate_proto::raft::v1::{
-    Frame, IdentifyRequest, IdentifyResponse, PollLeaderRequest, PollLeaderResponse, ReadIndexRequest,
-    ReadIndexResponse, ShareAddressesRequest, ShareAddressesResponse, SnapshotPart, WatchLeaderRequest,
-    WatchLeaderResponse, snapshot_part,
+    AppendFlags, AppendRequest, Frame, IdentifyRequest, IdentifyResponse, PollLeaderRequest,
+    PollLeaderResponse, ReadIndexRequest, ReadIndexResponse, ShareAddressesRequest, ShareAddressesResponse,
+    SnapshotPart, WatchLeaderRequest, WatchLeaderResponse, snapshot_part,
 };
 
 /// Largest snapshot that is accepted, in bytes.
@@ -224,11 +224,6 @@ impl Shared {
         }
     }
 
-    fn decode_vote(&self, frame: &Frame) -> Result<VoteRequest<Types>, Status> {
-        let own = self.raft.server_metrics().borrow_watched().vote;
-        Ok(decode::<VoteMessage>(&frame.body)?.into_request(own))
-    }
-
     fn disk(&self) -> &Arc<dyn DurableSync> {
         &self.options.sync
     }
@@ -236,18 +231,16 @@ impl Shared {
 
 #[tonic::async_trait]
 impl raft_server::Raft for Service {
-    async fn append(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
+    async fn append(&self, request: Request<AppendRequest>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(CallKind::Leading, &request).await?;
-        let pipelined = request.metadata().contains_key(PIPELINED);
-        let lost_index =
-            request.metadata().get(LOST_INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
-        let has_quorum = !request.metadata().contains_key(NO_QUORUM);
+        let AppendFlags { is_pipelined, lacks_quorum, lost_index } =
+            request.get_ref().flags.unwrap_or_else(|| release_0_5::read_flags(request.metadata()));
         let rpc: AppendEntriesRequest<Types> = decode(&request.into_inner().body)?;
         self.shared.require_valid(&peer, validate::append_request(&rpc, peer.node_id, self.shared.term()))?;
         self.shared.leader_finding.record_message(rpc.vote);
-        self.shared.record_progress(&rpc, has_quorum);
+        self.shared.record_progress(&rpc, !lacks_quorum);
         self.shared.check_nothing_lost(lost_index).await?;
-        if pipelined {
+        if is_pipelined {
             self.shared.wait_for_log(rpc.prev_log_id).await;
         }
         self.shared.require_valid(&peer, self.shared.check_committed_entries(&rpc).await)?;
@@ -268,13 +261,13 @@ impl raft_server::Raft for Service {
             self.shared.disk().promised("append reply");
         }
         let mut response = encode(&response)?;
-        response.metadata_mut().insert(ORDERS_APPENDS, AsciiMetadataValue::from_static("1"));
+        release_0_5::allow_pipelining(response.metadata_mut());
         Ok(response)
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(CallKind::Voting, &request).await?;
-        let rpc = self.shared.decode_vote(&request.into_inner())?;
+        let rpc = decode::<VoteMessage>(&request.into_inner().body)?.into_request();
         self.shared.require_valid(&peer, validate::vote_request(&rpc, peer.node_id, self.shared.term()))?;
         let response = self.shared.raft.vote(rpc).await.map_err(stopped)?;
         self.shared.disk().promised("vote reply");
@@ -283,7 +276,7 @@ impl raft_server::Raft for Service {
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(CallKind::Voting, &request).await?;
-        let rpc = self.shared.decode_vote(&request.into_inner())?;
+        let rpc = decode::<VoteMessage>(&request.into_inner().body)?.into_request();
         self.shared.require_valid(&peer, validate::vote_request(&rpc, peer.node_id, self.shared.term()))?;
         encode(&self.shared.raft.pre_vote(rpc).await.map_err(stopped)?)
     }

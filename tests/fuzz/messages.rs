@@ -117,6 +117,8 @@ proptest! {
         check_message(&node::ReportResponse { stamp }, &corruptions);
         let report = node::Report { verdict_bytes: p(), stamp, since_ms: b.cast_signed() };
         check_message(&node::ReportRequest { reports: vec![report; 3], applied: a }, &corruptions);
+        let flags = Some(raft::AppendFlags { is_pipelined: true, lacks_quorum: true, lost_index: Some(a) });
+        check_message(&raft::AppendRequest { body: p(), flags }, &corruptions);
         check_message(&raft::Frame { body: p() }, &corruptions);
         check_message(&raft::SnapshotPart { part: Some(raft::snapshot_part::Part::Head(p())) }, &corruptions);
         check_message(&raft::SnapshotPart { part: Some(raft::snapshot_part::Part::Data(p())) }, &corruptions);

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use quorate_raft::GrpcService;
 use tokio::sync::watch;
-use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
@@ -27,7 +26,6 @@ struct Rules {
     cut: BTreeSet<(u64, u64)>,
     /// The methods that never get a response, on one link or on all.
     blocked: BTreeSet<(Option<(u64, u64)>, String)>,
-    earlier_release: bool,
     /// The time that each direction takes.
     delay: Duration,
     /// The number of calls, by label and caller.
@@ -59,11 +57,6 @@ impl Links {
     /// Holds back or releases all responses. The calls are still handled.
     pub fn hold_responses(&self, held: bool) {
         self.responses_held.send_replace(held);
-    }
-
-    /// Makes all nodes respond like a release without pipelining and immediate elections.
-    pub fn imitate_earlier_release(&self) {
-        self.rules().earlier_release = true;
     }
 
     /// Returns the number of calls with a label: `METHOD`, `METHOD ended` or `pipelined`.
@@ -129,17 +122,10 @@ impl Service<http::Request<Body>> for LinkedService {
             if links.is_cut(from, to) || links.is_blocked(from, to, &method) {
                 return pending().await;
             }
-            let earlier_release = links.rules().earlier_release;
-            if earlier_release && ["WatchLeader", "PollLeader"].contains(&method.as_str()) {
-                return Ok(Status::unimplemented(method).into_http());
-            }
             let delay = links.rules().delay;
             travel(delay).await;
-            let mut response = response.await?;
+            let response = response.await?;
             travel(delay).await;
-            if earlier_release {
-                response.headers_mut().remove("quorate-orders-appends");
-            }
             links.responses_held.subscribe().wait_for(|held| !held).await.expect("`links` holds the sender");
             if links.is_cut(to, from) {
                 return pending().await;

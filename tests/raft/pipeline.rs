@@ -1,8 +1,7 @@
-//! Tests pipelined appends, the fallback for earlier releases, and read barriers.
+//! Tests pipelined appends and read barriers.
 
 use quorate_raft::ReadError;
 
-use crate::links::Links;
 use crate::support::{Group, command, eventually};
 
 #[tokio::test]
@@ -32,24 +31,6 @@ async fn proposals_reach_the_followers_before_earlier_ones_are_acknowledged() {
         assert_eq!(proposal.await.expect("joined").expect("committed").index, first + nth);
     }
     group.applied(follower, first + 4).await;
-    group.stop_all().await;
-}
-
-#[tokio::test]
-async fn a_node_of_an_earlier_release_gets_one_append_at_a_time() {
-    let mut group = Group::running_wan(3, Links::imitate_earlier_release).await;
-    let raft = group.raft(group.leader().await).clone();
-    let writers = (0..8).map(|_| async {
-        for at_ms in 0..10 {
-            raft.propose(command(at_ms)).await.expect("committed");
-        }
-    });
-    futures::future::join_all(writers).await;
-    let index = raft.read_barrier().await.expect("passed");
-    for id in 1..=3 {
-        group.applied(id, index).await;
-    }
-    assert_eq!(group.links.calls("pipelined"), 0);
     group.stop_all().await;
 }
 

@@ -1,9 +1,8 @@
 //! Sends appends to one follower without waiting for the responses to earlier ones.
 //!
 //! Each append is an ordinary call, so the gate, the validation and the size limit apply to each. Calls can
-//! overtake each other, so one that is sent behind another carries [`PIPELINED`], and the follower holds it until
-//! its log has reached the preceding entry. A follower that does not announce this with [`ORDERS_APPENDS`] gets
-//! one call at a time.
+//! overtake each other, so one that is sent behind another is marked as pipelined, and the follower holds it
+//! until its log has reached the preceding entry. A follower gets one call at a time until it has responded to one.
 
 use std::time::Duration;
 
@@ -15,23 +14,13 @@ use openraft::EntryPayload;
 use openraft::errors::{NetworkError, RPCError};
 use openraft::network::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
-use tonic::metadata::AsciiMetadataValue;
 
 use super::Client;
 use crate::peers::PeerChannel;
 use crate::types::{Entry, LogId, Types};
-use crate::validate;
-use quorate_proto::raft::v1::Frame;
+use crate::{release_0_5, validate};
 use quorate_proto::raft::v1::raft_client::RaftClient;
-
-/// Metadata key of an append that was sent before the previous one was acknowledged.
-pub const PIPELINED: &str = "quorate-pipelined";
-/// Metadata key of a response from a node that understands [`PIPELINED`].
-pub const ORDERS_APPENDS: &str = "quorate-orders-appends";
-/// Metadata key of an append from a leader that no majority has acknowledged recently.
-pub const NO_QUORUM: &str = "quorate-no-quorum";
-/// Metadata key of the index of an entry that the follower has acknowledged, and no longer has.
-pub const LOST_INDEX: &str = "quorate-lost-index";
+use quorate_proto::raft::v1::{AppendFlags, AppendRequest, Frame};
 
 /// Maximum number of calls in flight. Entries that are proposed meanwhile share the next call.
 const CALLS_MAX: usize = 32;
@@ -95,7 +84,9 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
 
     fn has_room(&self) -> bool {
         let below_limits = self.calls.len() < CALLS_MAX && self.bytes < BYTES_MAX;
-        self.calls.is_empty() || below_limits && self.client.peers.orders_appends(self.client.target)
+        let has_responded =
+            || self.client.peers.update_contact(self.client.target, |contact| contact.has_answered_append);
+        self.calls.is_empty() || below_limits && has_responded()
     }
 
     fn start(&mut self, rpc: Request) {
@@ -125,20 +116,17 @@ impl Client {
                 return Ok(AppendResponse::Success);
             }
         }
-        let send = |mut client: RaftClient<PeerChannel>, mut request: tonic::Request<Frame>| async move {
-            if pipelined {
-                request.metadata_mut().insert(PIPELINED, AsciiMetadataValue::from_static("1"));
-            }
-            if let Some((_, lost)) =
-                self.peers.update_contact(self.target, |contact| contact.lost).filter(|(at, _)| *at == term)
-            {
-                request.metadata_mut().insert(LOST_INDEX, lost.index().into());
-            }
-            if !self.peers.pace.has_quorum() {
-                request.metadata_mut().insert(NO_QUORUM, AsciiMetadataValue::from_static("1"));
-            }
+        let send = |mut client: RaftClient<PeerChannel>, request: tonic::Request<Frame>| async move {
+            let lost = self.peers.update_contact(self.target, |contact| contact.lost);
+            let flags = AppendFlags {
+                is_pipelined: pipelined,
+                lacks_quorum: !self.peers.pace.has_quorum(),
+                lost_index: lost.filter(|(at, _)| *at == term).map(|(_, lost)| lost.index()),
+            };
+            let mut request = request.map(|Frame { body }| AppendRequest { body, flags: Some(flags) });
+            release_0_5::write_flags(flags, request.metadata_mut());
             let response = client.append(request).await?;
-            self.peers.set_orders_appends(self.target, response.metadata().contains_key(ORDERS_APPENDS));
+            self.peers.update_contact(self.target, |contact| contact.has_answered_append = true);
             Ok::<_, tonic::Status>(response)
         };
         let response: AppendResponse = self.call(RPCTypes::AppendEntries, &rpc, timeout, send).await?;

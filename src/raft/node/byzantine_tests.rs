@@ -16,7 +16,7 @@ use tonic::{Code, Response, Status};
 
 use super::test_env::{DEADLINE, TestEnv, eventually, unknown_entry};
 use crate::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
-use quorate_proto::raft::v1::raft_server::Raft as _;
+use quorate_proto::raft::v1::{AppendRequest, raft_server::Raft as _};
 use test_support::corrupt::{cases, corruptions};
 
 type Append = AppendEntriesRequest<Types>;
@@ -73,7 +73,7 @@ async fn assert_still_running(env: &TestEnv) {
         env.raft.inner.shared.raft.metrics().borrow_watched().last_applied.expect("something is applied");
     let next = blank(99, last.index() + 1);
     let rpc = Append { vote: Vote::new_committed(99, 2), prev_log_id: Some(last), ..append(vec![next]) };
-    env.service.append(env.request(&rpc)).await.expect("the node accepts a valid entry");
+    env.service.append(env.append_request(&rpc)).await.expect("the node accepts a valid entry");
     assert_eq!(env.raft.status().stopped, None);
 }
 
@@ -151,7 +151,7 @@ async fn invalid_append_requests_are_rejected_with_a_reason() {
         ("a huge command", append(vec![huge]), "log entry 1: the command is too large"),
     ];
     for (name, rpc, expected) in cases {
-        assert_rejected(name, env.service.append(env.request(&rpc)).await, expected);
+        assert_rejected(name, env.service.append(env.append_request(&rpc)).await, expected);
         assert!(
             env.raft.status().refused.is_some_and(|reason| reason.contains(expected)),
             "{name} appears in the status"
@@ -252,7 +252,7 @@ fn corrupted_frames_do_not_stop_the_node() {
             let service = env.service.clone();
             let call = async move {
                 match method {
-                    0 => service.append(request).await,
+                    0 => service.append(request.map(|frame| AppendRequest { body: frame.body, flags: None })).await,
                     1 => service.vote(request).await,
                     2 => service.pre_vote(request).await,
                     _ => service.transfer_leader(request).await,
@@ -275,7 +275,7 @@ fn corrupted_frames_do_not_stop_the_node() {
             entries: vec![blank(term, 1)],
             leader_commit: Some(id(term, 1)),
         };
-        env.service.append(env.request(&rpc)).await.expect("the node accepts a valid entry");
+        env.service.append(env.append_request(&rpc)).await.expect("the node accepts a valid entry");
         eventually("the entry is applied", || env.raft.status().applied.filter(|index| *index == 1)).await;
         env.raft.shutdown().await;
     });

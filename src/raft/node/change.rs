@@ -294,7 +294,7 @@ impl Raft {
     }
 
     fn lag_cause(&self, id: u64) -> String {
-        self.inner.peers.contact(id).trouble.unwrap_or_else(|| "it responds, but slowly".to_owned())
+        self.inner.peers.contact(id).error.unwrap_or_else(|| "it responds, but slowly".to_owned())
     }
 }
 

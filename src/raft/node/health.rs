@@ -56,8 +56,7 @@ impl Raft {
         members.filter_map(|id| Some((id, evidence(id)?))).collect()
     }
 
-    /// Returns whether a member has lost entries that it acknowledged. One of an earlier release does not remember that, and gets
-    /// them again from the next leader.
+    /// Returns whether a member has lost entries that it acknowledged.
     pub(super) fn has_lost_entries(&self, id: u64) -> bool {
         let (term, contact) = (self.leadership().borrow().term, self.inner.peers.contact(id));
         contact.is_restored || contact.lost.is_some_and(|(lost_in, _)| lost_in == term)

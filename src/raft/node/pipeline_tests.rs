@@ -7,11 +7,10 @@ use openraft::raft::AppendEntriesRequest;
 use tonic::{Code, Response, Status};
 
 use super::test_env::{TestEnv, unknown_entry};
-use crate::network::{ORDERS_APPENDS, PIPELINED};
 use crate::options::Profile;
 use crate::types::{LogId, Types, Vote};
-use quorate_proto::raft::v1::Frame;
 use quorate_proto::raft::v1::raft_server::Raft as _;
+use quorate_proto::raft::v1::{AppendFlags, Frame};
 
 fn id(index: u64) -> LogId {
     LogId::new_term_index(1, index)
@@ -26,13 +25,18 @@ async fn follower() -> TestEnv {
 }
 
 async fn append_pipelined(env: &TestEnv, previous: u64, index: u64) -> Result<Response<Frame>, Status> {
-    let mut request = env.request(&AppendEntriesRequest::<Types> {
+    let mut request = env.append_request(&AppendEntriesRequest::<Types> {
         vote: Vote::new_committed(1, 2),
         prev_log_id: Some(id(previous)),
         entries: vec![unknown_entry(id(index))],
         leader_commit: None,
     });
-    request.metadata_mut().insert(PIPELINED, 1.into());
+    request.get_mut().flags = Some(AppendFlags { is_pipelined: true, ..AppendFlags::default() });
+    // Every other append has the form of 0.5.0.
+    if index.is_multiple_of(2) {
+        request.get_mut().flags = None;
+        request.metadata_mut().insert("quorate-pipelined", 1.into());
+    }
     env.service.append(request).await
 }
 
@@ -42,7 +46,7 @@ async fn appends_that_arrive_in_reverse_order_are_all_accepted() {
     let calls = (1..=5).rev().map(|index| append_pipelined(&env, index - 1, index));
     for response in futures::future::join_all(calls).await {
         let response = response.expect("a response");
-        assert!(response.metadata().contains_key(ORDERS_APPENDS));
+        assert!(response.metadata().contains_key("quorate-orders-appends"), "0.5.0 needs it");
         let body: AppendResponse = rmp_serde::from_slice(&response.get_ref().body).expect("decode");
         assert_eq!(body, AppendResponse::Success);
     }

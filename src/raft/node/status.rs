@@ -68,7 +68,7 @@ impl Raft {
             let contact = self.inner.peers.contact(*id);
             let answered = contact.answered.map(|at| at.elapsed());
             let trouble =
-                without_log.get(id).map(|evidence| format!("the node {evidence}")).or(contact.trouble);
+                without_log.get(id).map(|evidence| format!("the node {evidence}")).or(contact.error);
             (*id, PeerStatus { matched: matched(id), answered, trouble })
         });
         let peers = peers.collect();

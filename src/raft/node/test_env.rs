@@ -18,8 +18,8 @@ use crate::gate::{IdentityInterceptor, LocalIdentity};
 use crate::options::Options;
 use crate::service::Service;
 use crate::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
-use quorate_proto::raft::v1::Frame;
 use quorate_proto::raft::v1::raft_server::Raft as _;
+use quorate_proto::raft::v1::{AppendFlags, AppendRequest, Frame};
 
 /// Timeout after which any wait in these tests fails.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -60,6 +60,11 @@ impl TestEnv {
         self.frame(rmp_serde::to_vec_named(message).expect("encode"))
     }
 
+    /// Encodes an append from node 2, without flags.
+    pub fn append_request(&self, rpc: &AppendEntriesRequest<Types>) -> Request<AppendRequest> {
+        self.request(rpc).map(|Frame { body }| AppendRequest { body, flags: Some(AppendFlags::default()) })
+    }
+
     /// Wraps raw bytes as a request from node 2.
     pub fn frame(&self, body: Vec<u8>) -> Request<Frame> {
         self.with_identity(Frame { body })
@@ -80,7 +85,7 @@ impl TestEnv {
         leader_commit: Option<LogId>,
     ) -> impl Future<Output = Result<Response<Frame>, Status>> + Send + use<> {
         let rpc = AppendEntriesRequest::<Types> { vote, prev_log_id, entries: vec![entry], leader_commit };
-        let (service, request) = (self.service.clone(), self.request(&rpc));
+        let (service, request) = (self.service.clone(), self.append_request(&rpc));
         async move { service.append(request).await }
     }
 

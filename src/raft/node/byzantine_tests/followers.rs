@@ -28,7 +28,7 @@ struct ByzantineFollower {
 
 #[tonic::async_trait]
 impl raft_server::Raft for ByzantineFollower {
-    async fn append(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
+    async fn append(&self, _: Request<pb::AppendRequest>) -> Result<Response<Frame>, Status> {
         let call = self.calls.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
         Ok(Response::new(Frame { body: self.responses[call % self.responses.len()].clone() }))
     }
