@@ -21,19 +21,17 @@ const WORKERS: usize = 1;
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     let is_orchestrator = cli::orchestrator::is_invoked_as_orchestrator(arguments.next().as_ref());
-    let invocation =
-        if is_orchestrator { None } else { Some(cli::parse_with_commit(quorate_stamp::commit!())) };
-    let json = invocation.as_ref().is_some_and(|it| it.cli.json);
+    let parsed = if is_orchestrator { None } else { Some(cli::parse(quorate_stamp::commit!())) };
+    let json = parsed.as_ref().is_some_and(|cli| cli.json);
     let runtime =
         match tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => return cli::report(&CliError::local(format!("cannot start: {error}")), json),
         };
-    let Some(invocation) = invocation else {
+    let Some(cli) = parsed else {
         return runtime.block_on(cli::entry::orchestrator_client(arguments.collect()));
     };
     let result = runtime.block_on(async {
-        let cli = &invocation.cli;
         match &cli.verb {
             Command::Serve { config, check: true, .. } => check(config, json),
             Command::Serve { config, observe_only, log_format, .. } => {
@@ -48,7 +46,7 @@ fn main() -> ExitCode {
                 let config = load(config)?;
                 rescue(entry::rebuild(&config), json).await
             }
-            _ => return Ok(cli::entry::client(invocation).await),
+            _ => return Ok(cli::entry::client(cli).await),
         }
         .map(|()| ExitCode::SUCCESS)
     });

@@ -41,11 +41,6 @@ pub fn find(from: SocketAddr, to: SocketAddr) -> Option<Account> {
     Some(account(&read("/etc/passwd"), uid, own))
 }
 
-/// Returns the name of the account that [`find`] returns, unless it is a system account.
-pub fn login_name(from: SocketAddr, to: SocketAddr) -> Option<String> {
-    find(from, to).filter(|account| !account.is_system).map(|account| account.name)
-}
-
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
@@ -99,6 +94,8 @@ mod tests {
 
     #[test]
     fn the_owner_of_the_other_end_is_found() {
+        let login_name =
+            |from, to| find(from, to).filter(|account| !account.is_system).map(|account| account.name);
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let Ok(listener) = TcpListener::bind(address) else { continue };
             let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();

@@ -7,10 +7,10 @@ use std::{ffi::OsString, process::ExitCode};
 
 use futures::future::LocalBoxFuture;
 
-use crate::Invocation;
+use crate::args::Cli;
 
-pub fn client(invocation: Invocation) -> LocalBoxFuture<'static, ExitCode> {
-    Box::pin(crate::run(invocation))
+pub fn client(cli: Cli) -> LocalBoxFuture<'static, ExitCode> {
+    Box::pin(crate::run(cli))
 }
 
 pub fn orchestrator_client(arguments: Vec<OsString>) -> LocalBoxFuture<'static, ExitCode> {

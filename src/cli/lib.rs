@@ -107,25 +107,11 @@ fn write_out(text: &str) -> Result<(), CliError> {
     }
 }
 
-/// A parsed command line.
-pub struct Invocation {
-    pub cli: Cli,
-    /// The name after `init --credentials`.
-    pub credentials: Option<String>,
-}
-
 /// Parses the command line. If it is invalid, prints an error (as JSON with `--json`) and exits with code 2.
-pub fn parse() -> Invocation {
-    parse_with(args::parser())
-}
-
-/// Like [`parse`], and `--version` also prints `commit`.
-pub fn parse_with_commit(commit: &str) -> Invocation {
+/// `--version` also prints `commit`.
+pub fn parse(commit: &str) -> Cli {
     let version: &str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
-    parse_with(args::parser().version(version))
-}
-
-fn parse_with(command: clap::Command) -> Invocation {
+    let command = args::parser().version(version);
     try_parse(command).unwrap_or_else(|error| {
         // `--help` and `--version` also arrive as errors. Parsing has failed, so look for `--json` in the raw
         // arguments.
@@ -140,7 +126,7 @@ fn parse_with(command: clap::Command) -> Invocation {
     })
 }
 
-fn try_parse(mut command: clap::Command) -> Result<Invocation, clap::Error> {
+fn try_parse(mut command: clap::Command) -> Result<Cli, clap::Error> {
     let mut words: Vec<_> = std::env::args_os().collect();
     if matches!(&words[..], [_, help, all] if (help == "help" || help == "--help") && all == "--all") {
         command = args::listing_all(command);
@@ -158,23 +144,18 @@ fn try_parse(mut command: clap::Command) -> Result<Invocation, clap::Error> {
     }
     let matches = command.try_get_matches_from_mut(words)?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
-    let credentials = match (&mut cli.verb, matches.subcommand()) {
-        (Command::Init(init), Some((_, of_init))) => init.read_credentials(of_init),
-        _ => None,
-    };
+    if let (Command::Init(init), Some((_, of_init))) = (&mut cli.verb, matches.subcommand()) {
+        init.default_replication_user(of_init);
+    }
     args::check_applicable(&cli, &matches)
         .map_err(|why| command.error(clap::error::ErrorKind::ArgumentConflict, why))?;
-    Ok(Invocation { cli, credentials })
+    Ok(cli)
 }
 
 /// Runs a client subcommand and prints its result.
-pub async fn run(Invocation { cli, credentials }: Invocation) -> ExitCode {
+pub async fn run(cli: Cli) -> ExitCode {
     let printer = Printer::new(&cli);
-    let result = match (&cli.verb, credentials) {
-        (Command::Init(args), Some(name)) => commands::init::credentials::run(&printer, args, &name),
-        _ => commands::run(cli, &printer).await,
-    };
-    match result {
+    match commands::run(cli, &printer).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => report(&error, printer.json),
     }

@@ -7,20 +7,8 @@ use std::{path::Path, time::SystemTime};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
 use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
-use super::{Config, ConfigError, ConfigSource, PemFiles, Secret, credentials::key_prefix, secret};
+use super::{Config, ConfigError, ConfigSource, PemFiles, credentials::key_prefix};
 use quorate_wire::certificates;
-
-impl Config {
-    /// Reloads the passwords of the `[servers]` account and the `[replication]` account.
-    pub fn reload_passwords(&self) -> Result<(Secret, Secret), ConfigError> {
-        let source = ConfigSource::default();
-        let (servers, replication) = (&self.servers, &self.replication);
-        Ok((
-            secret::load(&source, "servers", &servers.password_file, &servers.password_env)?,
-            secret::load(&source, "replication", &replication.password_file, &replication.password_env)?,
-        ))
-    }
-}
 
 impl Config {
     /// Returns warnings about certificates that do not prevent the node from starting.

@@ -10,7 +10,6 @@ use quorate_model::access::DEFAULT_SET;
 /// The accounts of some clusters. A cluster gets them with `quorate discover --credentials NAME`.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct CredentialSet {
     /// Replaces the top-level `[servers]`, and has the same keys.
     pub servers: Servers,

@@ -10,7 +10,6 @@ use serde::Serialize;
 
 pub use self::validation::{check, required};
 use crate::{
-    analysis::Code,
     replicated::{AuditEntry, Ending, Phase, Recovery, RecoveryKind, State},
     structure::Cluster,
 };
@@ -203,11 +202,6 @@ pub fn is_superseded(state: &State, recipient: &Recipient, event: EventId, has_f
     recipient.on_failure == OnFailure::Retry
         && is_outdated
         && (has_failed || announces_primary(entry) && has_successor())
-}
-
-/// Returns the input of the hooks that run before an automatic failover.
-pub fn pre_failover_input(state: &State, cluster: &Cluster, code: Code, wall_ms: u64) -> Notification {
-    pre_hooks::HookTrigger::failover(cluster, code).input(state, cluster, wall_ms)
 }
 
 /// Returns the primaries of all clusters that a sink subscribes to.

@@ -45,7 +45,7 @@ pub fn start(ports: Ports) -> Actors {
     let discovery = Arc::new(Discovery::new(ports));
     let (event_sender, event_receiver) = mpsc::channel(OBSERVER_EVENT_CAPACITY);
     let observer = observer::observe(context.clone(), event_sender);
-    let leader = leader::lead(context.clone(), observer.clone(), discovery.clone());
+    let leader = leader::lead(context.clone(), observer.clone());
     reporter::report(context.clone(), leader.clone(), Fencer::new(context.clone()), event_receiver);
     isolation::watch(context.clone(), observer.clone());
     procedure::start(RoleChanges {

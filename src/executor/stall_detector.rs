@@ -38,13 +38,6 @@ impl StallDetector {
         self.heartbeat_at(boottime_ms(), stalled);
     }
 
-    /// Returns the time since the last heartbeat, including any suspension of the machine, or `None` before
-    /// the first one.
-    pub fn since_heartbeat(&self) -> Option<Duration> {
-        let last_ms = self.last_heartbeat_ms.load(Ordering::SeqCst);
-        (last_ms != 0).then(|| Duration::from_millis(boottime_ms().saturating_sub(last_ms)))
-    }
-
     /// Returns whether the process has run without a stall from `since` until now. Without heartbeats, no
     /// stall is detected.
     pub fn ran_since(&self, since: Instant) -> bool {

@@ -6,7 +6,6 @@ use quorate_session::{FileUsage, Resource};
 
 /// The state of a node's probers as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProbeHealth {
     /// The factor by which the probe intervals of replicas in unsuspected clusters are stretched, because the
     /// probers run late. It is 1 normally, and at most 3.

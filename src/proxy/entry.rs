@@ -15,5 +15,5 @@ pub fn run(
     nodes: &dyn Fn() -> Result<Nodes>,
     certificate: Option<PathBuf>,
 ) -> LocalBoxFuture<'_, Result<()>> {
-    Box::pin(crate::run_with_certificate(options, nodes, certificate))
+    Box::pin(crate::run(options, nodes, certificate))
 }

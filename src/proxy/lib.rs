@@ -50,8 +50,6 @@ use quorate_model::address::Address;
 
 /// The minimum of `--hold`. With less, a connection to a healthy server could time out.
 const HOLD_MIN: Duration = Duration::from_secs(1);
-/// The longest wait for one response of a node, unless [`Nodes`] sets another.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The command-line options of the proxy.
 #[derive(Debug, Clone)]
@@ -84,22 +82,9 @@ pub struct Nodes {
     pub timeout: Duration,
 }
 
-/// Runs the proxy without a login. See [`run_with`].
-pub async fn run(
-    options: Options,
-    endpoints: impl Fn() -> anyhow::Result<Vec<Endpoint>>,
-) -> anyhow::Result<()> {
-    run_with(options, || Ok(Nodes { ways: endpoints()?, login: None, timeout: DEFAULT_TIMEOUT })).await
-}
-
 /// Runs the proxy until SIGTERM or SIGINT. `nodes` is called again on SIGHUP, because certificates and
-/// passwords may have changed.
-pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes>) -> anyhow::Result<()> {
-    run_with_certificate(options, nodes, None).await
-}
-
-/// Like [`run_with`], and reports the expiry of the client certificate that `nodes` reads.
-pub(crate) async fn run_with_certificate(
+/// passwords may have changed. `certificate` is the client certificate that it reads, whose expiry is reported.
+async fn run(
     options: Options,
     nodes: impl Fn() -> anyhow::Result<Nodes>,
     certificate: Option<PathBuf>,

@@ -61,19 +61,9 @@ pub enum Inheritance {
     },
 }
 
-/// Runs a program until it exits. Any result other than exit status 0 is an error.
-pub async fn run(program: Program) -> Result<(), String> {
-    run_for_status(program).await?
-}
-
 /// Runs a program whose exit status is a decision. The inner error is a non-zero exit status. The outer error
 /// means that the program could not be started or was killed. Dropping the future kills the program's whole
 /// process group.
-pub async fn run_for_status(program: Program) -> Result<Result<(), String>, String> {
-    run_for_status_inheriting(program, Inheritance::Minimal).await
-}
-
-/// Runs a program like [`run_for_status`], with a choice of what it inherits.
 pub async fn run_for_status_inheriting(
     program: Program,
     inheritance: Inheritance,
@@ -221,6 +211,10 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
+
+    async fn run(program: Program) -> Result<(), String> {
+        run_for_status_inheriting(program, Inheritance::Minimal).await?
+    }
 
     fn shell(script: &str) -> Program {
         let arguments = vec!["-c".to_owned(), script.to_owned(), "name".to_owned(), "$(x) 'y'".to_owned()];

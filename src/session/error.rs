@@ -123,11 +123,6 @@ impl SessionError {
         matches!(self, Self::Server { .. })
     }
 
-    /// Returns whether it is certain that the statement did not and will not take effect.
-    pub fn nothing_happened(&self) -> bool {
-        !matches!(self, Self::Silent { awaited: "answer", .. } | Self::Closed(_) | Self::Protocol(_))
-    }
-
     /// Classifies a server error by its number (MySQL 9.x and MariaDB 10.11 server error references).
     pub(super) fn from_server(code: u16, state: &str, message: &str) -> Self {
         let message = sanitize_text(&redact_passwords(message.trim()), MESSAGE_MAX);

@@ -26,7 +26,6 @@ static LAST_SHORTAGE: Mutex<Option<(Resource, Instant)>> = Mutex::new(None);
 
 /// A resource of this node without which it cannot connect to servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Resource {
     /// Open files, by the limit of the process or of the system.
     Files,

@@ -15,7 +15,6 @@ Exit codes: 0 passed; 1 failed, or refused because the cluster is busy;
 
 /// Arguments of `quorate drill`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct DrillArgs {
     /// Cluster to drill.
     pub cluster: String,
@@ -38,7 +37,6 @@ pub struct DrillArgs {
 
 /// Arguments of `quorate drills`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct DrillsArgs {
     /// Show only this cluster's drills.
     pub cluster: Option<String>,

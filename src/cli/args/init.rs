@@ -2,15 +2,11 @@
 
 use std::path::PathBuf;
 
-use clap::{Arg, ArgMatches, Args, Subcommand, ValueEnum, parser::ValueSource};
-
-/// The id of `--credentials`.
-const CREDENTIALS: &str = "credentials";
+use clap::{ArgMatches, Args, Subcommand, ValueEnum, parser::ValueSource};
 
 /// Arguments of `quorate init`.
 #[derive(Debug, Clone, Args)]
 #[group(skip)]
-#[command(arg = credentials_flag())]
 pub struct InitArgs {
     /// Host name or IP address of a node, and its datacenter; repeat it for each node. Ids start at 1.
     #[arg(long = "node", value_name = "HOST[=DATACENTER]")]
@@ -45,27 +41,24 @@ pub struct InitArgs {
     /// Port for the web UI, metrics and health checks.
     #[arg(long, value_name = "PORT", default_value_t = 7301, value_parser = clap::value_parser!(u16).range(1..))]
     pub http_port: u16,
-}
-
-fn credentials_flag() -> Arg {
-    Arg::new(CREDENTIALS)
-        .long(CREDENTIALS)
-        .value_name("NAME")
-        .conflicts_with_all(["nodes", "group", "names", "wan", "node_port", "client_port", "http_port"])
-        .help(
-            "Write only the SQL, the passwords and the configuration of a further set of credentials, for the \
-             accounts `quorate_NAME` and `repl_NAME`",
-        )
+    /// Write only the SQL, the passwords and the configuration of a further set of credentials, for the accounts
+    /// `quorate_NAME` and `repl_NAME`.
+    #[arg(
+        long,
+        value_name = "NAME",
+        conflicts_with_all = ["nodes", "group", "names", "wan", "node_port", "client_port", "http_port"]
+    )]
+    pub credentials: Option<String>,
 }
 
 impl InitArgs {
-    /// Returns `--credentials` from the matches of `init`. It changes the default of `--replication-user`.
-    pub(crate) fn read_credentials(&mut self, matches: &ArgMatches) -> Option<String> {
-        let name = matches.get_one::<String>(CREDENTIALS)?;
-        if matches.value_source("replication_user") != Some(ValueSource::CommandLine) {
+    /// Derives the default of `--replication-user` from `--credentials`. `matches` are those of `init`.
+    pub(crate) fn default_replication_user(&mut self, matches: &ArgMatches) {
+        if let Some(name) = &self.credentials
+            && matches.value_source("replication_user") != Some(ValueSource::CommandLine)
+        {
             self.replication_user = format!("repl_{name}");
         }
-        Some(name.clone())
     }
 }
 

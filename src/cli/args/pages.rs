@@ -4,7 +4,6 @@ use clap::{Args, value_parser};
 
 /// The flags that select one page of a list.
 #[derive(Debug, Clone, Default, Args)]
-#[non_exhaustive]
 pub struct PageArgs {
     /// List N entries, and print the token of the next page.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]

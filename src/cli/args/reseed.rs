@@ -14,7 +14,6 @@ changes.";
 /// Arguments of `quorate reseed`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("existing").conflicts_with_all(["from", "cluster", "discard_unsaved", "yes"]))]
-#[non_exhaustive]
 pub struct ReseedArgs {
     /// Member whose data is replaced, or HOST:PORT of a new, empty server; with --show, --follow or --cancel, also a
     /// reseed's number.
@@ -50,7 +49,6 @@ pub struct ReseedArgs {
 
 /// Arguments of `quorate reseeds`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct ReseedsArgs {
     /// Show only this cluster's reseeds.
     pub cluster: Option<String>,

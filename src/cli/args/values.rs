@@ -65,7 +65,6 @@ pub enum RecoveryMode {
 
 /// The format of a node's or a proxy's log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-#[non_exhaustive]
 pub enum LogFormat {
     #[default]
     Text,

@@ -2,7 +2,7 @@
 
 mod accounts;
 mod ca;
-pub(crate) mod credentials;
+mod credentials;
 mod files;
 mod node_config;
 mod questions;
@@ -31,6 +31,9 @@ use quorate_wire::{certificates, pem};
 
 /// Runs `quorate init`.
 pub fn run(out: &Printer, args: &InitArgs) -> Result<(), CliError> {
+    if let Some(name) = &args.credentials {
+        return credentials::run(out, args, name);
+    }
     let mut args = args.clone();
     if args.nodes.is_empty() && !out.json && io::stdin().is_terminal() && io::stderr().is_terminal() {
         questions::complete(&mut args, &mut io::stdin().lock(), &mut io::stderr())

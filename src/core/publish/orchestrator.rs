@@ -84,11 +84,6 @@ impl HookVariables {
         variables
     }
 
-    /// Returns the values for the hooks that run before an automatic failover.
-    pub fn before_failover(state: &State, cluster: &Cluster, code: Code, event: &Event) -> Self {
-        Self::for_pre_hook(state, cluster, &HookTrigger::failover(cluster, code), event)
-    }
-
     /// Returns the values for pre-hooks.
     pub fn for_pre_hook(state: &State, cluster: &Cluster, trigger: &HookTrigger, event: &Event) -> Self {
         let mut variables = Self::default();

@@ -7,7 +7,6 @@ use quorate_model::{address::Address, server::ServerId};
 
 /// A server that is not a member, and has the `server_id` or `server_uuid` of one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Duplicate {
     /// The address under which its source lists it; `None` if that does not differ from the member's.
     pub address: Option<Address>,

@@ -8,7 +8,6 @@ use quorate_model::server::ServerId;
 /// The reason why an unreachable replica left the record of ackers. It is retired until it responds again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RetirementCause {
     /// Its process has ended, and it starts with the replica side of semi-sync off. It cannot acknowledge.
     Stopped,

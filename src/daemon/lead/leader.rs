@@ -43,7 +43,7 @@ use crate::{
     act::driver::RecoveryHandle,
     base::{context::NodeContext, group::SYSTEM_USER, ports::HookResult},
     lead::reconciler,
-    observe::{discovery::Discovery, observer::ObserverHandle},
+    observe::observer::ObserverHandle,
 };
 use quorate_core::{
     agreement::DatedVerdict,
@@ -228,7 +228,7 @@ impl LeaderHandle {
 }
 
 /// Starts the task and returns its mailbox.
-pub fn lead(context: NodeContext, observer: ObserverHandle, _discovery: Arc<Discovery>) -> LeaderHandle {
+pub fn lead(context: NodeContext, observer: ObserverHandle) -> LeaderHandle {
     let (inbox, messages) = mpsc::channel(INBOX_CAPACITY);
     let spawner = context.clone();
     let leader = Leader {

@@ -189,7 +189,7 @@ fn ports(
         log: Arc::new(raft.clone()),
         peers: Arc::new(GrpcPeers::new(raft.clone())),
         servers: Arc::new(
-            SqlServers::with_keyring(executor, keyring, config.node_id, observe_only)
+            SqlServers::new(executor, keyring, config.node_id, observe_only)
                 .with_copier(CopySettings::from_config(config)),
         ),
         host: Arc::new(host),

@@ -119,7 +119,6 @@ pub enum Kill {
 
 /// How much of the code that is stored on the server a statement can run. Each level includes the earlier ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Access {
     #[default]
     Settings,

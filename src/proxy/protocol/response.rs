@@ -254,7 +254,7 @@ impl Response {
     }
 
     fn on_ok(&mut self, payload: &[u8]) -> Result<(), Malformed> {
-        let ok = OkPacket::parse(payload, self.format).ok_or(Malformed("an OK packet"))?;
+        let ok = OkPacket::parse(payload).ok_or(Malformed("an OK packet"))?;
         if payload[0] == OK {
             self.summary.affected_rows = Some(ok.affected_rows);
             self.summary.has_insert_id |= ok.insert_id != 0;
@@ -301,7 +301,7 @@ pub struct OkPacket {
 }
 
 impl OkPacket {
-    pub fn parse(payload: &[u8], _format: Format) -> Option<Self> {
+    pub fn parse(payload: &[u8]) -> Option<Self> {
         let mut rest = ParseBuf(payload.get(1..)?);
         let (affected_rows, insert_id) = (rest.checked_eat_lenenc_int()?, rest.checked_eat_lenenc_int()?);
         let status = StatusFlags::from_bits_retain(rest.checked_eat_u16_le()?);

@@ -259,11 +259,6 @@ impl Snapshot {
     }
 }
 
-/// Returns the commands that enter a context.
-pub fn restore_context((schema, values): Context<'_>) -> Vec<Request> {
-    restore(schema, CONTEXT.into_iter(), values, "")
-}
-
 fn restore<'a>(
     schema: Option<&str>,
     names: impl Iterator<Item = &'a str>,

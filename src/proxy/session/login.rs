@@ -20,7 +20,7 @@ use crate::{
         handshake::{Greeting, Login, asks_for_tls, tls_request},
         put_error,
         relay::Relay,
-        response::{Format, OkPacket, error_text},
+        response::{OkPacket, error_text},
     },
 };
 use quorate_model::address::Address;
@@ -101,7 +101,7 @@ pub(crate) async fn relay_first(
                 return Err(error);
             }
         };
-    let authenticating = relay_authentication(&mut client, &mut server, response.sequence, login.format);
+    let authenticating = relay_authentication(&mut client, &mut server, response.sequence);
     let status = timeout(LOGIN_TIMEOUT, authenticating).await??;
     let status = status.ok_or_else(|| io::Error::other("the server denied the login"))?;
     if login.is_compressed {
@@ -164,7 +164,6 @@ async fn relay_authentication(
     client: &mut Link,
     server: &mut Link,
     mut client_sequence: u8,
-    format: Format,
 ) -> io::Result<Option<StatusFlags>> {
     // A command that the client sends ahead has the sequence number 0, and waits in the inbox.
     let (mut expects_client, mut server_sequence) = (true, 0_u8);
@@ -176,7 +175,7 @@ async fn relay_authentication(
                 client.send_packet(client_sequence, &payload).await?;
                 match payload.first() {
                     Some(&OK) => {
-                        let ok = OkPacket::parse(&payload, format).ok_or(Malformed("an OK packet"))?;
+                        let ok = OkPacket::parse(&payload).ok_or(Malformed("an OK packet"))?;
                         return Ok(Some(ok.status));
                     }
                     Some(&ERROR) => return Ok(None),
@@ -211,7 +210,7 @@ impl Session {
             if let Some((change, password)) = unaided.zip(password) {
                 answer_for_client(link, change.proof, &login.nonce, &password).await?;
             }
-            relay_authentication(client, link, 0, login.format).await
+            relay_authentication(client, link, 0).await
         };
         let changed = server.registration.unless_replaced(changing).await;
         let (Ok(Some(status)), Some(change)) = (&changed, change) else {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 
 use super::{Leadership, Membership, Raft};
@@ -33,8 +32,6 @@ pub struct Status {
     pub purged: Option<u64>,
     /// The last entry in the snapshot.
     pub snapshot: Option<u64>,
-    /// Time since a majority last acknowledged this leader; `None` on other nodes.
-    pub quorum_age: Option<Duration>,
     /// The other members.
     pub peers: BTreeMap<u64, PeerStatus>,
     /// The reason for the most recent rejection of a peer's call.
@@ -84,7 +81,6 @@ impl Raft {
             applied: current.last_applied.map(|id| id.index()),
             purged: current.purged.map(|id| id.index()),
             snapshot: current.snapshot.map(|id| id.index()),
-            quorum_age: current.last_quorum_acked.map(|at| at.elapsed()),
             peers,
             refused: self.inner.shared.refusing.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             sync: store.as_ref().map(|store| store.flusher().stats()),

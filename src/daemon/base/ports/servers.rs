@@ -46,9 +46,7 @@ use quorate_model::{
 use quorate_probe::{
     self as probe, Priority, ProbeEvent, ProbeHandle, ProbeHealth, ProbeLoad, ProbeSettings, ProbeTarget,
 };
-use quorate_session::{
-    Account, FileUsage, Purpose, ReadError, ResultSet, Session, SessionOptions, keyring::Keyring,
-};
+use quorate_session::{FileUsage, Purpose, ReadError, ResultSet, Session, SessionOptions, keyring::Keyring};
 use quorate_wire::resolver::Resolver;
 
 /// Timeout for reading one server.
@@ -95,18 +93,9 @@ impl SqlServers {
         Ok(sets.map_err(|error| error.to_string())?.pop())
     }
 
-    /// Creates the port for `node`. It probes and reads as `account`, and runs steps with `executor`. With
-    /// `only_observed`, steps that would change a server are refused.
-    pub fn new(executor: Executor, account: Account, node: u64, only_observed: bool) -> Self {
-        Self::with_keyring(executor, Keyring::for_reading(account), node, only_observed)
-    }
-
-    pub(crate) fn with_keyring(
-        executor: Executor,
-        keyring: Arc<Keyring>,
-        node: u64,
-        only_observed: bool,
-    ) -> Self {
+    /// Creates the port for `node`. It probes and reads with the accounts of `keyring`, and runs steps with
+    /// `executor`. With `only_observed`, steps that would change a server are refused.
+    pub(crate) fn new(executor: Executor, keyring: Arc<Keyring>, node: u64, only_observed: bool) -> Self {
         let executor = Arc::new(executor);
         let shared = Arc::new(Shared {
             executor: executor.clone(),
