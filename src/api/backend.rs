@@ -138,18 +138,8 @@ pub enum GroupErrorKind {
 }
 
 /// This node's latest probe results for one server.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct LiveServer {
-    /// The facts from the last successful probe, and their age in milliseconds.
-    pub facts: Option<(ServerFacts, u64)>,
-    /// The result of the last probe, and its age in milliseconds.
-    pub last_attempt: Option<(ProbeResult, u64)>,
-}
-
-/// This node's latest probe results for one server, with facts that are shared instead of copied.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
-pub struct SharedLiveServer {
+pub struct LiveServer {
     /// The facts from the last successful probe, and their age in milliseconds.
     pub facts: Option<(Arc<ServerFacts>, u64)>,
     /// The result of the last probe, and its age in milliseconds.
@@ -157,10 +147,10 @@ pub struct SharedLiveServer {
     /// The factor by which this node stretches the probe interval of replicas while it is overloaded.
     pub replica_interval_factor: u64,
     /// The result of the last inspection.
-    pub(crate) access: Option<Arc<quorate_model::access::Access>>,
+    pub access: Option<Arc<quorate_model::access::Access>>,
 }
 
-impl SharedLiveServer {
+impl LiveServer {
     /// Returns an observation as it is at `now_ms`.
     pub fn new(observation: &Observation, now_ms: u64, replica_interval_factor: u64) -> Self {
         let age = |at_ms: u64| now_ms.saturating_sub(at_ms);
@@ -171,28 +161,13 @@ impl SharedLiveServer {
             access: observation.access.clone(),
         }
     }
-}
 
-impl SharedLiveServer {
     /// Returns the interval at which this node currently probes the server.
     pub fn interval_ms(&self, policy: &Policy, is_primary: bool) -> u64 {
         match is_primary {
             true => policy.primary_probe_interval_ms,
             false => policy.replica_probe_interval_ms.saturating_mul(self.replica_interval_factor),
         }
-    }
-}
-
-impl From<LiveServer> for SharedLiveServer {
-    fn from(LiveServer { facts, last_attempt }: LiveServer) -> Self {
-        let facts = facts.map(|(facts, age_ms)| (Arc::new(facts), age_ms));
-        Self { facts, last_attempt, replica_interval_factor: 1, access: None }
-    }
-}
-
-impl From<SharedLiveServer> for LiveServer {
-    fn from(SharedLiveServer { facts, last_attempt, .. }: SharedLiveServer) -> Self {
-        Self { facts: facts.map(|(facts, age_ms)| (Arc::unwrap_or_clone(facts), age_ms)), last_attempt }
     }
 }
 
@@ -354,9 +329,7 @@ pub trait Backend: Send + Sync + 'static {
     fn node_id(&self) -> u64;
 
     /// Returns the state that the node's requests share. It is called once for each port.
-    fn request_state(&self) -> Arc<RequestState> {
-        Arc::default()
-    }
+    fn request_state(&self) -> Arc<RequestState>;
 
     /// Calls `see` once with the state that this node has applied. The closure must be short and must not
     /// block.
@@ -364,9 +337,7 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Returns the current log time, if this node knows it. The state's own log time advances only with log
     /// entries.
-    fn log_now_ms(&self) -> Option<u64> {
-        None
-    }
+    fn log_now_ms(&self) -> Option<u64>;
 
     /// Returns the latest log index that this node has applied. Once an index is visible here, `look` shows
     /// its effects.
@@ -395,11 +366,6 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns this node's latest probe results for each member.
     fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer>;
 
-    /// Returns the results of [`Self::live`] without copying the facts.
-    fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
-        self.live(cluster).into_iter().map(|(server, live)| (server, live.into())).collect()
-    }
-
     /// Queries every member now, and returns the facts of those that respond.
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts>;
 
@@ -407,156 +373,107 @@ pub trait Backend: Send + Sync + 'static {
     /// set; on MariaDB, only its part before the wanted transactions.
     async fn read_transactions(
         &self,
-        _address: &Address,
-        _executed: GtidSet,
-        _wanted: GtidSet,
-    ) -> Result<Vec<BinlogTransaction>, String> {
-        Err("this node cannot read binlogs".into())
-    }
+        address: &Address,
+        executed: GtidSet,
+        wanted: GtidSet,
+    ) -> Result<Vec<BinlogTransaction>, String>;
 
     /// Returns the selected transactions from a server's binlogs, as the parts of a binlog file.
     fn export_transactions(
         &self,
-        _address: &Address,
-        _selection: ExportSelection,
-    ) -> BoxStream<'static, Result<ExportPart, String>> {
-        Box::pin(futures::stream::iter([Err("this node cannot read binlogs".to_owned())]))
-    }
+        address: &Address,
+        selection: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>>;
 
     /// Reads the members of a cluster and the server at `recipient`, for the plan of a reseed.
-    async fn read_for_reseed(&self, _cluster: &ClusterId, _recipient: &Address) -> Result<Readings, Failure> {
-        Err(Failure::NotYet("a reseed"))
-    }
+    async fn read_for_reseed(&self, cluster: &ClusterId, recipient: &Address) -> Result<Readings, Failure>;
 
     /// Returns the end of a server's binlog as `FILE:POSITION`, if it can be read.
-    async fn binlog_position(&self, _address: &Address) -> Option<String> {
-        None
-    }
+    async fn binlog_position(&self, address: &Address) -> Option<String>;
 
     /// Returns the warnings of `check` about a cluster, or about one server of it.
-    async fn check_warnings(&self, _cluster: &ClusterId, _server: Option<&ServerId>) -> Vec<CheckFinding> {
-        Vec::new()
-    }
+    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<CheckFinding>;
 
     /// Returns a sentence for each replica that receives nothing, or on which a lock blocks writes.
-    async fn unready_replicas(&self, _cluster: &ClusterId) -> Result<Vec<String>, Failure> {
-        Ok(Vec::new())
-    }
+    async fn unready_replicas(&self, cluster: &ClusterId) -> Result<Vec<String>, Failure>;
 
     /// Registers a proxy of these clusters until the stream is dropped.
-    fn watch_holds(&self, _clusters: Vec<String>) -> BoxStream<'static, pb::Hold> {
-        Box::pin(futures::stream::empty())
-    }
+    fn watch_holds(&self, clusters: Vec<String>) -> BoxStream<'static, pb::Hold>;
 
     /// Records that a proxy holds its clients.
-    fn confirm_hold(&self, _ticket: u64) {}
+    fn confirm_hold(&self, ticket: u64);
 
     /// Returns the problems that this node observes in a cluster.
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView>;
 
     /// Returns a cluster's problems for a reader of many clusters. In a large fleet, they may come from a
     /// recent evaluation if no server of the cluster has changed its status since.
-    fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
-        self.problems(cluster)
-    }
+    fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView>;
 
     /// Returns whether a cluster's primary would be replaced if it failed now. In a large fleet, the answer is as
     /// recent as the problems that were last returned for the cluster.
-    fn readiness(&self, _cluster: &ClusterId) -> Option<Readiness> {
-        None
-    }
+    fn readiness(&self, cluster: &ClusterId) -> Option<Readiness>;
 
     /// Returns whether a cluster takes writes, and the present time in Unix milliseconds.
-    fn writes(&self, _cluster: &ClusterId) -> (Writes, u64) {
-        (Writes::Unknown("this node does not assess its clusters".into()), 0)
-    }
+    fn writes(&self, cluster: &ClusterId) -> (Writes, u64);
 
     /// Returns a sentence that names the sessions which hold up a server's writes.
-    async fn lock_holders(&self, _server: &Address) -> Option<String> {
-        None
-    }
+    async fn lock_holders(&self, server: &Address) -> Option<String>;
 
     /// Returns the problems of the group that this node sees, such as a dead node.
-    async fn group_problems(&self) -> Vec<(UnstoredCode, String)> {
-        Vec::new()
-    }
+    async fn group_problems(&self) -> Vec<(UnstoredCode, String)>;
 
     /// Returns this node's inputs for evaluating a cluster's readiness after a planned change.
-    fn probes(&self, _cluster: &ClusterId) -> Option<Probes> {
-        None
-    }
+    fn probes(&self, cluster: &ClusterId) -> Option<Probes>;
 
     /// Returns what the nodes have last seen of a cluster's servers, including those that no longer respond.
-    async fn last_seen(&self, _cluster: &ClusterId) -> quorate_core::plan::declared_primary::LastSeen {
-        Default::default()
-    }
+    async fn last_seen(&self, cluster: &ClusterId) -> quorate_core::plan::declared_primary::LastSeen;
 
     /// Returns whether this node and its followers hold the log.
-    fn log_health(&self) -> LogHealth {
-        LogHealth::default()
-    }
+    fn log_health(&self) -> LogHealth;
 
     /// Returns the problems of this node itself, which belong to no cluster.
-    fn node_problems(&self) -> Vec<ProblemView> {
-        Vec::new()
-    }
+    fn node_problems(&self) -> Vec<ProblemView>;
 
     /// Returns the problems that each of the other nodes observes in the cluster with this id, or in all
     /// clusters if the id is empty. Nodes that do not respond in time are left out.
-    async fn problems_elsewhere(&self, _cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
-        BTreeMap::new()
-    }
+    async fn problems_elsewhere(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>>;
 
     /// Returns each other node's view of the members of a cluster. Nodes that do not respond in time are left
     /// out.
-    async fn members_elsewhere(&self, _cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
-        BTreeMap::new()
-    }
+    async fn members_elsewhere(&self, cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>>;
 
     /// Returns each node's latest verdict with its age on the leader. A follower returns the verdicts in the
     /// log, each with [`UNKNOWN_AGE`].
     async fn dated_verdicts(&self, cluster: &ClusterId) -> Vec<DatedVerdict>;
 
-    /// Discovers a whole replication topology and commits it.
-    async fn discover(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure>;
-
     /// Returns this node's configuration, without secrets, and its metrics.
-    async fn node_report(&self) -> pb::NodeReport {
-        pb::NodeReport::default()
-    }
+    async fn node_report(&self) -> pb::NodeReport;
 
-    /// Discovers a topology with a named set of credentials.
-    async fn discover_with(
+    /// Discovers a whole replication topology and commits it. `credentials` names the set to log in with.
+    async fn discover(
         &self,
-        _request: DiscoveryRequest,
-        _credentials: String,
-    ) -> Result<DiscoveryResult, Failure> {
-        Err(Refusal::Invalid("this node has no named credentials".into()).into())
-    }
+        request: DiscoveryRequest,
+        credentials: Option<String>,
+    ) -> Result<DiscoveryResult, Failure>;
 
     /// Tests whether a cluster's servers accept a set of credentials.
-    async fn test_credentials(&self, _cluster: ClusterId, _name: String) -> Result<(), Failure> {
-        Ok(())
-    }
+    async fn test_credentials(&self, cluster: ClusterId, name: String) -> Result<(), Failure>;
 
     /// Checks the prerequisites of a failover on one server or on the whole cluster. With `own`, only this
     /// node runs the checks.
     async fn check(
         &self,
-        _cluster: &ClusterId,
-        _server: Option<&ServerId>,
-        _own: bool,
-    ) -> Result<CheckReport, Failure> {
-        Ok(CheckReport::default())
-    }
+        cluster: &ClusterId,
+        server: Option<&ServerId>,
+        own: bool,
+    ) -> Result<CheckReport, Failure>;
 
     /// Plans a change of primary. This may read servers, but changes nothing.
     async fn plan(&self, request: &RoleChange) -> Result<PlanView, Failure>;
 
     /// Plans a change of primary as if the replicated state were `state`.
-    async fn plan_in(&self, _state: Arc<State>, request: &RoleChange) -> Result<PlanView, Failure> {
-        self.plan(request).await
-    }
+    async fn plan_in(&self, state: Arc<State>, request: &RoleChange) -> Result<PlanView, Failure>;
 
     /// Starts a change of primary. Returns the id of the recovery record once the start is committed.
     async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure>;
@@ -568,9 +485,7 @@ pub trait Backend: Send + Sync + 'static {
     async fn group(&self) -> GroupView;
 
     /// Returns this node's view of the group, in which the nodes' state hashes may be missing.
-    async fn group_without_hashes(&self) -> GroupView {
-        self.group().await
-    }
+    async fn group_without_hashes(&self) -> GroupView;
 
     /// Changes the group's membership or leader, and returns a human-readable description of what was done.
     async fn change_group(&self, change: GroupChange, by: &str) -> Result<String, Failure>;

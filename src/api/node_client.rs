@@ -21,7 +21,6 @@ use super::{
     backend::{
         Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
         GroupView, LeaderChannel, LiveServer, PlanView, ProblemView, RequestState, RoleChange,
-        SharedLiveServer,
     },
     worker_thread::run_on,
 };
@@ -80,8 +79,6 @@ impl NodeClient {
     }
 }
 
-// A method that kept its default body would silently hide the node's answer.
-#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Backend for NodeClient {
     fn node_id(&self) -> u64 {
@@ -162,10 +159,6 @@ impl Backend for NodeClient {
 
     fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer> {
         self.node.live(cluster)
-    }
-
-    fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
-        self.node.shared_live(cluster)
     }
 
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
@@ -249,16 +242,12 @@ impl Backend for NodeClient {
         self.run_on_node(|node| async move { node.dated_verdicts(&cluster).await }).await
     }
 
-    async fn discover(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure> {
-        self.run_on_node(|node| async move { node.discover(request).await }).await
-    }
-
-    async fn discover_with(
+    async fn discover(
         &self,
         request: DiscoveryRequest,
-        credentials: String,
+        credentials: Option<String>,
     ) -> Result<DiscoveryResult, Failure> {
-        self.run_on_node(|node| async move { node.discover_with(request, credentials).await }).await
+        self.run_on_node(|node| async move { node.discover(request, credentials).await }).await
     }
 
     async fn node_report(&self) -> pb::NodeReport {

@@ -325,7 +325,7 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
     };
     let log_index = *dispatcher.backend.applied().borrow();
     let elsewhere = dispatcher.backend.members_elsewhere(&id).await;
-    let live = dispatcher.backend.shared_live(&id);
+    let live = dispatcher.backend.live(&id);
     let (me, readiness) = (dispatcher.backend.node_id(), dispatcher.backend.readiness(&id));
     dispatcher.read_with_time(|state, now_ms| {
         let cluster = or_status(state.find_cluster(&id.0))?;

@@ -63,7 +63,7 @@ async fn plan(dispatcher: &Dispatcher, name: &str) -> Result<Change, Status> {
     });
     let after = dispatcher.backend.facts(&cluster.id).await;
     let last_attempt =
-        dispatcher.backend.shared_live(&cluster.id).remove(&member.server).and_then(|live| live.last_attempt);
+        dispatcher.backend.live(&cluster.id).remove(&member.server).and_then(|live| live.last_attempt);
     let is_alive = last_attempt.is_some_and(|(result, _)| {
         matches!(
             result,

@@ -132,10 +132,7 @@ pub(super) async fn discover_as(
         by: input.by,
         request_id: Some(input.request_id),
     };
-    let found = match credentials {
-        Some(name) => dispatcher.backend.discover_with(request, name).await?,
-        None => dispatcher.backend.discover(request).await?,
-    };
+    let found = dispatcher.backend.discover(request, credentials).await?;
     let cluster = dispatcher.read_state(|state| state.clusters.get(&found.cluster).cloned());
     let cluster = cluster.filter(|_| found.index > 0).unwrap_or_else(|| as_cluster(&found));
     Ok(pb::DiscoverResponse {

@@ -45,10 +45,7 @@ pub trait Group: Send + Sync {
     async fn call(&self, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, ApiError>;
 
     /// Returns whether the node that receives the calls is the leader.
-    async fn leads(&self) -> Result<bool, ApiError> {
-        let status = rpc(self, pb::StatusRequest { stale: true, skip_state_hashes: true }).await?;
-        Ok(status.leader != 0 && status.leader == status.answered_by)
-    }
+    async fn leads(&self) -> Result<bool, ApiError>;
 }
 
 /// A request message with its gRPC method and response type.

@@ -31,7 +31,7 @@ pub use self::{
     unsupported::{is_no_op_or_unsupported, is_unsupported},
 };
 pub use self::{
-    group::{ApiError, Group, RawCodec, is_read_only},
+    group::{ApiError, Group, RawCodec, is_read_only, rpc},
     request::ApiRequest,
     response::ApiResponse,
 };

@@ -2,10 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use futures::{
-    FutureExt as _,
-    future::{BoxFuture, ready},
-};
+use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{BatchResult, ResultSet, Session, SessionError};
 use quorate_model::server::{Flavor, Version};
@@ -25,25 +22,13 @@ pub trait Link: Send + Sync {
     ) -> BoxFuture<'a, Result<BatchResult, SessionError>>;
     fn ended(&self) -> BoxFuture<'static, ()>;
     fn disconnector(&self) -> Disconnect;
-
-    fn ping(&mut self, timeout: Duration) -> BoxFuture<'_, Result<(), SessionError>> {
-        async move { self.run_all("SELECT 1", timeout).await?.error.map_or(Ok(()), Err) }.boxed()
-    }
-
-    fn attach_driver(&mut self) -> BoxFuture<'_, Result<(), SessionError>> {
-        ready(Ok(())).boxed()
-    }
-
-    fn release_driver(&mut self) {}
-
-    fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
-        ready(()).boxed()
-    }
+    fn ping(&mut self, timeout: Duration) -> BoxFuture<'_, Result<(), SessionError>>;
+    fn attach_driver(&mut self) -> BoxFuture<'_, Result<(), SessionError>>;
+    fn release_driver(&mut self);
+    fn close(self: Box<Self>) -> BoxFuture<'static, ()>;
 
     /// Returns the real session, which can also dump binlogs.
-    fn as_session(&mut self) -> Option<&mut Session> {
-        None
-    }
+    fn as_session(&mut self) -> Option<&mut Session>;
 }
 
 impl dyn Link {

@@ -15,7 +15,7 @@ use axum::{
 };
 
 use super::{HttpState, error::HttpError};
-use quorate_api::backend::{Backend, SharedLiveServer, read_state};
+use quorate_api::backend::{Backend, LiveServer, read_state};
 use quorate_core::{
     analysis::observation::ProbeResult,
     replicated::State,
@@ -205,10 +205,10 @@ impl ReplicaCache {
         if let Some((_, seen)) = cache.get(cluster).filter(|(at, _)| at.elapsed() < CACHE_TTL) {
             return seen.clone();
         }
-        let live = node.shared_live(cluster);
+        let live = node.live(cluster);
         let seen: Servers = Arc::new(read_state(node, |state| {
             let members = state.clusters.get(cluster);
-            let entry = |(server, live): (&ServerId, &SharedLiveServer)| {
+            let entry = |(server, live): (&ServerId, &LiveServer)| {
                 let cluster = members?;
                 Some((server.clone(), replica_status(state, cluster, cluster.members.get(server)?, live)))
             };
@@ -219,12 +219,7 @@ impl ReplicaCache {
     }
 }
 
-fn replica_status(
-    state: &State,
-    cluster: &Cluster,
-    member: &Member,
-    live: &SharedLiveServer,
-) -> ReplicaStatus {
+fn replica_status(state: &State, cluster: &Cluster, member: &Member, live: &LiveServer) -> ReplicaStatus {
     let (facts, age_ms) = live.facts.as_ref().map_or((None, u64::MAX), |(facts, age)| (Some(facts), *age));
     let channel = facts.and_then(|facts| cluster.channel_of(member, facts));
     ReplicaStatus {

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 pub use self::phases::{Phases, follow};
 use super::HttpState;
-use quorate_api::backend::{Backend, ProblemView, SharedLiveServer, read_state};
+use quorate_api::backend::{Backend, LiveServer, ProblemView, read_state};
 use quorate_core::{
     analysis::{Code, Severity, observation::ProbeResult},
     plan::readiness::{Readiness, assessment::Writes},
@@ -189,7 +189,7 @@ async fn write_clusters_metrics(text: &mut Scrape, node: &dyn Backend) {
         if n % CLUSTERS_PER_YIELD == CLUSTERS_PER_YIELD - 1 {
             tokio::task::yield_now().await;
         }
-        let (live, problems) = (node.shared_live(id), node.recent_problems(id));
+        let (live, problems) = (node.live(id), node.recent_problems(id));
         let (readiness, (writes, _)) = (node.readiness(id), node.writes(id));
         read_state(node, |state| {
             let Some(cluster) = state.clusters.get(id) else { return };
@@ -217,12 +217,11 @@ fn write_cluster_metrics(
     state: &State,
     cluster: &Cluster,
     name: &str,
-    live: &std::collections::BTreeMap<quorate_model::server::ServerId, SharedLiveServer>,
+    live: &std::collections::BTreeMap<quorate_model::server::ServerId, LiveServer>,
 ) {
     let flag = |is: bool| f64::from(u8::from(is));
-    let is_reachable = |live: &SharedLiveServer| {
-        live.last_attempt.as_ref().is_some_and(|(end, _)| *end == ProbeResult::Answered)
-    };
+    let is_reachable =
+        |live: &LiveServer| live.last_attempt.as_ref().is_some_and(|(end, _)| *end == ProbeResult::Answered);
     let up = cluster.primary.as_ref().and_then(|primary| live.get(primary)).is_some_and(is_reachable);
     let lags = cluster.members.values().filter_map(|member| {
         let (facts, _) = live.get(&member.server)?.facts.as_ref()?;

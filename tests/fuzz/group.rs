@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeMap,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -10,17 +11,23 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{
+    FutureExt as _,
+    future::{self, BoxFuture},
+    stream::BoxStream,
+};
 use quorate_core::{
     analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
+    plan::sessions::{Listing, Selection},
     replicated::{Change, Outcome},
-    step::{Step, StepEnd},
+    step::{Coordinates, Step, StepEnd},
     structure::{Durability, Member, MemberState, Target},
 };
 use quorate_daemon::{
     actors::{self, Actors},
     base::ports::{
         Ports, Probe, Servers,
+        copier::Copier,
         host::SystemHost,
         peers::{GrpcPeers, encode},
     },
@@ -28,11 +35,16 @@ use quorate_daemon::{
 };
 use quorate_executor::Permit;
 use quorate_model::{
+    access::Access,
     address::Address,
+    binlog_export::{ExportPart, ExportSelection, ExportSummary},
+    binlog_transaction::BinlogTransaction,
     facts::ServerFacts,
+    gtid::GtidSet,
+    lag::LagSource,
     server::{ClusterId, Flavor, Identity, ServerId},
 };
-use quorate_probe::{ProbeEvent, ProbeSettings, ProbeTarget};
+use quorate_probe::{Priority, ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
 use quorate_proto::node::v1::{
     self as pb, DelegateRequest, HelloRequest, MarksRequest, ReportRequest, SubmitRequest, UrgentRequest,
     peer_client::PeerClient,
@@ -75,6 +87,17 @@ impl Probe for IdleProbe {
     fn inventory_now(&self) {}
     fn set(&self, _: ProbeSettings) {}
     fn discard(&self) {}
+    fn inventory_without_inspection(&self) {}
+    fn inspect_now(&self) {}
+    fn set_priority(&self, _: Priority) {}
+    fn log_in_again(&self) {}
+    fn findings(&self) -> quorate_probe::Findings {
+        quorate_probe::Findings::default()
+    }
+    fn hung_up_ago(&self) -> Option<Duration> {
+        None
+    }
+    fn measure(&mut self, _: Option<&LagSource>) {}
 }
 
 impl Servers for FakeServers {
@@ -95,6 +118,77 @@ impl Servers for FakeServers {
     }
     fn run(&self, _: Permit, _: Step, _: Duration) -> BoxFuture<'static, StepEnd> {
         async { StepEnd::Refused { why: "no step is expected here".into() } }.boxed()
+    }
+    fn probe_health(&self) -> ProbeHealth {
+        ProbeHealth::default()
+    }
+    fn read_all_channels(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
+        self.read(address)
+    }
+    fn has_credentials(&self, name: &str) -> bool {
+        name == quorate_session::keyring::DEFAULT_SET
+    }
+    fn read_as<'a>(&'a self, _: &'a Address, _: &'a str) -> BoxFuture<'a, Option<Result<(), ReadError>>> {
+        unreachable!()
+    }
+    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
+        Box::pin(future::ready(Ok(None)))
+    }
+    fn read_transactions(
+        &self,
+        _: &Address,
+        _: GtidSet,
+        _: GtidSet,
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
+        unreachable!()
+    }
+    fn export_transactions(
+        &self,
+        _: &Address,
+        _: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>> {
+        unreachable!()
+    }
+    fn save_transactions(
+        &self,
+        _: &Address,
+        _: ExportSelection,
+        _: PathBuf,
+    ) -> BoxFuture<'static, Result<ExportSummary, String>> {
+        unreachable!()
+    }
+    fn query<'a>(&'a self, _: &'a Address, _: &'a str) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+        Box::pin(future::ready(Err("running queries is not supported".to_owned())))
+    }
+    fn list_binlogs<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>> {
+        Box::pin(future::ready(Err("listing binlogs is not supported".to_owned())))
+    }
+    fn set_inherited(&self, _: &Target, _: GtidSet) {}
+    fn add_inherited(&self, _: &Address, _: &mut ServerFacts) {}
+    fn note_response(&self, _: &ServerId, _: bool) {}
+    fn open_for(
+        &self,
+        step: &Step,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<tokio::time::Instant, String>> {
+        self.open(&step.target, deadline)
+    }
+    fn copier(&self) -> Option<Arc<Copier>> {
+        None
+    }
+    fn only_observed(&self) -> bool {
+        false
+    }
+    fn has_stopped_resolving(&self, _: &Address) -> bool {
+        false
+    }
+    fn end_sessions<'a>(
+        &'a self,
+        _: (&'a Permit, &'a Target),
+        _: (&'a [String], &'a Selection),
+        _: Duration,
+    ) -> BoxFuture<'a, Result<Option<Listing>, StepEnd>> {
+        Box::pin(future::ready(Ok(None)))
     }
 }
 

@@ -407,6 +407,50 @@ fn actors_do_io_only_through_ports() {
     }
 }
 
+/// The traits that the simulation or a test implements in place of the outside world, by file.
+const PORTS: &[(&str, &[&str])] = &[
+    ("api/backend.rs", &["Backend"]),
+    ("daemon/base/ports.rs", &["Log", "Peers", "Probe", "Servers", "Host"]),
+    ("daemon/base/ports/sinks.rs", &["SinkTransport"]),
+    ("executor/environment.rs", &["Environment"]),
+    ("orchestrator/group.rs", &["Group"]),
+    ("raft/ports.rs", &["Disk", "Net", "PeerTransport", "Process"]),
+    ("raft/store/backend.rs", &["StorageBackend", "MarkFile"]),
+    ("raft/store/sync.rs", &["DurableSync", "Queue"]),
+    ("session/link.rs", &["Link"]),
+];
+
+/// Returns the name of each public trait in formatted code, with its methods that have a body.
+fn default_methods(code: &str) -> Vec<(&str, Vec<&str>)> {
+    fn name(text: &str) -> &str {
+        text.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
+    }
+    let traits = code.split("\npub trait ").skip(1).filter_map(|rest| rest.split("\n}").next());
+    traits
+        .map(|item| {
+            (name(item), item.split(" fn ").skip(1).filter(|it| it.contains('{')).map(name).collect())
+        })
+        .collect()
+}
+
+#[test]
+fn default_bodies_are_found() {
+    let code = "\npub trait A: Send {\n    fn b(&self) -> [u8; 2];\n    async fn c(\n    ) {}\n}\nimpl A { fn d() {} }";
+    assert_eq!(default_methods(code), [("A", vec!["c"])]);
+}
+
+/// With a default body, the simulation would skip a new method without anyone having decided that.
+#[test]
+fn no_method_of_a_port_has_a_default_body() {
+    for (file, ports) in PORTS {
+        let code = without_comments(&fs::read_to_string(root().join("src").join(file)).expect(file));
+        let mut traits = default_methods(&code);
+        // A file of ports has no other traits, so a new one must be listed.
+        traits.retain(|(name, _)| file.contains("ports") || ports.contains(name));
+        assert_eq!(traits, ports.iter().map(|port| (*port, vec![])).collect::<Vec<_>>(), "src/{file}");
+    }
+}
+
 /// Returns whether the code contains `name` as a whole identifier.
 fn contains_identifier(code: &str, name: &str) -> bool {
     let part = |c: char| c.is_alphanumeric() || c == '_';

@@ -35,6 +35,8 @@ impl DurableSync for StallableDisk {
         drop(self.released.wait_while(held, |held| *held).expect("held"));
         file.sync_data()
     }
+
+    fn promised(&self, _: &'static str) {}
 }
 
 /// A short stall is harmless, because the followers form a quorum. A lasting stall makes the leader step
@@ -87,6 +89,8 @@ impl DurableSync for SlowDisk {
         std::thread::sleep(Duration::from_millis(self.0.load(Ordering::Relaxed)));
         Ok(())
     }
+
+    fn promised(&self, _: &'static str) {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,8 +6,10 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use futures::{
     FutureExt as _,
     future::{BoxFuture, ready},
+    stream::{self, BoxStream},
 };
 use quorate_core::{
+    plan::sessions::{Listing, Selection},
     step::{Step, StepEnd},
     structure::Target,
 };
@@ -17,12 +19,15 @@ use quorate_daemon::base::ports::{
 };
 use quorate_executor::{ChannelConfig, Environment, Executor, ExecutorOptions, Permit};
 use quorate_model::{
+    access::Access,
     address::Address,
-    binlog_export::{ExportSelection, ExportSummary},
+    binlog_export::{ExportPart, ExportSelection, ExportSummary},
+    binlog_transaction::BinlogTransaction,
     facts::ServerFacts,
+    gtid::GtidSet,
     server::ServerId,
 };
-use quorate_probe::{ProbeEvent, ProbeSettings, ProbeTarget};
+use quorate_probe::{ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
 use quorate_session::{self as session, Link, Purpose, ReadError, SessionError, SessionOptions};
 use tokio::{sync::mpsc, time::Instant};
 
@@ -271,6 +276,70 @@ impl Servers for SimServers {
             if rewords { reword(end) } else { end }
         }
         .boxed()
+    }
+
+    /// Not simulated: the probers always keep up.
+    fn probe_health(&self) -> ProbeHealth {
+        ProbeHealth::default()
+    }
+
+    /// No simulated server has an outside channel, so an ordinary reading hides nothing.
+    fn read_all_channels(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
+        self.read(address)
+    }
+
+    fn has_credentials(&self, name: &str) -> bool {
+        name == session::keyring::DEFAULT_SET
+    }
+
+    /// Not simulated: there are no named credentials.
+    fn read_as<'a>(&'a self, _: &'a Address, _: &'a str) -> BoxFuture<'a, Option<Result<(), ReadError>>> {
+        ready(None).boxed()
+    }
+
+    /// Not simulated: the servers have no grants.
+    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
+        ready(Ok(None)).boxed()
+    }
+
+    fn read_transactions(
+        &self,
+        _: &Address,
+        _: GtidSet,
+        _: GtidSet,
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
+        ready(Err("reading binlogs is not supported".to_owned())).boxed()
+    }
+
+    fn export_transactions(
+        &self,
+        _: &Address,
+        _: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>> {
+        Box::pin(stream::iter([Err("reading binlogs is not supported".to_owned())]))
+    }
+
+    /// Not simulated: no server inherits GTIDs that its state does not name.
+    fn set_inherited(&self, _: &Target, _: GtidSet) {}
+
+    fn add_inherited(&self, _: &Address, _: &mut ServerFacts) {}
+
+    fn only_observed(&self) -> bool {
+        false
+    }
+
+    fn has_stopped_resolving(&self, _: &Address) -> bool {
+        false
+    }
+
+    /// Not simulated: the sessions of clients stay open.
+    fn end_sessions<'a>(
+        &'a self,
+        _: (&'a Permit, &'a Target),
+        _: (&'a [String], &'a Selection),
+        _: Duration,
+    ) -> BoxFuture<'a, Result<Option<Listing>, StepEnd>> {
+        ready(Ok(None)).boxed()
     }
 }
 

@@ -10,10 +10,15 @@ use std::{
     time::Duration,
 };
 
-use futures::future::BoxFuture;
-use quorate_daemon::base::ports::{FIRST_CLOCK_ID, Host};
+use futures::future::{self, BoxFuture};
+use quorate_config::Config;
+use quorate_core::publish::Notification;
+use quorate_daemon::base::ports::{FIRST_CLOCK_ID, HookResult, Host};
+use quorate_model::sinks::Destination;
+use quorate_web::metrics::Gauge;
 use tokio::{
     sync::{oneshot, watch},
+    task::JoinHandle,
     time::Instant,
 };
 
@@ -269,5 +274,35 @@ impl Host for SimHost {
 
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         self.tasks.task(task)
+    }
+
+    fn report_sources(&self) -> Option<(Config, Gauge)> {
+        None
+    }
+
+    /// A pause is added to `pauses` before the tasks continue.
+    fn pausing_ms(&self) -> u64 {
+        0
+    }
+
+    fn stalled_ms(&self) -> u64 {
+        *self.pauses().borrow()
+    }
+
+    /// Not simulated: no hook is defined.
+    fn ask(&self, program: &str, _: Notification) -> BoxFuture<'static, HookResult> {
+        Box::pin(future::ready(HookResult::Nothing(format!("command `{program}` is not defined"))))
+    }
+
+    fn defines(&self, _: &Destination) -> bool {
+        true
+    }
+
+    fn spawn_on_fleet_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(task)
+    }
+
+    fn spawn_on_control_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(task)
     }
 }

@@ -11,7 +11,7 @@ use quorate_core::{
     step::StepEnd,
 };
 use quorate_daemon::{
-    base::ports::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, VerdictTime},
+    base::ports::{BatchReceipt, Delegation, Peers, VerdictBatch},
     exchange::peer::PeerHandler,
 };
 use quorate_model::server::ClusterId;
@@ -59,17 +59,6 @@ impl SimPeers {
 }
 
 impl Peers for SimPeers {
-    fn report(
-        &self,
-        node: u64,
-        verdict: Verdict,
-        judged: Option<VerdictTime>,
-    ) -> Response<Option<LeaderTimestamp>> {
-        self.call(node, CALL_MS, move |handler| {
-            async move { Ok(handler.report(verdict, judged).await) }.boxed()
-        })
-    }
-
     fn report_batch(&self, node: u64, batch: VerdictBatch) -> Response<BatchReceipt> {
         let sender = self.node;
         let (seed, incarnation) =
@@ -140,6 +129,11 @@ impl Peers for SimPeers {
         self.call(node, 5 * CALL_MS, move |handler| {
             async move { handler.submit(change, &by, request_id).await.map_err(|e| e.to_string()) }.boxed()
         })
+    }
+
+    /// Not simulated: no node has a proxy, and the request does not cross the network.
+    fn hold_clients(&self, _: u64, _: ClusterId, _: u64, _: u64) -> Response<bool> {
+        ready(Ok(true)).boxed()
     }
 }
 

@@ -10,8 +10,10 @@ use std::{
 
 use super::last_seen::LastSeen;
 use quorate_daemon::base::ports::Probe;
-use quorate_probe::CommitSampler;
-use quorate_probe::{Outcome, ProbeEvent, ProbeSchedule, ProbeSettings, ProbeTarget, Silence};
+use quorate_model::lag::LagSource;
+use quorate_probe::{
+    CommitSampler, Outcome, Priority, ProbeEvent, ProbeSchedule, ProbeSettings, ProbeTarget, Silence,
+};
 use quorate_session::Reading;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -94,6 +96,7 @@ impl Drop for SimProbe {
     }
 }
 
+/// Inspections, priorities, new accounts, closed executor sessions and heartbeat tables are not simulated.
 impl Probe for SimProbe {
     fn urgent(&self, bound: Duration) -> oneshot::Receiver<ProbeEvent> {
         let (answer, asked) = oneshot::channel();
@@ -124,6 +127,22 @@ impl Probe for SimProbe {
     fn discard(&self) {
         self.sim.with(|world| world.discard_probes(self.id));
     }
+
+    fn inventory_without_inspection(&self) {
+        self.inventory_now();
+    }
+
+    fn inspect_now(&self) {}
+
+    fn set_priority(&self, _: Priority) {}
+
+    fn log_in_again(&self) {}
+
+    fn hung_up_ago(&self) -> Option<Duration> {
+        None
+    }
+
+    fn measure(&mut self, _: Option<&LagSource>) {}
 }
 
 impl World {

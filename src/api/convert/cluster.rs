@@ -7,7 +7,7 @@ use std::{
 
 use super::{Addresses, alias_of, counted_down, health::MemberHealth, severity_name};
 use crate::{
-    backend::{ProblemView, SharedLiveServer},
+    backend::{LiveServer, ProblemView},
     status::as_message,
 };
 use quorate_core::{
@@ -166,7 +166,7 @@ pub fn summary(state: &State, cluster: &Cluster, problems: Vec<String>) -> pb::C
 pub(crate) fn cluster_details(
     state: &State,
     cluster: &Cluster,
-    live: &BTreeMap<ServerId, SharedLiveServer>,
+    live: &BTreeMap<ServerId, LiveServer>,
     log_index: u64,
     now_ms: u64,
 ) -> pb::Cluster {
@@ -201,7 +201,7 @@ pub(crate) fn cluster_details(
 fn with_observed_sources<'a>(
     state: &State,
     cluster: &'a Cluster,
-    live: &BTreeMap<ServerId, SharedLiveServer>,
+    live: &BTreeMap<ServerId, LiveServer>,
 ) -> Cow<'a, Cluster> {
     if cluster.active_recovery.is_none() {
         return Cow::Borrowed(cluster);
@@ -262,7 +262,7 @@ struct MemberView<'a> {
     state: Option<&'a State>,
     cluster: &'a Cluster,
     addresses: &'a Addresses,
-    live: &'a BTreeMap<ServerId, SharedLiveServer>,
+    live: &'a BTreeMap<ServerId, LiveServer>,
     now_ms: u64,
 }
 
@@ -511,21 +511,24 @@ fn attempt_text(end: &ProbeResult) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::LiveServer;
     use quorate_core::samples;
     use quorate_model::server::Flavor;
+
+    fn probed(facts: ServerFacts, age_ms: u64, last_attempt: Option<(ProbeResult, u64)>) -> LiveServer {
+        LiveServer {
+            facts: Some((facts.into(), age_ms)),
+            last_attempt,
+            replica_interval_factor: 1,
+            access: None,
+        }
+    }
 
     #[test]
     fn errant_transactions_show_regardless_of_probe_order() {
         let own = samples::set(&format!("{}:1", samples::id(2)));
         let replica = ServerFacts { executed: own.clone(), ..samples::facts(Flavor::MySql, 2) };
         for (age_ms, read_only) in [(10, false), (10, true), (200, false)] {
-            let read = |facts, age_ms| {
-                SharedLiveServer::from(LiveServer {
-                    facts: Some((facts, age_ms)),
-                    last_attempt: Some((ProbeResult::Answered, age_ms)),
-                })
-            };
+            let read = |facts, age_ms| probed(facts, age_ms, Some((ProbeResult::Answered, age_ms)));
             let primary = read(ServerFacts { read_only, ..samples::facts(Flavor::MySql, 1) }, 100);
             let live =
                 BTreeMap::from([(samples::id(1), primary), (samples::id(2), read(replica.clone(), age_ms))]);
@@ -540,8 +543,7 @@ mod tests {
         facts.channels = vec![samples::channel(Flavor::MySql, 2)];
         let cluster = Cluster { active_recovery: Some(7), ..samples::cluster(Flavor::MySql, 3) };
         for (age_ms, source, depth) in [(10, 2, 2), (60_000, 1, 1)] {
-            let probed = LiveServer { facts: Some((facts.clone(), age_ms)), last_attempt: None };
-            let live = BTreeMap::from([(samples::id(3), probed.into())]);
+            let live = BTreeMap::from([(samples::id(3), probed(facts.clone(), age_ms, None))]);
             let shown = &cluster_details(&samples::state(), &cluster, &live, 1, 0).members[2];
             assert_eq!((&shown.source_server, shown.depth), (&samples::id(source).0, depth));
         }
@@ -562,11 +564,8 @@ mod tests {
     fn a_refused_connection_invalidates_recent_facts() {
         let cluster = samples::cluster(Flavor::MySql, 2);
         let status = |end: ProbeResult| {
-            let facts = Some((samples::facts(Flavor::MySql, 1), 120));
-            let live = BTreeMap::from([(
-                samples::id(1),
-                LiveServer { facts, last_attempt: Some((end, 20)) }.into(),
-            )]);
+            let facts = samples::facts(Flavor::MySql, 1);
+            let live = BTreeMap::from([(samples::id(1), probed(facts, 120, Some((end, 20))))]);
             let shown = cluster_details(&samples::state(), &cluster, &live, 1, 0);
             shown.members[0].status.clone()
         };

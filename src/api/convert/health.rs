@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backend::SharedLiveServer;
+use crate::backend::LiveServer;
 use quorate_core::{
     analysis::observation::ProbeResult,
     replicated::State,
@@ -30,12 +30,7 @@ pub struct MemberHealth<'a> {
 
 impl<'a> MemberHealth<'a> {
     /// Returns `None` for a member that has never responded.
-    pub fn new(
-        policy: &Policy,
-        cluster: &Cluster,
-        member: &Member,
-        probed: &'a SharedLiveServer,
-    ) -> Option<Self> {
+    pub fn new(policy: &Policy, cluster: &Cluster, member: &Member, probed: &'a LiveServer) -> Option<Self> {
         let (facts, age_ms) = probed.facts.as_ref()?;
         let interval_ms = probed.interval_ms(policy, cluster.primary.as_ref() == Some(&member.server));
         let responds =
@@ -59,7 +54,7 @@ impl<'a> MemberHealth<'a> {
 pub(crate) fn cluster_figures(
     state: &State,
     cluster: &Cluster,
-    live: &BTreeMap<ServerId, SharedLiveServer>,
+    live: &BTreeMap<ServerId, LiveServer>,
     is_stalled: impl Fn(&Member) -> bool,
 ) -> pb::ClusterFigures {
     let policy = state.policy_of(&cluster.id);
@@ -90,14 +85,17 @@ pub(crate) fn cluster_figures(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::LiveServer;
     use quorate_core::samples;
     use quorate_model::server::Flavor;
 
-    fn replica(number: u32, age_ms: u64, lag_s: u64, delay_s: u64) -> (ServerId, SharedLiveServer) {
+    fn replica(number: u32, age_ms: u64, lag_s: u64, delay_s: u64) -> (ServerId, LiveServer) {
         let mut facts = samples::facts(Flavor::MySql, number);
         (facts.channels[0].lag_s, facts.channels[0].delay_s) = (Some(lag_s), delay_s);
-        (samples::id(number), LiveServer { facts: Some((facts, age_ms)), last_attempt: None }.into())
+        let facts = Some((facts.into(), age_ms));
+        (
+            samples::id(number),
+            LiveServer { facts, last_attempt: None, replica_interval_factor: 1, access: None },
+        )
     }
 
     #[test]

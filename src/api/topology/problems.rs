@@ -171,7 +171,7 @@ fn writes_down(dispatcher: &Dispatcher, id: &ClusterId) -> Option<pb::Problem> {
 /// Returns the problem of a cluster in which the policy's measure of lag works on no replica.
 fn unmeasured_lag(dispatcher: &Dispatcher, id: &ClusterId) -> Option<pb::Problem> {
     dispatcher.read_state(|state| state.policy_of(id).lag_by.as_ref().map(drop))?;
-    let live = dispatcher.backend.shared_live(id);
+    let live = dispatcher.backend.live(id);
     let channels =
         live.values().filter_map(|server| server.facts.as_ref()).flat_map(|(facts, _)| &facts.channels);
     let failures = channels.map(|channel| match &channel.lag_by {

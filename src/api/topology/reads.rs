@@ -55,8 +55,7 @@ fn append_cluster(
     problems: Vec<pb::Problem>,
     response: &mut pb::ListClustersResponse,
 ) {
-    let live =
-        if input.whole || input.figures { dispatcher.backend.shared_live(id) } else { Default::default() };
+    let live = if input.whole || input.figures { dispatcher.backend.live(id) } else { Default::default() };
     let index = *dispatcher.backend.applied().borrow();
     let (now_ms, answers) = (dispatcher.backend.log_now_ms().unwrap_or(0), dispatcher.backend.readiness(id));
     dispatcher.read_state(|state| {
@@ -99,7 +98,7 @@ pub async fn get_cluster(
     // Proxies poll each of their clusters with stale reads, which therefore cost no more than a list.
     let scope = if input.stale { Scope::List(std::slice::from_ref(&id)) } else { Scope::Cluster(&id) };
     let problems = problems::collect(&dispatcher, scope, input.stale).await.remove(&id.0).unwrap_or_default();
-    let (live, answers) = (dispatcher.backend.shared_live(&id), dispatcher.backend.readiness(&id));
+    let (live, answers) = (dispatcher.backend.live(&id), dispatcher.backend.readiness(&id));
     let index = *dispatcher.backend.applied().borrow();
     dispatcher.read_with_time(|state, now_ms| {
         let cluster = or_status(state.find_cluster(&id.0))?;

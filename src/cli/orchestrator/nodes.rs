@@ -93,6 +93,12 @@ impl Group for Nodes {
         };
         Err(ApiError::new(DRY_RUN, plan.unwrap_or_else(|| format!("would call {}", method.name()))))
     }
+
+    async fn leads(&self) -> Result<bool, ApiError> {
+        let status =
+            orchestrator::rpc(self, pb::StatusRequest { stale: true, skip_state_hashes: true }).await?;
+        Ok(status.leader != 0 && status.leader == status.answered_by)
+    }
 }
 
 /// Returns what a validated move or change of the primary would do, or why it would be refused.

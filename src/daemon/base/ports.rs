@@ -2,6 +2,8 @@
 //! servers and the process. The daemon implements them with Raft, gRPC, MySQL sessions and the machine's
 //! clocks. The simulation has its own implementations and runs the same tasks.
 //!
+//! No method has a default body, so each implementation states what it does not support.
+//!
 //! Given the same ports, a task behaves deterministically: it reads no other clock, spawns no task elsewhere,
 //! takes ids from [`Host::unique`], and polls its futures in a fixed order.
 
@@ -17,10 +19,7 @@ pub(crate) mod sinks;
 
 use std::{ops::RangeInclusive, path::PathBuf, sync::Arc, time::Duration};
 
-use futures::{
-    future::{self, BoxFuture},
-    stream::{self, BoxStream},
-};
+use futures::{future::BoxFuture, stream::BoxStream};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinHandle,
@@ -82,14 +81,10 @@ pub trait Log: Send + Sync + 'static {
     fn read_barrier(&self) -> BoxFuture<'_, Result<u64, ReadError>>;
 
     /// Returns the current leadership, as far as this node knows.
-    fn leadership_now(&self) -> Leadership {
-        *self.leadership().borrow()
-    }
+    fn leadership_now(&self) -> Leadership;
 
     /// Returns the index of the last applied entry.
-    fn applied_now(&self) -> u64 {
-        *self.applied().borrow()
-    }
+    fn applied_now(&self) -> u64;
 }
 
 impl dyn Log {
@@ -172,27 +167,12 @@ pub struct BatchReceipt {
 
 /// Requests to the other nodes. Errors are human-readable messages, and callers apply their own timeouts.
 pub trait Peers: Send + Sync + 'static {
-    /// Sends a verdict to the leader, with its time if this node has a leader timestamp. Returns a new
-    /// timestamp, or `None` if `node` is not the leader.
-    fn report(
-        &self,
-        node: u64,
-        verdict: Verdict,
-        verdict_time: Option<VerdictTime>,
-    ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>>;
-    /// Sends several verdicts in one message. The default sends them one by one, without the renewal.
+    /// Sends verdicts to the leader in one message.
     fn report_batch(
         &self,
         node: u64,
         batch: VerdictBatch,
-    ) -> BoxFuture<'static, Result<BatchReceipt, String>> {
-        let reports = batch.verdicts.into_iter().map(|(verdict, time)| self.report(node, verdict, time));
-        let reports = future::try_join_all(reports);
-        Box::pin(async move {
-            let stamp = reports.await?.pop().flatten();
-            Ok(BatchReceipt { is_accepted: stamp.is_some(), stamp, accepts_renewals: false })
-        })
-    }
+    ) -> BoxFuture<'static, Result<BatchReceipt, String>>;
     /// Asks a node to probe a cluster's primary at once, within the timeout `bound_ms`, and returns its
     /// verdict.
     fn urgent(
@@ -225,13 +205,11 @@ pub trait Peers: Send + Sync + 'static {
     /// them confirmed.
     fn hold_clients(
         &self,
-        _node: u64,
-        _cluster: ClusterId,
-        _recovery: u64,
-        _expires_in_ms: u64,
-    ) -> BoxFuture<'static, Result<bool, String>> {
-        Box::pin(future::ready(Ok(true)))
-    }
+        node: u64,
+        cluster: ClusterId,
+        recovery: u64,
+        expires_in_ms: u64,
+    ) -> BoxFuture<'static, Result<bool, String>>;
 }
 
 /// A handle to the prober of one server. Dropping it stops the prober.
@@ -244,29 +222,23 @@ pub trait Probe: Send + Sync + 'static {
     /// Probes now and reads an inventory: the full set of facts, which regular probes read only occasionally.
     fn inventory_now(&self);
     /// Like [`Self::inventory_now`], but does not inspect grants and logins.
-    fn inventory_without_inspection(&self) {
-        self.inventory_now();
-    }
+    fn inventory_without_inspection(&self);
     /// Inspects grants, logins and the options of channels now.
-    fn inspect_now(&self) {}
+    fn inspect_now(&self);
     /// Changes the probe intervals and mode.
     fn set(&self, settings: ProbeSettings);
     /// Sets the server's importance when logins, files or CPU time are scarce.
-    fn set_priority(&self, _priority: Priority) {}
+    fn set_priority(&self, priority: Priority);
     /// Discards the probes in progress.
     fn discard(&self);
     /// Replaces the connection, so that the probes use the current account.
-    fn log_in_again(&self) {}
+    fn log_in_again(&self);
     /// Returns what the prober has found besides its events.
-    fn findings(&self) -> quorate_probe::Findings {
-        quorate_probe::Findings::default()
-    }
+    fn findings(&self) -> quorate_probe::Findings;
     /// Returns how long ago the server closed this node's idle executor session in order.
-    fn hung_up_ago(&self) -> Option<Duration> {
-        None
-    }
+    fn hung_up_ago(&self) -> Option<Duration>;
     /// Sets the heartbeat table or query from which lag is measured. `None` stops the measurement.
-    fn measure(&mut self, _source: Option<&LagSource>) {}
+    fn measure(&mut self, source: Option<&LagSource>);
 }
 
 /// Access to the database servers, for probing and for running steps.
@@ -279,79 +251,59 @@ pub trait Servers: Send + Sync + 'static {
         events: mpsc::Sender<ProbeEvent>,
     ) -> Box<dyn Probe>;
     /// Returns whether the probers keep up, and whether this node lacks files or ports.
-    fn probe_health(&self) -> ProbeHealth {
-        ProbeHealth::default()
-    }
+    fn probe_health(&self) -> ProbeHealth;
     /// Reads all facts of a server over a new connection.
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>>;
     /// Reads a server without an inventory. Unlike all other readings, this one includes the outside channel.
-    fn read_all_channels(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>> {
-        self.read(address)
-    }
+    fn read_all_channels(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>>;
     /// Returns whether this node has the set of credentials `name`.
-    fn has_credentials(&self, name: &str) -> bool {
-        name == session::keyring::DEFAULT_SET
-    }
+    fn has_credentials(&self, name: &str) -> bool;
     /// Tests whether a server can be read with that set. Returns `None` if this node lacks it.
     fn read_as<'a>(
         &'a self,
-        _address: &'a Address,
-        _name: &'a str,
-    ) -> BoxFuture<'a, Option<Result<(), session::ReadError>>> {
-        Box::pin(std::future::ready(None))
-    }
+        address: &'a Address,
+        name: &'a str,
+    ) -> BoxFuture<'a, Option<Result<(), session::ReadError>>>;
     /// Tests the grants and logins that a failover needs on a server, over new connections. Returns `None` if
     /// the implementation cannot test them.
-    fn inspect(&self, _address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
-        Box::pin(std::future::ready(Ok(None)))
-    }
+    fn inspect(&self, address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>>;
     /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's executed GTID
     /// set; on MariaDB, only its part before the wanted transactions.
     fn read_transactions(
         &self,
-        _address: &Address,
-        _executed: GtidSet,
-        _wanted: GtidSet,
-    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
-        Box::pin(std::future::ready(Err("reading binlogs is not supported".to_owned())))
-    }
+        address: &Address,
+        executed: GtidSet,
+        wanted: GtidSet,
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>>;
     /// Returns the selected transactions from the server's binlogs, as the parts of a binlog file. The work
     /// happens on the thread that polls the stream.
     fn export_transactions(
         &self,
-        _address: &Address,
-        _selection: ExportSelection,
-    ) -> BoxStream<'static, Result<ExportPart, String>> {
-        Box::pin(stream::iter([Err("reading binlogs is not supported".to_owned())]))
-    }
+        address: &Address,
+        selection: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>>;
     /// Saves the selected transactions in a binlog file that only this node's user may read. The file replaces
     /// `path` once it is complete, and is not written if no transaction was found.
     fn save_transactions(
         &self,
-        _address: &Address,
-        _selection: ExportSelection,
-        _path: PathBuf,
-    ) -> BoxFuture<'static, Result<ExportSummary, String>> {
-        Box::pin(std::future::ready(Err("reading binlogs is not supported".to_owned())))
-    }
+        address: &Address,
+        selection: ExportSelection,
+        path: PathBuf,
+    ) -> BoxFuture<'static, Result<ExportSummary, String>>;
     /// Runs an operator-defined query over a new connection and returns its first row.
     fn query<'a>(
         &'a self,
-        _address: &'a Address,
-        _sql: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
-        Box::pin(std::future::ready(Err("running queries is not supported".to_owned())))
-    }
+        address: &'a Address,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>>;
     /// Returns the end of each of a server's binlogs, oldest first.
-    fn list_binlogs<'a>(&'a self, _address: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>> {
-        Box::pin(std::future::ready(Err("listing binlogs is not supported".to_owned())))
-    }
+    fn list_binlogs<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>>;
     /// Remembers which GTIDs a MariaDB server holds although its own GTID state may not name them, as after a
     /// restore from a backup.
-    fn set_inherited(&self, _target: &Target, _inherited: GtidSet) {}
+    fn set_inherited(&self, target: &Target, inherited: GtidSet);
     /// Adds the inherited GTIDs to the result of a probe. [`Self::read`] and [`Self::run`] add them
     /// automatically.
-    fn add_inherited(&self, _address: &Address, _facts: &mut ServerFacts) {}
+    fn add_inherited(&self, address: &Address, facts: &mut ServerFacts);
     /// Keeps an executor session to the server open from now on, as far as the limit on files allows.
     fn prepare(&self, target: &Target);
     /// Closes the executor session to a server and stops reopening it.
@@ -361,39 +313,29 @@ pub trait Servers: Send + Sync + 'static {
     /// Closes the executor sessions that are running a step. Called when this node becomes the leader.
     fn drop_busy(&self);
     /// Reports that a primary, or a server that has restarted, has answered a probe.
-    fn note_response(&self, _server: &ServerId, _has_restarted: bool) {}
+    fn note_response(&self, server: &ServerId, has_restarted: bool);
     /// Sets the nodes that may have sessions on the servers.
     fn set_nodes(&self, nodes: Vec<u64>);
     /// Opens the executor session to a server if needed, and returns when that session was established.
     fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>>;
     /// Like `open`, but waits only for what this step needs.
-    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
-        self.open(&step.target, deadline)
-    }
+    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>>;
     /// Returns the means to copy data between servers, or `None` if the implementation cannot reseed them.
-    fn copier(&self) -> Option<Arc<copier::Copier>> {
-        None
-    }
+    fn copier(&self) -> Option<Arc<copier::Copier>>;
     /// Returns whether this node refuses every step that would change a server (`--observe-only`).
-    fn only_observed(&self) -> bool {
-        false
-    }
+    fn only_observed(&self) -> bool;
     /// Returns whether this node could resolve the server's host name earlier, and no longer can.
-    fn has_stopped_resolving(&self, _address: &Address) -> bool {
-        false
-    }
+    fn has_stopped_resolving(&self, address: &Address) -> bool;
     /// Runs one step within `deadline`, over a session that `permit` covers.
     fn run(&self, permit: Permit, step: Step, deadline: Duration) -> BoxFuture<'static, StepEnd>;
     /// Lists the sessions of applications on a former primary, and ends the selected ones. `spared` are patterns of
     /// user names. Returns `None` if the implementation has no such sessions.
     fn end_sessions<'a>(
         &'a self,
-        _on: (&'a Permit, &'a Target),
-        _which: (&'a [String], &'a Selection),
-        _deadline: Duration,
-    ) -> BoxFuture<'a, Result<Option<Listing>, StepEnd>> {
-        Box::pin(future::ready(Ok(None)))
-    }
+        on: (&'a Permit, &'a Target),
+        which: (&'a [String], &'a Selection),
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<Option<Listing>, StepEnd>>;
 }
 
 /// The result of a hook that can veto a change.
@@ -419,14 +361,10 @@ pub trait Host: Send + Sync + 'static {
     /// Returns Unix time in milliseconds. It may jump, so no timeout or age depends on it.
     fn wall_ms(&self) -> u64;
     /// Returns the configuration in force and the node's own metrics, for a support bundle.
-    fn report_sources(&self) -> Option<(Config, Gauge)> {
-        None
-    }
+    fn report_sources(&self) -> Option<(Config, Gauge)>;
     /// Returns a number that identifies this process's CLOCK_BOOTTIME to other nodes. It is at least
     /// [`FIRST_CLOCK_ID`], and differs after every restart.
-    fn clock_id(&self) -> Option<u64> {
-        None
-    }
+    fn clock_id(&self) -> Option<u64>;
     /// Returns a unique id (a random UUID).
     fn unique(&self) -> String;
     /// Reports the fleet thread's stalls: periods in which the process was not scheduled, or the thread was
@@ -436,43 +374,29 @@ pub trait Host: Send + Sync + 'static {
     /// clock ran. It is updated shortly after each stall. Very short stalls are not counted.
     fn pauses(&self) -> watch::Receiver<u64>;
     /// Returns the length of a stall that has just ended and is not yet included in `pauses`.
-    fn pausing_ms(&self) -> u64 {
-        0
-    }
+    fn pausing_ms(&self) -> u64;
     /// Returns the total milliseconds for which the control thread has stalled, including a stall that has
     /// just ended. Callers subtract two readings, so that a deadline does not count time in which this node
     /// could not act.
-    fn stalled_ms(&self) -> u64 {
-        *self.pauses().borrow() + self.pausing_ms()
-    }
+    fn stalled_ms(&self) -> u64;
     /// Returns whether the process has run without a stall since `since`. A permit from before a stall is
     /// invalid.
     fn ran_since(&self, since: Instant) -> bool;
     /// Returns a future that completes `duration` after this call, or at once if `duration` is zero.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
     /// Runs the command that this node's configuration file defines under the name `program`, as a hook.
-    fn ask(&self, program: &str, _input: Notification) -> BoxFuture<'static, HookResult> {
-        Box::pin(future::ready(HookResult::Nothing(format!("command `{program}` is not defined"))))
-    }
+    fn ask(&self, program: &str, input: Notification) -> BoxFuture<'static, HookResult>;
     /// Returns whether this node's file defines a command, webhook or store.
-    fn defines(&self, _destination: &Destination) -> bool {
-        true
-    }
+    fn defines(&self, destination: &Destination) -> bool;
     /// Returns whether this node is configured to keep the feature level from rising automatically.
-    fn holds_upgrade(&self) -> bool {
-        false
-    }
+    fn holds_upgrade(&self) -> bool;
     /// Wraps `task` before it is spawned. The simulation uses the wrapper to suspend and kill a node's tasks.
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
     /// Spawns `task`, which [`Self::task`] has wrapped, on the fleet thread. A host without such a thread
     /// spawns an ordinary task.
-    fn spawn_on_fleet_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
-        tokio::spawn(task)
-    }
+    fn spawn_on_fleet_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()>;
     /// Spawns `task`, which [`Self::task`] has wrapped, on the control thread.
-    fn spawn_on_control_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
-        tokio::spawn(task)
-    }
+    fn spawn_on_control_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()>;
 }
 
 /// All ports of one node.

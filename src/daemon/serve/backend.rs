@@ -38,7 +38,7 @@ use crate::{
 use quorate_api::backend::{
     Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
     GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, LogHealth, NodeRole, NodeView,
-    PlanView, ProblemView, Program, RequestState, RoleChange, SharedLiveServer, StateHash, UNKNOWN_AGE,
+    PlanView, ProblemView, Program, RequestState, RoleChange, StateHash, UNKNOWN_AGE,
 };
 use quorate_core::{
     agreement::DatedVerdict,
@@ -296,14 +296,10 @@ impl Backend for NodeBackend {
     }
 
     fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer> {
-        self.shared_live(cluster).into_iter().map(|(server, live)| (server, live.into())).collect()
-    }
-
-    fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
         let now = self.context.now_ms();
         let replica_interval_factor =
             self.context.ports.servers.probe_health().replica_interval_factor.into();
-        let live = |observation: &_| SharedLiveServer::new(observation, now, replica_interval_factor);
+        let live = |observation: &_| LiveServer::new(observation, now, replica_interval_factor);
         let servers = self.views.with_observations(cluster, |observations| {
             observations.iter().map(|(server, observation)| (server.clone(), live(observation))).collect()
         });
@@ -439,16 +435,12 @@ impl Backend for NodeBackend {
         })
     }
 
-    async fn discover(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure> {
-        self.discover_now(request, None).await
-    }
-
-    async fn discover_with(
+    async fn discover(
         &self,
         request: DiscoveryRequest,
-        credentials: String,
+        credentials: Option<String>,
     ) -> Result<DiscoveryResult, Failure> {
-        self.discover_now(request, Some(&credentials)).await
+        self.discover_now(request, credentials.as_deref()).await
     }
 
     async fn node_report(&self) -> pb::NodeReport {

@@ -169,5 +169,5 @@ fn facts_of_responding_servers(node: &dyn Backend, cluster: &ClusterId) -> BTree
     let responding = live.filter(|(_, status)| {
         status.last_attempt.as_ref().is_none_or(|(end, _)| *end == ProbeResult::Answered)
     });
-    responding.filter_map(|(server, status)| Some((server, status.facts?.0))).collect()
+    responding.filter_map(|(server, status)| Some((server, ServerFacts::clone(&status.facts?.0)))).collect()
 }

@@ -2,6 +2,8 @@
 //! are proposed, other nodes never respond, and most steps never finish. Steps are recorded together with
 //! whether this node owned their recovery.
 
+mod servers;
+
 use std::{
     collections::BTreeSet,
     sync::{
@@ -13,13 +15,14 @@ use std::{
 
 use futures::future::{self, BoxFuture, FutureExt as _};
 use tokio::{
-    sync::{Notify, mpsc, oneshot, watch},
+    sync::{Notify, watch},
+    task::JoinHandle,
     time::{Instant, sleep, timeout},
 };
 
-use crate::base::ports::{
-    Delegation, HookResult, Host, LeaderTimestamp, Log, Peers, Ports, Probe, Servers, VerdictTime,
-};
+pub(crate) use self::servers::REFUSED_COMMAND;
+use crate::base::ports::{BatchReceipt, Delegation, HookResult, Host, Log, Peers, Ports, VerdictBatch};
+use quorate_config::Config;
 use quorate_core::{
     analysis::{Verdict, repairable::RepairableProblems},
     plan::watermarks::Watermarks,
@@ -29,18 +32,14 @@ use quorate_core::{
         command::StartRecovery,
     },
     samples,
-    step::{Action, ServerCommand, Step, StepEnd, StepReport},
-    structure::Target,
+    step::StepEnd,
 };
-use quorate_executor::Permit;
 use quorate_model::{
-    address::Address,
-    facts::ServerFacts,
-    server::{ClusterId, Flavor, ServerId},
+    server::{ClusterId, Flavor},
+    sinks::Destination,
 };
-use quorate_probe::{ProbeEvent, ProbeSettings, ProbeTarget};
 use quorate_raft::{Committed, Leadership, Membership, NodeInfo, ProposeError, ReadError};
-use quorate_session as session;
+use quorate_web::metrics::Gauge;
 
 /// The id of the node under test.
 pub(crate) const ME: u64 = 1;
@@ -353,19 +352,18 @@ impl Log for FakePorts {
             ms => sleep(Duration::from_millis(ms)).map(move |()| Ok(index)).boxed(),
         }
     }
+
+    fn leadership_now(&self) -> Leadership {
+        *self.leadership().borrow()
+    }
+
+    fn applied_now(&self) -> u64 {
+        *self.applied().borrow()
+    }
 }
 
 /// Every request to another node fails.
 impl Peers for FakePorts {
-    fn report(
-        &self,
-        _node: u64,
-        _verdict: Verdict,
-        _judged: Option<VerdictTime>,
-    ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>> {
-        no_response()
-    }
-
     fn urgent(
         &self,
         _node: u64,
@@ -405,106 +403,18 @@ impl Peers for FakePorts {
     ) -> BoxFuture<'static, Result<(u64, Outcome), String>> {
         no_response()
     }
+
+    fn report_batch(&self, _: u64, _: VerdictBatch) -> BoxFuture<'static, Result<BatchReceipt, String>> {
+        no_response()
+    }
+
+    fn hold_clients(&self, _: u64, _: ClusterId, _: u64, _: u64) -> BoxFuture<'static, Result<bool, String>> {
+        no_response()
+    }
 }
 
 fn no_response<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
     future::ready(Err("no answer".to_owned())).boxed()
-}
-
-/// Probes return nothing. Stopping a receiver succeeds at once, a fence is refused, and other recovery steps
-/// never finish.
-impl Servers for FakePorts {
-    fn watch(
-        &self,
-        _target: ProbeTarget,
-        _settings: ProbeSettings,
-        _events: mpsc::Sender<ProbeEvent>,
-    ) -> Box<dyn Probe> {
-        Box::new(NoProbe)
-    }
-
-    fn read(&self, _address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>> {
-        future::pending().boxed()
-    }
-
-    fn prepare(&self, _target: &Target) {}
-
-    fn forget(&self, _server: &ServerId) {}
-
-    fn drop_all(&self) {}
-
-    fn drop_busy(&self) {}
-
-    /// Records the start of a driver, which calls this first.
-    fn set_nodes(&self, _nodes: Vec<u64>) {
-        self.record_started(
-            "driver",
-            self.active_recovery().expect("a recovery is running"),
-            self.leadership.borrow().term,
-        );
-    }
-
-    fn open(&self, _target: &Target, _deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
-        match *lock(&self.opens_new_sessions) {
-            // The session is old enough for every permit to cover it.
-            false => future::ready(Ok(Instant::now() - Duration::from_secs(1))).boxed(),
-            true => async {
-                sleep(Duration::from_millis(1)).await;
-                Ok(Instant::now())
-            }
-            .boxed(),
-        }
-    }
-
-    fn run(&self, permit: Permit, step: Step, _deadline: Duration) -> BoxFuture<'static, StepEnd> {
-        let name = step.action.name();
-        lock(&self.ran).push(name.to_owned());
-        if name != "fence" && self.has_stalled.swap(false, Ordering::Relaxed) {
-            *lock(&self.stall_ended_at) = Some(Instant::now() + Duration::from_millis(1));
-            return future::ready(StepEnd::Refused { why: "this node paused".into() }).boxed();
-        }
-        if step.action == Action::Tend(REFUSED_COMMAND) {
-            return future::ready(StepEnd::Refused { why: "the disk is full".into() }).boxed();
-        }
-        // The steps of operations and of the reconciler have no recovery.
-        let Ok(recovery) = permit.recovery.parse() else {
-            return future::ready(StepEnd::Done(StepReport::default())).boxed();
-        };
-        self.record_started(name, recovery, permit.term);
-        match name {
-            "stop_receiver" => future::ready(revoked(&step)).boxed(),
-            "fence" => future::ready(StepEnd::Refused { why: "nothing listens there".into() }).boxed(),
-            _ => future::pending().boxed(),
-        }
-    }
-}
-
-/// The command that every server refuses.
-pub(crate) const REFUSED_COMMAND: ServerCommand = ServerCommand::FlushLogs;
-
-/// Returns the result of a successful `stop_receiver` step.
-fn revoked(step: &Step) -> StepEnd {
-    use quorate_model::facts::Receiver;
-    let replica = (2..=4).find(|n| samples::id(*n) == step.target.server).expect("a replica");
-    let mut facts = samples::facts(Flavor::MySql, replica);
-    facts.channels.iter_mut().for_each(|channel| channel.receiver = Receiver::Stopped);
-    StepEnd::Done(StepReport { facts: Some(Box::new(facts)), ..StepReport::default() })
-}
-
-struct NoProbe;
-
-impl Probe for NoProbe {
-    fn urgent(&self, _bound: Duration) -> oneshot::Receiver<ProbeEvent> {
-        oneshot::channel().1
-    }
-
-    fn reprobe(&self) {}
-
-    fn inventory_now(&self) {}
-
-    fn set(&self, _settings: ProbeSettings) {}
-
-    fn discard(&self) {}
 }
 
 impl Host for FakePorts {
@@ -546,5 +456,37 @@ impl Host for FakePorts {
 
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         task
+    }
+
+    fn report_sources(&self) -> Option<(Config, Gauge)> {
+        None
+    }
+
+    fn clock_id(&self) -> Option<u64> {
+        None
+    }
+
+    fn pausing_ms(&self) -> u64 {
+        0
+    }
+
+    fn stalled_ms(&self) -> u64 {
+        0
+    }
+
+    fn defines(&self, _: &Destination) -> bool {
+        true
+    }
+
+    fn holds_upgrade(&self) -> bool {
+        false
+    }
+
+    fn spawn_on_fleet_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(task)
+    }
+
+    fn spawn_on_control_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(task)
     }
 }

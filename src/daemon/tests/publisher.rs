@@ -25,7 +25,7 @@ use quorate_model::{
     server::ClusterId,
     sinks::{EventId, Primary, Sink},
 };
-use quorate_publish::DeliveryError;
+use quorate_publish::{DeliveryError, store::Confirm};
 
 /// Records each delivery attempt. The sink `hangs` never completes, and `fails` always returns an error.
 #[derive(Default)]
@@ -39,35 +39,32 @@ impl RecordingTransport {
 }
 
 impl SinkTransport for RecordingTransport {
-    fn tell(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), String>> {
+    fn deliver(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), DeliveryError>> {
         let name = sink.to.name();
         self.0.lock().unwrap().push((name.to_owned(), next.id));
-        match name {
-            "hangs" => future::pending().boxed(),
-            "no-policy" if next.event.kind == "policy" => {
-                future::ready(Err("exit status: 1".to_owned())).boxed()
-            }
-            "fails" => future::ready(Err("exit status: 1".to_owned())).boxed(),
-            _ => future::ready(Ok(())).boxed(),
-        }
-    }
-
-    fn deliver(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), DeliveryError>> {
         let rejected = DeliveryError::from("HTTP 4xx".to_owned());
-        let error = match sink.to.name() {
-            "rejects" => Some(DeliveryError { is_permanent: true, ..rejected }),
-            "throttles" => Some(DeliveryError { retry_after: Some(Duration::from_secs(30)), ..rejected }),
-            _ => None,
+        let result = match name {
+            "hangs" => return future::pending().boxed(),
+            "no-policy" if next.event.kind == "policy" => Err("exit status: 1".to_owned().into()),
+            "fails" => Err("exit status: 1".to_owned().into()),
+            "rejects" => Err(DeliveryError { is_permanent: true, ..rejected }),
+            "throttles" => Err(DeliveryError { retry_after: Some(Duration::from_secs(30)), ..rejected }),
+            _ => Ok(()),
         };
-        self.tell(sink, next).map(|result| error.map_or(result.map_err(DeliveryError::from), Err)).boxed()
+        future::ready(result).boxed()
     }
 
-    fn keep(&self, sink: &Sink, _primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
-        self.0.lock().unwrap().push((sink.to.name().to_owned(), EventId::default()));
-        match sink.to.name() {
-            "hangs" => future::pending().boxed(),
-            _ => future::ready(Err("permission denied".to_owned())).boxed(),
+    fn keep(&self, sink: &Sink, _: Primary, confirm: Confirm) -> BoxFuture<'_, Result<(), String>> {
+        let name = sink.to.name().to_owned();
+        async move {
+            confirm().await?;
+            self.0.lock().unwrap().push((name.clone(), EventId::default()));
+            match name.as_str() {
+                "hangs" => future::pending().await,
+                _ => Err("permission denied".to_owned()),
+            }
         }
+        .boxed()
     }
 }
 
@@ -257,16 +254,20 @@ struct FakeStore {
 }
 
 impl SinkTransport for FakeStore {
-    fn tell(&self, _sink: &Sink, _next: Notification) -> BoxFuture<'static, Result<(), String>> {
+    fn deliver(&self, _: &Sink, _: Notification) -> BoxFuture<'static, Result<(), DeliveryError>> {
         panic!("a store receives no events")
     }
 
-    fn keep(&self, _sink: &Sink, primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
-        if self.is_down.load(Ordering::Relaxed) {
-            return future::ready(Err("connection refused".to_owned())).boxed();
+    fn keep(&self, _: &Sink, primary: Primary, confirm: Confirm) -> BoxFuture<'_, Result<(), String>> {
+        async move {
+            confirm().await?;
+            if self.is_down.load(Ordering::Relaxed) {
+                return Err("connection refused".to_owned());
+            }
+            self.written.lock().unwrap().push(primary.cluster);
+            Ok(())
         }
-        self.written.lock().unwrap().extend(primaries.into_iter().map(|primary| primary.cluster));
-        future::ready(Ok(())).boxed()
+        .boxed()
     }
 }
 

@@ -49,7 +49,7 @@ pub trait StorageBackend: Send + Sync {
     /// Returns the size on disk, in bytes.
     fn bytes(&self) -> io::Result<u64>;
     /// Test hook, called when a `vote` or an `append` is reported as durable.
-    fn promised(&self, _what: &'static str) {}
+    fn promised(&self, what: &'static str);
 }
 
 /// A small fixed-size file that holds the two copies of the high-water mark.

@@ -27,7 +27,7 @@ pub trait DurableSync: Send + Sync {
     fn sync(&self, folder: &Path, file: &File) -> io::Result<()>;
 
     /// Test hook, called when a `vote`, an `append` or a reply to a peer that depends on a sync is released.
-    fn promised(&self, _what: &'static str) {}
+    fn promised(&self, what: &'static str);
 }
 
 /// The real last step, which has nothing to do: sled's flush has called `fdatasync` (`quorate_sled_sync`).
@@ -37,6 +37,8 @@ impl DurableSync for SyncedByFlush {
     fn sync(&self, _folder: &Path, _file: &File) -> io::Result<()> {
         Ok(())
     }
+
+    fn promised(&self, _: &'static str) {}
 }
 
 /// The number and duration of disk syncs.

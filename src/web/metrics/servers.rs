@@ -13,7 +13,7 @@ pub(super) async fn collect(node: &dyn Backend) -> Scrape {
         read_state(node, |state| state.clusters.keys().take(MAX_CLUSTERS).cloned().collect());
     for chunk in ids.chunks(CLUSTERS_PER_YIELD) {
         for id in chunk {
-            let live = node.shared_live(id);
+            let live = node.live(id);
             read_state(node, |state| {
                 let Some(cluster) = state.clusters.get(id) else { return };
                 for member in cluster.members.values() {

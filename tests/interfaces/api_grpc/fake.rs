@@ -6,26 +6,35 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use futures::StreamExt;
+use futures::{StreamExt, stream::BoxStream};
 use quorate_api::{
     self as api, ClientTls, Limits,
     backend::{
-        Backend, Backup, DiscoveryRequest, DiscoveryResult, Failure, GroupChange, GroupErrorKind, GroupView,
-        IdentityInterceptor, LeaderChannel, LiveServer, NodeRole, NodeView, PlanView, ProblemView, Program,
-        RoleChange, StateHash, UNKNOWN_AGE,
+        Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
+        GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, LogHealth, NodeRole,
+        NodeView, PlanView, ProblemView, Program, RequestState, RoleChange, StateHash, UNKNOWN_AGE,
     },
 };
 use quorate_core::{
     agreement::DatedVerdict,
-    plan::readiness::assessment,
+    analysis::node::UnstoredCode,
+    plan::{
+        declared_primary::LastSeen,
+        readiness::{Probes, Readiness, assessment},
+        reseed::Readings,
+    },
     refusal::Refusal,
     replicated::{Change, Outcome, State},
 };
 use quorate_model::{
     address::Address,
+    binlog_export::{ExportPart, ExportSelection},
+    binlog_transaction::BinlogTransaction,
     facts::ServerFacts,
+    gtid::GtidSet,
     server::{ClusterId, ServerId},
 };
+use quorate_proto::v1 as pb;
 use tokio::{net::TcpListener, sync::watch};
 use tonic::{
     Request, Status,
@@ -238,7 +247,10 @@ impl Backend for Fake {
     }
 
     async fn facts(&self, _cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
-        live().into_iter().filter_map(|(server, live)| Some((server, live.facts?.0))).collect()
+        live()
+            .into_iter()
+            .filter_map(|(server, live)| Some((server, Arc::unwrap_or_clone(live.facts?.0))))
+            .collect()
     }
 
     fn problems(&self, _cluster: &ClusterId) -> Vec<ProblemView> {
@@ -258,7 +270,14 @@ impl Backend for Fake {
         ]
     }
 
-    async fn discover(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure> {
+    async fn discover(
+        &self,
+        request: DiscoveryRequest,
+        credentials: Option<String>,
+    ) -> Result<DiscoveryResult, Failure> {
+        if credentials.is_some() {
+            return Err(Refusal::Invalid("this node has no named credentials".into()).into());
+        }
         self.may_fail()?;
         self.discovered.lock().unwrap().clone()?;
         let members = vec![member(1, None), member(2, Some(1))];
@@ -337,6 +356,113 @@ impl Backend for Fake {
     async fn backup(&self) -> Result<Backup, Failure> {
         let parts = [Ok(b"one ".to_vec()), Ok(b"two".to_vec())];
         Ok((42, futures::stream::iter(parts).boxed()))
+    }
+
+    fn request_state(&self) -> Arc<RequestState> {
+        Arc::default()
+    }
+
+    fn log_now_ms(&self) -> Option<u64> {
+        None
+    }
+
+    async fn read_transactions(
+        &self,
+        _: &Address,
+        _: GtidSet,
+        _: GtidSet,
+    ) -> Result<Vec<BinlogTransaction>, String> {
+        Err("this node cannot read binlogs".into())
+    }
+
+    fn export_transactions(
+        &self,
+        _: &Address,
+        _: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>> {
+        Box::pin(futures::stream::iter([Err("this node cannot read binlogs".to_owned())]))
+    }
+
+    async fn read_for_reseed(&self, _: &ClusterId, _: &Address) -> Result<Readings, Failure> {
+        Err(Failure::NotYet("a reseed"))
+    }
+
+    async fn binlog_position(&self, _: &Address) -> Option<String> {
+        None
+    }
+
+    async fn check_warnings(&self, _: &ClusterId, _: Option<&ServerId>) -> Vec<CheckFinding> {
+        Vec::new()
+    }
+
+    async fn unready_replicas(&self, _: &ClusterId) -> Result<Vec<String>, Failure> {
+        Ok(Vec::new())
+    }
+
+    fn watch_holds(&self, _: Vec<String>) -> BoxStream<'static, pb::Hold> {
+        Box::pin(futures::stream::empty())
+    }
+
+    fn confirm_hold(&self, _: u64) {}
+
+    fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
+        self.problems(cluster)
+    }
+
+    fn readiness(&self, _: &ClusterId) -> Option<Readiness> {
+        None
+    }
+
+    async fn lock_holders(&self, _: &Address) -> Option<String> {
+        None
+    }
+
+    async fn group_problems(&self) -> Vec<(UnstoredCode, String)> {
+        Vec::new()
+    }
+
+    fn probes(&self, _: &ClusterId) -> Option<Probes> {
+        None
+    }
+
+    async fn last_seen(&self, _: &ClusterId) -> LastSeen {
+        LastSeen::default()
+    }
+
+    fn log_health(&self) -> LogHealth {
+        LogHealth::default()
+    }
+
+    fn node_problems(&self) -> Vec<ProblemView> {
+        Vec::new()
+    }
+
+    async fn problems_elsewhere(&self, _: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
+        BTreeMap::new()
+    }
+
+    async fn members_elsewhere(&self, _: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
+        BTreeMap::new()
+    }
+
+    async fn node_report(&self) -> pb::NodeReport {
+        pb::NodeReport::default()
+    }
+
+    async fn test_credentials(&self, _: ClusterId, _: String) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    async fn check(&self, _: &ClusterId, _: Option<&ServerId>, _: bool) -> Result<CheckReport, Failure> {
+        Ok(CheckReport::default())
+    }
+
+    async fn plan_in(&self, _: Arc<State>, request: &RoleChange) -> Result<PlanView, Failure> {
+        self.plan(request).await
+    }
+
+    async fn group_without_hashes(&self) -> GroupView {
+        self.group().await
     }
 }
 

@@ -385,7 +385,12 @@ pub fn live() -> BTreeMap<ServerId, LiveServer> {
         }
         live.insert(
             server(n),
-            LiveServer { facts: Some((facts, 120)), last_attempt: Some((ProbeResult::Answered, 120)) },
+            LiveServer {
+                facts: Some((facts.into(), 120)),
+                last_attempt: Some((ProbeResult::Answered, 120)),
+                replica_interval_factor: 1,
+                access: None,
+            },
         );
     }
     live

@@ -1,6 +1,6 @@
 //! Tests commands, webhooks and stores, as defined in a node's configuration file, against mocks on loopback.
 
-use std::{fs, path::Path, sync::Arc, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use quorate_config::Config;
 use quorate_core::{
@@ -69,7 +69,7 @@ async fn post(definition: &str, files: &[(&str, &str)]) -> Result<(), DeliveryEr
 async fn publish(outlets: &SinkEndpoints) -> Result<(), String> {
     let address = "127.0.0.1:3306".parse().unwrap();
     let primary = Primary { cluster: "orders".into(), id: "c".into(), epoch: 1, address };
-    outlets.keep(&sink(json!({"store": "kv"})), vec![primary]).await
+    outlets.keep(&sink(json!({"store": "kv"})), primary, Box::new(|| Box::pin(async { Ok(()) }))).await
 }
 
 #[tokio::test]
@@ -177,7 +177,7 @@ async fn script_values_are_not_evaluated_and_tokens_in_output_are_masked() {
     let here = std::env::current_dir().unwrap();
     for (inherits, inherited) in [(false, "/".to_owned()), (true, format!("{} quorate", here.display()))] {
         let (outlets, _folder) = load(&format!("commands_inherit = {inherits}\n{script}"), &[]).unwrap();
-        let why = outlets.tell(&sink(json!({"command": "a"})), event("$(echo x)")).await.unwrap_err();
+        let why = outlets.deliver(&sink(json!({"command": "a"})), event("$(echo x)")).await.unwrap_err().why;
         assert_eq!(why, format!("exit status: 1: $(echo x) {inherited} https://h/***"));
     }
 }
@@ -214,13 +214,12 @@ async fn a_higher_epoch_is_replaced_and_nothing_is_written_without_a_confirmatio
     let mock = Mock::start(&[("200 OK", newer), ("404 Not Found", ""), ("200 OK", newer), OK]).await;
     let definition = format!("stores.kv = {{ consul = ['{}'], endpoint_timeout_ms = 60000 }}", mock.url);
     let (outlets, _folder) = load(&definition, &[]).unwrap();
-    let outlets = Arc::new(outlets);
     for confirmation in [Err("no quorum".to_owned()), Err("no quorum".to_owned()), Ok(())] {
         let expected = confirmation.clone();
         let address = "127.0.0.1:3306".parse().unwrap();
         let primary = Primary { cluster: "orders".into(), id: "c".into(), epoch: 1, address };
         let confirm: Confirm = Box::new(move || Box::pin(std::future::ready(confirmation.clone())));
-        let result = outlets.clone().keep_confirmed(sink(json!({"store": "kv"})), primary, confirm).await;
+        let result = outlets.keep(&sink(json!({"store": "kv"})), primary, confirm).await;
         assert_eq!(result, expected);
     }
     assert_eq!(mock.requests().len(), 4);

@@ -236,4 +236,22 @@ impl Link for DirectLink {
     fn disconnector(&self) -> Disconnect {
         Box::new(|| {})
     }
+
+    fn ping(&mut self, timeout: Duration) -> BoxFuture<'_, Result<(), SessionError>> {
+        async move { self.run_all("SELECT 1", timeout).await?.error.map_or(Ok(()), Err) }.boxed()
+    }
+
+    fn attach_driver(&mut self) -> BoxFuture<'_, Result<(), SessionError>> {
+        std::future::ready(Ok(())).boxed()
+    }
+
+    fn release_driver(&mut self) {}
+
+    fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
+        std::future::ready(()).boxed()
+    }
+
+    fn as_session(&mut self) -> Option<&mut quorate_session::Session> {
+        None
+    }
 }

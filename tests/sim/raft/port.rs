@@ -76,7 +76,6 @@ impl Log for SimLog {
         self.replica.leadership.subscribe()
     }
 
-    // Overridden because each receiver costs a channel here, and a single read needs none.
     fn leadership_now(&self) -> Leadership {
         self.replica.leadership.now()
     }

@@ -90,6 +90,8 @@ impl StorageBackend for SimBase {
     fn bytes(&self) -> io::Result<u64> {
         Ok(self.0.bytes())
     }
+
+    fn promised(&self, _: &'static str) {}
 }
 
 struct SimMarkFile(Arc<SimulatedDisk>);

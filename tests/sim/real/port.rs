@@ -86,4 +86,12 @@ impl Log for SimRaft {
         }
         .boxed()
     }
+
+    fn leadership_now(&self) -> Leadership {
+        *self.leadership().borrow()
+    }
+
+    fn applied_now(&self) -> u64 {
+        *self.applied().borrow()
+    }
 }

@@ -149,7 +149,7 @@ impl StoreWriter {
         if let Some(primary) = self.context.read(|state| self.primary(state, id)) {
             let (writer, expected) = (self.clone(), primary.clone());
             let confirm: Confirm = Box::new(move || writer.clone().confirm(expected.clone()).boxed());
-            let write = self.transport.clone().keep_confirmed(self.sink.clone(), primary, confirm);
+            let write = self.transport.keep(&self.sink, primary, confirm);
             let timeout_ms = self.sink.timeout_ms;
             let attempt = self.context.within(Duration::from_millis(timeout_ms), write);
             attempt.await.unwrap_or_else(|| Err(format!("no response within {timeout_ms} ms"))).inspect_err(|why| {

@@ -39,4 +39,12 @@ impl Log for Raft {
     fn read_barrier(&self) -> BoxFuture<'_, Result<u64, ReadError>> {
         self.read_barrier().boxed()
     }
+
+    fn leadership_now(&self) -> Leadership {
+        *self.leadership().borrow()
+    }
+
+    fn applied_now(&self) -> u64 {
+        *self.applied().borrow()
+    }
 }

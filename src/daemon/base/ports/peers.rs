@@ -99,16 +99,6 @@ fn reports(verdicts: &[(Verdict, Option<VerdictTime>)]) -> Vec<Report> {
 }
 
 impl Peers for GrpcPeers {
-    fn report(
-        &self,
-        node: u64,
-        verdict: Verdict,
-        verdict_time: Option<VerdictTime>,
-    ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>> {
-        let this = self.clone();
-        async move { this.send_reports(node, reports(&[(verdict, verdict_time)])).await }.boxed()
-    }
-
     fn report_batch(
         &self,
         node: u64,

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::{self, BoxFuture, FutureExt as _};
+use futures::future::{BoxFuture, FutureExt as _};
 
 use crate::base::ports::HookResult;
 use quorate_config::{self as config, Config};
@@ -25,33 +25,15 @@ use quorate_publish::{
 
 /// The transport that delivers events to sinks. Dropping a returned future cancels the delivery.
 pub trait SinkTransport: Send + Sync + 'static {
-    /// Makes one attempt to deliver an event to a sink. The error is a human-readable message.
-    fn tell(&self, sink: &Sink, notification: Notification) -> BoxFuture<'static, Result<(), String>>;
-    /// Delivers an event once, like `tell`. An error also says whether and when a retry can succeed.
+    /// Makes one attempt to deliver an event to a sink. An error says whether and when a retry can succeed.
     fn deliver(
         &self,
         sink: &Sink,
         notification: Notification,
-    ) -> BoxFuture<'static, Result<(), DeliveryError>> {
-        self.tell(sink, notification).map(|result| result.map_err(DeliveryError::from)).boxed()
-    }
-    /// Corrects a store's entries for these primaries, even if another program changed them.
-    fn keep(&self, _sink: &Sink, _primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
-        future::ready(Ok(())).boxed()
-    }
-    /// Corrects a store's entries for one primary, like `keep`, but writes only if `confirm` succeeds.
-    fn keep_confirmed(
-        self: Arc<Self>,
-        sink: Sink,
-        primary: Primary,
-        confirm: Confirm,
-    ) -> BoxFuture<'static, Result<(), String>> {
-        async move {
-            confirm().await?;
-            self.keep(&sink, vec![primary]).await
-        }
-        .boxed()
-    }
+    ) -> BoxFuture<'static, Result<(), DeliveryError>>;
+    /// Corrects a store's entries for a primary, even if another program changed them. It writes only if
+    /// `confirm` succeeds.
+    fn keep(&self, sink: &Sink, primary: Primary, confirm: Confirm) -> BoxFuture<'_, Result<(), String>>;
 }
 
 /// The commands, webhooks and stores of this node's configuration file.
@@ -190,14 +172,14 @@ impl Endpoints {
     async fn publish(
         &self,
         name: &str,
-        primaries: Vec<Primary>,
+        primary: Option<Primary>,
         confirm: Option<&Confirm>,
     ) -> Result<(), String> {
         let store = self.stores.get(name).ok_or_else(|| self.undefined_error("stores", name))?;
-        for primary in primaries {
-            if store.publish_confirmed(&primary, confirm).await? {
-                tracing::info!(cluster = primary.cluster, primary = %primary.address, "wrote the cluster's primary to the store");
-            }
+        if let Some(primary) = primary
+            && store.publish_confirmed(&primary, confirm).await?
+        {
+            tracing::info!(cluster = primary.cluster, primary = %primary.address, "wrote the cluster's primary to the store");
         }
         Ok(())
     }
@@ -220,11 +202,6 @@ fn escape_json(value: &str) -> String {
 }
 
 impl SinkTransport for SinkEndpoints {
-    /// Makes one attempt to deliver an event, and reduces an error to its message.
-    fn tell(&self, sink: &Sink, notification: Notification) -> BoxFuture<'static, Result<(), String>> {
-        self.deliver(sink, notification).map(|result| result.map_err(|error| error.why)).boxed()
-    }
-
     fn deliver(
         &self,
         sink: &Sink,
@@ -235,9 +212,7 @@ impl SinkTransport for SinkEndpoints {
             match &to {
                 Destination::Command(name) => Ok(endpoints.run(name, notification).await??),
                 Destination::Webhook(name) => endpoints.post(name, notification).await,
-                Destination::Store(name) => {
-                    Ok(endpoints.publish(name, notification.primary.into_iter().collect(), None).await?)
-                }
+                Destination::Store(name) => Ok(endpoints.publish(name, notification.primary, None).await?),
                 Destination::Hooks(_) => {
                     Err("a hook list is delivered one command at a time".to_owned().into())
                 }
@@ -246,20 +221,9 @@ impl SinkTransport for SinkEndpoints {
         .boxed()
     }
 
-    /// Writes these primaries to a store, unless its entries are already correct.
-    fn keep(&self, sink: &Sink, primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
-        let (endpoints, name) = (self.current(), sink.to.name().to_owned());
-        async move { endpoints.publish(&name, primaries, None).await }.boxed()
-    }
-
     /// Calls `confirm` only if the entries are wrong, so a sweep of a correct store costs the other nodes nothing.
-    fn keep_confirmed(
-        self: Arc<Self>,
-        sink: Sink,
-        primary: Primary,
-        confirm: Confirm,
-    ) -> BoxFuture<'static, Result<(), String>> {
-        let endpoints = self.current();
-        async move { endpoints.publish(sink.to.name(), vec![primary], Some(&confirm)).await }.boxed()
+    fn keep(&self, sink: &Sink, primary: Primary, confirm: Confirm) -> BoxFuture<'_, Result<(), String>> {
+        let (endpoints, name) = (self.current(), sink.to.name().to_owned());
+        async move { endpoints.publish(&name, Some(primary), Some(&confirm)).await }.boxed()
     }
 }

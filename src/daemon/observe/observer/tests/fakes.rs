@@ -1,33 +1,52 @@
 //! Fake ports for an observer: a fixed state, probers that only count requests, and stalls on demand.
 
 use std::{
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
-use futures::future::{BoxFuture, FutureExt as _, pending};
+use futures::{
+    future::{BoxFuture, FutureExt as _, pending},
+    stream::BoxStream,
+};
 use tokio::{
     sync::{mpsc, oneshot, watch},
+    task::JoinHandle,
     time::Instant,
 };
 
-use crate::base::ports::{Delegation, Host, LeaderTimestamp, Log, Peers, Probe, Servers, VerdictTime};
+use crate::base::ports::{
+    BatchReceipt, Delegation, HookResult, Host, Log, Peers, Probe, Servers, VerdictBatch, copier::Copier,
+};
+use quorate_config::Config;
 use quorate_core::{
     analysis::{Verdict, repairable::RepairableProblems},
-    plan::watermarks::Watermarks,
+    plan::{
+        sessions::{Listing, Selection},
+        watermarks::Watermarks,
+    },
+    publish::Notification,
     replicated::{Change, Command, Outcome, State},
-    step::{Step, StepEnd},
+    step::{Coordinates, Step, StepEnd},
     structure::Target,
 };
 use quorate_executor::Permit;
 use quorate_model::{
+    access::Access,
     address::Address,
+    binlog_export::{ExportPart, ExportSelection, ExportSummary},
+    binlog_transaction::BinlogTransaction,
     facts::ServerFacts,
+    gtid::GtidSet,
+    lag::LagSource,
     server::{ClusterId, ServerId},
+    sinks::Destination,
 };
-use quorate_probe::{ProbeEvent, ProbeSettings, ProbeTarget};
+use quorate_probe::{Priority, ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
 use quorate_raft::{Committed, Leadership, Membership, ProposeError, ReadError};
 use quorate_session as session;
+use quorate_web::metrics::Gauge;
 
 type Response<T> = BoxFuture<'static, Result<T, String>>;
 
@@ -83,12 +102,15 @@ impl Log for Fakes {
     fn read_barrier(&self) -> BoxFuture<'_, Result<u64, ReadError>> {
         pending().boxed()
     }
+    fn leadership_now(&self) -> Leadership {
+        *self.leadership().borrow()
+    }
+    fn applied_now(&self) -> u64 {
+        *self.applied().borrow()
+    }
 }
 
 impl Peers for Fakes {
-    fn report(&self, _: u64, _: Verdict, _: Option<VerdictTime>) -> Response<Option<LeaderTimestamp>> {
-        pending().boxed()
-    }
     fn urgent(&self, _: u64, _: ClusterId, _: u64) -> Response<Verdict> {
         pending().boxed()
     }
@@ -106,6 +128,12 @@ impl Peers for Fakes {
     }
     fn submit(&self, _: u64, _: Change, _: String, _: Option<String>) -> Response<(u64, Outcome)> {
         pending().boxed()
+    }
+    fn report_batch(&self, _: u64, _: VerdictBatch) -> Response<BatchReceipt> {
+        unreachable!()
+    }
+    fn hold_clients(&self, _: u64, _: ClusterId, _: u64, _: u64) -> Response<bool> {
+        unreachable!()
     }
 }
 
@@ -137,6 +165,77 @@ impl Servers for Fakes {
     fn run(&self, _: Permit, _: Step, _: Duration) -> BoxFuture<'static, StepEnd> {
         pending().boxed()
     }
+    fn probe_health(&self) -> ProbeHealth {
+        ProbeHealth::default()
+    }
+    fn read_all_channels(&self, _: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>> {
+        unreachable!()
+    }
+    fn has_credentials(&self, name: &str) -> bool {
+        name == session::keyring::DEFAULT_SET
+    }
+    fn read_as<'a>(
+        &'a self,
+        _: &'a Address,
+        _: &'a str,
+    ) -> BoxFuture<'a, Option<Result<(), session::ReadError>>> {
+        unreachable!()
+    }
+    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
+        unreachable!()
+    }
+    fn read_transactions(
+        &self,
+        _: &Address,
+        _: GtidSet,
+        _: GtidSet,
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
+        unreachable!()
+    }
+    fn export_transactions(
+        &self,
+        _: &Address,
+        _: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>> {
+        unreachable!()
+    }
+    fn save_transactions(
+        &self,
+        _: &Address,
+        _: ExportSelection,
+        _: PathBuf,
+    ) -> BoxFuture<'static, Result<ExportSummary, String>> {
+        unreachable!()
+    }
+    fn query<'a>(&'a self, _: &'a Address, _: &'a str) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+        pending().boxed()
+    }
+    fn list_binlogs<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>> {
+        unreachable!()
+    }
+    fn set_inherited(&self, _: &Target, _: GtidSet) {}
+    fn add_inherited(&self, _: &Address, _: &mut ServerFacts) {}
+    fn note_response(&self, _: &ServerId, _: bool) {}
+    fn open_for(&self, _: &Step, _: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+        unreachable!()
+    }
+    fn copier(&self) -> Option<Arc<Copier>> {
+        unreachable!()
+    }
+    fn only_observed(&self) -> bool {
+        false
+    }
+    fn has_stopped_resolving(&self, _: &Address) -> bool {
+        false
+    }
+    fn end_sessions<'a>(
+        &'a self,
+        _: (&'a Permit, &'a Target),
+        _: (&'a [String], &'a Selection),
+        _: Duration,
+    ) -> BoxFuture<'a, Result<Option<Listing>, StepEnd>> {
+        unreachable!()
+    }
 }
 
 struct FakeProbe {
@@ -161,6 +260,14 @@ impl Probe for FakeProbe {
     fn discard(&self) {
         self.requests.lock().unwrap().closed += 1;
     }
+    fn inventory_without_inspection(&self) {}
+    fn inspect_now(&self) {}
+    fn set_priority(&self, _: Priority) {}
+    fn log_in_again(&self) {}
+    fn hung_up_ago(&self) -> Option<Duration> {
+        None
+    }
+    fn measure(&mut self, _: Option<&LagSource>) {}
 }
 
 impl Host for Fakes {
@@ -190,5 +297,29 @@ impl Host for Fakes {
     }
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         task
+    }
+    fn report_sources(&self) -> Option<(Config, Gauge)> {
+        None
+    }
+    fn clock_id(&self) -> Option<u64> {
+        None
+    }
+    fn pausing_ms(&self) -> u64 {
+        0
+    }
+    fn ask(&self, _: &str, _: Notification) -> BoxFuture<'static, HookResult> {
+        unreachable!()
+    }
+    fn defines(&self, _: &Destination) -> bool {
+        true
+    }
+    fn holds_upgrade(&self) -> bool {
+        false
+    }
+    fn spawn_on_fleet_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(task)
+    }
+    fn spawn_on_control_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(task)
     }
 }
