@@ -224,6 +224,7 @@ pub fn facts(flavor: Flavor, n: u32) -> ServerFacts {
         replication_group: None,
         routine: None,
         replica_connections: None,
+        unacknowledged_commits: None,
     }
 }
 

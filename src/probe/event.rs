@@ -86,10 +86,10 @@ pub struct ProbeEvent {
 
 impl ProbeEvent {
     /// Returns whether the server's own host has ended the session, or `None` if the event shows neither that nor a live
-    /// server. `was_closed_in_order` is what the prober's handle says.
-    pub fn has_hung_up(&self, was_closed_in_order: impl FnOnce() -> bool) -> Option<bool> {
+    /// server.
+    pub fn has_hung_up(&self) -> Option<bool> {
         match &self.outcome {
-            Outcome::Closed(_) => (!self.fresh && was_closed_in_order()).then_some(true),
+            Outcome::Closed { is_orderly, .. } => (!self.fresh && *is_orderly).then_some(true),
             Outcome::ShuttingDown(_) => Some(true),
             Outcome::Silent(silence) => (self.fresh && silence.greeted).then_some(false),
             Outcome::Answered { .. }
@@ -129,7 +129,11 @@ pub enum Outcome {
     /// The probe timed out. A late response may follow with the same sequence number.
     Silent(Silence),
     /// The persistent connection closed. This is reported at once, whether or not a probe was running.
-    Closed(String),
+    Closed {
+        why: String,
+        /// Whether the server's host is known to have closed it in order.
+        is_orderly: bool,
+    },
     /// The host name does not resolve, or the network reports the host as unreachable.
     Unreachable(String),
     /// The server is alive but refuses the login.
@@ -164,7 +168,7 @@ impl Outcome {
             self,
             Self::Refused
                 | Self::Silent(_)
-                | Self::Closed(_)
+                | Self::Closed { .. }
                 | Self::Unreachable(_)
                 | Self::NotMySql(_)
                 | Self::Tls(_)
@@ -175,7 +179,7 @@ impl Outcome {
     /// Returns whether this outcome completes an urgent probe. A timeout, a closed connection, an unreachable
     /// host or a shortage on this node does not.
     pub(super) fn is_conclusive(&self) -> bool {
-        !matches!(self, Self::Silent(_) | Self::Closed(_) | Self::Unreachable(_) | Self::Exhausted(_))
+        !matches!(self, Self::Silent(_) | Self::Closed { .. } | Self::Unreachable(_) | Self::Exhausted(_))
     }
 }
 
@@ -192,7 +196,7 @@ impl From<ReadError> for Outcome {
                 // The login and the response are awaited only after the greeting has arrived.
                 Self::Silent(Silence { greeted: matches!(awaited, "login" | "answer"), why: text })
             }
-            SessionError::Closed(_) => Self::Closed(text),
+            SessionError::Closed(_) => Self::Closed { why: text, is_orderly: false },
             SessionError::Unreachable(_) => Self::Unreachable(text),
             SessionError::AccessDenied { .. } => Self::AccessDenied(text),
             SessionError::TooManyConnections { .. } => Self::TooManyConnections(text),

@@ -18,10 +18,7 @@ mod schedule;
 mod server_run;
 mod urgent;
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -51,26 +48,12 @@ enum Command {
 #[derive(Debug)]
 pub struct ProbeHandle {
     commands: mpsc::Sender<Command>,
-    findings: Arc<Mutex<Findings>>,
-}
-
-/// What a prober has found besides its events.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Findings {
-    /// MariaDB's count of the commits that have ended without an acknowledgement, as of the last response.
-    pub unacknowledged_commits: Option<u64>,
-    /// Whether the server's host closed the last persistent connection in order.
-    pub was_closed_in_order: bool,
 }
 
 /// The capacity of a prober's command queue. The prober takes one command per iteration of its loop.
 const COMMANDS_MAX: usize = 64;
 
 impl ProbeHandle {
-    pub fn findings(&self) -> Findings {
-        *self.findings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Probes at once, over both a new connection and the persistent one. Resolves with the first response or
     /// refusal, or after `timeout` with what was seen until then ([`Outcome::Silent`] if nothing). Every
     /// event also goes to the prober's event channel.
@@ -148,9 +131,8 @@ pub fn spawn_sharing(
 ) -> ProbeHandle {
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
     let prober = Box::new(prober::Prober::new(target, keyring, node, load, settings, events, receiver));
-    let findings = prober.findings.clone();
     tokio::spawn(prober.run());
-    ProbeHandle { commands, findings }
+    ProbeHandle { commands }
 }
 
 /// Reads a server's facts over a one-off connection, for discovery.

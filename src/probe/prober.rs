@@ -5,7 +5,7 @@ use std::{
     future::poll_fn,
     hash::{DefaultHasher, Hash, Hasher},
     pin::{Pin, pin},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::{
-    Command, Findings, Outcome, Priority, ProbeEvent, ProbeSettings, ProbeTarget, Silence,
+    Command, Outcome, Priority, ProbeEvent, ProbeSettings, ProbeTarget, Silence,
     attempt::{Attempt, Finished, Login},
     connections::{Activity, Connections, SILENT_AFTER},
     hung::HungProbes,
@@ -56,7 +56,6 @@ pub(super) struct Prober {
     hung: HungProbes,
     sampler: CommitSampler,
     server_run: ServerRun,
-    pub(super) findings: Arc<Mutex<Findings>>,
 }
 
 impl Prober {
@@ -74,7 +73,6 @@ impl Prober {
         Self {
             schedule: ProbeSchedule::new(settings, spread.finish(), Instant::now()).spreading_inventories(),
             reader: FactsReader::default(),
-            findings: Arc::default(),
             target,
             keyring,
             node,
@@ -109,9 +107,11 @@ impl Prober {
                 Wakeup::Activity(Activity::Finished(finished)) => Some(self.finish(*finished, now)),
                 Wakeup::Timer => self.silence(now),
             };
-            if let Some(event) = event {
-                if !event.fresh && matches!(event.outcome, Outcome::Closed(_)) {
-                    self.findings().was_closed_in_order = self.connections.has_hung_up();
+            if let Some(mut event) = event {
+                if !event.fresh
+                    && let Outcome::Closed { is_orderly, .. } = &mut event.outcome
+                {
+                    *is_orderly = self.connections.has_hung_up();
                 }
                 self.urgents.settle(&event);
                 if self.events.send(event).await.is_err() {
@@ -307,13 +307,9 @@ impl Prober {
         self.reserved_login = None;
     }
 
-    fn findings(&self) -> std::sync::MutexGuard<'_, Findings> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn on_closed(&mut self, why: String, now: Instant) -> ProbeEvent {
         self.seq += 1;
-        let event = self.event(self.seq, now, now, false, Outcome::Closed(why));
+        let event = self.event(self.seq, now, now, false, Outcome::Closed { why, is_orderly: false });
         self.reconnect(now);
         event
     }
@@ -338,7 +334,6 @@ impl Prober {
         let outcome = match result {
             Ok(reading) => {
                 self.reader = attempt.reader;
-                self.findings().unacknowledged_commits = self.reader.unacknowledged_commits();
                 if attempt.scope.inventory {
                     self.schedule.inventoried(now);
                 }
@@ -354,7 +349,7 @@ impl Prober {
             Err(error) => error.into(),
         };
         match &outcome {
-            Outcome::Closed(_) if fresh => self.schedule.reset(!self.urgents.is_empty(), now),
+            Outcome::Closed { .. } if fresh => self.schedule.reset(!self.urgents.is_empty(), now),
             _ => self.schedule.not_reset(),
         }
         self.login_failed = fresh && session.is_none();

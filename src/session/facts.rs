@@ -81,7 +81,6 @@ pub struct FactsReader {
     statements: Option<Arc<Statements>>,
     lacking: Vec<MissingGrant>,
     user: Arc<str>,
-    unacknowledged_commits: Option<u64>,
 }
 
 /// Returns whether the error (an unknown system variable or table) shows that the cached profile is outdated.
@@ -97,11 +96,6 @@ impl FactsReader {
 
     pub fn set_user(&mut self, user: &str) {
         self.user = user.into();
-    }
-
-    /// Returns MariaDB's count of the commits that have ended without an acknowledgement, as of the last reading.
-    pub fn unacknowledged_commits(&self) -> Option<u64> {
-        self.unacknowledged_commits
     }
 
     /// Returns the server's profile, if it has been read.
@@ -198,7 +192,6 @@ impl FactsReader {
                 Box::pin(worker_errors::add(session, &mut facts, remaining())).await?;
                 let results = parse::PartResults::new(profile.flavor, statements, &response.sets);
                 let commits = commits::read(&results);
-                self.unacknowledged_commits = parse::unacknowledged_commits(&results);
                 return Ok(Reading { facts, lacking: self.lacking.clone(), commits });
             };
             let Some((part, sql)) = statements.get(response.sets.len()) else { return Err(error.into()) };

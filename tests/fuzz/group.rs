@@ -91,9 +91,6 @@ impl Probe for IdleProbe {
     fn inspect_now(&self) {}
     fn set_priority(&self, _: Priority) {}
     fn log_in_again(&self) {}
-    fn findings(&self) -> quorate_probe::Findings {
-        quorate_probe::Findings::default()
-    }
     fn hung_up_ago(&self) -> Option<Duration> {
         None
     }

@@ -482,7 +482,7 @@ proptest! {
         for outcome in runtime().block_on(join_all(scripts.into_iter().map(first_probe))) {
             match outcome {
                 Outcome::Answered { facts, .. } => check_facts(&facts)?,
-                Outcome::Failed(why) | Outcome::Closed(why) => check_result(Err(why))?,
+                Outcome::Failed(why) | Outcome::Closed { why, .. } => check_result(Err(why))?,
                 _ => {}
             }
         }

@@ -115,10 +115,10 @@ async fn a_closed_idle_connection_is_reported_at_once(install: Install) {
     // The next probe is 30 s away, so only the closed connection can reveal the crash.
     server.kill();
     let end = watch.next().await;
-    assert!(matches!(end.outcome, Outcome::Closed(_)), "{end:?}");
+    assert!(matches!(end.outcome, Outcome::Closed { .. }), "{end:?}");
     // A dying process may still accept and reset a connection, and the kernel may drop one that it accepted
     // while the port was closing.
-    let dialled = watch.until("a new dial", |event| !matches!(event.outcome, Outcome::Closed(_))).await;
+    let dialled = watch.until("a new dial", |event| !matches!(event.outcome, Outcome::Closed { .. })).await;
     assert!(matches!(dialled.outcome, Outcome::Refused | Outcome::Silent(_)) && dialled.fresh, "{dialled:?}");
 
     let urgent = watch.handle.urgent(WAIT_TIMEOUT).await.expect("an urgent answer");

@@ -138,6 +138,7 @@ pub fn facts(server: usize, now: &Server) -> ServerFacts {
         replication_group: None,
         routine: None,
         replica_connections: None,
+        unacknowledged_commits: None,
     }
 }
 

@@ -35,7 +35,7 @@ impl LastSeen {
                 }
                 self.answered = Some(now);
             }
-            Outcome::Refused | Outcome::ShuttingDown(_) | Outcome::Closed(_) => self.gone = Some(now),
+            Outcome::Refused | Outcome::ShuttingDown(_) | Outcome::Closed { .. } => self.gone = Some(now),
             _ => {}
         }
     }

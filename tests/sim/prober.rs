@@ -71,7 +71,6 @@ struct Prober {
     urgents: Vec<UrgentProbe>,
     wake_at: u64,
     sampler: CommitSampler,
-    findings: quorate_probe::Findings,
 }
 
 /// All probers, and what they saw.
@@ -116,12 +115,6 @@ impl Probe for SimProbe {
 
     fn set(&self, settings: ProbeSettings) {
         self.sim.with(|world| world.reschedule(self.id, |schedule, now| schedule.set(settings, now)));
-    }
-
-    fn findings(&self) -> quorate_probe::Findings {
-        self.sim
-            .with(|world| world.probers.probers.get(&self.id).map(|prober| prober.findings))
-            .unwrap_or_default()
     }
 
     fn discard(&self) {
@@ -170,7 +163,6 @@ impl World {
             urgents: Vec::new(),
             wake_at: u64::MAX,
             sampler: CommitSampler::default(),
-            findings: quorate_probe::Findings::default(),
         };
         self.probers.next += 1;
         let id = self.probers.next;
@@ -354,7 +346,7 @@ impl World {
             prober.schedule.inventoried(now);
         }
         prober.schedule.not_reset();
-        let lost = matches!(outcome, Outcome::Closed(_) | Outcome::Silent(_));
+        let lost = matches!(outcome, Outcome::Closed { .. } | Outcome::Silent(_));
         prober.persistent = if lost { PersistentConnection::None } else { PersistentConnection::Idle(line) };
         let mut events = vec![prober.event(seq, began, now, false, outcome)];
         if let Some(server) = prober.server.filter(|_| answered && inventory && self.inspects) {
@@ -412,7 +404,7 @@ impl World {
                         Outcome::Answered { facts, .. } => {
                             facts.connections.is_none_or(|(used, limit)| used <= limit)
                         }
-                        other => !matches!(other, Outcome::Closed(_)),
+                        other => !matches!(other, Outcome::Closed { .. }),
                     };
                     world.on_fresh_ended(id, seq, outcome, usable);
                 });
@@ -435,7 +427,7 @@ impl World {
         let fresh = prober.fresh.remove(at);
         let answered = matches!(outcome, Outcome::Answered { .. });
         match &outcome {
-            Outcome::Closed(_) => prober.schedule.reset(!prober.urgents.is_empty(), now),
+            Outcome::Closed { .. } => prober.schedule.reset(!prober.urgents.is_empty(), now),
             _ => prober.schedule.not_reset(),
         }
         let mut events = vec![prober.event(seq, fresh.began, now, true, outcome)];
@@ -475,7 +467,7 @@ impl World {
         }
         prober.persistent = PersistentConnection::None;
         prober.seq += 1;
-        let mut events = vec![prober.event(prober.seq, now, now, false, Outcome::Closed(why))];
+        let mut events = vec![prober.event(prober.seq, now, now, false, closed(why))];
         self.start_fresh(id, false);
         if let Some(prober) = self.probers.probers.get_mut(&id) {
             prober.schedule.began(now);
@@ -485,12 +477,6 @@ impl World {
     }
 
     fn emit_probe_events(&mut self, id: u64, events: &mut Vec<ProbeEvent>) {
-        for event in events.iter().filter(|event| !event.fresh) {
-            if let (Outcome::Closed(why), Some(prober)) = (&event.outcome, self.probers.probers.get_mut(&id))
-            {
-                prober.findings.was_closed_in_order = why.ends_with("end of stream");
-            }
-        }
         let now = self.now;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let mut silent_round = false;
@@ -543,8 +529,10 @@ impl Prober {
         let mut silent = false;
         for mut urgent in std::mem::take(&mut self.urgents) {
             let responded = event.outcome.server_responded();
-            let inconclusive =
-                matches!(event.outcome, Outcome::Silent(_) | Outcome::Closed(_) | Outcome::Unreachable(_));
+            let inconclusive = matches!(
+                event.outcome,
+                Outcome::Silent(_) | Outcome::Closed { .. } | Outcome::Unreachable(_)
+            );
             if !inconclusive && (responded || event.seq >= urgent.seq) {
                 let _ = urgent.answer.send(event.clone());
                 silent |= !responded;
@@ -572,9 +560,13 @@ impl Prober {
     }
 }
 
+fn closed(why: String) -> Outcome {
+    Outcome::Closed { is_orderly: why.ends_with("end of stream"), why }
+}
+
 fn read(answer: Result<Answer, String>, sampler: Option<&mut CommitSampler>) -> Outcome {
     match answer {
-        Err(why) => Outcome::Closed(why),
+        Err(why) => closed(why),
         Ok(Answer { error: Some(error), .. }) => Outcome::Failed(error.message),
         Ok(answer) => {
             let mut replies = answer.replies.into_iter();

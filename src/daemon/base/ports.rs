@@ -233,8 +233,6 @@ pub trait Probe: Send + Sync + 'static {
     fn discard(&self);
     /// Replaces the connection, so that the probes use the current account.
     fn log_in_again(&self);
-    /// Returns what the prober has found besides its events.
-    fn findings(&self) -> quorate_probe::Findings;
     /// Returns how long ago the server closed this node's idle executor session in order.
     fn hung_up_ago(&self) -> Option<Duration>;
     /// Sets the heartbeat table or query from which lag is measured. `None` stops the measurement.

@@ -64,6 +64,7 @@ fn facts(version: Version, sets: &[ResultSet]) -> Result<ServerFacts, SessionErr
         replication_group: None,
         routine: None,
         replica_connections: None,
+        unacknowledged_commits: None,
     })
 }
 

@@ -108,6 +108,7 @@ pub(super) fn facts(
         }),
         routine: super::inventory::read(&results),
         replica_connections: status.number("slave_connections"),
+        unacknowledged_commits: status.number("rpl_semi_sync_master_no_tx"),
         replication_group: results
             .get(Part::ReplicationGroup)
             .zip(profile.replication_group)
@@ -148,11 +149,6 @@ fn durability(profile: &Profile, row: &Row<'_>) -> Option<(u32, u32)> {
 fn before_the_oldest_binlog(results: &PartResults<'_>) -> Option<GtidSet> {
     let list = results.get(Part::Purged)?.rows().find(|row| row.get("event_type") == Some("Gtid_list"))?;
     results.gtids(list.get("info")?.strip_prefix('[')?.strip_suffix(']')?).ok()
-}
-
-/// Returns how many commits have ended on MariaDB without a semi-sync acknowledgement.
-pub(super) fn unacknowledged_commits(results: &PartResults<'_>) -> Option<u64> {
-    Status(results.get(Part::Status)).number("rpl_semi_sync_master_no_tx")
 }
 
 /// Status variables, looked up by name in any case.

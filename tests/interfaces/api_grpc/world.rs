@@ -356,6 +356,7 @@ fn facts(n: u32, source: Option<u32>) -> ServerFacts {
         replication_group: None,
         routine: None,
         replica_connections: None,
+        unacknowledged_commits: None,
     }
 }
 

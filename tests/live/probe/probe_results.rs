@@ -142,7 +142,7 @@ async fn a_shutdown_is_reported(install: Install) {
     let _ = admin.query_drop("SHUTDOWN").await;
     let ended = watch.until("a failed probe", |event| !is_answer(event)).await;
     eprintln!("{:?}", ended.outcome);
-    assert!(matches!(ended.outcome, Outcome::Closed(_) | Outcome::ShuttingDown(_)), "{ended:?}");
+    assert!(matches!(ended.outcome, Outcome::Closed { .. } | Outcome::ShuttingDown(_)), "{ended:?}");
     watch.handle.set(ProbeSettings { interval: Duration::from_millis(50), ..slow() });
     watch.until("a refusal", |event| event.outcome == Outcome::Refused).await;
 }

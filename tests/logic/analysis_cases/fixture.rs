@@ -218,5 +218,6 @@ fn facts(identity: Identity, channels: Vec<Channel>) -> ServerFacts {
         replication_group: None,
         routine: None,
         replica_connections: None,
+        unacknowledged_commits: None,
     }
 }

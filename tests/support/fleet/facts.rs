@@ -91,6 +91,7 @@ impl SimServer {
             replication_group: None,
             routine: None,
             replica_connections: None,
+            unacknowledged_commits: None,
         }
     }
 

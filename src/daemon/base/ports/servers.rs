@@ -411,10 +411,6 @@ impl Probe for ServerProbe {
         self.shared.executor.hung_up_ago(self.target.server.as_ref()?)
     }
 
-    fn findings(&self) -> quorate_probe::Findings {
-        self.probe.findings()
-    }
-
     fn log_in_again(&self) {
         self.probe.log_in_again();
     }

@@ -53,7 +53,7 @@ impl Observer {
         let at_ms = (ended_ms + self.stalls.since(ended_ms)).min(self.now_ms);
         let is_primary = watch.primary.as_ref() == Some(server);
         if let Some(watched) = watch.servers.get_mut(server)
-            && let Some(has_hung_up) = event.has_hung_up(|| watched.probe.findings().was_closed_in_order)
+            && let Some(has_hung_up) = event.has_hung_up()
         {
             watched.watch.has_hung_up = has_hung_up;
             if !has_hung_up {
@@ -87,7 +87,7 @@ impl Observer {
             Outcome::Silent(silence) => {
                 (ProbeResult::Silent { greeted: event.fresh && silence.greeted }, None, None)
             }
-            Outcome::Closed(_) => (ProbeResult::Closed, None, None),
+            Outcome::Closed { .. } => (ProbeResult::Closed, None, None),
             Outcome::TooManyConnections(_) => (ProbeResult::TooManyConnections, None, None),
             Outcome::ShuttingDown(_) => (ProbeResult::ShuttingDown, None, None),
             Outcome::AccessDenied(why) | Outcome::OfflineMode(why) => {
@@ -262,7 +262,7 @@ impl Observer {
             }
             observation.pending_commits.record(commits.as_ref(), position_moved, at_ms);
             let is_protected = is_primary && cluster.desired.semi_sync.acks().is_some();
-            let count = watched.probe.findings().unacknowledged_commits.filter(|_| is_protected);
+            let count = facts.unacknowledged_commits.filter(|_| is_protected);
             observation.pending_commits.record_unacknowledged(count, at_ms);
             if let Some(replaced_ms) = was_primary_in.and(watched.watch.replaced_ms) {
                 watch.note_inherited_transactions(server, at_ms.saturating_sub(replaced_ms));

@@ -226,14 +226,13 @@ async fn an_urgent_probe_gets_back_the_time_that_a_stall_took() {
 #[tokio::test(start_paused = true)]
 async fn only_an_orderly_close_shows_that_a_server_has_hung_up() {
     let fixture = Fixture::healthy().await;
-    for (outcome, was_closed_in_order, count) in [
-        (Outcome::Closed("end of stream".into()), false, 0),
-        (Outcome::Refused, false, 0),
-        (Outcome::Closed(String::new()), true, 1),
-        (Outcome::Refused, true, 1),
-        (answered(samples::facts(Flavor::MySql, 3)), true, 0),
+    for (outcome, count) in [
+        (Outcome::Closed { why: "end of stream".into(), is_orderly: false }, 0),
+        (Outcome::Refused, 0),
+        (Outcome::Closed { why: String::new(), is_orderly: true }, 1),
+        (Outcome::Refused, 1),
+        (answered(samples::facts(Flavor::MySql, 3)), 0),
     ] {
-        fixture.fakes.requests().findings.was_closed_in_order = was_closed_in_order;
         fixture.result(3, outcome.clone()).await;
         assert_eq!(fixture.observer.views().hung_up(&fixture.cluster).len(), count, "{outcome:?}");
     }
@@ -242,7 +241,7 @@ async fn only_an_orderly_close_shows_that_a_server_has_hung_up() {
 #[tokio::test(start_paused = true)]
 async fn a_lack_of_files_is_no_silence_of_the_primary() {
     let mut fixture = Fixture::healthy().await;
-    fixture.result(1, Outcome::Closed(String::new())).await;
+    fixture.result(1, Outcome::Closed { why: String::new(), is_orderly: false }).await;
     let mut labels = Vec::new();
     for _ in 0..30 {
         fixture.result(1, Outcome::Exhausted(Resource::Files)).await;

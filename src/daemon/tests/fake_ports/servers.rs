@@ -229,10 +229,6 @@ impl Probe for NoProbe {
 
     fn log_in_again(&self) {}
 
-    fn findings(&self) -> quorate_probe::Findings {
-        quorate_probe::Findings::default()
-    }
-
     fn hung_up_ago(&self) -> Option<Duration> {
         None
     }

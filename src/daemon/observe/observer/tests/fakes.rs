@@ -59,7 +59,6 @@ pub struct Requests {
     /// The number of calls that close connections.
     pub closed: usize,
     pub state_reads: usize,
-    pub findings: quorate_probe::Findings,
 }
 
 pub struct Fakes {
@@ -253,9 +252,6 @@ impl Probe for FakeProbe {
         self.requests.lock().unwrap().reprobed.push(self.server.clone());
     }
     fn inventory_now(&self) {}
-    fn findings(&self) -> quorate_probe::Findings {
-        self.requests.lock().unwrap().findings
-    }
     fn set(&self, _: ProbeSettings) {}
     fn discard(&self) {
         self.requests.lock().unwrap().closed += 1;
