@@ -1,13 +1,17 @@
 //! A step, which is one action on one server, and its possible results.
 
 pub mod position;
+mod report;
 mod server_command;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::server_command::ServerCommand;
+pub use self::{
+    report::{Blocker, BlockerKind, FenceFindings, Finding, StepReport},
+    server_command::ServerCommand,
+};
 use crate::legacy::{DONE, UNKNOWN};
 use crate::structure::{Member, Target};
 use quorate_model::{
@@ -62,18 +66,12 @@ pub enum Action {
     /// Stop the receiver, so that it acknowledges nothing more, and report the GTID sets read *after* the
     /// stop. On MariaDB a stopped applier is started first if relay log is unapplied, because that relay log
     /// is deleted once both threads have been stopped.
-    StopReceiver {
-        channel: String,
-    },
+    StopReceiver { channel: String },
     /// Start the receiver. Reverses `StopReceiver`.
-    StartReceiver {
-        channel: String,
-    },
+    StartReceiver { channel: String },
     /// Stop and immediately start the receiver of a canary replica. Refused if the receiver or the applier is
     /// not running or, on MariaDB, if received transactions are unapplied.
-    RestartReceiver {
-        channel: String,
-    },
+    RestartReceiver { channel: String },
     /// Read the server's current facts.
     ReadFacts,
     /// Make the server reject client writes, killing any sessions that block this. The statements depend on
@@ -90,17 +88,11 @@ pub enum Action {
     },
     /// Wait until the relay log is applied and the executed set contains `until`. Starts the applier if it is
     /// stopped.
-    Drain {
-        channel: String,
-        until: GtidSet,
-    },
+    Drain { channel: String, until: GtidSet },
     /// Run the applier without its delay, keeping the relay log, and wait briefly for it to reach `until`.
     /// Changes nothing if `until` is already executed. Succeeds whenever the applier is running: the facts
     /// show its progress.
-    ApplyRelayLog {
-        channel: String,
-        until: GtidSet,
-    },
+    ApplyRelayLog { channel: String, until: GtidSet },
     /// Undo the changes that `ApplyRelayLog` made to the channel.
     RestoreDelay {
         channel: String,
@@ -180,9 +172,7 @@ pub enum Action {
     Tend(ServerCommand),
     /// List client sessions that hold table locks, or whose statement or transaction is older than
     /// `older_than_ms`.
-    ListBlockers {
-        older_than_ms: u64,
-    },
+    ListBlockers { older_than_ms: u64 },
     /// Kill client sessions with open transactions. Never kills Quorate's own sessions or replication
     /// threads.
     KillWriters,
@@ -200,64 +190,39 @@ pub enum Action {
     /// Read the end of the server's own binlogs.
     ReadPosition,
     /// Receive up to `until`, stop the receiver, apply every complete transaction, and read the coordinates. For a
-    /// server without channels, `until` is in its own binlogs, and the report is `unmatched` if they do not end there.
-    DrainByPosition {
-        channel: String,
-        until: Option<Coordinates>,
-    },
+    /// server without channels, `until` is in its own binlogs, and the step finds [`Finding::OtherBinlogEnd`] if they
+    /// do not end there.
+    DrainByPosition { channel: String, until: Option<Coordinates> },
+    /// Point the server at a source by file and offset. May find [`Finding::NoPosition`].
     PointByPosition(Box<position::Follow>),
-    /// Fetch the transactions that a crashed MariaDB primary has trimmed from its binlog. The report is `unmatched` if the
-    /// server may have lost them in another way.
-    RefetchTrimmed {
-        channel: String,
-        options: SourceOptions,
-        trimmed: String,
-    },
+    /// Fetch the transactions that a crashed MariaDB primary has trimmed from its binlog. May find
+    /// [`Finding::NotOnlyTrimmed`].
+    RefetchTrimmed { channel: String, options: SourceOptions, trimmed: String },
     /// Fence a MySQL server that is shutting down, and disconnect its replicas. Refused if the server is not shutting
     /// down, a commit is under way, or it has committed more than the GTID set `held`.
-    FenceStopping {
-        held: String,
-    },
+    FenceStopping { held: String },
     /// Stop and remove the outside channel.
     RemoveOutside,
     /// Create the outside channel if it is missing, and start it unless an operator had stopped it.
     StartOutside,
-    /// Look for a clean shutdown of MySQL from this binlog on, or else in the last closed one. The report is `unmatched`
-    /// unless there was none.
-    FindShutdown {
-        from: Option<String>,
-    },
-    /// Find out whether the server's earlier run has left its tables behind its binlog. The report is `unmatched` if it may
-    /// have. A MariaDB server that `was_replica` can show by its `gtid_slave_pos` that it has fetched the difference again.
-    /// The run in question had not ended before the binlog with the number `from_binlog`.
-    FindCrash {
-        from_binlog: Option<u32>,
-        was_replica: bool,
-    },
-    /// Compare a replica with a drained candidate that had another source, by their Pseudo-GTID markers. The report is
-    /// `unmatched` if the replica has more. The step is refused if neither order can be proved.
-    FindLead {
-        channel: String,
-        candidate: Target,
-    },
+    /// Look for a clean shutdown of MySQL from this binlog on, or else in the last closed one. May find
+    /// [`Finding::PossibleShutdown`].
+    FindShutdown { from: Option<String> },
+    /// Find out whether the server's earlier run has left its tables behind its binlog. If it may have, the step finds
+    /// [`Finding::PossibleCrash`]. A MariaDB server that `was_replica` can show by its `gtid_slave_pos` that it has fetched
+    /// the difference again. The run in question had not ended before the binlog with the number `from_binlog`.
+    FindCrash { from_binlog: Option<u32>, was_replica: bool },
+    /// Compare a replica with a drained candidate that had another source, by their Pseudo-GTID markers. May find
+    /// [`Finding::Lead`]. The step is refused if neither order can be proved.
+    FindLead { channel: String, candidate: Target },
     /// Restart a receiver that has nothing unapplied, or only start one that has stopped.
-    Reconnect {
-        channel: String,
-        only_start: bool,
-    },
+    Reconnect { channel: String, only_start: bool },
     /// Restart a receiver that is waiting for its next attempt to connect.
-    RetryNow {
-        channel: String,
-    },
+    RetryNow { channel: String },
     /// Start both threads of a channel whose applier is stopped, without waiting for the connection.
-    StartReplication {
-        channel: String,
-    },
+    StartReplication { channel: String },
     /// Change `max_connections`, unless something else has changed it since it was read as `from`.
-    SetConnectionLimit {
-        from: u32,
-        to: u32,
-    },
+    SetConnectionLimit { from: u32, to: u32 },
 }
 
 impl Action {
@@ -360,29 +325,6 @@ impl fmt::Display for Step {
 pub const SESSIONLESS_TRANSACTIONS: &str =
     "SELECT trx_id AS id FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id=0";
 
-/// The [`Blocker`] kind for prepared XA transactions, which can be committed despite any fence.
-pub const PREPARED_XA: &str = crate::legacy::PREPARED_XA;
-
-/// The [`Blocker`] kind for scheduled events that Quorate's account is not allowed to see. It is only a
-/// warning.
-pub const UNSEEN_EVENTS: &str = "unseen events";
-
-/// A client session that would block a switchover.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Blocker {
-    /// Connection id.
-    pub id: u64,
-    pub user: String,
-    /// The client's host.
-    pub host: String,
-    /// How long the statement or transaction has been running.
-    pub for_ms: u64,
-    /// The statement, cut to 200 characters. It may contain literal values, so only operators may see it.
-    pub statement: String,
-    /// `statement`, `transaction`, `table lock`, [`PREPARED_XA`] or [`UNSEEN_EVENTS`].
-    pub kind: String,
-}
-
 /// Binlog coordinates, with the Pseudo-GTID marker and offset that identify the same event on other servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkerPosition {
@@ -402,54 +344,6 @@ pub struct CoordinatePair {
     pub applied: Coordinates,
     /// The end of the replica's own binlogs.
     pub written: Coordinates,
-}
-
-/// The data that a successful step returns.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct StepReport {
-    /// The facts read at the end of the step on the same session, if the action reads them.
-    pub facts: Option<Box<ServerFacts>>,
-    /// Sessions found by `ListBlockers`.
-    pub blockers: Vec<Blocker>,
-    /// The number of sessions that were killed.
-    pub killed: u32,
-    /// A human-readable note for the history. Never contains a secret.
-    pub note: String,
-    /// Why writes would block if the server were made writable now. Set only by actions that check for locks.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub held_off: Option<String>,
-    /// The result of `FindPlace`, if the position was found.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub place: Option<MarkerPosition>,
-    /// The coordinates read by [`ServerCommand::Stand`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stand: Option<CoordinatePair>,
-    /// The transaction that a MySQL applier has received only in part, if it has nothing else left to apply. Set
-    /// by `StopReceiver` and `Drain`. For a `Fence`, see [`StepEnd::committed_before_fence`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub incomplete_transaction: Option<Box<GtidSet>>,
-    /// Absent in the reports of earlier releases. Read it through [`Self::fence_findings`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fence: Option<FenceFindings>,
-    /// Why `PointByPosition` has left the source unchanged, if no retry can find the position.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unmatched: Option<Box<str>>,
-}
-
-/// What a step that makes a server read-only has met.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct FenceFindings {
-    /// Statements or commits blocked `read_only`, so the fence disconnected the clients.
-    pub was_blocked: bool,
-    /// The server has prepared XA transactions, which can be committed despite the fence.
-    pub has_prepared_xa: bool,
-}
-
-impl StepReport {
-    pub fn fence_findings(&self) -> FenceFindings {
-        self.fence.unwrap_or_else(|| crate::legacy::fence_findings(&self.note))
-    }
 }
 
 /// The result of a step. A timeout counts as unknown, because the statement may still take effect.
@@ -476,10 +370,12 @@ impl StepEnd {
         matches!(self, Self::Done(_))
     }
 
-    /// Returns what a MariaDB server had committed when a `Fence` began to kill the commits that waited for an
-    /// acknowledgement. No client has seen a later transaction succeed.
+    /// Returns [`StepReport::committed_before_fence`] of a successful step.
     pub(crate) fn committed_before_fence(&self) -> Option<&GtidSet> {
-        self.incomplete_transaction()
+        match self {
+            Self::Done(report) => report.committed_before_fence.as_deref(),
+            _ => None,
+        }
     }
 
     /// Returns the transaction that the step found to be received only in part.

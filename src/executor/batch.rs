@@ -492,8 +492,8 @@ impl<'a> StepRun<'a> {
                 StepEnd::Done(StepReport {
                     note,
                     held_off,
-                    incomplete_transaction: incomplete_transaction.or(report.incomplete_transaction),
-                    fence: Some(self.fence),
+                    incomplete_transaction,
+                    fence: self.fence,
                     ..report
                 })
             }

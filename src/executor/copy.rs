@@ -127,7 +127,7 @@ impl Executor {
             true => self.clone_access(address).await?,
             false => CopyAccess::default(),
         };
-        for_clone.file_settings.extend(variables(&files));
+        for_clone.variables.extend(variables(&files));
         Ok(CopyAccess {
             has_clone_plugin: is_on("plugin"),
             has_performance_schema: is_on("performance_schema"),
@@ -146,7 +146,6 @@ impl Executor {
     /// Reads the parts of [`CopyAccess`] that only a server with the CLONE plugin has.
     async fn clone_access(&self, address: &Address) -> Result<CopyAccess, SessionError> {
         let names = CloneSettings::PERSISTED.map(|(name, _)| literal(name)).join(",");
-        let (plugin, collation) = (literal(CopyAccess::PLUGIN), literal(CopyAccess::COLLATION));
         let sql = format!(
             "SELECT VARIABLE_NAME AS variable_name, VARIABLE_VALUE AS value FROM performance_schema.persisted_variables \
              WHERE VARIABLE_NAME IN ({names}); \
@@ -158,21 +157,28 @@ impl Executor {
              EXISTS(SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_TYPE='KEYRING' AND PLUGIN_STATUS='ACTIVE') \
              /*!80024 OR EXISTS(SELECT 1 FROM performance_schema.keyring_component_status) */ AS keyring; \
              SHOW GLOBAL STATUS WHERE Variable_name IN ('Innodb_redo_log_enabled','Ssl_server_not_after'); \
-             SELECT CONCAT({plugin},PLUGIN_NAME) AS variable_name, '' AS value FROM information_schema.PLUGINS \
-             WHERE PLUGIN_STATUS='ACTIVE' \
-             UNION ALL SELECT CONCAT({collation},COLLATION_NAME), '' FROM information_schema.COLLATIONS"
+             SELECT 'plugin' AS kind, PLUGIN_NAME AS name FROM information_schema.PLUGINS WHERE PLUGIN_STATUS='ACTIVE' \
+             UNION ALL SELECT 'collation', COLLATION_NAME FROM information_schema.COLLATIONS"
         );
         let [persisted, flags, status, installed] =
             self.query_once::<4>(address, &sql, TABLES_TIMEOUT).await?;
         let is_on = |name| flags.first().and_then(|row| row.switch(name)) == Some(true);
-        let mut persisted = variables(&persisted);
-        persisted.extend(donor_list(&flags).map(|list| (CloneSettings::DONOR_LIST.to_owned(), list)));
+        let listed = |kind| {
+            let rows = installed.rows().filter(|row| row.get("kind") == Some(kind));
+            rows.map(|row| row.sanitized("name", TEXT_MAX)).collect()
+        };
         Ok(CopyAccess {
-            file_settings: variables(&status).into_iter().chain(variables(&installed)).collect(),
+            variables: variables(&status),
+            plugins: listed("plugin"),
+            collations: listed("collation"),
             is_encrypted: is_on("encrypted"),
             runs_events: is_on("runs_events"),
             has_keyring: is_on("keyring"),
-            settings: Some(CloneSettings { persisted, is_scheduler_on: is_on("scheduler") }),
+            settings: Some(CloneSettings {
+                persisted: variables(&persisted),
+                donor_list: donor_list(&flags),
+                is_scheduler_on: is_on("scheduler"),
+            }),
             ..CopyAccess::default()
         })
     }

@@ -8,7 +8,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use self::inherited::InheritedGtids;
 use super::{Executor, NOT_POISONED};
 use quorate_model::{
-    access::{Access, MARKER_FOUND},
+    access::Access,
     address::Address,
     replication_tls::{ReplicationTls, TlsOptions},
     server::ServerId,
@@ -87,9 +87,7 @@ impl Executor {
         let replication = tried.then_some(&replication);
         let mut found =
             access::check_access(address, &credentials.account, replication, options.node, within).await?;
-        if options.checkpoints.has_marker(address) {
-            found.settings.push((MARKER_FOUND.to_owned(), "ON".to_owned()));
-        }
+        found.has_marker = options.checkpoints.has_marker(address);
         let found = known.record(address, found, tried);
         if let Some(grants) = &found.grants {
             let sessions = self.sessions.lock().expect(NOT_POISONED);

@@ -2,28 +2,11 @@
 //! failover will depend on. The check runs while the cluster is healthy.
 
 use super::{
-    address::Address,
     channel_setup::ChannelSetup,
     grants::Grants,
-    replication_tls::TlsOptions,
+    gtid::GtidSet,
     server::{Flavor, Version},
 };
-
-/// The name prefix of MySQL's persisted variables in [`Access::settings`].
-pub const PERSISTED: &str = "persisted_value_of_";
-/// The name in [`Access::settings`] of the `read_only` value that comes from MariaDB's configuration files.
-pub const CONFIGURED_READ_ONLY: &str = "configured_read_only";
-/// The name in [`Access::settings`] that is present if the semi-sync variables say `master` and `slave`.
-pub const OLD_SEMI_SYNC_NAMES: &str = "old_semi_sync_names";
-/// The name in [`Access::settings`] that is present if this node has found a Pseudo-GTID marker on the replica.
-pub const MARKER_FOUND: &str = "pseudo_gtid_marker_found";
-/// The name in [`Access::settings`] that is present if this node has seen a replica write heartbeats of its own. The value
-/// is the GTID of the last other transaction that the replica wrote, or empty.
-pub const OWN_WRITES_BESIDE_HEARTBEATS: &str = "own_writes_beside_heartbeats";
-/// The name in [`Access::settings`] of the JSON behind [`Access::channel_setups`].
-pub const CHANNEL_SETUPS: &str = "channel_setups";
-/// The name in [`Access::settings`] that is present if a channel has received nothing since its relay log was discarded.
-pub const UNUSED_RELAY_LOG: &str = "unused_relay_log";
 
 /// MySQL's error number for a replication password that a channel cannot store.
 pub const PASSWORD_TOO_LONG: u16 = 3056;
@@ -46,9 +29,9 @@ pub struct Access {
     pub offers_tls: bool,
     /// `@@require_secure_transport`.
     pub demands_tls: bool,
-    /// The server's replication connections. For a primary, the last ones that this node saw while it was a
+    /// The configuration of the server's channels. For a primary, the last ones that this node saw while it was a
     /// replica.
-    pub channels: Vec<ChannelConnection>,
+    pub channels: Vec<ChannelSetup>,
     /// Whether the server has enabled scheduled events.
     pub has_events: bool,
     /// Mechanisms outside Quorate that can re-point this server to another source.
@@ -57,16 +40,20 @@ pub struct Access {
     pub clock_off_ms: Option<i64>,
     /// The server variables that the checks use, under their newer names (`replica`, `source`).
     pub settings: Vec<(String, String)>,
-}
-
-/// The connection settings of a replication channel, without the password.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChannelConnection {
-    pub source: Address,
-    /// The account that the channel uses on the source.
-    pub user: String,
-    /// The TLS options, or `None` if the channel is not encrypted.
-    pub tls: Option<TlsOptions>,
+    /// Those variables in MySQL's `mysqld-auto.cnf` that concern read-only and semi-sync, under their newer names.
+    pub persisted: Vec<(String, String)>,
+    /// Whether MariaDB reports that `read_only=ON` comes from its configuration. It reports that only until the
+    /// variable is changed with `SET GLOBAL`.
+    pub is_configured_read_only: bool,
+    /// Whether the semi-sync variables say `master` and `slave`.
+    pub has_old_semi_sync_names: bool,
+    /// Whether this node has found a Pseudo-GTID marker on the replica.
+    pub has_marker: bool,
+    /// Whether a channel has received nothing since its relay log was discarded.
+    pub has_unused_relay_log: bool,
+    /// Present if this node has seen the replica write heartbeats of its own: the last other transaction that it wrote,
+    /// or the empty set.
+    pub writes_beside_heartbeats: Option<GtidSet>,
 }
 
 /// A mechanism outside Quorate that re-points replicas automatically.
@@ -113,6 +100,30 @@ impl Login {
 }
 
 impl Access {
+    /// Returns the result of a check that has read nothing but the server's greeting.
+    pub fn new(flavor: Flavor, version: Version) -> Self {
+        Self {
+            flavor,
+            version,
+            account: String::new(),
+            grants: None,
+            replication: Login::Unknown { why: String::new() },
+            offers_tls: false,
+            demands_tls: false,
+            channels: Vec::new(),
+            has_events: false,
+            movers: Vec::new(),
+            clock_off_ms: None,
+            settings: Vec::new(),
+            persisted: Vec::new(),
+            is_configured_read_only: false,
+            has_old_semi_sync_names: false,
+            has_marker: false,
+            has_unused_relay_log: false,
+            writes_beside_heartbeats: None,
+        }
+    }
+
     /// Returns whether replicas would certainly be unable to replicate from this server if it became the
     /// primary.
     pub fn rejects_replicas(&self) -> bool {
@@ -137,19 +148,23 @@ impl Access {
 
     /// Returns the value of a variable in MySQL's `mysqld-auto.cnf`.
     pub fn persisted(&self, name: &str) -> Option<&str> {
-        self.setting(&format!("{PERSISTED}{name}"))
+        value_of(&self.persisted, name)
     }
 
-    /// Returns whether MariaDB reports that `read_only=ON` comes from its configuration. MariaDB reports that
-    /// only until the variable is changed with `SET GLOBAL`.
-    pub fn is_configured_read_only(&self) -> bool {
-        matches!(self.setting(CONFIGURED_READ_ONLY), Some("ON" | "NO_LOCK" | "NO_LOCK_NO_ADMIN"))
+    /// Returns [`Self::channels`] as far as they can serve as a model for new ones, which a binlog server's cannot.
+    pub fn channel_setups(&self) -> &[ChannelSetup] {
+        if self.version.is_binlog_server() { &[] } else { &self.channels }
     }
 
-    /// Returns the configuration of the server's channels. For a server without any, returns the last ones that this
-    /// node has seen.
-    pub fn channel_setups(&self) -> Vec<ChannelSetup> {
-        self.setting(CHANNEL_SETUPS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    /// Returns whether both checks have found the server configured alike, and in the same state of replication.
+    pub fn has_same_configuration(&self, other: &Self) -> bool {
+        let flags = |it: &Self| {
+            (it.is_configured_read_only, it.has_old_semi_sync_names, it.has_marker, it.has_unused_relay_log)
+        };
+        flags(self) == flags(other)
+            && (&self.settings, &self.persisted) == (&other.settings, &other.persisted)
+            && self.channel_setups() == other.channel_setups()
+            && self.writes_beside_heartbeats == other.writes_beside_heartbeats
     }
 
     /// Returns whether MariaDB runs with `init_rpl_role=SLAVE`. After a crash, it then removes the transactions from its
@@ -165,6 +180,10 @@ impl Access {
 
     /// Returns the value of a server variable, if it was read.
     pub fn setting(&self, name: &str) -> Option<&str> {
-        self.settings.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        value_of(&self.settings, name)
     }
+}
+
+fn value_of<'a>(variables: &'a [(String, String)], name: &str) -> Option<&'a str> {
+    variables.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
 }

@@ -1,6 +1,6 @@
 //! What a server reports about its ability to send or receive a copy of all data, and about a running copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -19,9 +19,12 @@ pub struct CopyAccess {
     pub user_tables: Vec<String>,
     /// Some of those tables whose rows CLONE would not copy, each with its engine.
     pub non_innodb_tables: Vec<String>,
-    /// The settings with which data files are created, and everything else that a copy tool checks by name: variables,
-    /// status variables, and on MySQL the active plugins and the collations, each after its prefix.
-    pub file_settings: BTreeMap<String, String>,
+    /// The variables and status variables that a copy tool checks, such as those with which data files are created.
+    pub variables: BTreeMap<String, String>,
+    /// The active plugins (MySQL).
+    pub plugins: BTreeSet<String>,
+    /// The collations (MySQL).
+    pub collations: BTreeSet<String>,
     /// Whether the server has encrypted InnoDB tablespaces (MySQL).
     pub is_encrypted: bool,
     /// Whether its scheduler is waiting to run an event.
@@ -33,11 +36,12 @@ pub struct CopyAccess {
 }
 
 /// The settings of a MySQL server before a CLONE, which the reseed restores at its end.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CloneSettings {
-    /// The persisted values of those among [`CloneSettings::PERSISTED`] that had one, and the running value of
-    /// [`CloneSettings::DONOR_LIST`].
+    /// The persisted values of those among [`CloneSettings::PERSISTED`] that had one.
     pub persisted: BTreeMap<String, String>,
+    /// The running value of [`CloneSettings::DONOR_LIST`], if it was read.
+    pub donor_list: Option<String>,
     pub is_scheduler_on: bool,
 }
 
@@ -63,20 +67,9 @@ impl CloneSettings {
 }
 
 impl CopyAccess {
-    /// The prefix of a plugin in [`Self::file_settings`].
-    pub const PLUGIN: &str = "plugin ";
-    /// The prefix of a collation in [`Self::file_settings`].
-    pub const COLLATION: &str = "collation ";
-
-    /// Returns one of [`Self::file_settings`], if it was read.
+    /// Returns one of [`Self::variables`], if it was read.
     pub fn setting(&self, name: &str) -> Option<&str> {
-        self.file_settings.get(name).map(String::as_str)
-    }
-
-    /// Returns the names of the plugins or collations that this server has and `other` lacks.
-    pub fn missing_on(&self, other: &Self, prefix: &str) -> Vec<String> {
-        let missing = self.file_settings.keys().filter(|key| !other.file_settings.contains_key(*key));
-        missing.filter_map(|key| key.strip_prefix(prefix)).map(str::to_owned).collect()
+        self.variables.get(name).map(String::as_str)
     }
 
     /// Returns whether the lists of tables can be trusted. An account sees only the tables on which it has a

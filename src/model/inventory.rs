@@ -12,6 +12,10 @@ pub struct FiltersAndEvents {
     /// Scheduled events in any status. An account sees only the events of databases on which it has the
     /// `EVENT` privilege.
     pub events: Vec<ScheduledEvent>,
+    /// Whether the server is writable and has `event_scheduler=ON`, but no scheduler thread. Before MySQL 8.0.26, the
+    /// thread exits if an event is due while `super_read_only` is on, and does not restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_dead_scheduler: bool,
     /// The server's clock when the events were read, in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_at_s: Option<u64>,
@@ -36,15 +40,9 @@ impl FiltersAndEvents {
         Some(probed)
     }
 
-    /// Returns whether the server is writable and has `event_scheduler=ON`, but no scheduler thread. Before MySQL
-    /// 8.0.26, the thread exits if an event is due while `super_read_only` is on, and does not restart.
-    pub fn has_dead_scheduler(&self) -> bool {
-        self.events.iter().any(|event| event.name.is_empty())
-    }
-
-    /// Records a dead scheduler. This type is released, so the record is an event without a name, which no server has.
-    pub fn note_dead_scheduler(&mut self) {
-        self.events.push(ScheduledEvent { status: EventStatus::SchedulerOff, ..ScheduledEvent::default() });
+    /// Returns whether the server has events, or a dead scheduler, which only an event can have killed.
+    pub fn may_have_events(&self) -> bool {
+        !self.events.is_empty() || self.has_dead_scheduler
     }
 }
 

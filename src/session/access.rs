@@ -16,12 +16,8 @@ use super::{
     rows::{literal, normalize_name},
 };
 use quorate_model::{
-    access::{
-        Access, CHANNEL_SETUPS, CONFIGURED_READ_ONLY, ChannelConnection, ExternalFailover, Login,
-        OLD_SEMI_SYNC_NAMES, PASSWORD_TOO_LONG, PERSISTED, UNUSED_RELAY_LOG,
-    },
+    access::{Access, ExternalFailover, Login, PASSWORD_TOO_LONG},
     address::Address,
-    channel_setup::ChannelSetup,
     grants::Grants,
     replication_tls::TlsOptions,
     server::Flavor,
@@ -77,15 +73,10 @@ async fn read_access(
     let user_row = sets.first().and_then(ResultSet::first);
     let mut settings: Vec<(String, String)> = sets.get(1).map(settings).unwrap_or_default();
     let is_old_name = |row: Row<'_>| row.get("variable_name") == Some("rpl_semi_sync_master_timeout");
-    if sets.get(1).is_some_and(|set| set.rows().any(is_old_name)) {
-        settings.push((OLD_SEMI_SYNC_NAMES.to_owned(), "ON".to_owned()));
-    }
-    settings.extend(boot_settings(&mut session, remaining()).await?);
+    let boot = boot_settings(&mut session, remaining()).await?;
+    settings.extend(boot.status);
     let channel_setups::Channels { setups, has_unused_relay_log } =
         channel_setups::read(&mut session, remaining()).await?;
-    settings.extend(has_unused_relay_log.then(|| (UNUSED_RELAY_LOG.to_owned(), "ON".to_owned())));
-    let json = serde_json::to_string(&setups).ok().filter(|_| !setups.is_empty());
-    settings.extend(json.map(|json| (CHANNEL_SETUPS.to_owned(), json)));
     let too_long = replication.and_then(|replication| refuse_long_password(replication, session.flavor()));
     let access = Access {
         flavor: session.flavor(),
@@ -94,11 +85,18 @@ async fn read_access(
         grants: grants(&mut session, remaining()).await?,
         offers_tls: session.offers_tls(),
         demands_tls: settings.iter().any(|(name, value)| name == "require_secure_transport" && value == "ON"),
-        channels: connections(&setups),
+        channels: setups,
         has_events: !names(&mut session, EVENTS, remaining()).await?.is_empty(),
         movers: external_failovers(&mut session, remaining()).await?,
         clock_off_ms: user_row.and_then(|row| clock_offset_ms(row.number("now_s")?, sent_at)),
         settings,
+        persisted: boot.persisted,
+        is_configured_read_only: boot.is_configured_read_only,
+        has_old_semi_sync_names: sets.get(1).is_some_and(|set| set.rows().any(is_old_name)),
+        has_unused_relay_log,
+        // These two come from the binlogs, which the executor reads.
+        has_marker: false,
+        writes_beside_heartbeats: None,
         replication: match (too_long, replication) {
             (Some(refusal), _) => refusal,
             (None, Some(replication)) => {
@@ -134,18 +132,11 @@ async fn check_binlog_server(
     timeout: Duration,
 ) -> Result<Access, SessionError> {
     let access = Access {
-        flavor: session.flavor(),
-        version: session.version().clone(),
         account: quoted(&account.user),
-        grants: None,
         offers_tls: session.offers_tls(),
-        demands_tls: false,
-        channels: connections(&channel_setups::read(&mut session, timeout).await?.setups),
-        has_events: false,
-        movers: Vec::new(),
-        clock_off_ms: None,
-        settings: Vec::new(),
+        channels: channel_setups::read(&mut session, timeout).await?.setups,
         replication: Login::Unknown { why: "not tried on a binlog server".to_owned() },
+        ..Access::new(session.flavor(), session.version().clone())
     };
     session.close().await;
     Ok(access)
@@ -173,28 +164,46 @@ pub fn settings(set: &ResultSet) -> Vec<(String, String)> {
     set.rows().filter_map(read).collect()
 }
 
-/// Reads what the server can report about the settings that it starts with.
-async fn boot_settings(
-    session: &mut Session,
-    timeout: Duration,
-) -> Result<Vec<(String, String)>, SessionError> {
-    let sql = match session.flavor() {
-        Flavor::MySql if Flavor::MySql.is_before_mysql_8(session.version()) => return Ok(Vec::new()),
-        Flavor::MySql => format!(
-            "SELECT CONCAT('{PERSISTED}',VARIABLE_NAME) AS variable_name, VARIABLE_VALUE AS value FROM \
-             performance_schema.persisted_variables WHERE VARIABLE_NAME LIKE '%read_only' OR VARIABLE_NAME LIKE 'rpl_semi_sync%'"
-        ),
-        Flavor::MariaDb => format!(
-            "SELECT '{CONFIGURED_READ_ONLY}' AS variable_name, GLOBAL_VALUE AS value FROM information_schema.SYSTEM_VARIABLES \
+/// What a server can report about the settings that it starts with.
+#[derive(Default)]
+struct BootSettings {
+    persisted: Vec<(String, String)>,
+    is_configured_read_only: bool,
+    /// MariaDB's `Rpl_status`, which shows `init_rpl_role`.
+    status: Vec<(String, String)>,
+}
+
+async fn boot_settings(session: &mut Session, timeout: Duration) -> Result<BootSettings, SessionError> {
+    let flavor = session.flavor();
+    let sql = match flavor {
+        Flavor::MySql if flavor.is_before_mysql_8(session.version()) => return Ok(BootSettings::default()),
+        Flavor::MySql => {
+            "SELECT VARIABLE_NAME AS variable_name, VARIABLE_VALUE AS value FROM performance_schema.persisted_variables \
+             WHERE VARIABLE_NAME LIKE '%read_only' OR VARIABLE_NAME LIKE 'rpl_semi_sync%'"
+        }
+        Flavor::MariaDb => {
+            "SELECT GLOBAL_VALUE AS value FROM information_schema.SYSTEM_VARIABLES \
              WHERE VARIABLE_NAME='READ_ONLY' AND GLOBAL_VALUE_ORIGIN IN ('CONFIG','COMMAND-LINE'); \
              SHOW GLOBAL STATUS WHERE Variable_name='Rpl_status'"
-        ),
+        }
     };
-    match session.run(&sql, timeout).await {
-        Ok(sets) => Ok(sets.iter().flat_map(settings).collect()),
-        Err(error) if error.keeps_session() => Ok(Vec::new()),
-        Err(error) => Err(error),
-    }
+    let sets = match session.run(sql, timeout).await {
+        Ok(sets) => sets,
+        Err(error) if error.keeps_session() => Vec::new(),
+        Err(error) => return Err(error),
+    };
+    let variables = |at: usize| sets.get(at).map(settings).unwrap_or_default();
+    Ok(match flavor {
+        Flavor::MySql => BootSettings { persisted: variables(0), ..BootSettings::default() },
+        Flavor::MariaDb => {
+            let read_only = sets.first().and_then(|set| set.first()?.get("value"));
+            BootSettings {
+                is_configured_read_only: matches!(read_only, Some("ON" | "NO_LOCK" | "NO_LOCK_NO_ADMIN")),
+                status: variables(1),
+                ..BootSettings::default()
+            }
+        }
+    })
 }
 
 /// Returns how far the server's clock is ahead. The server read its clock after `sent_at`, so the result
@@ -202,14 +211,6 @@ async fn boot_settings(
 fn clock_offset_ms(server_s: f64, sent_at: SystemTime) -> Option<i64> {
     let own_s = sent_at.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
     Some(((server_s - own_s) * 1_000.0) as i64)
-}
-
-fn connections(setups: &[ChannelSetup]) -> Vec<ChannelConnection> {
-    let connection = |setup: &ChannelSetup| {
-        let ChannelSetup { source, user, tls, .. } = setup.clone();
-        ChannelConnection { source, user, tls }
-    };
-    setups.iter().map(connection).collect()
 }
 
 /// Quotes `user@host` for use in a statement.
@@ -390,8 +391,6 @@ impl AccessCache {
             access.has_events |= before.access.has_events && is_blind && !access.channels.is_empty();
             if access.channels.is_empty() {
                 access.channels = before.access.channels.clone();
-                let setups = before.access.settings.iter().filter(|(name, _)| name == CHANNEL_SETUPS);
-                access.settings.extend(setups.cloned());
             }
             match &mut access.replication {
                 last if !tried => *last = before.access.replication.clone(),

@@ -9,8 +9,6 @@ use std::collections::BTreeMap;
 use super::{derive::PrimaryView, members::server::format_duration};
 use quorate_model::commits::{CommitQueue, CommittingSession};
 
-pub use crate::legacy::FENCE_WAS_BLOCKED;
-
 /// How long a small transaction may take to commit before it counts as stalled, milliseconds.
 const STALLED_AFTER_MS: u64 = 2_000;
 /// The slowest rate at which a healthy server copies a transaction into its binlog.

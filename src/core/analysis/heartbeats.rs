@@ -3,12 +3,7 @@
 //!
 //! This only concerns reports. Every decision about a server still treats the heartbeats as writes of its own.
 
-use quorate_model::{
-    access::{Access, OWN_WRITES_BESIDE_HEARTBEATS},
-    facts::ServerFacts,
-    gtid::GtidSet,
-    server::Identity,
-};
+use quorate_model::{access::Access, facts::ServerFacts, gtid::GtidSet, server::Identity};
 
 /// Returns whether `ahead`, which a replica has and the primary lacks, is known to consist of heartbeats. `members` has the
 /// last inspection of each member.
@@ -18,9 +13,7 @@ pub fn explain<'a>(
     members: impl Iterator<Item = (&'a Identity, &'a Access)>,
 ) -> bool {
     let writes_only_heartbeats = |(_, access): &(&Identity, &Access)| {
-        let others = access.setting(OWN_WRITES_BESIDE_HEARTBEATS);
-        let others = others.and_then(|set| GtidSet::parse(ahead.flavor(), set).ok());
-        others.is_some_and(|others| primary.executed.contains(&others))
+        access.writes_beside_heartbeats.as_ref().is_some_and(|others| primary.executed.contains(others))
     };
     let writers = members.filter(writes_only_heartbeats);
     writers.fold(ahead.clone(), |rest, (writer, _)| rest.subtract(&rest.written_by(writer))).is_empty()
@@ -30,7 +23,7 @@ pub fn explain<'a>(
 mod tests {
     use super::*;
     use crate::samples;
-    use quorate_model::{access::Login, server::Flavor};
+    use quorate_model::server::Flavor;
 
     #[test]
     fn only_the_verified_heartbeats_of_a_writer_are_explained() {
@@ -45,18 +38,8 @@ mod tests {
             ("4-4-20,5-5-1", Some(""), false),
         ] {
             let access = Access {
-                flavor: Flavor::MariaDb,
-                version: writer.version.clone(),
-                account: String::new(),
-                grants: None,
-                replication: Login::Unknown { why: String::new() },
-                offers_tls: false,
-                demands_tls: false,
-                channels: Vec::new(),
-                has_events: false,
-                movers: Vec::new(),
-                clock_off_ms: None,
-                settings: Vec::from_iter(others.map(|set| (OWN_WRITES_BESIDE_HEARTBEATS.into(), set.into()))),
+                writes_beside_heartbeats: others.map(set),
+                ..Access::new(Flavor::MariaDb, writer.version.clone())
             };
             let members = [(&writer.identity, &access)].into_iter();
             assert_eq!(explain(&set(ahead), &primary, members), is_explained, "{ahead} {others:?}");

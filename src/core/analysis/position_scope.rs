@@ -5,7 +5,7 @@
 
 use super::applier::{ApplierSettings, relay_log_reason};
 use quorate_model::{
-    access::{Access, MARKER_FOUND},
+    access::Access,
     facts::{Channel, ServerFacts},
 };
 
@@ -64,7 +64,7 @@ pub(crate) fn unmet(facts: &ServerFacts, settings: ApplierSettings, has_marker: 
 /// Like [`unmet`], with the settings from the replica's last inspection.
 pub(crate) fn unmet_by(facts: &ServerFacts, access: Option<&Access>) -> Vec<Unmet> {
     let settings = access.map(|access| ApplierSettings::from_variables(&access.settings)).unwrap_or_default();
-    unmet(facts, settings, access.is_some_and(|access| access.setting(MARKER_FOUND).is_some()))
+    unmet(facts, settings, access.is_some_and(|access| access.has_marker))
 }
 
 /// Returns how many of its source's binlogs a delayed channel has received and not applied in full.

@@ -38,13 +38,14 @@ impl Channels<'_> {
     /// Returns the channel that this node last saw on a member in service. A copy has its donor's channel for a while.
     pub fn seen(&self, member: &Member) -> Option<ChannelSetup> {
         let outside = self.state.outside_record(&self.cluster.id).map(|it| &it.setup.source);
-        let mut setups = (self.inspected)(member)?.channel_setups().into_iter();
+        let access = (self.inspected)(member)?;
+        let mut setups = access.channel_setups().iter();
         let setup = setups.find(|setup| setup.name == member.channel && Some(&setup.source) != outside)?;
         let is_primary = self.cluster.primary.as_ref() == Some(&member.server);
         let setup =
             Some(setup).filter(|setup| !is_primary || self.cluster.member_at(&setup.source).is_some())?;
         let is_known = self.state.channel_setup(&member.server).is_some();
-        (member.is_in_service() || !is_known && member.is_replaced()).then_some(setup)
+        (member.is_in_service() || !is_known && member.is_replaced()).then(|| setup.clone())
     }
 
     /// Returns the options of the member's own channel, or of the last one that it had.

@@ -116,7 +116,8 @@ pub fn to_move<'a>(
     let sees_events =
         new.and_then(|new| new.access.as_ref()?.grants.as_ref()).is_some_and(|g| g.has("EVENT"));
     let read_first = (last.kind == RecoveryKind::Switchover).then(|| last.old_primary.clone());
-    (!events.is_empty() || scheduler == Some(true) || sees_events).then_some(EventMove {
+    let may_have_events = inventory.is_some_and(FiltersAndEvents::may_have_events);
+    (may_have_events || scheduler == Some(true) || sees_events).then_some(EventMove {
         recovery: last.id,
         events,
         read_first,
@@ -198,7 +199,7 @@ pub fn needs_inventory(primary: &ServerFacts) -> bool {
     let Some(inventory) = &primary.routine else { return false };
     let now_s = primary.started_at_s.zip(primary.uptime_s).map(|(started_s, up_s)| started_s + up_s);
     let age_s = now_s.zip(inventory.read_at_s).map(|(now_s, read_at_s)| now_s.abs_diff(read_at_s));
-    let matters = !inventory.events.is_empty() || inventory.writable_since_s.is_none();
+    let matters = inventory.may_have_events() || inventory.writable_since_s.is_none();
     matters && primary.writable() && age_s.is_some_and(|age_s| age_s >= INVENTORY_INTERVAL_S)
 }
 
@@ -224,7 +225,7 @@ mod tests {
         replicated::{Phase, StepRecord},
         samples,
     };
-    use quorate_model::access::{Access, Login};
+    use quorate_model::access::Access;
 
     /// An event that was last altered at second 900 and read at second 1000.
     fn event(name: &str, status: EventStatus) -> ScheduledEvent {
@@ -332,20 +333,7 @@ mod tests {
         let routine = Some(FiltersAndEvents { events, ..FiltersAndEvents::default() });
         let facts = ServerFacts { routine, ..samples::facts(Flavor::MySql, 1) };
         let settings = vec![("event_scheduler".to_owned(), scheduler.to_owned())];
-        let access = Access {
-            flavor: Flavor::MySql,
-            version: facts.version.clone(),
-            account: String::new(),
-            grants: None,
-            replication: Login::Unknown { why: String::new() },
-            offers_tls: false,
-            demands_tls: false,
-            channels: vec![],
-            has_events: false,
-            movers: vec![],
-            clock_off_ms: None,
-            settings,
-        };
+        let access = Access { settings, ..Access::new(Flavor::MySql, facts.version.clone()) };
         Observation { facts: Some(Arc::new(facts)), access: Some(Arc::new(access)), ..Observation::default() }
     }
 

@@ -329,7 +329,9 @@ fn unfit_for_clone(
 /// Returns a warning about the donor's plugins that are not active on the recipient. CLONE accepts those whose library
 /// the recipient can load, which no query shows.
 fn inactive_plugins(donor: &Address, recipient: &Address, readings: &Readings) -> Option<String> {
-    let plugins = readings.access.get(donor)?.missing_on(readings.access.get(recipient)?, CopyAccess::PLUGIN);
+    let (active, on_recipient) =
+        (&readings.access.get(donor)?.plugins, &readings.access.get(recipient)?.plugins);
+    let plugins: Vec<String> = active.difference(on_recipient).cloned().collect();
     (!plugins.is_empty()).then(|| {
         format!(
             "the plugins {} are active only on the donor; CLONE refuses unless {recipient} has their libraries",

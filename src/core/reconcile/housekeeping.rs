@@ -65,7 +65,7 @@ pub(super) fn events(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds a primary whose scheduler died while it was read-only. Without events, the step only restarts the scheduler.
 fn dead_scheduler(cx: &Context<'_>) -> Option<Finding> {
     let (primary, facts) = cx.primary().filter(|_| cx.may_complete_restarts())?;
-    let is_dead = facts.writable() && facts.routine.as_ref()?.has_dead_scheduler();
+    let is_dead = facts.writable() && facts.routine.as_ref()?.has_dead_scheduler;
     is_dead.then(|| {
         Finding::new(cx.run(primary, Action::EnableEvents { events: Vec::new() }, AfterStep::Refresh))
     })

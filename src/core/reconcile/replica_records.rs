@@ -14,7 +14,6 @@ use crate::{
     structure::{Member, starts::has_lazy_redo},
 };
 use quorate_model::{
-    access::MARKER_FOUND,
     facts::{ServerFacts, is_same_start},
     gtid::GtidSet,
     server::{Flavor, ServerId},
@@ -94,7 +93,7 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Re
             true => Relay::default(),
             false => before.relay.unwrap_or_default().observed(facts, primary),
         }),
-        has_marker: access.map_or(before.has_marker, |access| access.setting(MARKER_FOUND).is_some()),
+        has_marker: access.map_or(before.has_marker, |access| access.has_marker),
         applied_in,
         checkpoint: checkpoint.or(before.checkpoint),
         synced_after_commit: access

@@ -91,7 +91,7 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Se
         let persisted =
             |name| access.persisted(name).filter(|_| access.setting("persisted_globals_load") != Some("OFF"));
         start.persisted = persisted("read_only") == Some("ON");
-        start.read_only = start.read_only.or(access.is_configured_read_only().then_some(true));
+        start.read_only = start.read_only.or(access.is_configured_read_only.then_some(true));
         let replica_side = persisted("rpl_semi_sync_replica_enabled").filter(|_| records_replica_side);
         start.persisted_replica_side = replica_side.map(|value| value != "OFF");
     }

@@ -129,6 +129,7 @@ pub struct CopyStart {
     pub previous_clone: String,
     /// The recipient's settings before this attempt changes them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(with = "crate::migrate::clone_settings")]
     pub settings: Option<CloneSettings>,
 }
 

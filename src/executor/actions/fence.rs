@@ -15,7 +15,6 @@ use super::{
 };
 use crate::batch::{BatchError, GUARD_ERROR, StepRun, done};
 use quorate_core::{
-    legacy::FENCE_WAS_BLOCKED,
     mutant::{Mutant, is_injected},
     plan::watermarks,
     step::{StepEnd, StepReport},
@@ -219,7 +218,7 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
         }
         Err(BatchError::Statement(_, error)) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
             run.fence.was_blocked = true;
-            run.note(format!("{FENCE_WAS_BLOCKED}: {error}"));
+            run.note(format!("read-only was blocked: {error}"));
         }
         Err(failure) => return Err(run.fail(failure)),
     }
@@ -233,7 +232,7 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
             if let StepEnd::Done(report) = &mut end
                 && run.has_blocked_writes
             {
-                report.incomplete_transaction = committed::read(run).await.map(Box::new);
+                report.committed_before_fence = committed::read(run).await.map(Box::new);
             }
             Ok(end)
         }

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::batch::{StepRun, done};
 use quorate_core::step::{
-    Coordinates, StepEnd, StepReport,
+    Coordinates, Finding, StepEnd, StepReport,
     position::{self, Follow, order},
 };
 use quorate_model::{
@@ -211,5 +211,5 @@ async fn leave_unmatched(
             return Err(StepEnd::Refused { why: format!("{why}, and its delay has not run out") });
         }
     }
-    Ok(StepEnd::Done(StepReport { note: why.clone(), unmatched: Some(why.into()), ..StepReport::default() }))
+    Ok(StepEnd::Done(StepReport::of_search(Some(Finding::NoPosition(why)))))
 }

@@ -78,7 +78,7 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
         let own = |facts: &ServerFacts| facts.executed.written_by(&facts.identity);
         // A privileged account may have committed while semi-sync was off, which the fence has not measured.
         if report.facts.as_deref().map(own) != Some(own(&after)) {
-            report.incomplete_transaction = None;
+            report.committed_before_fence = None;
         }
         report.facts = Some(Box::new(after));
     }

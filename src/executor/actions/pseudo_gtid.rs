@@ -24,7 +24,7 @@ use quorate_core::{
     analysis::applier::ApplierSettings,
     plan::binlog_match::{Found, GtidStates, Mismatch, Search, Tail, Writers},
     step::{
-        Coordinates, MarkerPosition, StepEnd, StepReport,
+        Coordinates, Finding, MarkerPosition, StepEnd, StepReport,
         position::{Junction, UNKNOWN},
     },
     structure::Target,
@@ -141,7 +141,7 @@ pub(super) async fn find_lead(
         return Err(unknown(why.to_string()));
     }
     let note = format!("{} has received more than {other}", own.address);
-    Ok(StepEnd::Done(StepReport { unmatched: Some(note.as_str().into()), note, ..StepReport::default() }))
+    Ok(StepEnd::Done(StepReport::of_search(Some(Finding::Lead(note)))))
 }
 
 fn has_stood_still(before: &ServerFacts, after: &ServerFacts) -> bool {

@@ -18,7 +18,7 @@ use crate::{
 use quorate_core::{
     plan::applied::{is_applied, start_would_lose},
     step::{
-        CoordinatePair, Coordinates, StepEnd, StepReport,
+        CoordinatePair, Coordinates, Finding, StepEnd, StepReport,
         position::{next_binlog_name, order, received},
     },
 };
@@ -94,10 +94,8 @@ pub(super) async fn drain(
         && run.facts().await?.channels.is_empty()
     {
         let is_at_end = pseudo_gtid::ends_at(run, end).await?;
-        let note =
-            if is_at_end { String::new() } else { format!("its binlogs do not end at {}:{}", end.0, end.1) };
-        let unmatched = (!is_at_end).then(|| note.as_str().into());
-        return Ok(StepEnd::Done(StepReport { note, unmatched, ..StepReport::default() }));
+        let why = (!is_at_end).then(|| format!("its binlogs do not end at {}:{}", end.0, end.1));
+        return Ok(StepEnd::Done(StepReport::of_search(why.map(Finding::OtherBinlogEnd))));
     }
     receive(run, name, until).await?;
     apply(run, name, Exactness::BestEffort).await?;

@@ -52,8 +52,8 @@ fn restore_statements(before: Option<&CloneSettings>) -> Vec<String> {
     let mut statements: Vec<String> = added.map(|name| format!("RESET PERSIST IF EXISTS {name}")).collect();
     let overwritten = before.into_iter().flat_map(CloneSettings::overwritten);
     statements.extend(overwritten.map(|(name, value)| format!("SET PERSIST_ONLY {name}={}", literal(value))));
-    let donor_list = before.and_then(|before| before.persisted.get(CloneSettings::DONOR_LIST));
-    statements.extend(donor_list.map(|list| set_donor_list(list)));
+    let donor_list = before.and_then(|before| before.donor_list.as_deref());
+    statements.extend(donor_list.map(set_donor_list));
     if before.is_some_and(|before| before.is_scheduler_on) {
         statements.push("SET GLOBAL event_scheduler=ON".to_owned());
     }
@@ -84,13 +84,10 @@ mod tests {
 
     #[test]
     fn an_operators_persisted_settings_are_restored() {
-        let persisted = [
-            ("skip_replica_start", "ON"),
-            ("event_scheduler", "ON"),
-            (CloneSettings::DONOR_LIST, "db9:3306"),
-        ];
+        let persisted = [("skip_replica_start", "ON"), ("event_scheduler", "ON")];
         let persisted = persisted.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let sql = restore_statements(Some(&CloneSettings { persisted, is_scheduler_on: false })).join("; ");
+        let before = CloneSettings { persisted, donor_list: Some("db9:3306".into()), is_scheduler_on: false };
+        let sql = restore_statements(Some(&before)).join("; ");
         assert!(sql.contains("RESET PERSIST IF EXISTS read_only"), "{sql}");
         assert!(sql.contains("SET PERSIST_ONLY event_scheduler='ON'"), "{sql}");
         assert!(sql.ends_with("SET GLOBAL clone_valid_donor_list='db9:3306'"), "{sql}");

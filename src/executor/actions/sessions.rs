@@ -14,7 +14,7 @@ use crate::{
 };
 use quorate_core::{
     mutant::{Mutant, is_injected},
-    step::{Blocker, PREPARED_XA, SESSIONLESS_TRANSACTIONS, StepEnd, StepReport, UNSEEN_EVENTS},
+    step::{Blocker, BlockerKind, SESSIONLESS_TRANSACTIONS, StepEnd, StepReport},
 };
 use quorate_model::{facts::ServerFacts, server::Flavor};
 use quorate_session::{ResultSet, Row};
@@ -219,7 +219,7 @@ fn describe_xa(count: usize, names: &[String]) -> Option<String> {
     };
     (count > 0).then(|| {
         format!(
-            "{count} {PREPARED_XA} transaction{} ({list}). XA COMMIT succeeds despite read-only, so \
+            "{count} prepared XA transaction{} ({list}). XA COMMIT succeeds despite read-only, so \
              no fence stops it. The transaction manager must commit or roll back only on the primary",
             if count == 1 { "" } else { "s" }
         )
@@ -330,12 +330,12 @@ async fn kill_listed_writers(run: &mut StepRun<'_>) -> Result<Killed, StepEnd> {
 
 impl Client {
     /// Returns the kind of the session's current work and its age, or `None` if it has none.
-    fn current_work(&self) -> Option<(&'static str, Age)> {
+    fn current_work(&self) -> Option<(BlockerKind, Age)> {
         match &self.transaction {
             _ if self.is_disconnected => None,
-            Some((_, age)) => Some(("transaction", *age)),
+            Some((_, age)) => Some((BlockerKind::Transaction, *age)),
             None if self.is_idle() => None,
-            None => Some(("statement", self.in_state)),
+            None => Some((BlockerKind::Statement, self.in_state)),
         }
     }
 
@@ -349,9 +349,9 @@ impl Client {
             }
     }
 
-    fn blocker(self, kind: &str, for_ms: u64) -> Blocker {
+    fn blocker(self, kind: BlockerKind, for_ms: u64) -> Blocker {
         let Client { id, user, host, statement, .. } = self;
-        Blocker { id, user, host, for_ms, statement, kind: kind.to_owned() }
+        Blocker { id, user, host, for_ms, statement, kind }
     }
 }
 
@@ -400,7 +400,10 @@ pub(super) async fn list_blockers(run: &mut StepRun<'_>, older_than_ms: u64) -> 
             None => None,
         },
     };
-    let unfenceable = [(PREPARED_XA, prepared), (UNSEEN_EVENTS, events::check_invisible_events(run).await?)];
+    let unfenceable = [
+        (BlockerKind::PreparedXa, prepared),
+        (BlockerKind::UnseenEvents, events::check_invisible_events(run).await?),
+    ];
     let found = unfenceable.into_iter().filter_map(|(kind, statement)| Some((kind, statement?)));
     blockers.extend(found.map(|(kind, statement)| Blocker {
         id: 0,
@@ -408,7 +411,7 @@ pub(super) async fn list_blockers(run: &mut StepRun<'_>, older_than_ms: u64) -> 
         host: String::new(),
         for_ms: 0,
         statement,
-        kind: kind.to_owned(),
+        kind,
     }));
     Ok(StepEnd::Done(StepReport { blockers, ..StepReport::default() }))
 }
@@ -452,7 +455,7 @@ async fn table_locks(run: &mut StepRun<'_>) -> Result<Vec<Blocker>, StepEnd> {
                 host: row.sanitized("host", NAME_MAX),
                 for_ms: row.number("for_ms").unwrap_or(0),
                 statement: format!("holds a lock on {}", row.sanitized("object", STATEMENT_MAX)),
-                kind: "table lock".to_owned(),
+                kind: BlockerKind::TableLock,
             })
         })
         .collect())

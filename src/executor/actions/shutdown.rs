@@ -7,7 +7,7 @@ use crate::{
     batch::StepRun,
     binlog::{LogError, reader::Reader},
 };
-use quorate_core::step::{Coordinates, StepEnd, StepReport, position::binlog_number};
+use quorate_core::step::{Coordinates, Finding, StepEnd, StepReport, position::binlog_number};
 use quorate_model::{gtid::GtidSet, server::Flavor};
 use quorate_session::{ResultSet, literal};
 
@@ -36,8 +36,7 @@ pub(super) async fn find(run: &mut StepRun<'_>, from: Option<&str>) -> Result<St
         Err(LogError::Permanent(why)) => Some(why),
         Err(LogError::Transient(why)) => return Err(run.refuse(why)),
     };
-    let note = why.clone().unwrap_or_default();
-    Ok(StepEnd::Done(StepReport { note, unmatched: why.map(Into::into), ..StepReport::default() }))
+    Ok(StepEnd::Done(StepReport::of_search(why.map(Finding::PossibleShutdown))))
 }
 
 /// Returns why the server may have been shut down.
@@ -83,8 +82,7 @@ pub(super) async fn find_crash(
         Err(LogError::Permanent(why)) => Some(why),
         Err(LogError::Transient(why)) => return Err(run.refuse(why)),
     };
-    let note = why.clone().unwrap_or_default();
-    Ok(StepEnd::Done(StepReport { note, unmatched: why.map(Into::into), ..StepReport::default() }))
+    Ok(StepEnd::Done(StepReport::of_search(why.map(Finding::PossibleCrash))))
 }
 
 /// Returns the evidence of a crash since the binlog with the number `from` was begun. Without a shutdown in the binlogs

@@ -10,7 +10,7 @@ use super::{fence::admin_lockout, point::change::ChannelSettings, receiver::chan
 use crate::batch::{StepRun, done};
 use quorate_core::{
     plan::rejoin::FATAL_SOURCE_ERRORS,
-    step::{SourceOptions, StepEnd, StepReport},
+    step::{Finding, SourceOptions, StepEnd, StepReport},
 };
 use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
 use quorate_session::{ResultSet, literal};
@@ -46,10 +46,10 @@ pub(super) async fn refetch(
         evidence.first().and_then(ResultSet::first).and_then(|row| row.switch(column)) == Some(true)
     };
     if let Some((_, why)) = CONDITIONS.iter().find(|(column, _)| !is(column)) {
-        return Ok(unmatched(why));
+        return Ok(give_up(why));
     }
     if facts.may_overstate_position() && !facts.logs_its_only_source() {
-        return Ok(unmatched("its gtid_slave_pos may count transactions that it has not applied"));
+        return Ok(give_up("its gtid_slave_pos may count transactions that it has not applied"));
     }
     let settings = ChannelSettings::choose(run, options, channel(&facts, name)).await?;
     settings.refusal_reason().map_or(Ok(()), |why| Err(run.refuse(why)))?;
@@ -85,7 +85,7 @@ pub(super) async fn refetch(
     restore.push(switch(is("is_strict"), is("acknowledges")));
     let facts = run.change_all(&restore).await?;
     if let Err(why) = fetched? {
-        return Ok(unmatched(why));
+        return Ok(give_up(why));
     }
     run.note(format!(
         "fetched the transactions up to {trimmed}, which its crash had trimmed from its binlog"
@@ -93,8 +93,8 @@ pub(super) async fn refetch(
     Ok(done(facts))
 }
 
-fn unmatched(why: &str) -> StepEnd {
-    StepEnd::Done(StepReport { unmatched: Some(why.into()), ..StepReport::default() })
+fn give_up(why: &str) -> StepEnd {
+    StepEnd::Done(StepReport { finding: Some(Finding::NotOnlyTrimmed(why.into())), ..StepReport::default() })
 }
 
 /// Waits until the server has logged the transactions, or returns why it never will. Its `gtid_slave_pos` would also

@@ -36,17 +36,14 @@ pub(super) fn read(results: &PartResults<'_>) -> Option<FiltersAndEvents> {
     let server = listed.and_then(ResultSet::first);
     let read_at_s = server.and_then(|row| row.number("now_s"));
     let is_writable = server.and_then(|row| row.switch("read_only")) == Some(false);
-    let mut inventory = FiltersAndEvents {
+    Some(FiltersAndEvents {
         unlogged: unlogged.join(", "),
         events: listed.map(events).unwrap_or_default(),
+        has_dead_scheduler: results.get(Part::MayProcess).is_some() && listed.is_some_and(has_dead_scheduler),
         read_at_s,
         writable_since_s: read_at_s.filter(|_| is_writable),
         binlogs_begin_after: binlogs_begin_after(results),
-    };
-    if results.get(Part::MayProcess).is_some() && listed.is_some_and(has_dead_scheduler) {
-        inventory.note_dead_scheduler();
-    }
-    Some(inventory)
+    })
 }
 
 /// Returns whether a result of [`EVENTS`] is from a writable server whose scheduler is on, but has no thread.

@@ -111,7 +111,7 @@ async fn assert_matched(primary: &Server, source: &Server, replicas: [&Server; 2
         insert(primary, 1_000, 0).await;
     }
     for replica in replicas {
-        assert_eq!(done(follow(replica, source, Junction::default()).await).unmatched, None);
+        assert_eq!(done(follow(replica, source, Junction::default()).await).finding, None);
     }
     insert(primary, 1_000_000, 0).await;
     for replica in replicas {
@@ -164,7 +164,11 @@ async fn a_replica_that_has_not_logged_a_transaction_is_left_alone(install: Inst
     insert(&primary, 1_000, 0).await;
     fall_behind(&replica, &primary).await;
     catch_up(&source, &primary).await;
-    let why = done(follow(&replica, &source, Junction::default()).await).unmatched.expect("no match");
+    let why = done(follow(&replica, &source, Junction::default()).await)
+        .finding
+        .expect("no match")
+        .why()
+        .to_owned();
     assert!(why.contains("different transactions"), "{why}");
     assert_eq!(replica.facts().await.channels[0].source, primary.address());
 }
@@ -181,7 +185,8 @@ async fn a_donor_does_not_pass_on_a_write_of_its_own(install: Install) {
     for (read_only, at) in [("OFF", end_of(&donor).await), ("ON", drained_at)] {
         donor.sql(&format!("SET GLOBAL read_only={read_only}")).await;
         let junction = Junction { coordinates: vec![(donor.target().await, at)], written: None };
-        let why = done(follow(&candidate, &donor, junction).await).unmatched.expect("no match");
+        let why =
+            done(follow(&candidate, &donor, junction).await).finding.expect("no match").why().to_owned();
         assert!(why.contains("written itself"), "{why}");
     }
 }

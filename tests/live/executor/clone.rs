@@ -2,7 +2,7 @@
 //! nothing.
 
 use quorate_core::operation::reseed::ReseedStep;
-use quorate_model::copy::{CloneState, CopyAccess};
+use quorate_model::copy::CloneState;
 
 use super::*;
 use crate::servers::my_cnf::because;
@@ -40,7 +40,7 @@ async fn failed_checks(install: Install) {
         assert!(access.setting(name).is_some(), "{name}");
     }
     let of_donor = executor.copy_access(&donor.address()).await.unwrap();
-    assert!(of_donor.missing_on(&access, CopyAccess::PLUGIN).is_empty());
+    assert!(of_donor.plugins.contains("clone") && of_donor.plugins.is_subset(&access.plugins));
 
     assert_eq!(obstacle(&executor, &target, &donor).await, None);
     assert_eq!(recipient.value(DONOR_LIST).await, None);

@@ -1,10 +1,6 @@
 //! Tests how scheduled events are disabled and enabled when a server changes its role.
 
-use quorate_model::{
-    access::{Access, Login},
-    grants::Grants,
-    inventory::ScheduledEvent,
-};
+use quorate_model::{access::Access, grants::Grants, inventory::ScheduledEvent};
 
 use super::*;
 use crate::servers::my_cnf::because;
@@ -84,7 +80,7 @@ async fn events_run_again_after_a_time_as_a_read_only_server(install: Install) {
     let facts = done(run(&executor, &target, unfence(install.flavor, None)).await).facts.expect("facts");
     let has_died = install.flavor == Flavor::MySql && !facts.version.at_least((8, 0, 26));
     for is_dead in [has_died, false] {
-        assert_eq!(server.facts().await.routine.expect("an inventory").has_dead_scheduler(), is_dead);
+        assert_eq!(server.facts().await.routine.expect("an inventory").has_dead_scheduler, is_dead);
         let report = done(run(&executor, &target, Action::EnableEvents { events: vec![] }).await);
         assert_eq!(report.note.contains("started the event scheduler"), is_dead, "{}", report.note);
     }
@@ -126,18 +122,8 @@ async fn events_that_the_account_may_not_stop_are_told(install: Install) {
     let target = server.target().await;
     let options = options(1);
     let access = Access {
-        flavor: install.flavor,
-        version: server.facts().await.version,
-        account: String::new(),
         grants: Some(Grants::default()),
-        replication: Login::Unknown { why: String::new() },
-        offers_tls: false,
-        demands_tls: false,
-        channels: vec![],
-        has_events: false,
-        movers: vec![],
-        clock_off_ms: None,
-        settings: vec![],
+        ..Access::new(install.flavor, server.facts().await.version)
     };
     options.channels.known.record(&target.address, access, false);
     let report = done(run(&Executor::new(options), &target, Action::MakeReadOnly { lock_wait_s: 5 }).await);

@@ -1,7 +1,7 @@
 //! Tests listing blockers, killing writers, and killing the executor sessions of other nodes.
 
 use mysql_async::prelude::Queryable;
-use quorate_core::step::{Blocker, PREPARED_XA};
+use quorate_core::step::{Blocker, BlockerKind};
 
 use super::*;
 use crate::servers::my_cnf::because;
@@ -309,7 +309,10 @@ async fn sessions_that_only_read_are_not_blockers(install: Install) {
     let expected = start(BLOCKERS).await;
     let list = Action::ListBlockers { older_than_ms: 0 };
     // InnoDB's list is up to date once it has the last transaction.
-    wait_for_blocker(&executor, &target, &list, |it| it.id == expected[3] && it.kind == "transaction").await;
+    wait_for_blocker(&executor, &target, &list, |it| {
+        it.id == expected[3] && it.kind == BlockerKind::Transaction
+    })
+    .await;
     let report = done(run(&executor, &target, list).await);
     let mut listed: Vec<u64> = report.blockers.iter().map(|blocker| blocker.id).collect();
     listed.sort_unstable();
@@ -327,7 +330,7 @@ async fn a_running_scheduled_event_is_listed_as_a_blocker(install: Install) {
     let running_events = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE INFO LIKE 'DO SLEEP%'";
     server.until("the event is running", running_events, |n| n == Some("1")).await;
     let list = Action::ListBlockers { older_than_ms: 100 };
-    wait_for_blocker(&executor, &target, &list, |blocker| blocker.kind == "transaction").await;
+    wait_for_blocker(&executor, &target, &list, |blocker| blocker.kind == BlockerKind::Transaction).await;
 }
 
 /// Polls until a blocker matches `predicate`, and returns it. The polls are 200 ms apart, because InnoDB
@@ -367,8 +370,9 @@ async fn prepared_xa_transactions_are_named(install: Install) {
     let target = server.target().await;
     let list = Action::ListBlockers { older_than_ms: 60_000 };
     // Use a new session each time, because a grant only applies to sessions that are opened afterwards.
-    let named =
-        async || wait_for_blocker(&executor(1), &target, &list, |b| b.kind == PREPARED_XA).await.statement;
+    let named = async || {
+        wait_for_blocker(&executor(1), &target, &list, |b| b.kind == BlockerKind::PreparedXa).await.statement
+    };
     assert_eq!(done(run(&executor(1), &target, list.clone()).await).blockers, []);
     prepare_xa(&server).await;
     if install.flavor == Flavor::MySql && !install.is_mysql_5_7() {
@@ -407,7 +411,7 @@ async fn a_monitor_does_not_hide_a_prepared_transaction(install: Install) {
         run(&executor(1), &server.target().await, Action::ListBlockers { older_than_ms: 60_000 }).await
     };
     let report = done(with_stale_list(&mut server.root().await, list).await);
-    assert!(report.blockers.iter().any(|blocker| blocker.kind == PREPARED_XA), "{report:?}");
+    assert!(report.blockers.iter().any(|blocker| blocker.kind == BlockerKind::PreparedXa), "{report:?}");
 }
 
 /// InnoDB's list is cached, so it shows a committed transaction for a moment, as it shows its own brief ones.
@@ -416,11 +420,11 @@ async fn a_transaction_that_has_just_ended_is_not_taken_for_prepared(install: In
     let (target, executor) = (server.target().await, executor(1));
     prepare_xa(&server).await;
     let list = Action::ListBlockers { older_than_ms: 60_000 };
-    wait_for_blocker(&executor, &target, &list, |b| b.kind == PREPARED_XA).await;
+    wait_for_blocker(&executor, &target, &list, |b| b.kind == BlockerKind::PreparedXa).await;
     let mut coordinator = server.root().await;
     for sql in [LIST_TRANSACTIONS, "XA COMMIT 'pay-7'"] {
         coordinator.query_drop(sql).await.expect(sql);
     }
     let report = done(run(&executor, &target, Action::MakeReadOnly { lock_wait_s: 1 }).await);
-    assert!(!report.fence_findings().has_prepared_xa, "{}", report.note);
+    assert!(!report.fence.has_prepared_xa, "{}", report.note);
 }

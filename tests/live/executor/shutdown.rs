@@ -6,7 +6,7 @@ use quorate_core::step::Action;
 
 async fn may_have_shut_down(server: &Server, from: &str) -> bool {
     let find = Action::FindShutdown { from: Some(from.to_owned()) };
-    done(run(&executor(1), &server.target().await, find).await).unmatched.is_some()
+    done(run(&executor(1), &server.target().await, find).await).finding.is_some()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -34,18 +34,12 @@ pub fn apply_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str) -
 
 fn full_access() -> Access {
     Access {
-        flavor: Flavor::MySql,
-        version: "9.7.4".parse().expect("a version"),
         account: "'quorate'@'%'".into(),
         grants: Some(grants("nothing")),
         replication: login(true),
         offers_tls: true,
-        demands_tls: false,
-        channels: vec![],
-        has_events: false,
-        movers: vec![],
         clock_off_ms: Some(3),
-        settings: vec![],
+        ..Access::new(Flavor::MySql, "9.7.4".parse().expect("a version"))
     }
 }
 

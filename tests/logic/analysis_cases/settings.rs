@@ -49,7 +49,7 @@ pub fn apply_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str) -
         "dead_scheduler" => {
             let inventory = fleet.facts(name).routine.get_or_insert_default();
             (inventory.writable_since_s, inventory.read_at_s) = (Some(0), value.parse().ok());
-            inventory.note_dead_scheduler();
+            inventory.has_dead_scheduler = true;
         }
         "pairs" => {
             let member = fleet.cluster.members.get_mut(&ServerId(name.into())).expect("added");

@@ -1,7 +1,7 @@
 //! MySQL's persisted variables, which override the configuration file at a start.
 
 use quorate_model::{
-    access::{Access, Login, PERSISTED},
+    access::{Access, Login},
     grants::Grants,
 };
 
@@ -36,8 +36,6 @@ impl SimServer {
     /// Returns what the product's inspection of this server would find.
     pub fn access(&self) -> Access {
         Access {
-            flavor: self.flavor(),
-            version: self.spec.version.clone(),
             account: "'quorate'@'%'".into(),
             grants: Some(Grants::parse([GRANTS])),
             replication: Login::Works {
@@ -46,16 +44,8 @@ impl SimServer {
                 over_tls: true,
             },
             offers_tls: true,
-            demands_tls: false,
-            channels: Vec::new(),
-            has_events: false,
-            movers: Vec::new(),
-            clock_off_ms: None,
-            settings: self
-                .persisted
-                .iter()
-                .map(|(name, value)| (format!("{PERSISTED}{name}"), value.clone()))
-                .collect(),
+            persisted: self.persisted.iter().map(|(name, value)| (name.to_string(), value.clone())).collect(),
+            ..Access::new(self.flavor(), self.spec.version.clone())
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use crate::analysis::members::server::ServerView;
-use quorate_model::{access::OLD_SEMI_SYNC_NAMES, server::Flavor};
+use quorate_model::server::Flavor;
 
 /// The recommended heartbeat period, as an option of a channel.
 pub(super) const SHORT_HEARTBEAT: &str = "HEARTBEAT_PERIOD=0.5";
@@ -25,7 +25,7 @@ impl Advice {
         Self {
             flavor: server.member.identity.flavor,
             version: version.map_or((u16::MAX, 0, 0), |version| version.number),
-            has_old_plugin: server.access.is_some_and(|access| access.setting(OLD_SEMI_SYNC_NAMES).is_some()),
+            has_old_plugin: server.access.is_some_and(|access| access.has_old_semi_sync_names),
         }
     }
 

@@ -244,22 +244,12 @@ fn to_run_events(access: &Access, grants: &Grants, definers: &[&str]) -> Issues 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_model::access::Login;
 
     fn access(flavor: Flavor, lines: &[&str]) -> Access {
         Access {
-            flavor,
-            version: "9.7.4".parse().unwrap(),
             account: "'quorate'@'%'".into(),
             grants: Some(Grants::parse(lines.iter().copied())),
-            replication: Login::Unknown { why: String::new() },
-            offers_tls: false,
-            demands_tls: false,
-            channels: vec![],
-            has_events: false,
-            movers: vec![],
-            clock_off_ms: None,
-            settings: vec![],
+            ..Access::new(flavor, "9.7.4".parse().unwrap())
         }
     }
 

@@ -78,7 +78,7 @@ mod tests {
         structure::{Cluster, Durability, desired::SemiSyncGoal, starts::ServerStart},
     };
     use quorate_model::{
-        access::{Access, Login},
+        access::Access,
         policy::Policy,
         server::{Flavor, ServerId},
     };
@@ -110,21 +110,12 @@ mod tests {
         /// Gives the MariaDB primary the result of an access check.
         fn inspect(&mut self, version: &str, settings: &[(&str, &str)]) {
             self.observations.get_mut(&id(1)).unwrap().access = Some(Arc::new(Access {
-                flavor: Flavor::MariaDb,
-                version: version.parse().unwrap(),
                 account: "'quorate'@'%'".into(),
-                grants: None,
-                replication: Login::Unknown { why: String::new() },
-                offers_tls: false,
-                demands_tls: false,
-                channels: vec![],
-                has_events: false,
-                movers: vec![],
-                clock_off_ms: None,
                 settings: settings
                     .iter()
                     .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
                     .collect(),
+                ..Access::new(Flavor::MariaDb, version.parse().unwrap())
             }));
         }
 

@@ -31,7 +31,7 @@ fn settled_inventory<'a>(server: &ServerView<'a>) -> Option<&'a FiltersAndEvents
 }
 
 fn has_dead_scheduler(server: &ServerView<'_>) -> bool {
-    settled_inventory(server).is_some_and(FiltersAndEvents::has_dead_scheduler)
+    settled_inventory(server).is_some_and(|inventory| inventory.has_dead_scheduler)
 }
 
 fn undecided<'a>(server: &ServerView<'a>) -> Vec<&'a ScheduledEvent> {

@@ -106,10 +106,10 @@ impl PromotionMachine {
             return Vec::new();
         };
         let end = match end {
-            StepEnd::Done(StepReport { unmatched: Some(why), .. })
+            StepEnd::Done(StepReport { finding: Some(finding), .. })
                 if running.purpose != StepPurpose::Junction =>
             {
-                StepEnd::Refused { why: why.into() }
+                StepEnd::Refused { why: finding.why().into() }
             }
             end => end,
         };

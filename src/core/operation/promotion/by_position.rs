@@ -24,7 +24,7 @@ use crate::{
         recovery::{ByPosition, Decision, Revoked},
     },
     step::{
-        Action, CoordinatePair, Coordinates, StepEnd, StepReport,
+        Action, CoordinatePair, Coordinates, Finding, StepEnd, StepReport,
         position::{order, received},
     },
     structure::{Cluster, Member, Target},
@@ -162,8 +162,7 @@ impl PromotionMachine {
     ) -> Result<Effect, String> {
         let (address, candidate) = (&replica.address, self.current_decision().candidate.address);
         let doubt = match end {
-            StepEnd::Done(StepReport { unmatched: None, .. }) => None,
-            StepEnd::Done(_) => {
+            StepEnd::Done(StepReport { finding: Some(Finding::Lead(_)), .. }) => {
                 let before = self.setbacks.leading.replace(replica.server.clone());
                 let why = format!("{address}, which had another source, has more");
                 if let Some(next) = self.propose_from_inputs(why, context) {
@@ -172,6 +171,7 @@ impl PromotionMachine {
                 (self.setbacks.leading, self.drain.loses_lead) = (before, true);
                 Some(format!("{address} has received more than {candidate}, and cannot take its place"))
             }
+            StepEnd::Done(_) => None,
             end => Some(format!(
                 "{address} had another source, and could not be compared with {candidate} ({end})"
             )),
@@ -187,11 +187,10 @@ impl PromotionMachine {
         let (old, mut decision) = (self.recovery.old_primary.clone(), self.current_decision());
         let (mut found, origin) = (self.by_position().cloned().unwrap_or_default(), self.origin(context));
         let reading = report.stand.zip(report.facts).ok_or("a server did not report its binlog coordinates");
-        self.drain.search = match (&self.drain.search, found.donor.clone(), report.unmatched) {
-            (Search::Start, None, unmatched) if self.is_detached() => {
+        self.drain.search = match (&self.drain.search, found.donor.clone(), report.finding) {
+            (Search::Start, None, finding) if self.is_detached() => {
                 let end = reading.ok().map(|(pair, _)| pair.written);
-                if unmatched.is_none() && end.is_none_or(|end| found.junction.on(&old.address) == Some(&end))
-                {
+                if finding.is_none() && end.is_none_or(|end| found.junction.on(&old.address) == Some(&end)) {
                     self.drain.search = Search::Found;
                     return Ok(self.drain_step(context));
                 }
@@ -226,7 +225,7 @@ impl PromotionMachine {
                 self.drain.search = Search::DrainCandidate(found.junction.on(&donor.target.address).cloned());
                 return Ok(self.drain_step(context));
             }
-            (Search::FollowDonor, Some(donor), Some(why)) => {
+            (Search::FollowDonor, Some(donor), Some(finding)) => {
                 let leads = unconfirmed_leads(
                     context.state,
                     &self.recovery,
@@ -235,8 +234,9 @@ impl PromotionMachine {
                 );
                 if leads.is_none() && !may_lose(context.state, &self.recovery) {
                     return Err(format!(
-                        "the candidate cannot fetch what only {} has, because {why}",
-                        donor.target.address
+                        "the candidate cannot fetch what only {} has, because {}",
+                        donor.target.address,
+                        finding.why()
                     ));
                 }
                 found = ByPosition { by_gtid: found.by_gtid, loses_received: true, ..ByPosition::default() };

@@ -334,7 +334,7 @@ impl PromotionMachine {
         }
         match end {
             StepEnd::Done(report) => {
-                let has_prepared_xa = report.fence_findings().has_prepared_xa;
+                let has_prepared_xa = report.fence.has_prepared_xa;
                 let Some(facts) = report.facts else {
                     return self.start_undo("the old primary's GTID set could not be read".into(), context);
                 };

@@ -22,7 +22,7 @@ impl PromotionMachine {
     pub(super) fn stop_receivers_after_disconnect(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let ends = || self.fence_results.values();
         let clients_disconnected =
-            ends().any(|end| matches!(end, StepEnd::Done(report) if report.fence_findings().was_blocked));
+            ends().any(|end| matches!(end, StepEnd::Done(report) if report.fence.was_blocked));
         let waited_ms = context.now_ms.saturating_sub(self.stage_entered_ms);
         if !clients_disconnected
             && self.fences.any_pending()

@@ -143,8 +143,8 @@ impl PositionMove {
             Phase::Aligned(from) => last.map(|_| self.point(from, context))?,
             Phase::Resuming(why) => (Phase::Resumed(why), self.replicate(true)),
             Phase::Resumed(Some(why)) => return Err(why),
-            Phase::Pointed | Phase::Resumed(None) => match last?.unmatched {
-                Some(why) => return Err(why.into()),
+            Phase::Pointed | Phase::Resumed(None) => match last?.finding {
+                Some(finding) => return Err(finding.why().into()),
                 None => (Phase::Pointed, self.spec.done()),
             },
         })

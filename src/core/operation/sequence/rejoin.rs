@@ -19,7 +19,7 @@ use crate::{
     replicated::{
         Change, Decision, EventKind, State, channels::BinlogGap, lazy_redo::TableDoubt, recovery::ByPosition,
     },
-    step::{Action, SourceOptions, StepReport, position::UNKNOWN},
+    step::{Action, Finding, SourceOptions, StepReport, position::UNKNOWN},
     structure::{
         Target,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
@@ -104,9 +104,9 @@ impl Sequence for Rejoin {
                 }
             }
             Phase::ShutdownChecked(both) => {
-                self.decide(context.state, (&both.0, &both.1), last?.unmatched.as_deref())
+                self.decide(context.state, (&both.0, &both.1), last?.finding.as_ref().map(Finding::why))
             }
-            Phase::Refetching { then, otherwise } => match last?.unmatched {
+            Phase::Refetching { then, otherwise } => match last?.finding.as_ref().map(Finding::why) {
                 Some(why) => self.quarantine(
                     String::new(),
                     format!("{otherwise}. It cannot fetch them itself, because {why}"),
@@ -114,11 +114,11 @@ impl Sequence for Rejoin {
                 None => self.join(then),
             },
             Phase::Joining(actions) => match last {
-                Ok(StepReport { unmatched: Some(why), .. }) if self.fallback.is_some() => {
-                    self.fall_back(why.into())
+                Ok(StepReport { finding: Some(Finding::NoPosition(why)), .. }) if self.fallback.is_some() => {
+                    self.fall_back(why)
                 }
                 Err(failure) if actions.is_empty() && self.fallback.is_some() => self.fall_back(failure.why),
-                Ok(StepReport { unmatched: Some(why), .. }) => self.quarantine(
+                Ok(StepReport { finding: Some(Finding::NoPosition(why)), .. }) => self.quarantine(
                     String::new(),
                     format!(
                         "cannot be matched with the primary's binlogs, because {why}; {}",

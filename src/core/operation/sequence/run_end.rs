@@ -3,7 +3,7 @@
 use super::{ActionResult, NextAction, STEP_TIMEOUT_MS, Sequence, SequenceContext};
 use crate::{
     replicated::{Change, State},
-    step::{Action, Step},
+    step::{Action, Finding, Step},
     structure::Cluster,
 };
 
@@ -46,7 +46,7 @@ impl Sequence for RunEnd {
                     cluster: id.clone(),
                     server: target.server.clone(),
                     started_at_s: self.started_at_s,
-                    has_crashed: last?.unmatched.is_some(),
+                    has_crashed: matches!(last?.finding, Some(Finding::PossibleCrash(_))),
                 };
                 NextAction::Commit(record)
             }

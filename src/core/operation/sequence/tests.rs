@@ -7,7 +7,7 @@ use crate::{
         recovery::{SpecialCases, Waiver},
     },
     samples::{self, id},
-    step::{CoordinatePair, ServerCommand},
+    step::{CoordinatePair, Finding, ServerCommand},
     structure::{
         CanaryCheck, Target,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
@@ -238,7 +238,7 @@ fn a_marker_with_other_transactions_behind_it_fails_the_move() {
     let trace = run_sequence(&mut *moving(1, false), |n, action| match (n, action) {
         (2, _) => reports(facts_up_to(2, 5)),
         (_, Action::PointByPosition(_)) => {
-            Ok(StepReport { unmatched: Some("differs".into()), ..StepReport::default() })
+            Ok(StepReport { finding: Some(Finding::NoPosition("differs".into())), ..StepReport::default() })
         }
         _ => by_position(n, action),
     });
@@ -390,9 +390,9 @@ fn a_replica_by_position_that_missed_a_failover_uses_gtids_only_if_it_cannot_be_
                 return fails(true);
             }
             facts.channels[0].by_gtid = matches!(action, Action::Point { .. });
-            let unmatched =
-                unmatched.filter(|_| matches!(action, Action::PointByPosition(_))).map(Into::into);
-            reports(facts).map(|report| StepReport { unmatched, ..report })
+            let why = unmatched.filter(|_| matches!(action, Action::PointByPosition(_)));
+            let finding = why.map(|why| Finding::NoPosition(why.into()));
+            reports(facts).map(|report| StepReport { finding, ..report })
         });
         assert_eq!(trace.last().unwrap(), "Rejoined", "{trace:?}");
         assert_eq!(trace.contains(&"note".to_owned()), unmatched.is_some() || is_broken, "{trace:?}");

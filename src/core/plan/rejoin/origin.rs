@@ -420,7 +420,7 @@ mod tests {
             for (committed, written) in fences {
                 let end = StepEnd::Done(StepReport {
                     facts: Some(Box::new(facts(1, *written))),
-                    incomplete_transaction: Some(Box::new(position(*committed))),
+                    committed_before_fence: Some(Box::new(position(*committed))),
                     ..StepReport::default()
                 });
                 let change = state.record_of_fence(0, &end).unwrap();

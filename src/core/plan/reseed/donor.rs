@@ -299,7 +299,7 @@ fn check_settings(
             recipient: recipient.into(),
         });
     }
-    let collations = donor.missing_on(recipient, CopyAccess::COLLATION);
+    let collations: Vec<String> = donor.collations.difference(&recipient.collations).cloned().collect();
     if !collations.is_empty() {
         return Err(Unsuitable::OtherCollations(collations));
     }

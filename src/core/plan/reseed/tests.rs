@@ -197,7 +197,7 @@ fn the_recipient_must_be_able_to_use_the_copy() {
     type Change = fn(&mut CopyAccess);
     let cases: [(Change, &str); 3] = [
         (
-            |donor| drop(donor.file_settings.insert("innodb_page_size".into(), "8192".into())),
+            |donor| drop(donor.variables.insert("innodb_page_size".into(), "8192".into())),
             "innodb_page_size=8192",
         ),
         (|donor| donor.is_encrypted = true, "no keyring"),
@@ -205,9 +205,9 @@ fn the_recipient_must_be_able_to_use_the_copy() {
     ];
     for (change, reason) in cases {
         let mut fixture = Fixture::new(Flavor::MySql);
-        fixture.access(4).file_settings.insert("innodb_page_size".into(), "16384".into());
+        fixture.access(4).variables.insert("innodb_page_size".into(), "16384".into());
         fixture.access(4).settings =
-            Some(CloneSettings { persisted: Default::default(), is_scheduler_on: true });
+            Some(CloneSettings { is_scheduler_on: true, ..CloneSettings::default() });
         (1..=3).for_each(|n| change(fixture.access(n)));
         let refusal = fixture.plan().unwrap_err().to_string();
         assert!(refusal.contains(reason), "{refusal}");
@@ -217,9 +217,9 @@ fn the_recipient_must_be_able_to_use_the_copy() {
 /// Returns the refusal or the warnings of a reseed in which the donors and the recipient have these values.
 fn with_setting(mut fixture: Fixture, name: &str, (donor, recipient): (&str, Option<&str>)) -> String {
     for n in 1..=3 {
-        fixture.access(n).file_settings.insert(name.into(), donor.into());
+        fixture.access(n).variables.insert(name.into(), donor.into());
     }
-    fixture.access(4).file_settings.extend(recipient.map(|value| (name.to_owned(), value.to_owned())));
+    fixture.access(4).variables.extend(recipient.map(|value| (name.to_owned(), value.to_owned())));
     fixture.plan().map_or_else(|refusal| refusal.to_string(), |plan| format!("planned {:?}", plan.warnings))
 }
 
@@ -251,11 +251,17 @@ fn the_plan_makes_the_checks_of_the_copy_tool() {
             assert!(text.contains(expected), "{flavor} {name} {values:?}: {text}");
         }
     }
-    for (name, expected) in [
-        ("collation utf8mb4_phone_ci", "the collations utf8mb4_phone_ci, which the recipient lacks"),
-        ("plugin audit_log", "the plugins audit_log are active only on the donor"),
+    let add_collation: fn(&mut CopyAccess) = |donor| donor.collations.extend(["utf8mb4_phone_ci".into()]);
+    for (add, expected) in [
+        (add_collation, "the collations utf8mb4_phone_ci, which the recipient lacks"),
+        (
+            |donor| donor.plugins.extend(["audit_log".into()]),
+            "the plugins audit_log are active only on the donor",
+        ),
     ] {
-        let text = with_setting(Fixture::new(Flavor::MySql), name, ("", None));
+        let mut fixture = Fixture::new(Flavor::MySql);
+        (1..=3).for_each(|n| add(fixture.access(n)));
+        let text = with_setting(fixture, "Ssl_server_not_after", ("", None));
         assert!(text.contains(expected), "{text}");
     }
     let mut encrypted = Fixture::new(Flavor::MySql);

@@ -20,11 +20,8 @@ fn list_as_replica(w: &mut World, n: u32) {
 
 fn inspect_channel(w: &mut World, name: &str) {
     let setups = [quorate_model::channel_setup::ChannelSetup::new(name, samples::address(1), "repl")];
-    w.inspect(
-        2,
-        "USAGE",
-        &[(quorate_model::access::CHANNEL_SETUPS, &serde_json::to_string(&setups).unwrap())],
-    );
+    w.inspect(2, "USAGE", &[]);
+    w.access(2).channels = setups.into();
 }
 
 fn report_other_identity(w: &mut World, seen: String) {

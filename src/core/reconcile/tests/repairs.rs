@@ -332,10 +332,10 @@ pub const TABLES: &[Table] = &[
     ("enable the scheduled events", &[
         ("the scheduler ran", |w| { w.after_failover(); w.inspect(3, "USAGE", &[("event_scheduler", "ON")]); }, "RecordIn(5)"),
         ("there was no change of the primary", |w| w.inspect(3, "USAGE", &[("event_scheduler", "ON")]), NOTHING),
-        ("the primary's scheduler has died", |w| w.facts(1).routine.get_or_insert_default().note_dead_scheduler(), "EnableEvents { events: [] }"),
-        ("a replica's scheduler has died", |w| w.facts(2).routine.get_or_insert_default().note_dead_scheduler(), NOTHING),
+        ("the primary's scheduler has died", |w| w.facts(1).routine.get_or_insert_default().has_dead_scheduler = true, "EnableEvents { events: [] }"),
+        ("a replica's scheduler has died", |w| w.facts(2).routine.get_or_insert_default().has_dead_scheduler = true, NOTHING),
         ("the primary's scheduler has died in observe mode", |w| {
-            w.facts(1).routine.get_or_insert_default().note_dead_scheduler();
+            w.facts(1).routine.get_or_insert_default().has_dead_scheduler = true;
             w.cluster().recoveries.enabled = false;
             w.cluster().recoveries.observe = true;
         }, NOTHING),

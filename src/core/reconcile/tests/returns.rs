@@ -10,7 +10,7 @@ use crate::{
     samples::id,
     structure::{MemberState, starts::WriteMode},
 };
-use quorate_model::{access::MARKER_FOUND, facts::Receiver, server::Flavor};
+use quorate_model::{facts::Receiver, server::Flavor};
 
 /// Makes replica 3 wait for its next attempt after this error.
 fn sleeping(w: &mut World, error: u32) {
@@ -156,7 +156,7 @@ pub(super) const TABLES: &[Table] = &[
         ("a restart with other settings settles nothing", lazy_restart, "lazy_redo_in: Some(1)"),
         ("nor does a quarantine", |w| { lazy_restart(w); crashed(w); w.facts(3).channels[0].filtered = true }, "has_crashed: true"),
         ("a replica has filters", |w| w.facts(3).channels[0].filtered = true, "has_replication_filters: true"),
-        ("a shop's marker has arrived", |w| w.inspect(3, "USAGE", &[(MARKER_FOUND, "ON")]), "has_marker: true"),
+        ("a shop's marker has arrived", |w| { w.inspect(3, "USAGE", &[]); w.access(3).has_marker = true }, "has_marker: true"),
     ]),
     ("record the binlog of a server with a lazy redo log", &[
         ("none is on record", |w| w.replica_record(3).lazy_redo_in = Some(1), "lazy_binlog: Some(2)"),

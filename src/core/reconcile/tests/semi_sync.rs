@@ -326,12 +326,12 @@ pub const TABLES: &[Table] = &[
         ("it started read-only", |w| w.restart(2), "read_only: Some(true)"),
         ("it started writable", |w| w.restart(1), "read_only: Some(false)"),
         ("it was first read long after its start", |w| { w.restart(2); w.observation(2).boot.as_mut().unwrap().uptime_s = 600; }, "read_only: None"),
-        ("read-only was persisted", |w| w.inspect(2, "USAGE", &[("persisted_value_of_read_only", "ON")]), "persisted: true"),
+        ("read-only was persisted", |w| w.inspect_persisted(2, "USAGE", "read_only"), "persisted: true"),
         ("it started with the replica side on", |w| w.restart(2), "replica_side: Some(true)"),
         ("it started with the replica side off", |w| { w.start(2).replica_side = Some(true); w.disable_acks(2); w.restart(2); }, "replica_side: Some(false)"),
         ("a late reading leaves the replica side open", |w| { w.restart(2); w.observation(2).boot.as_mut().unwrap().uptime_s = 600; }, " replica_side: None"),
         ("Quorate may have switched the replica side off", |w| w.start(1).replica_side = None, NOTHING),
-        ("the replica side was persisted", |w| w.inspect(2, "USAGE", &[("persisted_value_of_rpl_semi_sync_replica_enabled", "ON")]), "persisted_replica_side: Some(true)"),
+        ("the replica side was persisted", |w| w.inspect_persisted(2, "USAGE", "rpl_semi_sync_replica_enabled"), "persisted_replica_side: Some(true)"),
         ("the persisted replica side is ignored", |w| { w.start(2).persisted_replica_side = Some(false); w.restart(2); }, "ignores_persisted: true"),
         ("and is ignored", |w| { w.cluster().starts.servers.get_mut(&id(1)).unwrap().persisted = true; w.restart(1); }, "ignores_persisted: true"),
     ]),
@@ -342,7 +342,7 @@ pub const TABLES: &[Table] = &[
         ("the grant is missing", |w| w.inspect(1, "SYSTEM_VARIABLES_ADMIN", &[]), NOTHING),
         ("the cluster is asynchronous", |w| { w.inspect(1, MAY_PERSIST, &[]); w.cluster().desired.semi_sync = SemiSyncGoal::Unset; }, NOTHING),
         ("semi-sync was switched off", |w| {
-            w.inspect(1, MAY_PERSIST, &[("persisted_value_of_read_only", "ON")]);
+            w.inspect_persisted(1, MAY_PERSIST, "read_only");
             w.cluster().desired.semi_sync = SemiSyncGoal::Off;
         }, "source: Some(false)"),
     ]),

@@ -30,7 +30,7 @@ use crate::{
     },
 };
 use quorate_model::{
-    access::{Access, Login},
+    access::Access,
     address::Address,
     boot::BootObservation,
     facts::{SemiSync, ServerFacts},
@@ -219,20 +219,22 @@ impl World {
     /// `settings`.
     pub fn inspect(&mut self, n: u32, grants: &str, settings: &[(&str, &str)]) {
         let access = Access {
-            flavor: Flavor::MySql,
-            version: self.facts(n).version.clone(),
-            account: String::new(),
             grants: Some(Grants::parse([format!("GRANT {grants} ON *.* TO `quorate`@`%`").as_str()])),
-            replication: Login::Unknown { why: String::new() },
-            offers_tls: false,
-            demands_tls: false,
-            channels: Vec::new(),
-            has_events: false,
-            movers: Vec::new(),
-            clock_off_ms: None,
             settings: settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+            ..Access::new(Flavor::MySql, self.facts(n).version.clone())
         };
         self.observation(n).access = Some(Arc::new(access));
+    }
+
+    /// Returns the result of [`Self::inspect`], to change it.
+    pub fn access(&mut self, n: u32) -> &mut Access {
+        Arc::make_mut(self.observation(n).access.as_mut().expect("the server was inspected"))
+    }
+
+    /// Like [`Self::inspect`], for a server that has persisted `variable=ON`.
+    pub fn inspect_persisted(&mut self, n: u32, grants: &str, variable: &str) {
+        self.inspect(n, grants, &[]);
+        self.access(n).persisted = vec![(variable.to_owned(), "ON".to_owned())];
     }
 
     /// Records that failover 5 replaced server 3 by the current primary.

@@ -20,11 +20,7 @@ use tokio::{
 
 use quorate_core::analysis::checks::grants;
 use quorate_executor::{Executor, OwnWrites};
-use quorate_model::{
-    access::{Access, OWN_WRITES_BESIDE_HEARTBEATS},
-    address::Address,
-    gtid::GtidSet,
-};
+use quorate_model::{access::Access, address::Address, gtid::GtidSet};
 use quorate_probe::{Outcome, ProbeEvent, ProbeTarget};
 use quorate_session::{FileUsage, Resource, SessionError};
 
@@ -192,8 +188,7 @@ impl Inspector {
                 let next = match found {
                     Ok(mut found) => {
                         if let Some(others) = &*beside_heartbeats.borrow() {
-                            let setting = (OWN_WRITES_BESIDE_HEARTBEATS.to_owned(), others.to_string());
-                            Arc::make_mut(&mut found).settings.push(setting);
+                            Arc::make_mut(&mut found).writes_beside_heartbeats = Some(others.clone());
                         }
                         // Retry soon, so that an operator's fix shows up quickly.
                         let interval = if grants::missing(&found).is_empty() && !found.rejects_replicas() {

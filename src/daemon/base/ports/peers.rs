@@ -12,6 +12,7 @@ use tonic::{Response, Status};
 use super::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, VerdictTime};
 use quorate_core::{
     analysis::{Code, Verdict, repairable::RepairableProblems},
+    migrate::step_end,
     plan::watermarks::Watermarks,
     replicated::{Change, Outcome, codec, state::FEATURE_LEVEL},
     step::StepEnd,
@@ -137,7 +138,7 @@ impl Peers for GrpcPeers {
             deadline_ms: within_ms,
         };
         let client = self.client(node);
-        async move { decode(&into_message(client?.delegate(request).await)?.end_bytes) }.boxed()
+        async move { decode(&into_message(client?.delegate(request).await)?.end_bytes).map(step_end::from_peer) }.boxed()
     }
 
     /// Returns the GTID watermarks of `node`: the highest GTID set that it has seen on each member.

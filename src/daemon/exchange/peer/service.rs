@@ -135,7 +135,9 @@ impl PeerService for PeerApi {
         let within = Duration::from_millis(request.expires_in_ms.min(request.deadline_ms));
         let delegation = Delegation { recovery: request.recovery, term: request.term, step, within };
         let end = self.peer_handler.delegate(delegation).await;
-        Ok(Response::new(DelegateResponse { end_bytes: encode(&end) }))
+        Ok(Response::new(DelegateResponse {
+            end_bytes: encode(&quorate_core::migrate::step_end::for_peer(end)),
+        }))
     }
 
     async fn marks(&self, request: Request<MarksRequest>) -> Result<Response<MarksResponse>, Status> {

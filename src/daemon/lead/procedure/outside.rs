@@ -105,9 +105,9 @@ impl Runner {
             let row = node.ports.servers.query(&holder.address, OutsideChannel::POSITIONS).await.ok()?;
             record.note_positions(cluster, channel, &row)?;
         }
-        let setups = node.ports.servers.inspect(&holder.address).await.ok()??.channel_setups();
-        record.setup =
-            setups.into_iter().find(|it| it.name == channel.name && it.source == channel.source)?;
+        let access = node.ports.servers.inspect(&holder.address).await.ok()??;
+        let mut setups = access.channel_setups().iter();
+        record.setup = setups.find(|it| it.name == channel.name && it.source == channel.source)?.clone();
         Some(())
     }
 }

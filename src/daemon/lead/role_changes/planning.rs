@@ -23,7 +23,7 @@ use quorate_core::{
     },
     refusal::Refusal,
     replicated::{Decision, RecoveryKind, State, recovery::Waiver},
-    step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
+    step::{Action, Blocker, BlockerKind, Step, StepEnd},
     structure::{Cluster, Member, Target},
 };
 use quorate_executor::Permit;
@@ -422,7 +422,12 @@ fn describe_blockers(blockers: &[Blocker]) -> String {
         .map(|b| {
             format!(
                 "connection {} of {}@{}: {} for {} ms ({})",
-                b.id, b.user, b.host, b.kind, b.for_ms, b.statement
+                b.id,
+                b.user,
+                b.host,
+                b.kind.as_str(),
+                b.for_ms,
+                b.statement
             )
         })
         .collect();
@@ -449,12 +454,13 @@ fn blocker_refusals(
     warnings: &mut Vec<String>,
 ) -> Vec<Refusal> {
     let mut refused_by = Vec::new();
-    let (not_stopped_by_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
-        all_blockers.into_iter().partition(|b| b.kind == PREPARED_XA || b.kind == UNSEEN_EVENTS);
+    let (not_stopped_by_fence, blockers): (Vec<Blocker>, Vec<Blocker>) = all_blockers
+        .into_iter()
+        .partition(|b| matches!(b.kind, BlockerKind::PreparedXa | BlockerKind::UnseenEvents));
     let refuses_xa =
         request.kind == RecoveryKind::Switchover && !request.waived.contains(&Waiver::PreparedXa);
     for Blocker { kind, statement, .. } in not_stopped_by_fence {
-        match refuses_xa && kind == PREPARED_XA {
+        match refuses_xa && kind == BlockerKind::PreparedXa {
             true => refused_by.push(Refusal::PreparedXa { transactions: statement }),
             false => warnings.push(statement),
         }

@@ -27,7 +27,6 @@ use quorate_core::{
     structure::{Cluster, Target},
 };
 use quorate_model::{
-    access::UNUSED_RELAY_LOG,
     facts::{Receiver, ServerFacts},
     lag::LagBy,
     server::ServerId,
@@ -410,7 +409,7 @@ impl ClusterWatch {
             let mut watermark = watched.watch.watermark()?;
             // The record may be older than this node's watermark, which then cannot show a discarded relay log.
             let access = self.observations.get(server).and_then(|seen| seen.access.as_ref());
-            let has_kept_relay_log = access.is_some_and(|access| access.setting(UNUSED_RELAY_LOG).is_none());
+            let has_kept_relay_log = access.is_some_and(|access| !access.has_unused_relay_log);
             watermark.caught_up.extend(self.record.caught_up.get(server).filter(|_| has_kept_relay_log));
             Some((server.clone(), watermark))
         });

@@ -326,10 +326,8 @@ async fn a_replica_that_freezes_soon_after_its_start_stays_caught_up_unless_it_m
 #[tokio::test(start_paused = true)]
 async fn a_new_node_trusts_the_record_of_an_acker_unless_its_relay_log_was_discarded() {
     use quorate_core::replicated::{Change, Command, returns::ReplicaRecord};
-    use quorate_model::access::{Access, Login, UNUSED_RELAY_LOG};
-    for (settings, is_trusted) in
-        [(None, false), (Some(vec![]), true), (Some(vec![(UNUSED_RELAY_LOG.into(), "ON".into())]), false)]
-    {
+    use quorate_model::access::Access;
+    for (is_unused, is_trusted) in [(None, false), (Some(false), true), (Some(true), false)] {
         let fixture = Fixture::healthy_with(|state, cluster| {
             let replicas = [(id(2), ReplicaRecord { caught_up_in: Some(77), ..Default::default() })].into();
             let change = Change::RecordReplicas { cluster, replicas };
@@ -340,20 +338,10 @@ async fn a_new_node_trusts_the_record_of_an_acker_unless_its_relay_log_was_disca
             );
         })
         .await;
-        if let Some(settings) = settings {
+        if let Some(has_unused_relay_log) = is_unused {
             let access = Access {
-                flavor: Flavor::MySql,
-                version: samples::facts(Flavor::MySql, 2).version,
-                account: String::new(),
-                grants: None,
-                replication: Login::Unknown { why: String::new() },
-                offers_tls: false,
-                demands_tls: false,
-                channels: Vec::new(),
-                has_events: false,
-                movers: Vec::new(),
-                clock_off_ms: None,
-                settings,
+                has_unused_relay_log,
+                ..Access::new(Flavor::MySql, samples::facts(Flavor::MySql, 2).version)
             };
             fixture.result(2, Outcome::Inspected(Arc::new(access))).await;
         }

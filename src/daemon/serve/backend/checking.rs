@@ -228,7 +228,7 @@ impl NodeBackend {
                     has_changed |= before.is_some_and(|before| {
                         before.replication != access.replication
                             || before.grants != access.grants
-                            || before.settings != access.settings
+                            || !before.has_same_configuration(&access)
                     });
                 }
                 // Open sessions outlive a change of the password.

@@ -48,7 +48,7 @@ impl NodeBackend {
         let read = async {
             let facts = servers.read_all_channels(&primary.address).await.ok()?;
             let (channel, access) = (facts.channels.first()?, servers.inspect(&primary.address).await.ok()??);
-            let setup = access.channel_setups().into_iter().find(|setup| setup.name == channel.name)?;
+            let setup = access.channel_setups().iter().find(|setup| setup.name == channel.name)?.clone();
             let holder = cluster.member_at(&primary.address)?.server.clone();
             let last_recovery = self.raft.read(|state| state.last_recovery_id(&cluster.id));
             let mut record = OutsideChannel::new(holder, last_recovery, setup, channel.by_gtid);

@@ -1,7 +1,7 @@
 //! Tests of the failover of a primary whose commits are stalled.
 
 use super::*;
-use crate::{analysis::Code, legacy::FENCE_WAS_BLOCKED, step::FenceFindings};
+use crate::{analysis::Code, step::FenceFindings};
 
 fn stalled_world(fence: StepEnd) -> World {
     let mut world = World::new(RecoveryKind::Failover, None);
@@ -20,14 +20,12 @@ fn no_receiver_is_stopped_before_the_fence_has_ended() {
 
 #[test]
 fn a_stalled_primary_is_replaced_only_after_its_clients_were_disconnected() {
-    let fence = Some(FenceFindings { was_blocked: true, ..FenceFindings::default() });
+    let fence = FenceFindings { was_blocked: true, ..FenceFindings::default() };
     let cut_off = StepReport { fence, ..StepReport::default() };
-    let of_older_node = StepReport { note: FENCE_WAS_BLOCKED.into(), ..StepReport::default() };
-    let only_worded_so = StepReport { fence: Some(FenceFindings::default()), ..of_older_node.clone() };
+    let only_worded_so = StepReport { note: "read-only was blocked".into(), ..StepReport::default() };
     for (fence, ending) in [
         (StepEnd::Done(cut_off), Ending::Succeeded),
         (StepEnd::Unknown { why: "read_only hangs".into() }, Ending::Succeeded),
-        (StepEnd::Done(of_older_node), Ending::Succeeded),
         (StepEnd::Done(only_worded_so), Ending::Cancelled),
         (StepEnd::Refused { why: "no session".into() }, Ending::Cancelled),
     ] {
