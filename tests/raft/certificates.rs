@@ -155,7 +155,7 @@ async fn assert_third_node_is_rejected(third: impl FnOnce(&Path, &Authority) -> 
     })
     .await;
     eventually("node 3 is reported as unreachable", || async {
-        group.raft(leader).status().peers.get(&3)?.trouble.clone()
+        group.raft(leader).status().peers.get(&3)?.error.clone()
     })
     .await;
     group.commit(10).await;

@@ -286,7 +286,7 @@ async fn a_follower_cut_off_asks_before_it_raises_its_term() {
     // must have expired.
     for other in &others {
         eventually("the follower's vote request fails", || async {
-            group.raft(cut_off).status().peers.get(other)?.trouble.clone()
+            group.raft(cut_off).status().peers.get(other)?.error.clone()
         })
         .await;
     }

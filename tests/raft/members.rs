@@ -22,7 +22,7 @@ async fn a_wiped_node_has_no_vote_under_its_old_id_and_comes_back_under_a_new_on
     // Both the leader and the wiped node report the reason.
     eventually("the leader is refused by the wiped node", || async {
         let leader = group.leader().await;
-        let trouble = group.raft(leader).status().peers.get(&wiped)?.trouble.clone()?;
+        let trouble = group.raft(leader).status().peers.get(&wiped)?.error.clone()?;
         trouble.contains("wiped").then_some(())
     })
     .await;
@@ -244,7 +244,7 @@ async fn a_directory_put_back_from_an_older_copy_does_not_take_the_leader_down()
     crate::support::require_eventually("the loss is noticed or repaired", || async {
         let leader = group.leader().await;
         let peer = group.raft(leader).status().peers.remove(&victim)?;
-        let noticed = peer.trouble.is_some_and(|trouble| trouble.contains("older copy"));
+        let noticed = peer.lacks_log.is_some_and(|evidence| evidence.contains("older copy"));
         (noticed || *group.raft(victim).applied().borrow() >= late.index).then_some(())
     })
     .await;

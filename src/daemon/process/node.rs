@@ -292,7 +292,7 @@ async fn transfer_leadership(raft: &Raft) {
     }
     let status = raft.status();
     let reachable_voters =
-        status.peers.iter().filter(|(id, p)| p.trouble.is_none() && status.membership.voters.contains(id));
+        status.peers.iter().filter(|(id, p)| !p.is_failing() && status.membership.voters.contains(id));
     let Some((to, _)) = reachable_voters.max_by_key(|(_, p)| p.matched) else { return };
     let transfer = tokio::time::timeout(Duration::from_secs(1), raft.transfer_leader(*to));
     if !matches!(transfer.await, Ok(Ok(()))) {

@@ -143,7 +143,7 @@ impl NodeBackend {
             .map(|(id, info)| {
                 let mut peer = status.peers.get(id).cloned().unwrap_or_default();
                 if *id == me && raft.is_behind() {
-                    peer.trouble = raft.doubt_about_log().map(str::to_owned);
+                    peer.lacks_log = raft.doubt_about_log().map(str::to_owned);
                 }
                 let voter = status.membership.voters.contains(id);
                 let applied = if *id == me { status.applied } else { peer.matched };
@@ -547,7 +547,7 @@ fn role(id: u64, voter: bool, peer: &PeerStatus, leader: Option<u64>, me: u64) -
     if leader == Some(id) {
         return NodeRole::Leader;
     }
-    if peer.trouble.is_some() {
+    if peer.is_failing() {
         return NodeRole::Unreachable;
     }
     match (id == me || peer.answered.is_some(), voter) {

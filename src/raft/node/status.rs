@@ -49,8 +49,17 @@ pub struct PeerStatus {
     pub matched: Option<u64>,
     /// Time since the peer's last response.
     pub answered: Option<Duration>,
-    /// The evidence that the peer does not hold the log, or else the error of the last call, if that call failed.
-    pub trouble: Option<String>,
+    /// The error of the last call, if that call failed.
+    pub error: Option<String>,
+    /// The evidence that the peer does not hold the log; only the leader has any.
+    pub lacks_log: Option<String>,
+}
+
+impl PeerStatus {
+    /// Returns whether the last call failed or the peer does not hold the log.
+    pub fn is_failing(&self) -> bool {
+        self.error.is_some() || self.lacks_log.is_some()
+    }
 }
 
 impl Raft {
@@ -64,9 +73,8 @@ impl Raft {
         let peers = membership.nodes.keys().filter(|id| **id != me).map(|id| {
             let contact = self.inner.peers.contact(*id);
             let answered = contact.answered.map(|at| at.elapsed());
-            let trouble =
-                without_log.get(id).map(|evidence| format!("the node {evidence}")).or(contact.error);
-            (*id, PeerStatus { matched: matched(id), answered, trouble })
+            let lacks_log = without_log.get(id).cloned();
+            (*id, PeerStatus { matched: matched(id), answered, error: contact.error, lacks_log })
         });
         let peers = peers.collect();
         let store = self.inner.shared.store.lock().unwrap_or_else(PoisonError::into_inner).clone();

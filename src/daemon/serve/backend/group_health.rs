@@ -83,7 +83,7 @@ impl NodeBackend {
             return BTreeSet::new();
         }
         let mut peers = self.raft.status().peers;
-        peers.retain(|_, peer| peer.trouble.is_some() && peer.answered.is_none_or(|age| age > DOWN_AFTER));
+        peers.retain(|_, peer| peer.is_failing() && peer.answered.is_none_or(|age| age > DOWN_AFTER));
         peers.into_keys().collect()
     }
 

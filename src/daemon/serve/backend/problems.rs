@@ -123,10 +123,10 @@ impl NodeBackend {
             None => vec![me],
             Some(leader) if leader != me => Vec::new(),
             Some(_) => {
-                let (mut peers, without_log) = (self.raft.status().peers, self.raft.followers_without_log());
-                peers.retain(|node, peer| {
+                let mut peers = self.raft.status().peers;
+                peers.retain(|_, peer| {
                     let is_silent = peer.answered.is_none_or(|age| age > PEER_SILENCE_LIMIT);
-                    without_log.contains_key(node) || is_silent && peer.trouble.is_some()
+                    peer.lacks_log.is_some() || is_silent && peer.error.is_some()
                 });
                 peers.into_keys().collect()
             }

@@ -122,7 +122,7 @@ async fn invalid_append_responses_are_reported_and_the_leader_keeps_leading() {
         tokio::time::timeout(DEADLINE, leader.read_barrier()).await.expect("in time").expect("node 1 leads");
         let info = NodeInfo { node_addr, incarnation: "two".to_owned(), ..NodeInfo::default() };
         leader.add_learner(2, info).await.expect("added");
-        let last_error = || leader.status().peers.get(&2)?.trouble.clone();
+        let last_error = || leader.status().peers.get(&2)?.error.clone();
         eventually(&format!("{name}: the status reports {expected}"), || {
             last_error().filter(|reason| reason.contains(expected))
         })
