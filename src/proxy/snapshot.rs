@@ -10,7 +10,7 @@ const NO_EPOCH: u64 = 0;
 pub fn from_cluster(cluster: &pb::Cluster) -> ClusterSnapshot {
     let (primary, others): (Vec<_>, Vec<_>) =
         cluster.members.iter().partition(|member| member.address == cluster.primary);
-    let is_in_doubt = cluster.paused.iter().any(|refusal| refusal.reason == PRIMARY_IN_DOUBT);
+    let is_in_doubt = cluster.primary_doubt.is_some() || is_doubted_by_0_5(cluster);
     ClusterSnapshot {
         index: cluster.log_index,
         cluster: cluster.cluster.clone(),
@@ -20,6 +20,11 @@ pub fn from_cluster(cluster: &pb::Cluster) -> ClusterSnapshot {
         reaches_primary: primary.into_iter().any(answers),
         replicas: others.iter().filter_map(|member| replica(member, &others)).collect(),
     }
+}
+
+/// For 0.5.0, whose nodes neither set nor forward `primary_doubt`.
+fn is_doubted_by_0_5(cluster: &pb::Cluster) -> bool {
+    cluster.paused.iter().any(|refusal| refusal.reason == PRIMARY_IN_DOUBT)
 }
 
 /// Returns whether the member responded to the node's recent probes.

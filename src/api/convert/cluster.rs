@@ -68,13 +68,15 @@ pub(crate) fn active_blocks(state: &State, cluster: &Cluster, now_ms: u64) -> Ve
 pub(crate) fn failover_obstacles(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Refusal> {
     let paused = state.suspension_refusal(cluster);
     let rated = state.automatic_rate_refusal(cluster, Class::Primary);
-    let doubt = state.primary_in_doubt(cluster).map(|text| pb::Refusal {
-        reason: PRIMARY_IN_DOUBT.into(),
-        text,
-        ..Default::default()
-    });
     let refusals = paused.into_iter().chain(rated);
-    refusals.map(|refusal| as_message(&counted_down(refusal, state, now_ms))).chain(doubt).collect()
+    let refusals = refusals.map(|refusal| as_message(&counted_down(refusal, state, now_ms)));
+    refusals.chain(doubt_for_0_5(state, cluster)).collect()
+}
+
+/// For 0.5.0, whose proxies learn only from this refusal that the primary is in doubt.
+fn doubt_for_0_5(state: &State, cluster: &Cluster) -> Option<pb::Refusal> {
+    let text = state.primary_in_doubt(cluster)?;
+    Some(pb::Refusal { reason: PRIMARY_IN_DOUBT.into(), text, ..Default::default() })
 }
 
 fn durability_mode(durability: &Durability) -> &'static str {
@@ -180,6 +182,7 @@ pub(crate) fn cluster_details(
         primary: cluster.primary_member().map(|m| m.address.to_string()).unwrap_or_default(),
         primary_server: cluster.primary.as_ref().map(|p| p.0.clone()).unwrap_or_default(),
         primary_epoch: cluster.epoch,
+        primary_doubt: state.primary_in_doubt(cluster),
         generation: cluster.generation,
         durability: Some(durability(state, cluster, &addresses)),
         members: view.all(),
