@@ -64,7 +64,7 @@ pub enum Inheritance {
 /// Runs a program whose exit status is a decision. The inner error is a non-zero exit status. The outer error
 /// means that the program could not be started or was killed. Dropping the future kills the program's whole
 /// process group.
-pub async fn run_for_status_inheriting(
+pub async fn run_for_status(
     program: Program,
     inheritance: Inheritance,
 ) -> Result<Result<(), String>, String> {
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     async fn run(program: Program) -> Result<(), String> {
-        run_for_status_inheriting(program, Inheritance::Minimal).await?
+        run_for_status(program, Inheritance::Minimal).await?
     }
 
     fn shell(script: &str) -> Program {

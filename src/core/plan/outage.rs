@@ -114,12 +114,6 @@ pub fn unreachable_text(servers: impl Iterator<Item = String>) -> String {
     }
 }
 
-/// Returns the alert text for a datacenter that is reachable again.
-pub fn back_alert(name: &str, site: &Site) -> String {
-    let reachable = site.servers.values().filter(|is_up| **is_up).count();
-    back_text(name, reachable, site.servers.len())
-}
-
 /// Returns the alert text for a datacenter in which `reachable` of the `servers` respond again.
 pub(crate) fn back_text(name: &str, reachable: usize, servers: usize) -> String {
     format!("{DATACENTER}{name}{BACK}{reachable} of {servers} servers are reachable")
@@ -198,6 +192,6 @@ mod tests {
             reported_lost(&state)
         };
         assert_eq!(report(text), BTreeSet::from(["dc2".to_owned()]));
-        assert!(report(back_alert("dc2", &site(&[("a:1", true), ("b:1", false)], &[]))).is_empty());
+        assert!(report(back_text("dc2", 1, 2)).is_empty());
     }
 }

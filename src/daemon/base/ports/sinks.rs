@@ -124,7 +124,7 @@ impl Endpoints {
 
     /// Runs a command. The outer error means that it has no exit status.
     async fn run(&self, name: &str, notification: Notification) -> Result<Result<(), String>, String> {
-        command::run_for_status_inheriting(self.program(name, notification)?, self.inheritance.clone()).await
+        command::run_for_status(self.program(name, notification)?, self.inheritance.clone()).await
     }
 
     fn program(&self, name: &str, mut notification: Notification) -> Result<Program, String> {
