@@ -16,7 +16,7 @@ use quorate_daemon::base::ports::{
 };
 use quorate_model::{address::Address, server::ClusterId};
 use quorate_proto::node::v1::{
-    ConfirmRequest, DelegateRequest, HelloRequest, MarksRequest, Report, ReportRequest, Stamp, SubmitRequest,
+    DelegateRequest, HelloRequest, MarksRequest, Report, ReportBatchRequest, Stamp, SubmitRequest,
     UrgentRequest,
 };
 use tonic::{Code as Grpc, Response, Status};
@@ -26,9 +26,9 @@ use crate::{
     group::{DEADLINE, Group, dead_primary_verdict, identity, server},
 };
 
-fn report(verdict: &Verdict) -> ReportRequest {
+fn report(verdict: &Verdict) -> ReportBatchRequest {
     let report = Report { verdict_bytes: encode(verdict), ..Default::default() };
-    ReportRequest { reports: vec![report], ..Default::default() }
+    ReportBatchRequest { reports: vec![report], ..Default::default() }
 }
 
 fn assert_rejected<T: std::fmt::Debug>(
@@ -52,7 +52,7 @@ async fn invalid_peer_requests_are_rejected_with_a_specific_error() {
     let (mut client, two) = (group.client(), group.two.incarnation().to_owned());
     let index = group.one.status().last_log.expect("a leader has a log");
 
-    let mut send_verdict = async |verdict: &Verdict| client.report(report(verdict)).await;
+    let mut send_verdict = async |verdict: &Verdict| client.report_batch(report(verdict)).await;
     assert_rejected(
         "another node's verdict",
         send_verdict(&dead_primary_verdict(3, "x", 1, "c1")).await,
@@ -75,11 +75,10 @@ async fn invalid_peer_requests_are_rejected_with_a_specific_error() {
     }
     assert_rejected("a huge verdict", send_verdict(&huge).await, Grpc::InvalidArgument, "a verdict of");
     let nonsense = Report { verdict_bytes: vec![0xc1; 50], ..Default::default() };
-    let many = ReportRequest { reports: vec![nonsense; 3], ..Default::default() };
-    assert_rejected("nonsense", client.report(many).await, Grpc::InvalidArgument, "cannot decode");
+    let many = ReportBatchRequest { reports: vec![nonsense; 3], ..Default::default() };
+    assert_rejected("nonsense", client.report_batch(many).await, Grpc::InvalidArgument, "cannot decode");
 
-    let urgent =
-        UrgentRequest { cluster: "nosuch".into(), bound_ms: u64::MAX, epoch: u64::MAX, ..Default::default() };
+    let urgent = UrgentRequest { cluster: "nosuch".into(), bound_ms: u64::MAX };
     assert_rejected("an unknown cluster", client.urgent(urgent).await, Grpc::NotFound, "does not watch");
     let marks = MarksRequest { cluster: "\u{0}".repeat(100_000) };
     assert_rejected("an unknown cluster", client.marks(marks).await, Grpc::NotFound, "does not watch");
@@ -130,9 +129,6 @@ async fn invalid_peer_requests_are_rejected_with_a_specific_error() {
     let delegate = |step_bytes: Vec<u8>, recovery| DelegateRequest {
         recovery,
         term: u64::MAX,
-        epoch: u64::MAX,
-        order: u64::MAX,
-        log_index: u64::MAX,
         expires_in_ms: u64::MAX,
         deadline_ms: u64::MAX,
         step_bytes,
@@ -173,7 +169,7 @@ async fn a_forged_verdict_does_not_count_towards_a_majority() {
     let mut client = group.client();
     while group.byzantine.rounds.load(Ordering::SeqCst) < 8 {
         let sequence = group.byzantine.sequence.fetch_add(1, Ordering::SeqCst);
-        client.report(report(&dead_primary_verdict(2, &two, sequence, "c1"))).await.unwrap();
+        client.report_batch(report(&dead_primary_verdict(2, &two, sequence, "c1"))).await.unwrap();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let recorded = group.one.read(|state| {
@@ -212,7 +208,7 @@ fn corrupt_peer_calls_succeed_or_fail_with_a_known_status() {
     );
     let step = encode(&step);
     let change = encode(&Change::SetAlias { cluster: ClusterId("c1".into()), alias: Some("orders".into()) });
-    proptest!(cases(120), |(call in 0..7_usize, a in edge_case_number(), b in edge_case_number(), text in edge_case_text(), corruptions in corruptions())| {
+    proptest!(cases(120), |(call in 0..6_usize, a in edge_case_number(), b in edge_case_number(), text in edge_case_text(), corruptions in corruptions())| {
         let corrupted = |valid: &[u8]| {
             let mut bytes = valid.to_vec();
             corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
@@ -225,16 +221,14 @@ fn corrupt_peer_calls_succeed_or_fail_with_a_known_status() {
                     0 => {
                         let stamp = Some(Stamp { term: a, at_ms: b });
                         let report = Report { verdict_bytes: corrupted(&verdict), stamp, since_ms: (a ^ b).cast_signed() };
-                        client.report(ReportRequest { reports: vec![report], applied: a }).await.err()
+                        client.report_batch(ReportBatchRequest { reports: vec![report], renewal: None }).await.err()
                     }
-                    1 => client.urgent(UrgentRequest { cluster: text.clone(), bound_ms: a, epoch: b, ..Default::default() }).await.err(),
+                    1 => client.urgent(UrgentRequest { cluster: text.clone(), bound_ms: a }).await.err(),
                     2 => client.marks(MarksRequest { cluster: text.clone() }).await.err(),
                     3 => client.submit(SubmitRequest { change_bytes: corrupted(&change), by: text.clone(), request_id: String::new() }).await.err(),
-                    4 => client.confirm(ConfirmRequest { order: a, log_index: b % 3 }).await.err(),
-                    5 => client.hello(HelloRequest { node_id: a, group: text.clone(), ..Default::default() }).await.err(),
-                    // `confirm` above gets no future log index, because the node would wait for it.
+                    4 => client.hello(HelloRequest { node_id: a, group: text.clone(), ..Default::default() }).await.err(),
                     _ => {
-                        let request = DelegateRequest { recovery: a % 3, order: a, log_index: b, term: b, epoch: a, step_bytes: corrupted(&step), expires_in_ms: a, deadline_ms: b };
+                        let request = DelegateRequest { recovery: a % 3, term: b, step_bytes: corrupted(&step), expires_in_ms: a, deadline_ms: b };
                         client.delegate(request).await.err()
                     }
                 }

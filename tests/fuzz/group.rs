@@ -46,7 +46,7 @@ use quorate_model::{
 };
 use quorate_probe::{Priority, ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
 use quorate_proto::node::v1::{
-    self as pb, DelegateRequest, HelloRequest, MarksRequest, ReportRequest, SubmitRequest, UrgentRequest,
+    self as pb, DelegateRequest, HelloRequest, MarksRequest, SubmitRequest, UrgentRequest,
     peer_client::PeerClient,
     peer_server::{Peer, PeerServer},
 };
@@ -331,9 +331,6 @@ impl Peer for ByzantinePeer {
     async fn hello(&self, _: Request<HelloRequest>) -> Result<Response<pb::HelloResponse>, Status> {
         Ok(Response::new(pb::HelloResponse { feature_level: u32::MAX, ..Default::default() }))
     }
-    async fn report(&self, _: Request<ReportRequest>) -> Result<Response<pb::ReportResponse>, Status> {
-        Ok(Response::new(pb::ReportResponse::default()))
-    }
     async fn urgent(&self, request: Request<UrgentRequest>) -> Result<Response<pb::UrgentResponse>, Status> {
         let round = self.rounds.fetch_add(1, Ordering::SeqCst);
         let sequence = self.sequence.fetch_add(1, Ordering::SeqCst);
@@ -347,9 +344,6 @@ impl Peer for ByzantinePeer {
     async fn delegate(&self, _: Request<DelegateRequest>) -> Result<Response<pb::DelegateResponse>, Status> {
         Ok(Response::new(pb::DelegateResponse { end_bytes: vec![0xc1] }))
     }
-    async fn confirm(&self, _: Request<pb::ConfirmRequest>) -> Result<Response<pb::ConfirmResponse>, Status> {
-        Ok(Response::new(pb::ConfirmResponse { read_index: u64::MAX }))
-    }
     async fn marks(&self, _: Request<MarksRequest>) -> Result<Response<pb::MarksResponse>, Status> {
         Ok(Response::new(pb::MarksResponse { marks_bytes: vec![0xdf; 3 << 20] }))
     }
@@ -359,7 +353,7 @@ impl Peer for ByzantinePeer {
     ) -> Result<Response<pb::DeadSourcesResponse>, Status> {
         Ok(Response::new(pb::DeadSourcesResponse {
             servers: vec!["\u{0}".repeat(1 << 20)],
-            others: vec![pb::Ailing { code: "x".repeat(1 << 20), server: String::new() }],
+            problems: vec![pb::Ailing { code: "x".repeat(1 << 20), server: String::new() }],
         }))
     }
     async fn report_batch(

@@ -1,11 +1,5 @@
 //! Implements the `Peers` port with the gRPC peer service of the node port (`quorate.node.v1`).
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
-
 use futures::future::{BoxFuture, FutureExt as _};
 use tonic::{Response, Status};
 
@@ -20,67 +14,27 @@ use quorate_core::{
 use quorate_model::server::{ClusterId, ServerId};
 use quorate_proto::node::v1::{
     self as v1, DeadSourcesRequest, DelegateRequest, HelloRequest, MarksRequest, Report, ReportBatchRequest,
-    ReportRequest, SubmitRequest, UrgentRequest, peer_client::PeerClient,
+    SubmitRequest, UrgentRequest, peer_client::PeerClient,
 };
 use quorate_raft::{PeerChannel, Raft};
 
 /// Maximum size of a verdict. It is stored in the log, and may carry evidence from a thousand replicas.
 pub(crate) const VERDICT_BYTES_MAX: usize = 256 * 1024;
-/// How long a node that lacks the call `ReportBatch` is assumed not to have been upgraded.
-const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A client for the other nodes of the group.
 #[derive(Clone)]
 pub struct GrpcPeers {
     raft: Raft,
-    /// When each node last responded that it lacks the call `ReportBatch`.
-    without_batches: Arc<Mutex<BTreeMap<u64, Instant>>>,
 }
 
 impl GrpcPeers {
     /// Creates a client for the nodes in `raft`'s membership.
     pub fn new(raft: Raft) -> Self {
-        Self { raft, without_batches: Arc::default() }
+        Self { raft }
     }
 
     fn client(&self, node: u64) -> Result<PeerClient<PeerChannel>, String> {
         self.raft.peer_channel(node).map(PeerClient::new).map_err(|error| error.to_string())
-    }
-
-    fn without_batches(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
-        self.without_batches.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Sends reports through the call that every release has.
-    async fn send_reports(&self, node: u64, reports: Vec<Report>) -> Result<Option<LeaderTimestamp>, String> {
-        let request = ReportRequest { reports, applied: *self.raft.applied().borrow() };
-        Ok(into_message(self.client(node)?.report(request).await)?.stamp.map(LeaderTimestamp::from))
-    }
-
-    async fn send_batch(&self, node: u64, batch: VerdictBatch) -> Result<BatchReceipt, String> {
-        let is_old =
-            self.without_batches().get(&node).is_some_and(|at| at.elapsed() < UPGRADE_CHECK_INTERVAL);
-        if !is_old {
-            let renewal = batch.renewal.map(|(sequences, time)| v1::Renewal {
-                first_sequence: *sequences.start(),
-                last_sequence: *sequences.end(),
-                stamp: Some(time.stamp.into()),
-                since_ms: time.since_ms,
-            });
-            let request = ReportBatchRequest { reports: reports(&batch.verdicts), renewal };
-            match self.client(node)?.report_batch(request).await {
-                Err(status) if status.code() == tonic::Code::Unimplemented => {
-                    self.without_batches().insert(node, Instant::now());
-                }
-                response => {
-                    let v1::ReportBatchResponse { accepted, stamp } = into_message(response)?;
-                    let stamp = stamp.map(LeaderTimestamp::from);
-                    return Ok(BatchReceipt { is_accepted: accepted, stamp, accepts_renewals: true });
-                }
-            }
-        }
-        let stamp = self.send_reports(node, reports(&batch.verdicts)).await?;
-        Ok(BatchReceipt { is_accepted: stamp.is_some(), stamp, accepts_renewals: false })
     }
 }
 
@@ -105,8 +59,24 @@ impl Peers for GrpcPeers {
         node: u64,
         batch: VerdictBatch,
     ) -> BoxFuture<'static, Result<BatchReceipt, String>> {
-        let this = self.clone();
-        async move { this.send_batch(node, batch).await }.boxed()
+        let renewal = batch.renewal.map(|(sequences, time)| v1::Renewal {
+            first_sequence: *sequences.start(),
+            last_sequence: *sequences.end(),
+            stamp: Some(time.stamp.into()),
+            since_ms: time.since_ms,
+        });
+        let client = self.client(node);
+        async move {
+            let request = ReportBatchRequest { reports: reports(&batch.verdicts), renewal };
+            let v1::ReportBatchResponse { accepted, stamp } =
+                into_message(client?.report_batch(request).await)?;
+            Ok(BatchReceipt {
+                is_accepted: accepted,
+                stamp: stamp.map(LeaderTimestamp::from),
+                accepts_renewals: true,
+            })
+        }
+        .boxed()
     }
 
     /// Asks `node` to probe the cluster's primary at once, within the timeout `bound_ms`, and returns its
@@ -117,7 +87,7 @@ impl Peers for GrpcPeers {
         cluster: ClusterId,
         bound_ms: u64,
     ) -> BoxFuture<'static, Result<Verdict, String>> {
-        let request = UrgentRequest { cluster: cluster.0, bound_ms, ..UrgentRequest::default() };
+        let request = UrgentRequest { cluster: cluster.0, bound_ms };
         let client = self.client(node);
         async move { decode(&into_message(client?.urgent(request).await)?.verdict_bytes) }.boxed()
     }
@@ -126,13 +96,7 @@ impl Peers for GrpcPeers {
         let within_ms = delegation.within.as_millis() as u64;
         let request = DelegateRequest {
             recovery: delegation.recovery,
-            // Only steps of recoveries are delegated, so there is no id of a pending fence or rejoin task.
-            order: 0,
-            // A recovery's id is the log index of the entry that started it.
-            log_index: delegation.recovery,
             term: delegation.term,
-            // The receiver ignores the primary epoch and checks the recovery's term instead.
-            epoch: 0,
             step_bytes: encode(&delegation.step),
             expires_in_ms: within_ms,
             deadline_ms: within_ms,
@@ -158,14 +122,12 @@ impl Peers for GrpcPeers {
         let client = self.client(node);
         async move {
             let response = into_message(client?.dead_sources(request).await)?;
-            let dead =
-                response.servers.into_iter().map(|server| (Code::DeadIntermediateSource, ServerId(server)));
             // Skip codes that only a newer node knows, because this node could not repair them.
-            let others = response
-                .others
+            let problems = response
+                .problems
                 .into_iter()
                 .filter_map(|problem| Some((Code::from_name(&problem.code)?, ServerId(problem.server))));
-            Ok(dead.chain(others).collect())
+            Ok(dead_sources_of_0_5(response.servers).chain(problems).collect())
         }
         .boxed()
     }
@@ -213,6 +175,11 @@ impl Peers for GrpcPeers {
         }
         .boxed()
     }
+}
+
+/// For 0.5.0, which lists dead intermediate sources apart from the other problems.
+fn dead_sources_of_0_5(servers: Vec<String>) -> impl Iterator<Item = (Code, ServerId)> {
+    servers.into_iter().map(|server| (Code::DeadIntermediateSource, ServerId(server)))
 }
 
 impl From<LeaderTimestamp> for v1::Stamp {

@@ -16,15 +16,11 @@ use crate::{
         },
     },
 };
-use quorate_core::{
-    analysis::{Code, Verdict},
-    replicated::state::FEATURE_LEVEL,
-};
+use quorate_core::{analysis::Verdict, replicated::state::FEATURE_LEVEL};
 use quorate_model::server::{ClusterId, ServerId};
 use quorate_proto::node::v1::{
-    self as v1, ConfirmRequest, ConfirmResponse, DeadSourcesRequest, DeadSourcesResponse, DelegateRequest,
-    DelegateResponse, HelloRequest, HelloResponse, MarksRequest, MarksResponse, ReportRequest,
-    ReportResponse, SubmitRequest, SubmitResponse, UrgentRequest, UrgentResponse,
+    self as v1, DeadSourcesRequest, DeadSourcesResponse, DelegateRequest, DelegateResponse, HelloRequest,
+    HelloResponse, MarksRequest, MarksResponse, SubmitRequest, SubmitResponse, UrgentRequest, UrgentResponse,
     peer_server::Peer as PeerService,
 };
 use quorate_raft::{Peer, Raft};
@@ -44,7 +40,7 @@ impl PeerApi {
     /// Decodes and validates a report. Returns `None` if this node does not know the verdict's cluster.
     fn check_report(
         &self,
-        peer: Option<&Peer>,
+        peer: &Peer,
         report: &v1::Report,
     ) -> Result<Option<(Verdict, Option<VerdictTime>)>, Status> {
         let bytes = report.verdict_bytes.len();
@@ -54,7 +50,7 @@ impl PeerApi {
             )));
         }
         let verdict: Verdict = decode(&report.verdict_bytes).map_err(Status::invalid_argument)?;
-        if !peer.is_some_and(|peer| peer.node_id == verdict.node && peer.incarnation == verdict.incarnation) {
+        if peer.node_id != verdict.node || peer.incarnation != verdict.incarnation {
             return Err(not_senders_own());
         }
         let is_known = self.raft.read(|state| state.clusters.contains_key(&verdict.cluster));
@@ -83,16 +79,6 @@ impl PeerService for PeerApi {
         }))
     }
 
-    async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportResponse>, Status> {
-        let peer = request.extensions().get::<Peer>().cloned();
-        let mut stamp = None;
-        for report in request.into_inner().reports {
-            let (verdict, time) = self.check_report(peer.as_ref(), &report)?.ok_or_else(unknown_cluster)?;
-            stamp = self.peer_handler.report(verdict, time).await;
-        }
-        Ok(Response::new(ReportResponse { stamp: stamp.map(Into::into) }))
-    }
-
     async fn report_batch(
         &self,
         request: Request<v1::ReportBatchRequest>,
@@ -101,7 +87,7 @@ impl PeerService for PeerApi {
         let v1::ReportBatchRequest { reports, renewal } = request.into_inner();
         let mut verdicts = Vec::new();
         for report in &reports {
-            verdicts.extend(self.check_report(Some(&peer), report)?);
+            verdicts.extend(self.check_report(&peer, report)?);
         }
         // The verdicts on known clusters count at once. The sender repeats the batch for the others.
         let is_complete = verdicts.len() == reports.len();
@@ -121,7 +107,7 @@ impl PeerService for PeerApi {
     }
 
     async fn urgent(&self, request: Request<UrgentRequest>) -> Result<Response<UrgentResponse>, Status> {
-        let UrgentRequest { cluster, bound_ms, .. } = request.into_inner();
+        let UrgentRequest { cluster, bound_ms } = request.into_inner();
         let verdict = self.peer_handler.urgent(ClusterId(cluster), bound_ms).await.ok_or_else(not_watched)?;
         Ok(Response::new(UrgentResponse { verdict_bytes: encode(&verdict) }))
     }
@@ -152,14 +138,10 @@ impl PeerService for PeerApi {
     ) -> Result<Response<DeadSourcesResponse>, Status> {
         let cluster = ClusterId(request.into_inner().cluster);
         let problems = self.peer_handler.repairable_problems(cluster).await.ok_or_else(not_watched)?;
-        let mut response = DeadSourcesResponse::default();
-        for (code, ServerId(server)) in problems {
-            match code {
-                Code::DeadIntermediateSource => response.servers.push(server),
-                code => response.others.push(v1::Ailing { code: code.to_string(), server }),
-            }
-        }
-        Ok(Response::new(response))
+        let problems = problems
+            .into_iter()
+            .map(|(code, ServerId(server))| v1::Ailing { code: code.to_string(), server });
+        Ok(Response::new(DeadSourcesResponse { problems: problems.collect(), ..Default::default() }))
     }
 
     async fn reach(
@@ -184,12 +166,6 @@ impl PeerService for PeerApi {
     ) -> Result<Response<v1::LogTimeResponse>, Status> {
         let Reading { entry_ms, now_ms, presumed_ms } = self.peer_handler.context.group.log_time_reading();
         Ok(Response::new(v1::LogTimeResponse { entry_ms, now_ms, presumed_ms }))
-    }
-
-    async fn confirm(&self, _request: Request<ConfirmRequest>) -> Result<Response<ConfirmResponse>, Status> {
-        let read = self.raft.read_barrier().await;
-        let read_index = read.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(ConfirmResponse { read_index }))
     }
 
     async fn hold_clients(
