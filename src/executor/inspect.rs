@@ -51,11 +51,6 @@ impl ChannelConfig {
         self.hinder.zip(self.known.get(address)).and_then(|(find_obstacle, access)| find_obstacle(&access))
     }
 
-    /// Returns the TLS mode for the server's channel.
-    pub fn tls_mode_for(&self, server: &ServerId) -> ReplicationTls {
-        self.tls_policy(server).unwrap_or(self.tls)
-    }
-
     pub(super) fn tls_policy(&self, server: &ServerId) -> Option<ReplicationTls> {
         self.by_policy.as_ref().and_then(|lookup| lookup(server))
     }
