@@ -33,7 +33,7 @@ fn main() -> ExitCode {
     };
     let result = runtime.block_on(async {
         match &cli.verb {
-            Command::Serve { config, check: true, .. } => check(config, json),
+            Command::Serve { config, check: true, .. } => check(config, json).await,
             Command::Serve { config, observe_only, log_format, .. } => {
                 serve(config, *observe_only, *log_format, cli.color).await
             }
@@ -57,9 +57,16 @@ fn load(file: &Path) -> Result<Config, CliError> {
     Config::load(file).map_err(|error| CliError::local(chain(&error.into())))
 }
 
-fn check(file: &Path, json: bool) -> Result<(), CliError> {
+async fn check(file: &Path, json: bool) -> Result<(), CliError> {
     let config = load(file)?;
-    let warnings = [config.warnings(), config.access_warnings()].concat();
+    let mut warnings = [config.warnings(), config.access_warnings()].concat();
+    match entry::check_group(&config).await {
+        Ok(None) => {}
+        Ok(Some(obstacle)) => return Err(CliError::local(obstacle.to_string())),
+        Err(error) => {
+            warnings.push(format!("cannot read the group's feature level from `data_dir`: {error}"))
+        }
+    }
     let files: Vec<String> = config.files.iter().map(|file| file.display().to_string()).collect();
     if json {
         let (file, variables) = (file.display().to_string(), &config.variables);

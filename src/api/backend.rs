@@ -23,7 +23,6 @@ use quorate_core::{
     agreement::DatedVerdict,
     analysis::{
         Class, Code, Severity,
-        node::UnstoredCode,
         observation::{Observation, ProbeResult},
     },
     plan::{
@@ -421,7 +420,7 @@ pub trait Backend: Send + Sync + 'static {
     async fn lock_holders(&self, server: &Address) -> Option<String>;
 
     /// Returns the problems of the group that this node sees, such as a dead node.
-    async fn group_problems(&self) -> Vec<(UnstoredCode, String)>;
+    async fn group_problems(&self) -> Vec<(Code, String)>;
 
     /// Returns this node's inputs for evaluating a cluster's readiness after a planned change.
     fn probes(&self, cluster: &ClusterId) -> Option<Probes>;

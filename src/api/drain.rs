@@ -102,10 +102,7 @@ async fn start_or_follow(
     if !request.dry_run {
         return record::start_or_follow(&dispatcher, &request, selection).await;
     }
-    let targets = dispatcher.read_state(|state| {
-        or_status(record::check_level(state))?;
-        selection.resolve(state)
-    })?;
+    let targets = dispatcher.read_state(|state| selection.resolve(state))?;
     Ok(dry_run::run(&dispatcher, &request, targets).await)
 }
 

@@ -56,10 +56,6 @@ pub async fn start_drill(
     let check_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     let start = DrillStart { epoch, temporary_primary, wait_ms, check_ms, delays };
     let change = Change::RecordDrill { cluster: id.clone(), change: Box::new(DrillChange::Start(start)) };
-    let (needs, has) = (change.level(), dispatcher.read_state(|state| state.feature_level));
-    if has < needs {
-        return Err(refused(&Refusal::FeatureLevel { needs, has }));
-    }
     if input.validate_only {
         return Ok(pb::StartDrillResponse { drill: None, plan: Some(plan) });
     }

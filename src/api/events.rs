@@ -284,7 +284,7 @@ fn event(state: &State, entry: &AuditEntry) -> pb::Event {
         recovery: entry.recovery.unwrap_or_default(),
         by: sanitize_text(&entry.by, usize::MAX),
         text: sanitize_text(&entry.text, usize::MAX),
-        routine: entry.subject() == Some(EventSubject::HealthyVerdict),
+        routine: entry.subject == Some(EventSubject::HealthyVerdict),
     }
 }
 

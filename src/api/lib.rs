@@ -103,7 +103,7 @@ fn mount_services(dispatcher: Dispatcher) -> Routes {
         TopologyServer: topology::Topology,
         RecoveryServer: recovery::Recovery,
         OperationsServer: operations::Operations,
-        PolicyServer: policy::Policy,
+        PolicyServer: policy::PolicyService,
         NodesServer: nodes::Nodes,
         EventsServer: events::Events,
         ArrangeServer: arrange::Arrange,

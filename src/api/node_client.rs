@@ -26,7 +26,7 @@ use super::{
 };
 use quorate_core::{
     agreement::DatedVerdict,
-    analysis::node::UnstoredCode,
+    analysis::Code,
     plan::{
         declared_primary::LastSeen,
         readiness::{Probes, Readiness, assessment::Writes},
@@ -201,7 +201,7 @@ impl Backend for NodeClient {
         self.run_on_node(|node| async move { node.lock_holders(&server).await }).await
     }
 
-    async fn group_problems(&self) -> Vec<(UnstoredCode, String)> {
+    async fn group_problems(&self) -> Vec<(Code, String)> {
         self.node.group_problems().await
     }
 

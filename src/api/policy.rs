@@ -10,21 +10,20 @@ use super::{
 };
 use quorate_core::{
     publish,
-    refusal::Refusal,
     replicated::{Change, State},
     structure::Cluster,
 };
-use quorate_model::policy::{EnvironmentPolicy, Overrides, WholePolicy};
+use quorate_model::policy::{Overrides, Policy};
 use quorate_proto::v1::{self as pb, policy_client::PolicyClient, policy_server};
 
 /// The maximum number of settings in one call. It exceeds the number of keys.
 const SETTINGS_MAX: usize = 100;
 
-pub struct Policy {
+pub struct PolicyService {
     pub dispatcher: Dispatcher,
 }
 
-service!(Policy: policy_server::Policy, PolicyClient<crate::backend::LeaderChannel> {
+service!(PolicyService: policy_server::Policy, PolicyClient<crate::backend::LeaderChannel> {
     get_policy(GetPolicyRequest) -> PolicyDocument;
     set_policy(SetPolicyRequest) -> PolicyDocument;
     get_cluster_policy(GetClusterPolicyRequest) -> ClusterPolicyDocument;
@@ -35,7 +34,7 @@ async fn get_policy(
     dispatcher: Dispatcher,
     _input: pb::GetPolicyRequest,
 ) -> Result<pb::PolicyDocument, Status> {
-    Ok(dispatcher.read_state(|state| document(state, &state.whole_policy(), 0)))
+    Ok(dispatcher.read_state(|state| document(state, &state.policy, 0)))
 }
 
 async fn set_policy(
@@ -49,20 +48,15 @@ async fn set_policy(
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let mut wanted = None;
     let effect = dispatcher.mutate(mutation, |state| {
-        let policy = merged(&state.whole_policy(), &settings)?;
+        let policy = merged(&state.policy, &settings)?;
         wanted = Some(policy.clone());
         let version = if version == 0 { state.policy_version } else { version };
-        let (needs, has) = (policy.level(), state.feature_level);
-        match settings.iter().any(|setting| EnvironmentPolicy::has_key(&setting.key)) {
-            false => Ok(Change::SetPolicy { version, policy: Box::new(policy.failover) }),
-            true if has < needs => or_status(Err(Refusal::FeatureLevel { needs, has })),
-            true => Ok(Change::SetWholePolicy { version, policy: Box::new(policy) }),
-        }
+        Ok(Change::SetPolicy { version, policy: Box::new(policy) })
     });
     let effect = effect.await?;
     let document = match wanted.filter(|_| validate_only) {
         Some(policy) => dispatcher.read_state(|state| document(state, &policy, 0)),
-        None => dispatcher.read_state(|state| document(state, &state.whole_policy(), effect.index)),
+        None => dispatcher.read_state(|state| document(state, &state.policy, effect.index)),
     };
     Ok(pb::PolicyDocument { warnings: effect.warnings, ..document })
 }
@@ -116,7 +110,7 @@ fn with_changes(
     cluster: &Cluster,
     input: &pb::SetClusterPolicyRequest,
 ) -> Result<Overrides, Status> {
-    let group = state.whole_policy();
+    let group = state.policy.clone();
     let known = group.keys();
     if let Some(key) = input.unset.iter().find(|key| !known.contains_key(*key)) {
         return Err(unknown_key(key, known.keys()));
@@ -136,7 +130,7 @@ fn cluster_document(
     overrides: &Overrides,
     log_index: u64,
 ) -> Result<pb::ClusterPolicyDocument, Status> {
-    let group = state.whole_policy();
+    let group = state.policy.clone();
     let effective = group.with_overrides(overrides).map_err(invalid)?;
     let mut group_values = document(state, &group, 0).settings;
     group_values.retain(|setting| overrides.contains_key(&setting.key));
@@ -153,7 +147,7 @@ fn checked_value(known: &Map<String, Value>, setting: &pb::Setting) -> Result<Va
     let value: Value = serde_json::from_str(&setting.value)
         .map_err(|error| bad_field(key, format!("`{}` is not valid JSON: {error}", setting.value)))?;
     // The key is parsed alone, on top of the defaults, so that a type error can only come from this key.
-    WholePolicy::from_keys(Map::from_iter([(key.to_owned(), value.clone())]))
+    Policy::from_keys(Map::from_iter([(key.to_owned(), value.clone())]))
         .map_err(|error| bad_field(key, format!("{error}{}", unit_of(key))))?;
     Ok(value)
 }
@@ -164,14 +158,14 @@ fn invalid(why: String) -> Status {
 }
 
 /// Returns the policy with the given keys replaced. An error names the key.
-fn merged(policy: &WholePolicy, settings: &[pb::Setting]) -> Result<WholePolicy, Status> {
+fn merged(policy: &Policy, settings: &[pb::Setting]) -> Result<Policy, Status> {
     let mut all = policy.keys();
     for setting in settings {
         let value = checked_value(&all, setting)?;
         all.insert(setting.key.clone(), value);
     }
-    let policy = WholePolicy::from_keys(all).map_err(|error| bad_field("settings", error))?;
-    policy.check().and_then(|()| publish::check(&policy.failover.sinks)).map_err(invalid)?;
+    let policy = Policy::from_keys(all).map_err(|error| bad_field("settings", error))?;
+    policy.check().and_then(|()| publish::check(&policy.sinks)).map_err(invalid)?;
     Ok(policy)
 }
 
@@ -189,16 +183,11 @@ fn unknown_key<'a>(key: &str, keys: impl Iterator<Item = &'a String>) -> Status 
     bad_field(key, format!("unknown policy key{hint}"))
 }
 
-/// The environment's keys are listed only from their feature level on, so that the commands of the previous release keep working
-/// during an upgrade.
-fn document(state: &State, policy: &WholePolicy, log_index: u64) -> pb::PolicyDocument {
-    let defaults = WholePolicy::default().keys();
+fn document(state: &State, policy: &Policy, log_index: u64) -> pb::PolicyDocument {
+    let defaults = Policy::default().keys();
     let settings = policy
         .keys()
         .into_iter()
-        .filter(|(key, _)| {
-            EnvironmentPolicy::level_of_key(key).is_none_or(|level| level <= state.feature_level)
-        })
         .map(|(key, value)| pb::Setting {
             default_value: defaults.get(&key).map(Value::to_string).unwrap_or_default(),
             value: value.to_string(),

@@ -53,7 +53,7 @@ pub(crate) fn warnings_for_change(dispatcher: &Dispatcher, change: &Change) -> V
             state.cluster_of(server).map(|cluster| cluster.id.clone()).into_iter().collect()
         }),
         Change::SetClusterPolicy { cluster, .. } => vec![cluster.clone()],
-        Change::SetPolicy { .. } | Change::SetWholePolicy { .. } => {
+        Change::SetPolicy { .. } => {
             dispatcher.read_state(|state| state.clusters.keys().take(POLICY_CLUSTERS_MAX).cloned().collect())
         }
         _ => Vec::new(),

@@ -17,7 +17,7 @@ use super::{
     Config, ConfigError,
     layers::{self, Layer},
 };
-use quorate_model::{policy::WholePolicy, suggest::similar_names};
+use quorate_model::{policy::Policy, suggest::similar_names};
 use quorate_wire::pem;
 
 /// The sections, with their keys; `""` is the part above the first section.
@@ -297,5 +297,5 @@ fn hint(path: &[String], key: &str, expected: &[&str]) -> String {
 }
 
 fn is_policy(key: &str) -> bool {
-    WholePolicy::default().keys().contains_key(key)
+    Policy::default().keys().contains_key(key)
 }

@@ -15,7 +15,6 @@ macro_rules! invariant {
 
 pub mod agreement;
 pub mod analysis;
-pub mod legacy;
 pub mod migrate;
 pub mod mutant;
 pub mod operation;

@@ -76,9 +76,9 @@ fn run_rules(
     let is_rolling_back = recovery.is_some_and(|recovery| recovery.is_rolling_back());
     let mut intents = Vec::new();
     for rule in rules {
-        // No rule acts on a cluster while a recovery runs there (`active_recovery` is the active recovery).
+        // No rule acts on a cluster while a recovery runs there.
         let is_free = view.cluster.active_recovery.is_none() || is_rolling_back && rule.runs_in_rollback;
-        let is_allowed = is_free && rule.gate.is_open(&context);
+        let is_allowed = is_free && state.is_operational() && rule.gate.is_open(&context);
         let findings = if is_allowed { (rule.find)(&context) } else { Vec::new() };
         let resume = |subject: &str, responses: &[Response]| rule.resume(&context, subject, responses);
         let tasks = attempts.due(&rule.pacing, findings, resume, view.now_ms);
@@ -108,7 +108,9 @@ pub fn reconcile_group(state: &State, view: &GroupView<'_>, memory: &mut Memory)
     let (datacenters, attempts) = memory.of_group();
     let context = GroupContext { state, view, datacenters };
     let mut intents = Vec::new();
-    for rule in rules::GROUP_RULES {
+    // The first rule raises the feature level.
+    let rules = if state.is_operational() { rules::GROUP_RULES } else { &rules::GROUP_RULES[..1] };
+    for rule in rules {
         let resume = |subject: &str, responses: &[Response]| {
             rule.resume?(&context, subject, responses.last()?.clone())
         };

@@ -120,6 +120,7 @@ pub fn recovery(flavor: Flavor) -> Recovery {
         supersedes: None,
         passed_over: vec![],
         voters: vec![],
+        loss_verdict: None,
     }
 }
 

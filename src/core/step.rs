@@ -12,7 +12,6 @@ pub use self::{
     report::{Blocker, BlockerKind, FenceFindings, Finding, StepReport},
     server_command::ServerCommand,
 };
-use crate::legacy::{DONE, UNKNOWN};
 use crate::structure::{Member, Target};
 use quorate_model::{
     address::Address,
@@ -407,12 +406,12 @@ impl fmt::Display for StepEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done(StepReport { held_off: Some(why), .. }) => {
-                write!(f, "{DONE}, but it cannot be made writable yet: {why}")
+                write!(f, "done, but it cannot be made writable yet: {why}")
             }
-            Self::Done(report) if report.note.is_empty() => f.write_str(DONE),
-            Self::Done(report) => write!(f, "{DONE}: {}", report.note),
+            Self::Done(report) if report.note.is_empty() => f.write_str("done"),
+            Self::Done(report) => write!(f, "done: {}", report.note),
             Self::Refused { why } => write!(f, "refused: {why}"),
-            Self::Unknown { why } => write!(f, "{UNKNOWN}: {why}"),
+            Self::Unknown { why } => write!(f, "unknown: {why}"),
         }
     }
 }

@@ -9,6 +9,7 @@ mod log_aliases;
 mod log_time;
 pub mod log_writer;
 pub(crate) mod node;
+mod old_group;
 pub(crate) mod reload;
 pub(crate) mod renewal;
 pub(crate) mod settings;

@@ -72,8 +72,8 @@ pub struct RebuiltGroup {
 }
 
 /// The final state of the old group, as far as the survivor or the backup has it.
-struct RecoveredState {
-    image: SnapshotImage,
+pub(crate) struct RecoveredState {
+    pub image: SnapshotImage,
     term: u64,
     index: u64,
     generation: u64,
@@ -162,7 +162,7 @@ pub async fn rebuild_unsafe(
 }
 
 /// Rebuilds the state from the survivor's snapshot and every entry after it.
-async fn replay_store(store: &Arc<Store>) -> std::io::Result<Option<RecoveredState>> {
+pub(crate) async fn replay_store(store: &Arc<Store>) -> std::io::Result<Option<RecoveredState>> {
     let applied = AppliedState::new();
     // Restoring the state machine loads the snapshot into `applied`.
     let _machine = StateMachine::restore(store.clone(), applied.clone())?;

@@ -18,6 +18,7 @@ mod machine;
 mod messages;
 mod network;
 mod node;
+mod offline;
 mod options;
 mod pace;
 mod peers;
@@ -38,6 +39,7 @@ pub use self::error::{ChangeError, InitError, OpenError, PeerError, ProposeError
 pub use self::gate::{Gate, IdentityInterceptor, Peer, Wiped};
 pub use self::machine::SnapshotImage;
 pub use self::node::{Committed, IdentifiedNode, Leadership, Membership, PeerStatus, Raft, Status};
+pub use self::offline::peek_state;
 pub use self::options::{NodeTls, Options, Profile};
 pub use self::peers::PeerChannel;
 pub use self::runtime::within;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::watch;
 
 pub use self::copies::Pinned;
@@ -24,14 +24,10 @@ use super::runtime;
 use super::store::Store;
 use super::types::{Entry, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, sanitize_version};
 use quorate_core::mutant::{Mutant, is_injected};
-use quorate_core::replicated::{
-    Command, Outcome, State,
-    state::{DESIRED_STATE_LEVEL, READINESS_LEVEL, RESUME_LEVEL, RETURN_LEVEL},
+use quorate_core::{
+    migrate::{self, StateIn},
+    replicated::{Command, Outcome, State, state::SNAPSHOT_FORMAT},
 };
-
-/// Newest format of snapshots and backups. A newer format is rejected. When this number is raised, older formats
-/// must be converted on reading.
-pub(crate) const SNAPSHOT_FORMAT: u32 = 5;
 
 /// The applied state, shared by the state machine and its readers.
 pub struct AppliedState {
@@ -56,7 +52,6 @@ pub enum Payload {
 }
 
 /// The content of a snapshot.
-#[derive(Serialize, Deserialize)]
 pub struct SnapshotImage {
     /// The format that a reader must support, at most the writer's `SNAPSHOT_FORMAT`.
     pub format: u32,
@@ -182,22 +177,34 @@ impl Applied {
 
     /// Encodes the state like [`SnapshotImage::encode`], without copying it first.
     pub fn encode(&self) -> io::Result<Bytes> {
-        #[derive(Serialize)]
-        struct BorrowedImage<'a> {
-            format: u32,
-            version: &'a str,
-            members_ever: &'a BTreeMap<u64, String>,
-            state: &'a State,
-        }
         let state = with_injected_bugs(Cow::Borrowed(&self.state));
-        let image = BorrowedImage {
-            format: format_of(&state),
-            version: env!("CARGO_PKG_VERSION"),
-            members_ever: &self.members_ever,
-            state: &state,
-        };
-        Ok(Bytes::from(rmp_serde::to_vec_named(&image).map_err(io::Error::other)?))
+        encode(env!("CARGO_PKG_VERSION"), &self.members_ever, StateIn::format_of_level(&state))
     }
+}
+
+/// Encodes a snapshot as MessagePack with named fields.
+fn encode(version: &str, members_ever: &BTreeMap<u64, String>, state: StateIn<'_>) -> io::Result<Bytes> {
+    #[derive(Serialize)]
+    struct Image<'a> {
+        format: u32,
+        version: &'a str,
+        members_ever: &'a BTreeMap<u64, String>,
+        state: StateIn<'a>,
+    }
+    let image = Image { format: state.format, version, members_ever, state };
+    Ok(Bytes::from(rmp_serde::to_vec_named(&image).map_err(io::Error::other)?))
+}
+
+/// Decodes the members and the state of a snapshot.
+fn decode<S: DeserializeOwned + Into<State>>(
+    bytes: &[u8],
+) -> Result<(BTreeMap<u64, String>, State), rmp_serde::decode::Error> {
+    #[derive(Deserialize)]
+    struct Image<S> {
+        members_ever: BTreeMap<u64, String>,
+        state: S,
+    }
+    rmp_serde::from_slice(bytes).map(|image: Image<S>| (image.members_ever, image.state.into()))
 }
 
 /// Returns the state unchanged, unless a mutant drops a part of it from snapshots.
@@ -211,29 +218,16 @@ fn with_injected_bugs(mut state: Cow<'_, State>) -> Cow<'_, State> {
     state
 }
 
-/// Returns the snapshot format that is written at the state's feature level, so that nodes can be rolled back. All
-/// formats are encoded alike. The number makes a release refuse a state of which it would silently drop fields.
-fn format_of(state: &State) -> u32 {
-    match state.feature_level {
-        RETURN_LEVEL.. => SNAPSHOT_FORMAT,
-        RESUME_LEVEL.. => 4,
-        READINESS_LEVEL.. => 3,
-        DESIRED_STATE_LEVEL.. => 2,
-        _ => 1,
-    }
-}
-
 impl SnapshotImage {
     /// Wraps a state with the format of its feature level and this Quorate version.
     pub fn from_state(state: State, members_ever: BTreeMap<u64, String>) -> Self {
         let state = with_injected_bugs(Cow::Owned(state)).into_owned();
-        let format = format_of(&state);
+        let format = StateIn::format_of_level(&state).format;
         Self { format, version: env!("CARGO_PKG_VERSION").to_owned(), members_ever, state }
     }
 
-    /// Encodes the snapshot as MessagePack with named fields.
     pub fn encode(&self) -> io::Result<Bytes> {
-        Ok(Bytes::from(rmp_serde::to_vec_named(self).map_err(io::Error::other)?))
+        encode(&self.version, &self.members_ever, StateIn { format: self.format, state: &self.state })
     }
 
     /// Decodes a snapshot. The error kind is `Unsupported` if another Quorate version is needed (the message
@@ -257,14 +251,18 @@ impl SnapshotImage {
             );
             io::Error::new(io::ErrorKind::Unsupported, message)
         };
-        if label.format > SNAPSHOT_FORMAT {
-            return Err(unsupported(format!("format {}", label.format)));
-        }
-        rmp_serde::from_slice(bytes).map_err(|error| match label.version == env!("CARGO_PKG_VERSION") {
-            // This version can read whatever it wrote, so the bytes must be corrupt.
-            true => damaged(error),
-            false => unsupported(truncated_error(&error)),
-        })
+        let decoded = match label.format {
+            ..SNAPSHOT_FORMAT => decode::<migrate::Format5>(bytes),
+            SNAPSHOT_FORMAT => decode::<State>(bytes),
+            format => return Err(unsupported(format!("format {format}"))),
+        };
+        let (members_ever, state) =
+            decoded.map_err(|error| match label.version == env!("CARGO_PKG_VERSION") {
+                // This version can read whatever it wrote, so the bytes must be corrupt.
+                true => damaged(error),
+                false => unsupported(truncated_error(&error)),
+            })?;
+        Ok(Self { format: label.format, version: label.version, members_ever, state })
     }
 }
 
@@ -368,7 +366,7 @@ mod tests {
 
     #[test]
     fn earlier_releases_can_read_a_snapshot_only_below_level_8() {
-        for (feature_level, format) in [(1, 1), (7, 1), (8, 2), (10, 2), (11, 3), (12, 4)] {
+        for (feature_level, format) in [(12, 5), (13, 5), (14, 6)] {
             let image =
                 SnapshotImage::from_state(State { feature_level, ..State::default() }, BTreeMap::new());
             assert_eq!(SnapshotImage::decode(&image.encode().unwrap()).unwrap().format, format);

@@ -4,8 +4,6 @@
 //! therefore store and forward an entry that it cannot decode, and stops only when it would have to apply
 //! one.
 
-use quorate_core::replicated::codec;
-use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
@@ -69,15 +67,10 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// Encodes `command` for a group at `feature_level`. Fails if it is larger than [`COMMAND_BYTES_MAX`].
-    pub fn encode(mut command: Command, feature_level: u32) -> Result<Self, EncodeError> {
-        let stored = codec::encode(&command.change, feature_level)
-            .map_err(|error| EncodeError::Failed(error.to_string()))?;
-        if let Cow::Owned(stored) = stored {
-            command.change = stored;
-        }
+    /// Encodes `command`. Fails if it is larger than [`COMMAND_BYTES_MAX`].
+    pub fn encode(command: &Command) -> Result<Self, EncodeError> {
         let bytes =
-            rmp_serde::to_vec_named(&command).map_err(|error| EncodeError::Failed(error.to_string()))?;
+            rmp_serde::to_vec_named(command).map_err(|error| EncodeError::Failed(error.to_string()))?;
         if bytes.len() > COMMAND_BYTES_MAX {
             return Err(EncodeError::TooLarge(bytes.len()));
         }
@@ -88,7 +81,7 @@ impl Proposal {
     pub fn decode(&self) -> Result<Command, String> {
         let read = || -> Result<Command, Box<dyn std::error::Error>> {
             let stored: Command = rmp_serde::from_slice(&self.command)?;
-            Ok(Command { change: codec::decode(stored.change)?, ..stored })
+            Ok(Command { change: quorate_core::migrate::decode(stored.change)?, ..stored })
         };
         read().map_err(|error| {
             let proposer = sanitize_version(&self.version);

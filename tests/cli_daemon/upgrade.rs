@@ -1,12 +1,10 @@
 //! Tests holding the feature level and finishing an upgrade. The scenario `upgrade-rollback` does so with the
 //! binaries of earlier releases.
 
-use quorate_core::replicated::state::FEATURE_LEVEL;
+use quorate_core::{migrate::OLDEST_LEVEL, replicated::state::FEATURE_LEVEL};
 use quorate_raft::{Options, rebuild_unsafe};
 
 use crate::node::{Group, until};
-
-const EARLIER_LEVEL: u32 = 7;
 
 fn holding_group(count: usize) -> Group {
     let hold = ("QUORATE_HOLD_UPGRADE".to_owned(), "true".to_owned());
@@ -34,7 +32,9 @@ fn a_held_level_rises_when_the_upgrade_is_finished_and_every_node_responds() {
     let mut group = holding_group(1);
     group.nodes[0].kill();
     let options = Options::new(1, "demo", group.nodes[0].folder.join("data"));
-    let lower_level = rebuild_unsafe(&options, |state| state.feature_level = EARLIER_LEVEL);
+    let lower_level = rebuild_unsafe(&options, |state| {
+        (state.feature_level, state.policy.unprotected_silence_ms) = (OLDEST_LEVEL, 0)
+    });
     tokio::runtime::Runtime::new().unwrap().block_on(lower_level).unwrap();
     group.nodes[0].start();
     let member = format!("2={}", group.add_node());
@@ -42,17 +42,19 @@ fn a_held_level_rises_when_the_upgrade_is_finished_and_every_node_responds() {
         let added = group.at(1, &["nodes", "add", &member]);
         added.code == 0 || added.err.contains("already")
     });
-    until("the upgrade is held", || has_upgrade(&group, 1, "held", EARLIER_LEVEL));
-    let too_new = ["policy", "set", "write_probe_interval_ms=2000"];
-    until("a new key is refused", || group.at(1, &too_new).err.contains("nodes finish-upgrade"));
+    until("the upgrade is held", || has_upgrade(&group, 1, "held", OLDEST_LEVEL));
 
     group.nodes[1].kill();
     let refused = group.at(1, &["nodes", "finish-upgrade"]);
     assert!(refused.code == 1 && refused.err.contains("node 2 did not respond"), "{}", refused.err);
-    until("the upgrade is still held", || has_upgrade(&group, 1, "held", EARLIER_LEVEL));
+    until("the upgrade is still held", || has_upgrade(&group, 1, "held", OLDEST_LEVEL));
 
     group.nodes[1].start();
     until("the upgrade can be finished", || group.at(1, &["nodes", "finish-upgrade"]).code == 0);
     until("the upgrade is finished", || has_upgrade(&group, 2, "finished", FEATURE_LEVEL));
-    until("the new key is accepted", || group.at(1, &too_new).code == 0);
+    let events = group.at(1, &["events"]).out;
+    assert!(
+        events.contains("the upgrade has set the safe defaults: unprotected_silence_ms 0 -> 5000"),
+        "{events}"
+    );
 }

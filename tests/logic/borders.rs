@@ -269,7 +269,7 @@ fn core_layers_import_only_lower_layers() {
         let Some(layer_name) = inside.iter().next().map(|name| name.to_string_lossy().into_owned()) else {
             continue;
         };
-        if ["samples", "lib", "mutant", "legacy"].contains(&layer_name.as_str())
+        if ["samples", "lib", "mutant", "migrate"].contains(&layer_name.as_str())
             || inside.iter().any(|name| name == "tests")
         {
             continue;
@@ -316,13 +316,15 @@ fn daemon_folders_import_only_earlier_folders() {
 
 /// Messages may be reworded at any time, and may come from a node of another version.
 #[test]
-fn only_the_legacy_file_searches_sentences() {
+fn only_the_migration_searches_sentences() {
     let fields = ["note", "text", "why", "outcome", "reason", "message", "how", "what"];
     let methods = ["contains", "starts_with", "ends_with", "strip_prefix", "split_once", "find"];
     let mut broken = Vec::new();
     for source in sources().iter().filter(|source| ["core", "daemon", "api"].contains(&source.part.as_str()))
     {
-        if source.path.ends_with("legacy.rs") || source.path.to_string_lossy().contains("tests") {
+        if source.path.to_string_lossy().contains("migrate")
+            || source.path.to_string_lossy().contains("tests")
+        {
             continue;
         }
         let code: String =

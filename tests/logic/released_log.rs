@@ -1,84 +1,57 @@
-//! The stored form of every command of feature level 12, as release 72005cbd reads and writes it.
+//! Replays generated logs of earlier releases, which have every command of their feature level. A log must give the
+//! hash that its release computed, or nodes of two releases would diverge during an upgrade.
 
-use std::{collections::BTreeSet, io::Read as _};
-
-use proptest::{
-    collection::vec,
-    prelude::any,
-    strategy::{Strategy as _, ValueTree as _},
-    test_runner::TestRunner,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::Read as _,
+    path::Path,
 };
-use quorate_core::replicated::{Change, Command, State, codec, state::RESUME_LEVEL};
-use test_support::commands::{Draw, Entry, VARIANTS, variant};
 
-fn stored(command: &Command) -> String {
-    let change = codec::encode(&command.change, RESUME_LEVEL).unwrap().into_owned();
-    serde_json::to_string(&Command { change, ..command.clone() }).unwrap()
-}
+use quorate_core::{
+    migrate,
+    replicated::{Change, Command, State},
+};
+use quorate_raft::SnapshotImage;
+use test_support::commands::variant;
 
-#[test]
-fn every_command_of_level_12_is_written_as_it_was_read() {
-    let (mut logs, mut seen) = (String::new(), BTreeSet::new());
-    let file = &include_bytes!("../released/72005cbd/logs.jsonl.gz")[..];
-    flate2::read::GzDecoder::new(file).read_to_string(&mut logs).unwrap();
-    for line in logs.lines().filter(|line| line.starts_with(r#"{"at_ms""#)) {
-        let read: Command = serde_json::from_str(line).unwrap();
-        let command = Command { change: codec::decode(read.change.clone()).unwrap(), ..read };
-        assert_eq!(stored(&command), line);
+/// Applies a log, in which a line is a command or a set of voters. Adds the kinds of its commands to `seen`.
+fn replay(log: &str, seen: &mut BTreeSet<&'static str>) -> State {
+    let mut state = State::default();
+    for (line, index) in log.lines().zip(1..) {
+        if let Ok(voters) = serde_json::from_str(line) {
+            state.set_voters(voters);
+            continue;
+        }
+        let stored: Command = serde_json::from_str(line).unwrap();
+        // Three stored commands raise the level, and only the last is still written.
+        if !matches!(stored.change, Change::RaiseLevel { .. }) {
+            assert_eq!(serde_json::to_string(&stored).unwrap(), line);
+        }
+        let command = Command { change: migrate::decode(stored.change).unwrap(), ..stored };
         seen.insert(variant(&command.change));
+        state.apply_entry(index, &command);
     }
-    assert!(seen.len() == 81 && seen.iter().all(|name| VARIANTS.contains(name)), "{} {seen:?}", seen.len());
+    state
 }
 
 #[test]
-fn a_replayed_log_gives_the_hash_of_its_release() {
-    let mut logs = String::new();
-    let file = &include_bytes!("../released/72005cbd/logs.jsonl.gz")[..];
-    flate2::read::GzDecoder::new(file).read_to_string(&mut logs).unwrap();
-    let replay = |log: &str| {
-        let mut state = State::default();
-        for (line, index) in log.lines().zip(1..) {
-            if let Ok(voters) = serde_json::from_str(line) {
-                state.set_voters(voters);
-                continue;
-            }
-            let read: Command = serde_json::from_str(line).unwrap();
-            state.apply_entry(index, &Command { change: codec::decode(read.change).unwrap(), ..read });
+fn a_replayed_log_and_its_snapshot_give_the_hash_of_their_release() {
+    for (release, kinds) in [("72005cbd", 79), ("77710057", 83)] {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release);
+        let (mut logs, mut seen) = (String::new(), BTreeSet::new());
+        let file = fs::File::open(folder.join("logs.jsonl.gz")).unwrap();
+        flate2::read::GzDecoder::new(file).read_to_string(&mut logs).unwrap();
+        let hashes = fs::read_to_string(folder.join("hashes.txt")).unwrap();
+        let logs: Vec<&str> = logs.split_terminator("\n\n").collect();
+        assert_eq!(logs.len(), hashes.lines().count());
+        for (number, (log, hash)) in logs.into_iter().zip(hashes.lines()).enumerate() {
+            let state = replay(log, &mut seen);
+            assert_eq!(state.hash(), hash, "log {number} of {release}");
+            let stored = SnapshotImage::from_state(state, BTreeMap::new()).encode().unwrap();
+            let image = SnapshotImage::decode(&stored).unwrap();
+            assert_eq!((image.format, &*image.state.hash()), (5, hash), "snapshot {number} of {release}");
         }
-        state.hash()
-    };
-    let expected = include_str!("../released/72005cbd/hashes.txt").lines();
-    let expected: Vec<&str> = expected.filter_map(|line| line.rsplit(' ').next()).collect();
-    assert_eq!(logs.split_terminator("\n\n").map(replay).collect::<Vec<_>>(), expected);
-}
-
-/// Writes logs, to compare this code with a release on more of them.
-#[test]
-#[ignore = "writes the file that QUORATE_LOGS names"]
-fn write_logs() {
-    let (mut runner, mut text) = (TestRunner::deterministic(), String::new());
-    for _ in 0..1_000 {
-        let (mut state, mut index) = (State::default(), 1);
-        for draw in vec(any::<Draw>(), 200).new_tree(&mut runner).unwrap().current() {
-            let mut entry = draw.entry(&state, index);
-            match &mut entry {
-                Entry::Voters(voters) => text += &serde_json::to_string(voters).unwrap(),
-                Entry::Command(command) if command.change.level() > RESUME_LEVEL => continue,
-                Entry::Command(command) => {
-                    if let Change::RaiseFeatureLevel { level }
-                    | Change::FinishUpgrade { level }
-                    | Change::RequireLevel { level } = &mut command.change
-                    {
-                        *level = RESUME_LEVEL.min(*level);
-                    }
-                    text += &stored(command);
-                }
-            }
-            text.push('\n');
-            entry.apply(&mut state, index);
-            index += 1;
-        }
-        text.push('\n');
+        assert_eq!(seen.len(), kinds, "{release}");
     }
-    std::fs::write(std::env::var("QUORATE_LOGS").unwrap(), text).unwrap();
 }

@@ -157,7 +157,7 @@ proptest! {
         }
         prop_assert_eq!(reported_lost(&state), reported_lost(&reworded));
         for (one, other) in state.audit.iter().zip(&reworded.audit) {
-            prop_assert_eq!((one.subject(), state.change_outcome(one)), (other.subject(), reworded.change_outcome(other)));
+            prop_assert_eq!((&one.subject, state.change_outcome(one)), (&other.subject, reworded.change_outcome(other)));
         }
         let bare = |state: &State| serde_json::to_string(&State { requests: [].into(), ..state.clone() }).unwrap().to_uppercase();
         prop_assert_eq!(bare(&state), bare(&reworded));
@@ -322,7 +322,7 @@ fn the_logs_reach_every_phase_and_most_refusals() {
         "settle_witness",
         "NO_WITNESS",
         "record_steps",
-        "raise_feature_level",
+        "finish_upgrade",
         "set_primary",
         "follow_primary",
         "confirm_member",

@@ -69,7 +69,7 @@ async fn victim() {
         }
         let change = match number {
             // The next snapshot has the new format.
-            14 => Change::raise_level_to(FEATURE_LEVEL),
+            14 => Change::RaiseLevel { level: FEATURE_LEVEL, defaults: Vec::new() },
             _ => Change::Note { kind: EventKind::Group, cluster: None, server: None, text: "x".repeat(size) },
         };
         let raft = group.raft(group.leader().await);

@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use super::{
     check::account::{applied_change, applied_command},
     fault::Point,
-    held_upgrade::held_level,
     raft::EntryPayload,
     trace::Event,
     world::World,
@@ -237,7 +236,7 @@ impl World {
             {
                 "stalled primary replaced"
             }
-            Change::RequireLevel { .. } if self.is_recovery_running() => "upgrade finished mid-recovery",
+            Change::RaiseLevel { .. } if self.is_recovery_running() => "upgrade finished mid-recovery",
             Change::RecordRewind { .. } => "rewind recorded",
             Change::RecordOutage { .. } => "datacenter exempt",
             _ => return None,
@@ -306,7 +305,9 @@ impl World {
                 reached
             }
             Change::NextCandidate { .. } => vec!["next candidate"],
-            Change::Publish { .. } if self.group.state.feature_level == held_level(self.seed) => {
+            Change::Publish { .. }
+                if self.group.state.feature_level == quorate_core::migrate::OLDEST_LEVEL =>
+            {
                 vec![HELD_PROMOTION]
             }
             Change::FinishRecovery { recovery: id, ending, .. } => {

@@ -200,7 +200,7 @@ impl World {
                 for_ms: Some(for_ms).filter(|ms| *ms > 0),
                 why,
             },
-            Operation::FinishUpgrade => Change::raise_level_to(FEATURE_LEVEL),
+            Operation::FinishUpgrade => self.group.state.raise_level_to(FEATURE_LEVEL),
             Operation::Switchover | Operation::Force | Operation::Arrange(_) | Operation::Procedure(_) => {
                 return None;
             }

@@ -115,8 +115,17 @@ impl Peers for SimPeers {
         })
     }
 
-    fn level(&self, node: u64) -> Response<u32> {
-        self.call(node, CALL_MS, move |handler| ready(Ok(handler.level())).boxed())
+    fn release(&self, node: u64) -> Response<quorate_model::upgrade::Release> {
+        // A held group was created while its other nodes ran the previous release.
+        let is_previous =
+            self.sim.try_with(|world| world.holds_upgrade && !world.group.state.is_operational());
+        self.call(node, CALL_MS, move |handler| {
+            let mut release = handler.release();
+            if is_previous == Some(true) {
+                release.level = quorate_core::migrate::OLDEST_LEVEL;
+            }
+            ready(Ok(release)).boxed()
+        })
     }
 
     fn submit(

@@ -13,7 +13,7 @@ use quorate_core::{
     },
 };
 use quorate_model::{
-    policy::{EnvironmentPolicy, WholePolicy},
+    policy::Policy,
     server::{ClusterId, Flavor, ServerId},
 };
 
@@ -25,7 +25,6 @@ use super::{
     config_files::SemiSyncLines,
     count::Counts,
     fleet::{Config, Fleet, ServerNo, ServerSpec},
-    held_upgrade::held_level,
     net::Endpoint,
     node::Node,
     real::Tier,
@@ -262,14 +261,12 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
         members,
         durability,
     };
-    // One seed in four keeps the defaults of a new group. The others fail over as early as an upgraded group does.
-    let policy = match scenario.holds_upgrade || sim.with(|world| world.seed) % 4 == 2 {
-        true => Change::SetPolicy { version: 1, policy: Box::new(scenario.policy.clone()) },
-        false => {
-            let policy = Box::new(WholePolicy::new(scenario.policy.clone(), EnvironmentPolicy::upgraded()));
-            Change::SetWholePolicy { version: 1, policy }
-        }
+    // One seed in four keeps the defaults. The others fail over as early as possible.
+    let policy = match sim.with(|world| world.seed) % 4 == 2 {
+        true => scenario.policy.clone(),
+        false => Policy { unprotected_silence_ms: 0, end_sessions_after_ms: 0, ..scenario.policy.clone() },
     };
+    let policy = Change::SetPolicy { version: 1, policy: Box::new(policy) };
     // A discovery records the run of the primary that it has found writable.
     let primary = sim.with(|world| {
         let now = world.now;
@@ -284,11 +281,7 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
     let request =
         |number| if number == 0 { "policy".to_owned() } else { format!("setup-{cluster}-{number}") };
     let changes = changes.enumerate().map(|(number, change)| (request(number), change));
-    // The previous release would have raised the level so far.
-    let level = scenario
-        .holds_upgrade
-        .then(|| ("level".to_owned(), Change::raise_level_to(held_level(sim.with(|world| world.seed)))));
-    for (request, change) in level.into_iter().chain(changes) {
+    for (request, change) in changes {
         if !submit(sim.clone(), request, change).await {
             return;
         }
@@ -306,9 +299,11 @@ pub async fn submit(sim: Sim, request: String, change: Change) -> bool {
         });
         let Some(leader) = leader else { return false };
         let Some((tasks, actors)) = leader else { continue };
+        // The leader raises the feature level within moments.
+        if !actors.context.read(|state| state.is_operational()) {
+            continue;
+        }
         match tasks.serve(actors.context.group.submit(change.clone(), "setup", Some(request.clone()))).await {
-            // The leader raises the feature level within moments.
-            Some(Ok((_, Outcome::Refused(Refusal::FeatureLevel { .. })))) => {}
             // The reconciler has adopted a setting first, so this run keeps the default choice of ackers.
             Some(Ok((_, Outcome::Refused(_)))) if matches!(change, Change::SetDesired { .. }) => return true,
             // A failover has come first.
@@ -335,11 +330,7 @@ fn semi_sync_on(
     let (cluster, now) = (cluster.clone(), world.now);
     let mut starts = BTreeMap::new();
     for (at, plan) in scenario.servers.iter().enumerate() {
-        // The previous level does not record the replica side.
-        if scenario.semi_sync.is_some()
-            && plan.semi_sync_lines == SemiSyncLines::Absent
-            && !scenario.holds_upgrade
-        {
+        if scenario.semi_sync.is_some() && plan.semi_sync_lines == SemiSyncLines::Absent {
             let started_at_s = world.fleet.read(ServerNo(at), now).started_at_s.unwrap_or(0);
             let start = ServerStart { started_at_s, replica_side: Some(false), ..ServerStart::default() };
             starts.insert(server_id(&world.fleet.server(ServerNo(at)).spec), start);

@@ -109,7 +109,7 @@ impl Draw {
         }
         // Three logs in four begin as a new group's does. The others are upgraded later, or never.
         let change = match index == 2 && !self.extra.is_multiple_of(4) {
-            true => Change::raise_level_to(FEATURE_LEVEL),
+            true => state.raise_level_to(FEATURE_LEVEL),
             false => self.change(state),
         };
         let (node, term) = self.proposer(state, &change);
@@ -452,9 +452,9 @@ impl Draw {
             silence_ms: if self.extra == 3 { 1 } else { 1_200 },
             ..Policy::default()
         };
-        Change::SetPolicy {
+        Change::SetPartOfPolicy {
             version: state.policy_version + u64::from(self.request == 9),
-            policy: Box::new(policy),
+            policy: Box::new(quorate_core::migrate::FirstPart(policy)),
         }
     }
 
@@ -514,7 +514,7 @@ impl Draw {
             3 => Change::RecordSteps { recovery, steps: vec![step(); 90] },
             4 => Change::ForgetCluster { cluster: ClusterId("c9".into()) },
             5 => Change::AdvanceRejoinTask { task: id, stage: RejoinTaskStage::Rejoined },
-            6 => Change::RaiseFeatureLevel { level: u32::from(self.extra % 4) },
+            6 => state.raise_level_to(u32::from(self.extra % 4)),
             _ => Change::SetDowntime { server: server(9, 9), for_ms: Some(u64::MAX), why: String::new() },
         }
     }

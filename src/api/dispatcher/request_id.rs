@@ -11,14 +11,13 @@ use quorate_core::replicated::{Outcome, State};
 
 /// The longest id that appears unhashed in a key. A key may have at most 64 characters.
 const UNHASHED_ID_MAX: usize = 40;
-/// The feature level from which keys include the fingerprint.
-const FINGERPRINT_LEVEL: u32 = 2;
 
 /// Returns the key under which the log stores this request, or `None` if its id was used for a different
 /// request.
 pub fn key(state: &State, id: &str, fingerprint: &str) -> Option<String> {
     let done = |outcome: &Outcome| !matches!(outcome, Outcome::Refused(_));
-    if state.feature_level < FINGERPRINT_LEVEL || state.requests.get(id).is_some_and(done) {
+    // The first release stored the id alone.
+    if state.requests.get(id).is_some_and(done) {
         return Some(id.to_owned());
     }
     let prefix = format!("{}#", shorten_id(id));
@@ -55,8 +54,8 @@ mod tests {
     use super::*;
     use quorate_core::refusal::Refusal;
 
-    fn state(level: u32, known: &[(&str, Outcome)]) -> State {
-        let mut state = State { feature_level: level, ..quorate_core::samples::state() };
+    fn state(known: &[(&str, Outcome)]) -> State {
+        let mut state = quorate_core::samples::state();
         state.requests.extend(known.iter().map(|(key, outcome)| ((*key).to_owned(), outcome.clone())));
         state
     }
@@ -71,7 +70,7 @@ mod tests {
 
     #[test]
     fn a_successful_request_keeps_its_key_and_a_refused_one_gets_a_new_key() {
-        let key = |known: &[(&str, Outcome)]| key(&state(2, known), "a", "f1");
+        let key = |known: &[(&str, Outcome)]| key(&state(known), "a", "f1");
         assert_eq!(key(&[]).as_deref(), Some("a#f1.1"));
         assert_eq!(key(&[("a#f1.1", done())]).as_deref(), Some("a#f1.1"));
         assert_eq!(key(&[("a#f1.1", refused())]).as_deref(), Some("a#f1.2"));
@@ -83,21 +82,20 @@ mod tests {
 
     #[test]
     fn an_id_that_was_used_for_something_else_is_refused() {
-        assert_eq!(key(&state(2, &[("a#f2.1", done())]), "a", "f1"), None);
-        assert_eq!(key(&state(2, &[("a#f2.1", refused())]), "a", "f1"), None);
+        assert_eq!(key(&state(&[("a#f2.1", done())]), "a", "f1"), None);
+        assert_eq!(key(&state(&[("a#f2.1", refused())]), "a", "f1"), None);
     }
 
     #[test]
     fn keys_of_the_first_release_stay_compatible() {
-        assert_eq!(key(&state(1, &[]), "a", "f1").as_deref(), Some("a"));
-        assert_eq!(key(&state(2, &[("a", done())]), "a", "f1").as_deref(), Some("a"));
-        assert_eq!(key(&state(2, &[("a", refused())]), "a", "f1").as_deref(), Some("a#f1.1"));
+        assert_eq!(key(&state(&[("a", done())]), "a", "f1").as_deref(), Some("a"));
+        assert_eq!(key(&state(&[("a", refused())]), "a", "f1").as_deref(), Some("a#f1.1"));
     }
 
     #[test]
     fn the_longest_id_fits() {
         let id = "x".repeat(64);
-        let key = key(&state(2, &[]), &id, &fingerprint(b"y")).expect("a key");
+        let key = key(&state(&[]), &id, &fingerprint(b"y")).expect("a key");
         assert!(key.len() <= 64, "{key}");
     }
 }

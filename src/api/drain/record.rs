@@ -15,19 +15,12 @@ use quorate_core::{
     replicated::{
         Change, Outcome, State,
         drain::{Drain, DrainStage, DrainUpdate, StartDrain},
-        state::READINESS_LEVEL,
     },
 };
 use quorate_proto::v1 as pb;
 
 /// How long a call waits for the drain to end before it returns the progress so far.
 const POLL_WAIT_MS: u32 = 200;
-
-/// Checks that the group can record a drain.
-pub fn check_level(state: &State) -> Result<(), Refusal> {
-    let (needs, has) = (READINESS_LEVEL, state.feature_level);
-    if has < needs { Err(Refusal::FeatureLevel { needs, has }) } else { Ok(()) }
-}
 
 fn first_key(key: &str) -> String {
     format!("drain-{}", fingerprint(key.as_bytes()))
@@ -85,7 +78,6 @@ pub(crate) async fn start_or_follow(
 }
 
 fn command(state: &State, request: &Request, selection: &Selection) -> Result<StartDrain, Status> {
-    check_level(state).map_err(|refusal| refused(&refusal))?;
     let targets = selection.resolve(state)?;
     let denied = targets
         .iter()

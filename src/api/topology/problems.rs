@@ -14,7 +14,7 @@ use crate::{
     dispatcher::Dispatcher,
 };
 use quorate_core::{
-    analysis::{Class, node::UnstoredCode},
+    analysis::{Class, Code, node, rows},
     plan::{
         channels::{Channels, WriteObstacle},
         outage,
@@ -83,7 +83,7 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
             .collect();
         let mut joined = merge(local.remove(&id.0).unwrap_or_default(), &remote);
         // Each node derives these for itself.
-        joined.retain(|problem| UnstoredCode::ALL.iter().all(|code| code.name() != problem.code));
+        joined.retain(|problem| node::LISTED.iter().all(|listed| listed.code.to_string() != problem.code));
         joined.extend(dispatcher.read_state(|state| channel_problems(state, id)).unwrap_or_default());
         joined.extend(unmeasured_lag(dispatcher, id));
         if !joined.iter().any(|problem| rank(&problem.severity) == 0) {
@@ -104,11 +104,11 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
     all
 }
 
-fn unstored_problem(code: UnstoredCode, text: String) -> pb::Problem {
+fn listed_problem(code: Code, text: String) -> pb::Problem {
     pb::Problem {
-        code: code.name().to_owned(),
+        code: code.to_string(),
         class: Class::None.name().to_owned(),
-        severity: severity_name(code.severity()).to_owned(),
+        severity: severity_name(rows::code_info(code).severity).to_owned(),
         text,
         repair: "nothing".to_owned(),
         ..pb::Problem::default()
@@ -118,7 +118,7 @@ fn unstored_problem(code: UnstoredCode, text: String) -> pb::Problem {
 /// Returns the problems of the group that this node sees.
 pub(super) async fn of_group(dispatcher: &Dispatcher) -> Vec<pb::Problem> {
     let nodes = vec![dispatcher.backend.node_id()];
-    let convert = |(code, text)| pb::Problem { nodes: nodes.clone(), ..unstored_problem(code, text) };
+    let convert = |(code, text)| pb::Problem { nodes: nodes.clone(), ..listed_problem(code, text) };
     dispatcher.backend.group_problems().await.into_iter().map(convert).collect()
 }
 
@@ -126,7 +126,7 @@ pub(super) async fn of_group(dispatcher: &Dispatcher) -> Vec<pb::Problem> {
 pub(super) async fn as_warnings(dispatcher: &Dispatcher, id: &ClusterId) -> Vec<CheckFinding> {
     let mut all = of_group(dispatcher).await;
     all.extend(dispatcher.backend.problems_elsewhere("").await.into_values().flatten());
-    all.retain(|problem| problem.code == UnstoredCode::CertificateExpires.name());
+    all.retain(|problem| problem.code == Code::CertificateExpires.to_string());
     let certificates = all.into_iter().map(|it| ("certificates", "renew it with `quorate certificate`", it));
     let lag = unmeasured_lag(dispatcher, id)
         .map(|it| ("lag", "correct policy `lag_by`, or grant what it reads", it));
@@ -140,12 +140,7 @@ pub(super) async fn as_warnings(dispatcher: &Dispatcher, id: &ClusterId) -> Vec<
     certificates.chain(lag).map(warning).collect()
 }
 
-fn of_primary(
-    dispatcher: &Dispatcher,
-    id: &ClusterId,
-    code: UnstoredCode,
-    text: String,
-) -> Option<pb::Problem> {
+fn of_primary(dispatcher: &Dispatcher, id: &ClusterId, code: Code, text: String) -> Option<pb::Problem> {
     dispatcher.read_state(|state| {
         let cluster = state.clusters.get(id)?;
         Some(pb::Problem {
@@ -153,7 +148,7 @@ fn of_primary(
             alias: cluster.alias.clone().unwrap_or_default(),
             server: cluster.primary_member().map(|primary| primary.address.to_string()).unwrap_or_default(),
             nodes: vec![dispatcher.backend.node_id()],
-            ..unstored_problem(code, text)
+            ..listed_problem(code, text)
         })
     })
 }
@@ -165,7 +160,7 @@ fn writes_down(dispatcher: &Dispatcher, id: &ClusterId) -> Option<pb::Problem> {
         outage.since_wall_ms.is_some_and(|since| wall_ms.saturating_sub(since) >= WRITE_PAUSE_MS);
     let text =
         (is_lasting || outage.waiting_for.is_none()).then(|| format!("writes are down: {}", outage.why))?;
-    of_primary(dispatcher, id, UnstoredCode::WritesDown, text)
+    of_primary(dispatcher, id, Code::WritesDown, text)
 }
 
 /// Returns the problem of a cluster in which the policy's measure of lag works on no replica.
@@ -180,14 +175,11 @@ fn unmeasured_lag(dispatcher: &Dispatcher, id: &ClusterId) -> Option<pb::Problem
     });
     let why = failures.collect::<Option<Vec<_>>>()?.first().copied()?;
     let text = format!("policy `lag_by` works on no replica, so each one's own figure is used: {why}");
-    of_primary(dispatcher, id, UnstoredCode::LagNotMeasured, text)
+    of_primary(dispatcher, id, Code::LagNotMeasured, text)
 }
 
 fn lacks_log((node, evidence): (u64, String)) -> pb::Problem {
-    pb::Problem {
-        nodes: vec![node],
-        ..unstored_problem(UnstoredCode::NodeLacksLog, format!("node {node} {evidence}"))
-    }
+    pb::Problem { nodes: vec![node], ..listed_problem(Code::NodeLacksLog, format!("node {node} {evidence}")) }
 }
 
 /// Returns the problems that the records of a cluster's channels show.
@@ -199,14 +191,14 @@ fn channel_problems(state: &State, id: &ClusterId) -> Option<Vec<pb::Problem>> {
         Some(WriteObstacle::Replica(why)) => Some(format!("Quorate writes nothing to the cluster: {why}")),
         _ => None,
     };
-    let found = [(UnstoredCode::OutsideChannelDown, outside), (UnstoredCode::OwnWritesSuspended, suspended)];
-    let of_cluster = |(code, text): (UnstoredCode, Option<String>)| {
+    let found = [(Code::OutsideChannelDown, outside), (Code::OwnWritesSuspended, suspended)];
+    let of_cluster = |(code, text): (Code, Option<String>)| {
         Some(pb::Problem {
             cluster: id.0.clone(),
             alias: cluster.alias.clone().unwrap_or_default(),
             server: primary.address.to_string(),
             nodes: state.voters.keys().copied().collect(),
-            ..unstored_problem(code, text?)
+            ..listed_problem(code, text?)
         })
     };
     Some(found.into_iter().filter_map(of_cluster).collect())

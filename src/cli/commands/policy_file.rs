@@ -22,10 +22,7 @@ use crate::{
     error::{CliError, EXIT_FAILED},
     show, write_out,
 };
-use quorate_model::{
-    policy::{GROUP_WIDE_KEYS, WholePolicy},
-    suggest::similar_names,
-};
+use quorate_model::{policy::Policy, suggest::similar_names};
 use quorate_proto::v1 as pb;
 use quorate_wire::pem;
 
@@ -64,9 +61,7 @@ pub async fn apply(session: &mut Session, out: &Printer, file: &Path, dry_run: b
         }
     }
     out.print_verbatim(|| to_json(&plan, version, dry_run), || to_text(&plan, version, dry_run))?;
-    if !out.json {
-        plan.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-    }
+    if !out.json {}
     if !dry_run && plan.differences.iter().any(|difference| HOOK_KEYS.contains(&difference.key.as_str())) {
         warn_of_undefined_hooks(session).await;
     }
@@ -90,8 +85,7 @@ async fn read_current(session: &mut Session) -> Result<Current, CliError> {
     let request = pb::ListClustersRequest { stale, ..Default::default() };
     let clusters = ask!(session, topology, list_clusters, request)?.clusters;
     let mut overrides = BTreeMap::new();
-    // Below this level no cluster has overrides, and the nodes may lack the method that reads them.
-    for cluster in clusters.iter().filter(|_| feature_level >= plan::OVERRIDES_LEVEL) {
+    for cluster in &clusters {
         let request = pb::GetClusterPolicyRequest { cluster: cluster.cluster.clone(), stale };
         let own = ask!(session, policy, get_cluster_policy, request)?;
         let effective = own.policy.unwrap_or_default();
@@ -109,10 +103,10 @@ async fn read_current(session: &mut Session) -> Result<Current, CliError> {
     Ok(Current { policy, version: document.version, feature_level, clusters })
 }
 
-fn decode(document: &pb::PolicyDocument) -> Result<WholePolicy, CliError> {
+fn decode(document: &pb::PolicyDocument) -> Result<Policy, CliError> {
     let entry = |setting: &pb::Setting| Ok((setting.key.clone(), serde_json::from_str(&setting.value)?));
     let keys: Result<Keys, serde_json::Error> = document.settings.iter().map(entry).collect();
-    keys.and_then(WholePolicy::from_keys).map_err(|_| {
+    keys.and_then(Policy::from_keys).map_err(|_| {
         CliError::local("this program does not know all of the nodes' policy; use the nodes' release")
     })
 }
@@ -149,7 +143,7 @@ async fn validate_on_leader(session: &mut Session, plan: &Plan) -> Result<(), Cl
     for step in &plan.steps {
         let Step::Group(keys) = step else { continue };
         let mut settings = to_settings(keys);
-        settings.retain(|setting| GROUP_WIDE_KEYS.contains(&setting.key.as_str()));
+        settings.retain(|setting| Policy::is_group_wide(&setting.key));
         if !settings.is_empty() {
             let by = session.by.clone();
             let request = pb::SetPolicyRequest { settings, validate_only: true, by, ..Default::default() };
@@ -218,7 +212,6 @@ fn to_json(plan: &Plan, version: u64, dry_run: bool) -> Value {
         "changes": plan.differences.iter().map(change).collect::<Vec<_>>(),
         "dry_run": dry_run,
         "version": version,
-        "warnings": plan.warnings,
     })
 }
 

@@ -1,4 +1,4 @@
-//! The problem codes. Each has one table row, one runbook and, unless it describes a node, one scenario file.
+//! The problem codes. Each has one table row, one runbook and, unless it is in `node`, one scenario file.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Defines the enum and the list of all codes together, so that they cannot differ.
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A problem code. Codes are stored in the log, so adding one needs a feature level.
+        /// A problem code. One that a verdict or the history of problems stores needs a feature level.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Code {
             $($(#[$doc])* $name,)*
@@ -174,6 +174,24 @@ codes! {
     NodeOverloaded,
     /// A node has run out of open files, local ports or socket memory.
     NodeOutOfResources,
+
+    // ---- Found by each node when it lists problems: `node`.
+    /// A node responds, but does not hold the Raft log.
+    NodeLacksLog,
+    /// The primary does not replicate from the source outside its cluster.
+    OutsideChannelDown,
+    /// Quorate writes nothing to the cluster, because a replica might fail to apply it.
+    OwnWritesSuspended,
+    /// The cluster takes no writes, and no other critical problem says so.
+    WritesDown,
+    /// The lag query or heartbeat of policy `lag_by` works on no replica.
+    LagNotMeasured,
+    /// A node does not respond to the leader.
+    NodeDown,
+    /// A node hears no leader that has a quorum.
+    NoQuorum,
+    /// A certificate expires within two weeks, or has expired.
+    CertificateExpires,
 }
 
 impl Code {

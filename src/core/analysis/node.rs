@@ -1,4 +1,4 @@
-//! The problems of a node itself. They belong to no cluster, and are never evidence against a server.
+//! The problems that no row of a table finds. They are never evidence against a server.
 
 use super::{Class, Code, Repair, Severity, rows::CodeInfo};
 
@@ -20,68 +20,38 @@ pub const CODES: [CodeInfo; 2] = [
     },
 ];
 
-/// The codes of problems that are derived when they are listed, and never stored. [`Code`] is part of the stored records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum UnstoredCode {
-    NodeLacksLog,
-    OutsideChannelDown,
-    OwnWritesSuspended,
-    WritesDown,
-    LagNotMeasured,
-    NodeDown,
-    NoQuorum,
-    CertificateExpires,
-}
+/// The properties of the codes that each node finds when it lists problems. They are never stored.
+pub const LISTED: [CodeInfo; 8] = [
+    listed(Code::NodeLacksLog, Severity::Critical, "a node responds, but does not hold the Raft log"),
+    listed(
+        Code::OutsideChannelDown,
+        Severity::Critical,
+        "the primary does not replicate from the source outside its cluster",
+    ),
+    listed(
+        Code::OwnWritesSuspended,
+        Severity::Warning,
+        "Quorate writes nothing to the cluster, because a replica might fail to apply it",
+    ),
+    listed(
+        Code::WritesDown,
+        Severity::Critical,
+        "the cluster takes no writes, and no other critical problem says so",
+    ),
+    listed(
+        Code::LagNotMeasured,
+        Severity::Warning,
+        "the lag query or heartbeat of policy `lag_by` works on no replica",
+    ),
+    listed(Code::NodeDown, Severity::Warning, "a node does not respond to the leader"),
+    listed(Code::NoQuorum, Severity::Critical, "a node hears no leader that has a quorum"),
+    listed(
+        Code::CertificateExpires,
+        Severity::Warning,
+        "a certificate expires within two weeks, or has expired",
+    ),
+];
 
-impl UnstoredCode {
-    pub const ALL: &[Self] = &[
-        Self::NodeLacksLog,
-        Self::OutsideChannelDown,
-        Self::OwnWritesSuspended,
-        Self::WritesDown,
-        Self::LagNotMeasured,
-        Self::NodeDown,
-        Self::NoQuorum,
-        Self::CertificateExpires,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::NodeLacksLog => "NodeLacksLog",
-            Self::OutsideChannelDown => "OutsideChannelDown",
-            Self::OwnWritesSuspended => "OwnWritesSuspended",
-            Self::WritesDown => "WritesDown",
-            Self::LagNotMeasured => "LagNotMeasured",
-            Self::NodeDown => "NodeDown",
-            Self::NoQuorum => "NoQuorum",
-            Self::CertificateExpires => "CertificateExpires",
-        }
-    }
-
-    pub fn severity(self) -> Severity {
-        match self {
-            Self::NodeLacksLog | Self::OutsideChannelDown | Self::WritesDown | Self::NoQuorum => {
-                Severity::Critical
-            }
-            Self::OwnWritesSuspended | Self::LagNotMeasured | Self::NodeDown | Self::CertificateExpires => {
-                Severity::Warning
-            }
-        }
-    }
-
-    pub fn describes(self) -> &'static str {
-        match self {
-            Self::NodeLacksLog => "a node responds, but does not hold the Raft log",
-            Self::OutsideChannelDown => "the primary does not replicate from the source outside its cluster",
-            Self::WritesDown => "the cluster takes no writes, and no other critical problem says so",
-            Self::LagNotMeasured => "the lag query or heartbeat of policy `lag_by` works on no replica",
-            Self::NodeDown => "a node does not respond to the leader",
-            Self::NoQuorum => "a node hears no leader that has a quorum",
-            Self::CertificateExpires => "a certificate expires within two weeks, or has expired",
-            Self::OwnWritesSuspended => {
-                "Quorate writes nothing to the cluster, because a replica might fail to apply it"
-            }
-        }
-    }
+const fn listed(code: Code, severity: Severity, describes: &'static str) -> CodeInfo {
+    CodeInfo { code, class: Class::None, severity, repair: Repair::Nothing, describes }
 }

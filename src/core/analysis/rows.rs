@@ -234,6 +234,7 @@ pub fn all_code_info() -> impl Iterator<Item = CodeInfo> {
         .chain(members::rows().map(meaning!()))
         .chain([CANNOT_FAIL_OVER])
         .chain(node::CODES)
+        .chain(node::LISTED)
 }
 
 /// Returns the properties of a code.
@@ -316,14 +317,5 @@ mod tests {
             let replaced = repair(*code) == Repair::ReplacePrimary;
             assert_eq!(replaced, code_info(*code).class == Class::Primary, "{code}");
         }
-    }
-
-    /// A verdict goes into the log, and nodes of the first release must be able to read it. The observer
-    /// withholds `PrimaryCannotCommit` below the feature level that added it.
-    #[test]
-    fn verdicts_name_the_codes_of_the_first_release_only() {
-        let known = &Code::ALL[..15];
-        assert_eq!(known.last(), Some(&Code::ReplicaLostItsOwn));
-        assert!(ROWS.iter().all(|row| known.contains(&row.code) || row.code == Code::PrimaryCannotCommit));
     }
 }

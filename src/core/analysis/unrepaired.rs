@@ -57,6 +57,12 @@ pub fn why(code: Code) -> Option<&'static str> {
         Code::ScheduledEventsUnknown => "running the wrong event changes data",
         Code::NodeOverloaded => "only an operator can add capacity",
         Code::NodeOutOfResources => "only an operator can raise the limit",
+        Code::NodeLacksLog | Code::NodeDown | Code::NoQuorum => "only an operator can bring the node back",
+        Code::OutsideChannelDown | Code::OwnWritesSuspended | Code::WritesDown => {
+            "the fix depends on the reason"
+        }
+        Code::LagNotMeasured => "Quorate does not change this configuration",
+        Code::CertificateExpires => "only an operator can renew it",
         _ => return None,
     })
 }

@@ -72,7 +72,7 @@ use crate::{
     replicated::{
         Change, Outcome,
         recovery::{Decision, Recovery, RecoveryKind, StepRecord},
-        state::{READINESS_LEVEL, State},
+        state::State,
     },
     step::{Action, Step, StepEnd},
     structure::{Cluster, Target},
@@ -335,8 +335,7 @@ impl PromotionMachine {
     /// cannot commit before that has been repointed.
     fn stays_read_only(&self, context: &Context<'_>) -> bool {
         let cluster = context.state.clusters.get(&self.recovery.cluster);
-        let is_requested = context.state.feature_level >= READINESS_LEVEL
-            && cluster.is_some_and(Cluster::is_read_only_by_request)
+        let is_requested = cluster.is_some_and(Cluster::is_read_only_by_request)
             && !is_injected(Mutant::ReadOnlyRequestIgnored);
         is_requested || self.decision.as_ref().is_some_and(Decision::lacks_ackers)
     }

@@ -2,7 +2,7 @@
 //! across datacenters, and those that are drained.
 
 use crate::{
-    replicated::{State, state::READINESS_LEVEL},
+    replicated::State,
     structure::{Cluster, Member, desired::SemiSyncGoal},
 };
 use quorate_model::{policy::Ackers, server::ServerId};
@@ -23,8 +23,7 @@ pub(crate) fn is_allowed(state: &State, cluster: &Cluster, primary: &Member, rep
 /// Returns whether a drain takes this server out of the record of ackers. That is safe only if the server
 /// cannot acknowledge after the restart that usually follows.
 pub(crate) fn leaves_when_drained(state: &State, cluster: &Cluster, server: &ServerId) -> bool {
-    state.feature_level >= READINESS_LEVEL
-        && state.policy_of(&cluster.id).semi_sync_ackers != Ackers::AsTheyAre
+    state.policy_of(&cluster.id).semi_sync_ackers != Ackers::AsTheyAre
         && cluster.starts_without_acknowledging(server)
 }
 
@@ -36,7 +35,7 @@ pub(crate) fn is_drained(state: &State, cluster: &Cluster, server: &ServerId) ->
 /// Returns a finding and its fix if the cluster spans datacenters and should run semi-sync across them, with
 /// `acks` acknowledgements.
 pub(crate) fn advice(state: &State, cluster: &Cluster, acks: u32) -> Option<(String, String)> {
-    let primary = cluster.primary_member().filter(|_| state.feature_level >= READINESS_LEVEL)?;
+    let primary = cluster.primary_member()?;
     let home = state.datacenter_of_member(primary)?;
     let is_remote = |replica: &&Member| {
         replica.is_in_service() && !replica.is_binlog_server() && !may_be_local(state, primary, replica)

@@ -4,10 +4,7 @@
 
 use super::acker_placement;
 use crate::{
-    replicated::{
-        Job, JobKind, RecoveryKind, State,
-        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-    },
+    replicated::{Job, JobKind, State},
     step::ServerCommand,
     structure::{Cluster, Member},
 };
@@ -86,7 +83,7 @@ pub(crate) enum Occasion<'a> {
     /// These servers are back from a drain.
     Returning { servers: &'a [ServerId] },
     /// A recovery gives the replicas a new primary, and waits for those that it enables.
-    Promotion { acks: usize, kind: RecoveryKind },
+    Promotion { acks: usize },
 }
 
 /// The changes that an occasion calls for.
@@ -123,11 +120,9 @@ impl<'a> View<'a> {
                     && self.wanted(replica) == Some(true)
                     && !replica.is_behind
             }),
-            Occasion::Promotion { acks, kind } => {
-                spare(acks.saturating_sub(self.ackers().count()), &|replica| {
-                    self.may_promotion_enable(replica, kind)
-                })
-            }
+            Occasion::Promotion { acks } => spare(acks.saturating_sub(self.ackers().count()), &|replica| {
+                self.may_promotion_enable(replica)
+            }),
             Occasion::Surplus { acks } => {
                 let (kept, surplus) = (self.ackers().take(acks).collect(), self.ackers().skip(acks));
                 let surplus = surplus.filter(|replica| policy == Ackers::Exact && has_one_source(replica));
@@ -187,16 +182,8 @@ impl<'a> View<'a> {
 
     /// Returns whether a promotion that has too few ackers may enable this replica. One that an operator has switched off
     /// stays off.
-    fn may_promotion_enable(&self, replica: &Replica<'_>, kind: RecoveryKind) -> bool {
-        let (level, is_across) = (self.state.feature_level, self.cluster.desired.across_datacenters);
-        let is_allowed = match kind {
-            RecoveryKind::Switchover => {
-                level >= DESIRED_STATE_LEVEL && (is_across || self.policy() != Ackers::AsTheyAre)
-            }
-            RecoveryKind::Failover | RecoveryKind::Forced => {
-                level >= READINESS_LEVEL && (is_across || self.policy() != Ackers::AsTheyAre)
-            }
-        };
+    fn may_promotion_enable(&self, replica: &Replica<'_>) -> bool {
+        let is_allowed = self.cluster.desired.across_datacenters || self.policy() != Ackers::AsTheyAre;
         is_allowed && self.is_spare(replica) && !replica.is_dead_end
     }
 

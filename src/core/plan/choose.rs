@@ -52,7 +52,7 @@ use crate::{
     refusal::{Considered, Refusal},
     replicated::{
         recovery::{CatchUp, Decision, Recovery, RecoveryKind, Revoked, SpecialCases},
-        state::{DESIRED_STATE_LEVEL, State},
+        state::State,
     },
     step::StepEnd,
     structure::{Cluster, Member},
@@ -358,10 +358,7 @@ pub(crate) fn decide_after(
         ackers: Vec::new(),
         siblings: others.iter().map(|m| revoked(m, recovery)).collect(),
         considered,
-        special: SpecialCases::default(),
-    };
-    if state.feature_level >= DESIRED_STATE_LEVEL {
-        decision.special = SpecialCases {
+        special: SpecialCases {
             catch_ups,
             suspended_delays: catch_up::suspended_delays(state, recovery, inputs),
             ahead: Vec::new(),
@@ -370,9 +367,9 @@ pub(crate) fn decide_after(
             left_alone,
             is_history_rewritten: cluster.unresolved_rewind().is_some(),
             ..SpecialCases::default()
-        };
-        ahead::record(recovery, inputs, &mut decision);
-    }
+        },
+    };
+    ahead::record(recovery, inputs, &mut decision);
     match (&positions, resumed.candidates.get(&best.member.server)) {
         (Some(positions), Some(failed)) => positions.resume(best, failed, &mut decision)?,
         (Some(positions), None) => positions.complete(best, &margin, &mut decision)?,

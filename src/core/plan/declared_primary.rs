@@ -8,7 +8,6 @@ use crate::{
         Change, Decision, Job, JobKind, State,
         command::StartOperation,
         recovery::{ByPosition, Revoked, SpecialCases},
-        state::RESUME_LEVEL,
     },
     step::{
         ServerCommand,
@@ -69,9 +68,7 @@ pub fn plan_with_history(
     accepts_loss: bool,
 ) -> Result<Declaration, Refusal> {
     let (mut declaration, lost) = plan_with_loss(cluster, new, (facts, last_seen), accepts_loss)?;
-    let (Change::ReplacePrimary { why, .. }, true) =
-        (&declaration.change, state.feature_level >= RESUME_LEVEL)
-    else {
+    let Change::ReplacePrimary { why, .. } = &declaration.change else {
         return Ok(declaration);
     };
     let warnings = &mut declaration.warnings;

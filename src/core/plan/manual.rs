@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fmt};
 
 use crate::mutant::{Mutant, is_injected};
 use crate::{
-    replicated::{Recovery, State, state::READINESS_LEVEL},
+    replicated::{Recovery, State},
     structure::{Cluster, desired::StoppedThreads},
 };
 use quorate_model::{facts::ServerFacts, server::ServerId};
@@ -53,8 +53,7 @@ pub fn of(
     facts: Option<&ServerFacts>,
 ) -> Option<ManualState> {
     let is_stopped_in_downtime = || {
-        state.feature_level >= READINESS_LEVEL
-            && state.downtimes.contains_key(server)
+        state.downtimes.contains_key(server)
             && cluster.primary.as_ref() != Some(server)
             && facts.is_some_and(|facts| StoppedThreads::observed(facts).applier)
     };
@@ -63,7 +62,7 @@ pub fn of(
 
 /// Returns the replicas on which a recovery's steps must keep what an operator may have set.
 pub(crate) fn spared_by(state: &State, recovery: &Recovery) -> BTreeSet<ServerId> {
-    let cluster = state.clusters.get(&recovery.cluster).filter(|_| state.feature_level >= READINESS_LEVEL);
+    let cluster = state.clusters.get(&recovery.cluster);
     let Some(cluster) = cluster else { return BTreeSet::new() };
     let is_spared = |server: &&ServerId| {
         recovery.to.as_ref() != Some(server)

@@ -4,7 +4,6 @@ use super::choose::{self, DecisionInputs, Setbacks};
 use crate::replicated::{
     State,
     recovery::{Decision, PassedOver, Recovery},
-    state::RESUME_LEVEL,
 };
 
 /// Decides again from the same inputs without the current candidate, which is abandoned for the reason `why`.
@@ -45,7 +44,7 @@ pub(crate) fn with_other_ackers(
     inputs: &DecisionInputs,
     setbacks: &Setbacks,
 ) -> Option<Decision> {
-    let before = recovery.decision.as_ref().filter(|_| state.feature_level >= RESUME_LEVEL)?;
+    let before = recovery.decision.as_ref()?;
     let again = choose::decide_after(state, recovery, inputs, setbacks).ok()?;
     let mut decision =
         Decision { semi_sync_acks: again.semi_sync_acks, unprotected: again.unprotected, ..before.clone() };

@@ -9,7 +9,7 @@ pub(crate) mod returned;
 
 use super::{guard, rejoin::could_be_trimmed, watermarks::Watermarks};
 use crate::{
-    replicated::{Decision, Recovery, State, lazy_redo::TableDoubt, state::RESUME_LEVEL},
+    replicated::{Decision, Recovery, State, lazy_redo::TableDoubt},
     step::{
         Coordinates,
         position::{order, received},
@@ -141,11 +141,10 @@ fn check_record(
     let is_settled = |decision: &Decision| {
         let Some(member) = cluster.members.get(&decision.candidate.server) else { return true };
         let by_gtid = decision.special.by_position.is_none();
-        // By position, a server without a channel rejoins only if its binlogs end where it was promoted.
-        let rejoin_is_proof = by_gtid || state.feature_level >= RESUME_LEVEL;
         match &member.state {
-            MemberState::Normal => rejoin_is_proof,
-            MemberState::Changed { .. } => rejoin_is_proof && state.rejoin_task_of(&member.server).is_none(),
+            // By position, a server without a channel rejoins only if its binlogs end where it was promoted.
+            MemberState::Normal => true,
+            MemberState::Changed { .. } => state.rejoin_task_of(&member.server).is_none(),
             MemberState::Quarantined { errant, .. } => by_gtid && errant.is_empty(),
             MemberState::Replaced => by_gtid && is_compared(member),
         }
@@ -263,8 +262,7 @@ pub(crate) fn check_candidates_writes<'a>(
 
 /// Returns whether the primary has restarted after it wrote without syncing, and has not been writable since.
 pub(crate) fn may_have_shortened_binlog(cluster: &Cluster) -> bool {
-    wrote_unsynced(cluster)
-        && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
+    wrote_unsynced(cluster) && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::LeftReadOnly)
 }
 
 pub(crate) fn wrote_unsynced(cluster: &Cluster) -> bool {
@@ -276,7 +274,7 @@ pub(crate) fn wrote_unsynced(cluster: &Cluster) -> bool {
 /// The restart need not be on record yet.
 pub(crate) fn has_returned(cluster: &Cluster, facts: &ServerFacts) -> bool {
     let has_restarted = cluster.primary_run().is_some_and(|run| {
-        run.mode == WriteMode::RestartedReadOnly
+        run.mode == WriteMode::LeftReadOnly
             || facts.started_at_s.is_some_and(|started_at_s| !is_same_start(run.started_at_s, started_at_s))
     });
     facts.read_only && has_restarted
@@ -334,7 +332,7 @@ pub(crate) fn may_unfence(state: &State, cluster: &Cluster) -> bool {
     match cluster.primary_run().map_or(WriteMode::Writable, |run| run.mode) {
         WriteMode::Writable => !cluster.is_read_only_by_request(),
         WriteMode::SetReadOnly if is_in_downtime => false,
-        WriteMode::SetReadOnly | WriteMode::RestartedReadOnly => {
+        WriteMode::SetReadOnly | WriteMode::LeftReadOnly => {
             cluster.unresolved_rewind().is_none() && check_record(state, cluster, |_| false).is_ok()
         }
     }

@@ -11,7 +11,6 @@ use crate::{
         derive::PrimaryView,
         problem::{NO_SERVERS, View},
     },
-    legacy::{BACK, DATACENTER, LOST},
     replicated::{EventKind, State, audit::EventSubject, breaker::EXEMPT_FOR_MS},
     structure::Member,
 };
@@ -100,7 +99,7 @@ pub fn lost_alert(name: &str, site: &Site) -> String {
         1 => format!(", nor does node {}", nodes[0]),
         _ => format!(", nor do nodes {}", nodes.join(", ")),
     };
-    format!("{DATACENTER}{name}{LOST}{}{nodes}", unreachable_text(site.servers.keys().cloned()))
+    format!("datacenter {name} is lost: {}{nodes}", unreachable_text(site.servers.keys().cloned()))
 }
 
 /// Returns a clause that lists unreachable servers.
@@ -116,14 +115,14 @@ pub fn unreachable_text(servers: impl Iterator<Item = String>) -> String {
 
 /// Returns the alert text for a datacenter in which `reachable` of the `servers` respond again.
 pub(crate) fn back_text(name: &str, reachable: usize, servers: usize) -> String {
-    format!("{DATACENTER}{name}{BACK}{reachable} of {servers} servers are reachable")
+    format!("datacenter {name} is back: {reachable} of {servers} servers are reachable")
 }
 
 /// Returns the datacenters that were reported lost and have not been reported back since.
 pub fn reported_lost(state: &State) -> BTreeSet<String> {
     let mut lost = BTreeSet::new();
     for entry in state.audit.iter().filter(|entry| entry.kind == EventKind::Alert) {
-        match entry.subject() {
+        match entry.subject.clone() {
             Some(EventSubject::DatacenterLost(name)) => drop(lost.insert(name)),
             Some(EventSubject::DatacenterBack(name)) => drop(lost.remove(&name)),
             _ => {}

@@ -3,7 +3,7 @@
 //! it. The log calls such a task an order (`Change::CreateRejoinTask`).
 
 use crate::{
-    replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State, state::READINESS_LEVEL},
+    replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State},
     structure::{Cluster, Member, MemberState, Target, rejoin_tasks::RejoinCause, starts::WriteMode},
 };
 use quorate_model::{
@@ -46,8 +46,7 @@ pub fn writable_replica(state: &State, server: &ServerId, facts: &ServerFacts) -
         |replica: &Member| replica.is_in_service() && !were_left_behind(state, server, &replica.server);
     let is_exempt = state.policy_of(&cluster.id).on_writable_replica == OnWritableReplica::Tell
         // The record of its role may be wrong: it could be another application's primary.
-        || state.feature_level >= READINESS_LEVEL
-            && cluster.starts.servers.get(server).is_none_or(|start| start.found_writable)
+        || cluster.starts.servers.get(server).is_none_or(|start| start.found_writable)
         // Group Replication and Galera decide themselves which members are writable.
         || facts.replication_group.is_some()
         // A server that has replicas and no source was promoted by an operator, so the two primaries are only
@@ -154,7 +153,7 @@ impl WritableReplica {
         !self.detached
             && cluster.replicas_of(server).next().is_none()
             && cluster.starts.servers.get(server).is_some_and(|start| start.read_only == Some(false))
-            && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
+            && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::LeftReadOnly)
             && !cluster.is_read_only_by_request()
             && state.policy_of(&cluster.id).reopen_restarted_primary
             && state.suspension_refusal(cluster).is_none()
@@ -306,7 +305,7 @@ mod tests {
             let run = PrimaryRun {
                 epoch: cluster(&mut state).epoch,
                 started_at_s: 1,
-                mode: WriteMode::RestartedReadOnly,
+                mode: WriteMode::LeftReadOnly,
             };
             cluster(&mut state).starts.primary = Some(run);
             cluster(&mut state).starts.servers.get_mut(&id).unwrap().read_only = Some(false);

@@ -14,7 +14,6 @@ use crate::{
         Decision, Phase, Recovery, RecoveryKind, State,
         command::StartRecovery,
         recovery::{Revoked, Waiver},
-        state::READINESS_LEVEL,
     },
     step::{Action, ServerCommand, SourceOptions, Step},
     structure::{Cluster, Durability, Member, Target},
@@ -151,6 +150,7 @@ pub(super) fn recovery(
         acknowledged: None,
         undo: None,
         supersedes: None,
+        loss_verdict: None,
         passed_over: vec![],
         voters: vec![],
     })
@@ -197,7 +197,7 @@ pub fn stages(
         steps.extend(decision.ackers.iter().flat_map(|acker| follow(Some(true), acker)));
         stages.push(("ackers".into(), steps));
     }
-    let opens = !cluster.is_read_only_by_request() || state.feature_level < READINESS_LEVEL;
+    let opens = !cluster.is_read_only_by_request();
     let detach = Action::Detach { channel: channel.clone(), until };
     let (before, after) = match removes_channel_late(request.kind, candidate)
         && opens

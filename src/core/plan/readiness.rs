@@ -49,7 +49,6 @@ use quorate_model::{
 
 /// One node's knowledge of a cluster, beyond the replicated state.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Probes {
     pub observations: BTreeMap<ServerId, Observation>,
     /// The present time on the clock of the observations.
@@ -68,7 +67,6 @@ pub struct Probes {
 
 /// The readiness of one cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Readiness {
     /// The answer for the death of the primary.
     pub primary_loss: Answer,
@@ -78,7 +76,6 @@ pub struct Readiness {
 
 /// The answer for one kind of failure.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Answer {
     /// The reasons why the primary would not be replaced, faults first.
     pub obstacles: Vec<Obstacle>,
@@ -295,7 +292,7 @@ fn decide_return(
 ) -> Option<Result<Opening, opening::Obstacle>> {
     cluster
         .primary_run()
-        .filter(|run| run.mode == WriteMode::RestartedReadOnly && cluster.active_recovery.is_none())?;
+        .filter(|run| run.mode == WriteMode::LeftReadOnly && cluster.active_recovery.is_none())?;
     let present = aftermath::Present { cluster, policy: state.policy_of(&cluster.id), probes };
     let facts = cluster.members.values().filter_map(|member| Some((&member.server, present.facts(member)?)));
     let returned = Returned {

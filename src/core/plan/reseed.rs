@@ -16,7 +16,6 @@ use crate::{
     replicated::{
         State,
         reseed::{ReseedEnding, ReseedOptions, ReseedStage, StartReseed},
-        state::{READINESS_LEVEL, RESEED_LEVEL},
     },
     structure::{Cluster, Member, listing::member_of, recognise},
 };
@@ -85,9 +84,6 @@ pub fn plan(
     request: &ReseedRequest,
     readings: &Readings,
 ) -> Result<ReseedPlan, Refusal> {
-    if state.feature_level < RESEED_LEVEL {
-        return Err(Refusal::FeatureLevel { needs: RESEED_LEVEL, has: state.feature_level });
-    }
     let known = cluster.member_at(&request.address);
     known.and_then(|member| state.reseed_refusal(cluster, member)).map_or(Ok(()), Err)?;
     let (member, facts) = recipient(state, cluster, request, readings).map_err(Refusal::Invalid)?;
@@ -109,18 +105,6 @@ pub fn plan(
     let errant = selection.map_or(empty, |selection| selection.wanted);
     if !unsaved.is_empty() && !request.discard_unsaved {
         return Err(Refusal::PossibleDataLoss { why: unsaved_text(&member.address, &unsaved) });
-    }
-    let may_hide_errant =
-        facts.filter(|facts| state.feature_level < READINESS_LEVEL && !facts.executed.is_empty());
-    if let Some(writer) = may_hide_errant.and_then(|facts| unsynced_writer(cluster, &member, facts, readings))
-        && !request.discard_unsaved
-    {
-        let why = format!(
-            "{} is not known to sync every commit, and {}, then pass --discard-unsaved",
-            writer.address,
-            reused_gtids_text(&member.address)
-        );
-        return Err(Refusal::PossibleDataLoss { why });
     }
     let wanted = DonorRequest { recipient: &member, only: request.donor.as_ref(), failed: Vec::new() };
     let DonorChoice { donor, considered } =
@@ -172,8 +156,7 @@ pub fn plan(
             start.member.address
         )
     }));
-    warnings.extend(may_hide_errant.map(|_| reused_gtids_text(&start.member.address)));
-    warnings.extend(unnoticed_reuse(cluster, &start).filter(|_| may_hide_errant.is_none()));
+    warnings.extend(unnoticed_reuse(cluster, &start));
     Ok(ReseedPlan { start, is_new_server: known.is_none(), unsaved, donors: considered, steps, warnings })
 }
 
@@ -433,29 +416,6 @@ pub(crate) fn holds_only_copy(
             member.address, primary_member.address
         )
     })
-}
-
-/// Returns a member that wrote some of the recipient's transactions, and may reuse their GTIDs after a power failure.
-fn unsynced_writer<'a>(
-    cluster: &'a Cluster,
-    member: &Member,
-    facts: &ServerFacts,
-    readings: &Readings,
-) -> Option<&'a Member> {
-    cluster.members.values().find(|writer| {
-        let read =
-            if writer.server == member.server { Some(facts) } else { readings.members.get(&writer.server) };
-        !facts.executed.written_by(&writer.identity).is_empty()
-            && !read.is_some_and(ServerFacts::syncs_every_commit)
-    })
-}
-
-/// Returns what a group below [`READINESS_LEVEL`], which records no rewind, cannot know about the recipient.
-fn reused_gtids_text(address: &Address) -> String {
-    format!(
-        "this group does not notice GTIDs that were reused after a power failure or a restore. If there was one, \
-         {address} may have rows that would not be saved. Compare its rows with the primary's"
-    )
 }
 
 /// Returns the warning for a former primary whose errant transactions may begin earlier than its GTIDs show.

@@ -10,7 +10,7 @@ use crate::{
     replicated::State,
     structure::{Cluster, Member, rejoin_tasks::RejoinTaskStage},
 };
-use quorate_model::{facts::ServerFacts, policy::EnvironmentPolicy, server::ServerId};
+use quorate_model::{facts::ServerFacts, policy::Policy, server::ServerId};
 
 /// How long after the first listing a session that is always running a statement is left alone.
 const PATIENCE_MS: u64 = 60_000;
@@ -60,7 +60,7 @@ pub fn duty<'a>(state: &'a State, server: &ServerId, demoted_ms: u64) -> Duty<'a
     if cluster.active_recovery.is_some() || is_unfenced {
         return Duty::Later;
     }
-    let after_ms = state.environment_policy_of(&cluster.id).end_sessions_after_ms;
+    let after_ms = state.policy_of(&cluster.id).end_sessions_after_ms;
     match after_ms == 0 || cluster.primary.as_ref() == Some(server) || state.is_observed(cluster) {
         true => Duty::Void,
         false => Duty::From(demoted_ms.saturating_add(after_ms), cluster, &cluster.members[server]),
@@ -69,18 +69,14 @@ pub fn duty<'a>(state: &'a State, server: &ServerId, demoted_ms: u64) -> Duty<'a
 
 /// Returns a finding and its fix if a cluster's sessions could be ended and are not.
 pub fn advice(state: &State, cluster: &Cluster) -> Option<(String, String)> {
-    let is_off = state.feature_level >= EnvironmentPolicy::LEVEL
-        && state.environment_policy_of(&cluster.id).end_sessions_after_ms == 0;
+    let is_off = state.policy_of(&cluster.id).end_sessions_after_ms == 0;
     let is_overridden = state
         .cluster_policies
         .get(&cluster.id)
         .is_some_and(|own| own.overrides.contains_key("end_sessions_after_ms"));
     let what = "after a change of the primary, connection pools behind a virtual IP, DNS or a Kubernetes Service stay on \
                 the former primary, where their writes fail";
-    let fix = format!(
-        "quorate policy set end_sessions_after_ms={}",
-        EnvironmentPolicy::default().end_sessions_after_ms
-    );
+    let fix = format!("quorate policy set end_sessions_after_ms={}", Policy::default().end_sessions_after_ms);
     (is_off && !is_overridden).then(|| (what.to_owned(), fix))
 }
 
@@ -215,14 +211,14 @@ mod tests {
                 },
             )
         };
-        commit(&mut state, Change::SetWholePolicy { version: 1, policy: Box::default() });
+        commit(&mut state, Change::SetPolicy { version: 1, policy: Box::default() });
         state.clusters.insert(cluster.id.clone(), cluster.clone());
         let (epoch, why) = (cluster.epoch, String::new());
         commit(
             &mut state,
             Change::ReplacePrimary { cluster: cluster.id.clone(), epoch, primary: id(2), why },
         );
-        assert_eq!((state.demoted().get(&id(1)), duty(&state, &id(1), 10)), (Some(&10), Duty::Later));
+        assert_eq!((state.demoted.get(&id(1)), duty(&state, &id(1), 10)), (Some(&10), Duty::Later));
         state.rejoin_tasks.clear();
         assert!(matches!(duty(&state, &id(1), 10), Duty::From(3_010, ..)));
         assert_eq!(duty(&state, &id(2), 10), Duty::Void);

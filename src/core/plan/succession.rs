@@ -81,8 +81,8 @@ pub(crate) fn is_due(
     let has_written = !primary.executed.contains(&facts.executed.written_by(&facts.identity));
     let lacks_nothing = lacks_nothing(facts, primary);
     // Without a rejoin the candidate stays out of service, and its ackers stay below it.
-    let has_stayed_read_only = primary.read_only
-        && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly);
+    let has_stayed_read_only =
+        primary.read_only && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::LeftReadOnly);
     let cannot_rejoin = !policy.rejoin
         && (has_stayed_read_only && (lacks_nothing || is_protected) || commits_hang(cluster, primary));
     is_resumable

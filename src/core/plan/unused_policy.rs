@@ -11,7 +11,7 @@ use quorate_model::{
 /// Returns each such entry with its key. An entry that `cluster` sets itself must match in that cluster, and any other
 /// anywhere in the fleet.
 pub fn entries(state: &State, cluster: &Cluster) -> Vec<(&'static str, String)> {
-    let (policy, environment) = (state.policy_of(&cluster.id), state.environment_policy_of(&cluster.id));
+    let policy = state.policy_of(&cluster.id);
     let scope = |key: &str| {
         let is_own = state.cluster_policies.get(&cluster.id).is_some_and(|it| it.overrides.contains_key(key));
         state.clusters.values().filter(move |other| !is_own || other.id == cluster.id)
@@ -40,10 +40,9 @@ pub fn entries(state: &State, cluster: &Cluster) -> Vec<(&'static str, String)> 
         let filters = filters.iter().filter(|filter| !scope(key).any(|it| selects(filter, it)));
         unused.extend(filters.map(|filter| (key, filter.text().to_owned())));
     }
-    for (key, pattern) in [
-        ("datacenter_pattern", &environment.datacenter_pattern),
-        ("region_pattern", &environment.region_pattern),
-    ] {
+    for (key, pattern) in
+        [("datacenter_pattern", &policy.datacenter_pattern), ("region_pattern", &policy.region_pattern)]
+    {
         let is_unused =
             |it: &&Filter| servers(key).all(|at| it.capture(&at.host, state.capitals()).is_none());
         unused.extend(pattern.iter().filter(is_unused).map(|pattern| (key, pattern.text().to_owned())));
@@ -91,9 +90,5 @@ mod tests {
         let datacenter = |n| state.datacenter_of(&cluster.members[&id(n)].address);
         assert_eq!([datacenter(2), datacenter(3)], [Some("west".into()), Some("east".into())]);
         assert_eq!(unused(&state), ["db9", "db8", "East"]);
-
-        state.feature_level = samples::older_level(12);
-        assert_eq!(state.rule_of(&id(2)), PromotionRule::default());
-        assert_eq!(unused(&state), ["^DB2", "db9", "DB3", "Db*", "db8", "East"]);
     }
 }

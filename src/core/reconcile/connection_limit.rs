@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     analysis::replica_evidence::TOO_MANY_CONNECTIONS,
-    replicated::{Change, returns::RaisedLimit, state::RETURN_LEVEL},
+    replicated::{Change, returns::RaisedLimit},
     step::Action,
     structure::{Member, desired::waits_without_ackers},
 };
@@ -90,7 +90,7 @@ pub(super) fn raise(cx: &Context<'_>) -> Vec<Finding> {
         };
         Some(Finding::new(task).about(&primary.address).version(made))
     };
-    cx.primary().filter(|_| cx.state.feature_level >= RETURN_LEVEL).and_then(finding).into_iter().collect()
+    cx.primary().and_then(finding).into_iter().collect()
 }
 
 /// Finds servers that no longer need their raised limit. A limit below the number of sessions would lock Quorate out.

@@ -25,11 +25,7 @@ use crate::{
         arrange::{ClusterTopology, Plan},
         watermarks::Watermarks,
     },
-    replicated::{
-        Agreement, Change, Job, JobKind, State,
-        command::{AGREEMENT_LEVEL, OPERATIONS_LEVEL, StartOperation},
-        state::DESIRED_STATE_LEVEL,
-    },
+    replicated::{Agreement, Change, Job, JobKind, State, command::StartOperation},
     step::{Action, ServerCommand, Step},
     structure::{Cluster, Member, desired::Desired, rejoin_tasks::RejoinTask},
 };
@@ -160,8 +156,7 @@ impl<'a> Context<'a> {
 
     /// Returns whether automatic repairs are allowed in this cluster.
     pub(crate) fn may_repair(&self) -> bool {
-        self.state.feature_level >= OPERATIONS_LEVEL
-            && self.state.recoveries_switch.enabled
+        self.state.recoveries_switch.enabled
             && self.cluster.recoveries.enabled
             && !self.state.maintenance.contains_key(&self.cluster.id)
     }
@@ -188,8 +183,7 @@ impl<'a> Context<'a> {
             )
         };
         let running = self.state.active_operations(&self.cluster.id);
-        let is_comparable = self.state.feature_level >= DESIRED_STATE_LEVEL
-            && self.view.is_settled()
+        let is_comparable = self.view.is_settled()
             && !running.flat_map(|operation| operation.stages.iter().flatten()).any(changes_settings);
         is_comparable.then_some(&self.cluster.desired)
     }
@@ -284,7 +278,6 @@ impl<'a> Context<'a> {
 
     /// Returns an automatic operation. A server that fails in it does not hold the others back.
     pub fn repair(&self, (plan, description): (Plan, String), agreed: Vec<Agreement>) -> StartOperation {
-        let agreed = if self.state.feature_level >= AGREEMENT_LEVEL { agreed } else { Vec::new() };
         StartOperation { each: true, agreed, ..plan.into_operation(self.cluster, description) }
     }
 

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     analysis::observation::ProbeResult,
     plan::{durability, rejoin::FATAL_SOURCE_ERRORS},
-    replicated::{Change, state::READINESS_LEVEL},
+    replicated::Change,
     structure::{Member, duplicates::Duplicate, listing::externally_reachable},
 };
 use quorate_model::{
@@ -216,9 +216,6 @@ pub(super) fn new_connections(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds members that may have a duplicate, or that have one on record. The source's list of replicas is read
 /// again.
 pub(super) fn suspect(cx: &Context<'_>) -> Vec<Finding> {
-    if cx.state.feature_level < READINESS_LEVEL {
-        return Vec::new();
-    }
     let finding = |member: &Member| {
         let read = Task::Read(vec![vec![suspected_source(cx, member)?.address.clone()]]);
         // The list shows the other server while the member is disconnected, so each disconnect starts a reading.

@@ -11,12 +11,9 @@ use super::{
 use crate::{
     agreement::majority,
     analysis::Code,
+    migrate,
     plan::outage::{self, Site},
-    replicated::{
-        Change, EventKind,
-        audit::EventSubject,
-        state::{FEATURE_LEVEL, OWNERSHIP_MARKER_LEVEL},
-    },
+    replicated::{Change, EventKind, audit::EventSubject, state::FEATURE_LEVEL},
     structure::Member,
 };
 use quorate_model::server::ClusterId;
@@ -26,17 +23,21 @@ const ASKED_CLUSTERS_MAX: usize = 32;
 
 /// Finds that this build supports a higher feature level than the group uses.
 pub(super) fn old_level(cx: &GroupContext<'_>) -> Vec<Finding> {
-    (cx.state.feature_level < FEATURE_LEVEL).then(|| Finding::new(Task::AskLevels)).into_iter().collect()
+    (cx.state.feature_level < FEATURE_LEVEL).then(|| Finding::new(Task::AskReleases)).into_iter().collect()
 }
 
-/// Raises the feature level to the highest that all voters offer. Every voter must have responded, so a voter
+/// Raises the feature level to the highest that all voters support. Every voter must have responded, so a voter
 /// that holds the upgrade also holds it while it is down.
 pub(super) fn raise_level(cx: &GroupContext<'_>, _subject: &str, response: Response) -> Option<Task> {
-    let Response::Levels(mut levels) = response else { return None };
-    levels.entry(cx.view.node).or_insert(FEATURE_LEVEL);
-    let lowest = cx.view.voters.iter().map(|node| levels.get(node).copied()).min().flatten();
-    Some(match lowest.filter(|level| *level > cx.state.feature_level) {
-        Some(level) => Task::Propose(Change::raise_level_to(level)),
+    let Response::Releases(mut releases) = response else { return None };
+    releases.retain(|node, _| cx.view.voters.contains(node));
+    let offer = |node| releases.get(node).filter(|release| !release.holds).map(|release| release.level);
+    let level = match cx.state.is_operational() {
+        true => cx.view.voters.iter().map(offer).min().flatten(),
+        false => migrate::next_level(cx.state, cx.view.voters.len(), &releases),
+    };
+    Some(match level.filter(|level| *level > cx.state.feature_level) {
+        Some(level) => Task::Propose(cx.state.raise_level_to(level)),
         None => Task::Fail("a voter holds the upgrade, runs an older release or is unreachable".into()),
     })
 }
@@ -44,7 +45,7 @@ pub(super) fn raise_level(cx: &GroupContext<'_>, _subject: &str, response: Respo
 /// Finds that the group has no id, because it adopted its clusters at a feature level without group ids.
 /// Applying an empty `UpdateMembers` change assigns one.
 pub(super) fn no_id(cx: &GroupContext<'_>) -> Vec<Finding> {
-    if cx.state.group_id.is_some() || cx.state.feature_level < OWNERSHIP_MARKER_LEVEL {
+    if cx.state.group_id.is_some() {
         return Vec::new();
     }
     let change =
@@ -67,9 +68,9 @@ pub(super) fn expiry(cx: &GroupContext<'_>) -> Vec<Finding> {
     due.map(|at_ms| Finding::new(Task::Propose(Change::Tick)).version(at_ms)).into_iter().collect()
 }
 
-fn alert(cx: &GroupContext<'_>, subject: EventSubject, text: String) -> Task {
+fn alert(subject: EventSubject, text: String) -> Task {
     let note = Change::Note { kind: EventKind::Alert, cluster: None, server: None, text };
-    Task::Propose(note.about(subject, cx.state.feature_level))
+    Task::Propose(note.about(subject))
 }
 
 /// Finds datacenters of which the leader reaches no server, and those that were reported lost and answer again.
@@ -81,7 +82,6 @@ pub(super) fn datacenters(cx: &GroupContext<'_>) -> Vec<Finding> {
         let is_reachable = unreachable < servers;
         let task = match (is_reachable, reported.contains(name)) {
             (true, true) => alert(
-                cx,
                 EventSubject::DatacenterBack(name.clone()),
                 outage::back_text(name, servers - unreachable, servers),
             ),
@@ -126,5 +126,5 @@ pub(super) fn confirm_outage(cx: &GroupContext<'_>, name: &str, response: Respon
         datacenter.clusters.keys().flat_map(members_of).map(|member| (member.address.to_string(), false));
     let site = Site { servers: servers.collect(), nodes };
     site.is_lost()
-        .then(|| alert(cx, EventSubject::DatacenterLost(name.to_owned()), outage::lost_alert(name, &site)))
+        .then(|| alert(EventSubject::DatacenterLost(name.to_owned()), outage::lost_alert(name, &site)))
 }

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     operation::authorization::Authorization,
     plan::{applied, channels::Channels, events, write_probe},
-    replicated::{Change, Ending, state::DESIRED_STATE_LEVEL},
+    replicated::{Change, Ending},
     step::{Action, ServerCommand, Step},
     structure::{
         Member, MemberState,
@@ -268,9 +268,7 @@ pub(super) fn pseudo_gtid(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn write_probe(cx: &Context<'_>) -> Vec<Finding> {
     let interval_ms = cx.policy.write_probe_interval_ms;
     // After a rewind, the write would reuse a GTID.
-    let is_on = interval_ms > 0
-        && cx.state.feature_level >= DESIRED_STATE_LEVEL
-        && cx.cluster.unresolved_rewind().is_none();
+    let is_on = interval_ms > 0 && cx.cluster.unresolved_rewind().is_none();
     let primary = cx.primary().filter(|_| is_on && write_probe::is_wanted(&cx.analysis()));
     let finding = |(primary, _)| {
         let task = cx.run(primary, Action::Tend(ServerCommand::WriteProbe), AfterStep::Nothing);

@@ -78,7 +78,7 @@ pub enum Task {
     /// Ask the other nodes which problems they see in these clusters.
     AskProblems(Vec<ClusterId>),
     /// Ask the other voters which feature level they understand.
-    AskLevels,
+    AskReleases,
     /// The rule applies but cannot act, for this reason. It counts as a failed attempt.
     Fail(String),
 }
@@ -110,7 +110,7 @@ pub enum Response {
     /// The problems that each other node reported. A node that did not answer is missing.
     Problems(BTreeMap<u64, RepairableProblems>),
     /// The feature level of each other voter that answered.
-    Levels(BTreeMap<u64, u32>),
+    Releases(BTreeMap<u64, quorate_model::upgrade::Release>),
 }
 
 impl Response {

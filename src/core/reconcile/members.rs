@@ -10,9 +10,8 @@ use super::{
 };
 use crate::{
     analysis::observation::ProbeResult,
-    legacy::QUERY_ALERT,
     plan::{binlog_gap, channels},
-    replicated::{Change, EventKind, audit::EventSubject, state::RESUME_LEVEL},
+    replicated::{Change, EventKind, audit::EventSubject},
     structure::{
         Cluster, Member, MemberState,
         listing::{externally_reachable, is_listed, member_of},
@@ -161,7 +160,7 @@ pub(super) fn channel_options(cx: &Context<'_>) -> Vec<Finding> {
         is_new.then(|| (member.server.clone(), seen))
     });
     let setups: std::collections::BTreeMap<_, _> = changed.collect();
-    if setups.is_empty() || cx.state.feature_level < RESUME_LEVEL {
+    if setups.is_empty() {
         return Vec::new();
     }
     let change = Change::RecordChannels { cluster: cx.cluster.id.clone(), setups: setups.clone() };
@@ -175,7 +174,7 @@ pub(super) fn binlog_gaps(cx: &Context<'_>) -> Vec<Finding> {
     let changed = |(server, facts): (&ServerId, &ServerFacts)| {
         let recorded = cx.state.binlog_gap(server);
         let gap = binlog_gap::observe(cx.state, cx.cluster, recorded, facts, all);
-        (gap.as_ref() != recorded && cx.state.feature_level >= RESUME_LEVEL).then(|| {
+        (gap.as_ref() != recorded).then(|| {
             let change = Change::RecordGap { cluster: cx.cluster.id.clone(), server: server.clone(), gap };
             Finding::new(Task::Propose(change)).about(server).version(recorded)
         })
@@ -380,12 +379,13 @@ pub(super) fn record_datacenters(cx: &Context<'_>, _subject: &str, response: Res
     }
     // A wrong query fails on every server, so there is one alert for each change of the policy.
     let mut since_policy = cx.state.audit.iter().rev().take_while(|entry| entry.kind != EventKind::Policy);
-    let (address, why) = failure.filter(|_| {
-        !since_policy.any(|entry| entry.subject() == Some(EventSubject::DatacenterQueryFailed))
-    })?;
-    let text =
-        format!("{address} did not report its datacenter {QUERY_ALERT}: {}", sanitize_text(&why, ERROR_MAX));
+    let (address, why) = failure
+        .filter(|_| !since_policy.any(|entry| entry.subject == Some(EventSubject::DatacenterQueryFailed)))?;
+    let text = format!(
+        "{address} did not report its datacenter (policy datacenter_query): {}",
+        sanitize_text(&why, ERROR_MAX)
+    );
     let note =
         Change::Note { kind: EventKind::Alert, cluster: None, server: Some(address.to_string()), text };
-    Some(Task::Propose(note.about(EventSubject::DatacenterQueryFailed, cx.state.feature_level)))
+    Some(Task::Propose(note.about(EventSubject::DatacenterQueryFailed)))
 }

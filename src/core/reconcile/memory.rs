@@ -271,7 +271,7 @@ impl History {
             // Down at two passes in a row: the primary has answered in between.
             self.down_before_primary = &unreachable & &self.unreachable;
             let is_recorded_read_only =
-                cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly);
+                cluster.primary_run().is_some_and(|run| run.mode == WriteMode::LeftReadOnly);
             if is_recorded_read_only
                 && cluster.primary.as_ref().is_some_and(|primary| self.unreachable.contains(primary))
             {

@@ -12,10 +12,7 @@ use crate::{
         durability,
         external_change::{self, ExternalChange},
     },
-    replicated::{
-        Change, EventKind,
-        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-    },
+    replicated::{Change, EventKind},
     step::ServerCommand,
     structure::{
         Member,
@@ -68,7 +65,7 @@ pub(super) fn follow(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn follow_replacement(cx: &Context<'_>) -> Vec<Finding> {
     let (state, cluster) = (cx.state, cx.cluster);
     let is_unreachable = cluster.primary.as_ref().is_some_and(|old| cx.history.unreachable.contains(old));
-    if !is_unreachable || state.feature_level < READINESS_LEVEL || state.is_observed(cluster) {
+    if !is_unreachable || state.is_observed(cluster) {
         return Vec::new();
     }
     let has_lost_it = |verdict: &&Verdict| {
@@ -147,7 +144,7 @@ fn facts_of_unrecorded_run<'a>(cx: &Context<'a>) -> Option<&'a ServerFacts> {
 /// one distinguish a restart from an operator's decision.
 pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
     let facts = cx.primary().map(|(_, facts)| facts).or_else(|| facts_of_unrecorded_run(cx));
-    let Some(facts) = facts.filter(|_| cx.state.feature_level >= DESIRED_STATE_LEVEL) else {
+    let Some(facts) = facts else {
         return Vec::new();
     };
     let Some(started_at_s) = facts.started_at_s.filter(|_| !lost_its_read_only(cx, facts)) else {
@@ -161,9 +158,9 @@ pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
     let mode = match before.map(|run| run.mode) {
         _ if facts.writable() => WriteMode::Writable,
         Some(WriteMode::Writable) if restarted || restarted_quickly || is_fenced_late(cx) => {
-            WriteMode::RestartedReadOnly
+            WriteMode::LeftReadOnly
         }
-        Some(WriteMode::RestartedReadOnly) => WriteMode::RestartedReadOnly,
+        Some(WriteMode::LeftReadOnly) => WriteMode::LeftReadOnly,
         Some(WriteMode::Writable | WriteMode::SetReadOnly) | None => WriteMode::SetReadOnly,
     };
     if !restarted && before.is_some_and(|run| run.mode == mode) {

@@ -20,7 +20,7 @@ use crate::{
     },
     replicated::{
         Change, Ending, Recovery, RecoveryKind,
-        command::{REPAIR_LEVEL, StartOperation, StartRecovery},
+        command::{StartOperation, StartRecovery},
         lazy_redo::TableDoubt,
         recovery::{StepResult, Waiver},
     },
@@ -83,8 +83,8 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
         if !has_junction && facts.is_none_or(|facts| facts.channels.iter().any(|channel| !channel.by_gtid)) {
             return None;
         }
-        let (applies, server) = (change.level() <= cx.state.feature_level && !is_manual, server.clone());
-        applies.then(|| Finding::new(Task::Propose(change)).about(server).version(cx.cluster.epoch))
+        let server = server.clone();
+        (!is_manual).then(|| Finding::new(Task::Propose(change)).about(server).version(cx.cluster.epoch))
     };
     // After a cancelled failover an operator may promote the server by hand, and a rejoin task would fence it.
     let has_primary = cx.primary().is_some_and(|(_, facts)| facts.writable());
@@ -247,7 +247,7 @@ pub(super) fn move_replicas(cx: &Context<'_>, _subject: &str, response: Response
 
 /// Finds a primary that has too few or too many ackers, where other replicas can be switched on or off.
 pub(super) fn acker_count(cx: &Context<'_>) -> Vec<Finding> {
-    let has_semi_sync = cx.state.feature_level >= REPAIR_LEVEL && cx.cluster.durability != Durability::Async;
+    let has_semi_sync = cx.cluster.durability != Durability::Async;
     let is_repairable = |code: &Code| {
         cx.servers_with_problem(*code).next().is_some()
             && repair::plan(cx.state, &cx.topology(), *code).is_some()

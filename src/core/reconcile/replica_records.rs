@@ -9,7 +9,6 @@ use crate::{
         Change,
         relays::Relay,
         returns::{Checkpoint, ReplicaRecord, is_started},
-        state::RETURN_LEVEL,
     },
     structure::{Member, starts::has_lazy_redo},
 };
@@ -108,9 +107,6 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Re
 
 /// Finds members whose record is outdated.
 pub(super) fn changed(cx: &Context<'_>) -> Vec<Finding> {
-    if cx.state.feature_level < RETURN_LEVEL {
-        return Vec::new();
-    }
     let changed = |(member, facts): (&Member, &ServerFacts)| {
         let record =
             observed(cx, member, facts).filter(|it| *it != cx.state.replica_record(&member.server))?;

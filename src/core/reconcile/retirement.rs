@@ -23,7 +23,7 @@ use crate::{
         repairable::is_unreachable,
     },
     plan::retirement,
-    replicated::{Change, state::READINESS_LEVEL},
+    replicated::Change,
     structure::{Durability, Member, retirement::RetirementCause},
 };
 use quorate_model::server::ServerId;
@@ -35,7 +35,7 @@ fn unreachable_ackers<'a>(
 ) -> Vec<&'a Member> {
     let Durability::SemiSync { acks, ackers } = &cx.cluster.durability else { return Vec::new() };
     let responding = ackers.iter().filter(|server| cx.fresh.contains_key(*server)).count();
-    if cx.state.feature_level < READINESS_LEVEL || cx.primary().is_none() || responding < *acks as usize {
+    if cx.primary().is_none() || responding < *acks as usize {
         return Vec::new();
     }
     let applies = |member: &&Member| {

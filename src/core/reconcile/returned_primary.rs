@@ -15,13 +15,7 @@ use crate::{
         },
         repair,
     },
-    replicated::{
-        Change, RecoveryKind,
-        command::REPAIR_LEVEL,
-        recovery::Waiver,
-        returns::ReturnedPrimary,
-        state::{RESUME_LEVEL, RETURN_LEVEL},
-    },
+    replicated::{Change, RecoveryKind, recovery::Waiver, returns::ReturnedPrimary},
     step::ServerCommand,
     structure::{Member, starts::WriteMode},
 };
@@ -34,15 +28,13 @@ use quorate_model::{
 pub(super) fn restarted_read_only(cx: &Context<'_>) -> bool {
     cx.policy.reopen_restarted_primary
         && cx.desired().is_some_and(|desired| desired.read_only_in_epoch != Some(cx.cluster.epoch))
-        && cx.cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
+        && cx.cluster.primary_run().is_some_and(|run| run.mode == WriteMode::LeftReadOnly)
 }
 
 /// Returns the primary if it is read-only, and that is a problem.
 fn read_only_primary<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts)> {
     cx.primary().filter(|(_, facts)| {
-        !facts.writable()
-            && cx.state.feature_level >= REPAIR_LEVEL
-            && cx.servers_with_problem(Code::ReadOnlyPrimary).next().is_some()
+        !facts.writable() && cx.servers_with_problem(Code::ReadOnlyPrimary).next().is_some()
     })
 }
 
@@ -144,12 +136,10 @@ pub(super) fn replace(cx: &Context<'_>) -> Vec<Finding> {
     else {
         return Vec::new();
     };
-    if state.feature_level < RESUME_LEVEL || !may_switch_over(cx) {
+    if !may_switch_over(cx) {
         return Vec::new();
     }
-    let is_unrecorded = has_all_confirmed
-        && state.feature_level >= RETURN_LEVEL
-        && state.confirmed_within(cluster) != Some(&facts.executed);
+    let is_unrecorded = has_all_confirmed && state.confirmed_within(cluster) != Some(&facts.executed);
     let finding = match cluster.primary_run().filter(|_| is_unrecorded) {
         Some(run) => {
             let returned = ReturnedPrimary {

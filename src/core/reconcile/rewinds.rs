@@ -17,7 +17,7 @@ use crate::mutant::{Mutant, is_injected};
 use crate::{
     analysis::observation::{Discontinuity, is_earlier_binlog},
     plan::rejoin::FATAL_SOURCE_ERRORS,
-    replicated::{Change, state::READINESS_LEVEL},
+    replicated::Change,
     step::{Coordinates, position::next_binlog_name},
     structure::{Member, rewinds::Rewind},
 };
@@ -33,9 +33,7 @@ const REJOINED_CHECK_MS: u64 = 60_000;
 
 /// Returns the primary, unless its rewind is on record already.
 fn unsuspected_primary<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts)> {
-    let (primary, facts) = cx
-        .primary()
-        .filter(|_| cx.state.feature_level >= READINESS_LEVEL && !is_injected(Mutant::RewindNotRecorded))?;
+    let (primary, facts) = cx.primary().filter(|_| !is_injected(Mutant::RewindNotRecorded))?;
     let recorded = cx.cluster.rewinds.get(&primary.server);
     recorded.is_none_or(|rewind| rewind.is_accepted).then_some((primary, facts))
 }
@@ -115,7 +113,6 @@ fn restarted_servers<'a>(cx: &'a Context<'_>) -> Vec<(&'a Member, &'a ServerFact
         let is_suspect = (is_recent || !member.is_in_service())
             && cx.primary().is_some_and(|(primary, _)| primary.server != *server)
             && !facts.writable()
-            && cx.state.feature_level >= READINESS_LEVEL
             && seen.epoch < cx.cluster.epoch
             && seen.confirmed == cx.state.confirmed.get(server).copied()
             && !cx.cluster.rewinds.contains_key(server)

@@ -12,7 +12,7 @@ use crate::{
         ackers::{Choice, Occasion, Replica, View},
         arrange::acks::enough::{self, ConnectedReplicas},
     },
-    replicated::{Change, Job, state::DESIRED_STATE_LEVEL},
+    replicated::{Change, Job},
     step::{Action, ServerCommand},
     structure::{
         Durability, Member,
@@ -246,7 +246,7 @@ fn switch_replica_side(cx: &Context<'_>, choice: &Choice<'_>) -> Vec<Finding> {
 /// Finds read-only replicas whose own source side makes the applier wait for acknowledgements that no server
 /// gives. A writable replica is fenced first, which releases its applier too.
 pub(super) fn source_side_on_replica(cx: &Context<'_>) -> Vec<Finding> {
-    if cx.state.feature_level < DESIRED_STATE_LEVEL || !cx.view.is_settled() || cx.cluster.primary.is_none() {
+    if !cx.view.is_settled() || cx.cluster.primary.is_none() {
         return Vec::new();
     }
     let applies = |(member, facts): &(&Member, &ServerFacts)| {
@@ -276,8 +276,7 @@ fn without_unreachable_ackers(cx: &Context<'_>, source: &Member, facts: &ServerF
 /// Finds commits that wait although enough replicas acknowledge. A replica that received them before it began
 /// to acknowledge never confirms them, and they would wait until the application commits again.
 pub(super) fn waiting_commits(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((primary, facts)) = cx.primary().filter(|_| cx.state.feature_level >= DESIRED_STATE_LEVEL)
-    else {
+    let Some((primary, facts)) = cx.primary() else {
         return Vec::new();
     };
     let semi = &facts.semi_sync;

@@ -8,10 +8,7 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    replicated::{
-        Change, EventKind,
-        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-    },
+    replicated::{Change, EventKind},
     step::{Action, ServerCommand},
     structure::{
         Member, MemberState, boot_settings::BootSettings, desired::SemiSyncGoal, starts::ServerStart,
@@ -30,9 +27,6 @@ const EARLY_READING_S: u64 = 5;
 
 /// Finds members that restarted, or whose persisted settings changed.
 pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
-    if cx.state.feature_level < DESIRED_STATE_LEVEL {
-        return Vec::new();
-    }
     let changed = |(member, facts): (&Member, &ServerFacts)| {
         let start = observed(cx, member, facts)?;
         (cx.cluster.starts.servers.get(&member.server) != Some(&start))
@@ -65,34 +59,31 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Se
             (start.read_only, start.ignores_persisted) = (Some(read_only), start.persisted && !read_only);
         }
     }
-    let records_replica_side = cx.state.feature_level >= READINESS_LEVEL;
     // The replica side proves something only while Quorate cannot have changed it in this run.
     let is_untouched =
         has_restarted || recorded.is_none() || cx.cluster.desired.semi_sync == SemiSyncGoal::Unset;
-    if records_replica_side && has_restarted && boot.semi_sync_replica {
+    if has_restarted && boot.semi_sync_replica {
         start.replica_side = is_early(cx, member, boot).then_some(true);
         start.ignores_persisted |=
             start.replica_side.is_some() && start.persisted_replica_side == Some(false);
-    } else if records_replica_side && is_untouched && !boot.semi_sync_replica {
+    } else if is_untouched && !boot.semi_sync_replica {
         start.replica_side = Some(false);
     }
-    if cx.state.feature_level >= READINESS_LEVEL {
-        let is_doubtful = !cx.is_primary(&member.server)
-            && (start.found_writable
-                || !facts.read_only && (recorded.is_none() || is_split_off(cx, member, facts)));
-        start.has_own_writes = is_doubtful && has_own_writes(cx, facts);
-        // Another team's primary may start read-only.
-        start.found_writable = is_doubtful && (!facts.read_only || start.has_own_writes);
-        if let Some(settings) = facts.durability.filter(|_| facts.writable()) {
-            start.wrote_unsynced = settings != (1, 1);
-        }
+    let is_doubtful = !cx.is_primary(&member.server)
+        && (start.found_writable
+            || !facts.read_only && (recorded.is_none() || is_split_off(cx, member, facts)));
+    start.has_own_writes = is_doubtful && has_own_writes(cx, facts);
+    // Another team's primary may start read-only.
+    start.found_writable = is_doubtful && (!facts.read_only || start.has_own_writes);
+    if let Some(settings) = facts.durability.filter(|_| facts.writable()) {
+        start.wrote_unsynced = settings != (1, 1);
     }
     if let Some(access) = &observation.access {
         let persisted =
             |name| access.persisted(name).filter(|_| access.setting("persisted_globals_load") != Some("OFF"));
         start.persisted = persisted("read_only") == Some("ON");
         start.read_only = start.read_only.or(access.is_configured_read_only.then_some(true));
-        let replica_side = persisted("rpl_semi_sync_replica_enabled").filter(|_| records_replica_side);
+        let replica_side = persisted("rpl_semi_sync_replica_enabled");
         start.persisted_replica_side = replica_side.map(|value| value != "OFF");
     }
     Some(start)

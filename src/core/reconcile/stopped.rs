@@ -4,13 +4,13 @@
 use super::{context::Context, intent::Task, rules::Finding};
 use crate::{
     analysis::replica_evidence::is_source_unavailable,
-    replicated::{Change, state::READINESS_LEVEL},
+    replicated::Change,
     structure::{Member, desired::StoppedThreads},
 };
 use quorate_model::facts::{Channel, Receiver, ServerFacts};
 
 pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
-    let is_idle = cx.state.feature_level >= READINESS_LEVEL && cx.view.moving.is_empty();
+    let is_idle = cx.view.moving.is_empty();
     let Some(before) = cx.desired().filter(|_| is_idle) else { return Vec::new() };
     let mut stopped = before.stopped.clone();
     // A probe from the very millisecond of the last operation may have come before it.

@@ -12,10 +12,11 @@ mod channels;
 mod cluster_policy;
 mod decisions;
 mod declarations;
-mod desired;
+pub(crate) mod desired;
 mod drains;
 mod drills;
 mod invariants;
+mod levels;
 mod locks;
 mod loss;
 mod members;
@@ -46,6 +47,7 @@ use super::{
     state::{REQUESTS_KEPT, State},
 };
 use crate::{
+    migrate,
     mutant::{Mutant, is_injected},
     refusal::Refusal,
 };
@@ -220,13 +222,21 @@ impl State {
             Change::SetTag { servers, clusters, tag, value } => {
                 self.set_tag(context, servers, clusters, tag, value.as_deref())
             }
-            Change::SetPolicy { version, policy } => self.set_policy(context, *version, policy, None),
+            Change::SetPolicy { version, policy } => self
+                .set_policy(context, *version, policy)
+                .inspect(|_| migrate::policy::note_second_part(self)),
+            Change::SetPartOfPolicy { version, policy } => {
+                self.set_policy(context, *version, &policy.over(self))
+            }
             Change::RecordTold { sink, event, cluster, told } => {
                 self.record_delivery_status(context, sink, *event, cluster.as_ref(), told)
             }
             Change::RecordSites { sites } => self.record_sites(context, sites),
             Change::Note { kind, cluster, server, text } => {
                 self.audit(context, *kind, cluster.as_ref(), server.clone(), None, text.clone());
+                if let Some(subject) = migrate::subject_of_note(self) {
+                    self.set_event_subject(subject);
+                }
                 Ok(Applied::default())
             }
             Change::NoteAbout { kind, subject, cluster, server, text } => {
@@ -236,9 +246,6 @@ impl State {
             }
             Change::StartDrain(start) => self.start_drain(context, start),
             Change::UpdateDrain { drain, update } => self.update_drain(context, *drain, update),
-            Change::SetWholePolicy { version, policy } => {
-                self.set_policy(context, *version, &policy.failover, Some(&policy.environment))
-            }
             Change::DeclarePrimary { cluster, epoch, decision, accepts_loss, why } => {
                 let start = self.declaration(cluster, *epoch, decision, *accepts_loss)?;
                 self.declare_primary(context, &start, decision, why)
@@ -272,12 +279,7 @@ impl State {
                 self.record_run_end(context, (cluster, server), *started_at_s, *has_crashed)
             }
             Change::Tick => Ok(Applied::default()),
-            Change::RaiseFeatureLevel { level }
-            | Change::FinishUpgrade { level }
-            | Change::RequireLevel { level } => {
-                self.raise_feature_level(context, *level);
-                Ok(Applied::default())
-            }
+            Change::RaiseLevel { level, defaults } => self.raise_level(context, *level, defaults),
             Change::SetClusterPolicy { cluster, version, overrides } => {
                 self.set_cluster_policy(context, cluster, *version, overrides)
             }

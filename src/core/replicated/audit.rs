@@ -142,7 +142,6 @@ pub struct AuditEntry {
     pub by: String,
     /// A human-readable description.
     pub text: String,
-    /// Absent in the events of earlier releases. Read it through [`Self::subject`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<EventSubject>,
 }
@@ -164,8 +163,4 @@ pub enum EventSubject {
     },
 }
 
-impl AuditEntry {
-    pub fn subject(&self) -> Option<EventSubject> {
-        self.subject.clone().or_else(|| crate::legacy::event_subject(self))
-    }
-}
+impl AuditEntry {}

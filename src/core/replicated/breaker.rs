@@ -12,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::state::{FLEET_LEVEL, State};
+use super::state::State;
 use crate::mutant::{Mutant, is_injected};
 use crate::{
     agreement::majority,
+    migrate::ApplyRule,
     refusal::Refusal,
     structure::{Cluster, Member},
 };
@@ -70,7 +71,11 @@ impl DatacenterSample {
 impl State {
     /// Returns the number of automatic failovers that the circuit breaker allows within its window.
     pub fn breaker_limit(&self) -> u32 {
-        let percent = if self.feature_level >= FLEET_LEVEL { self.policy.breaker_allowances().0 } else { 0 };
+        let percent = if ApplyRule::FleetBreaker.holds_at(self.feature_level) {
+            self.policy.breaker_allowances().0
+        } else {
+            0
+        };
         let share = self.clusters.len() as u64 * u64::from(percent) / 100;
         self.policy.breaker_recoveries.max(u32::try_from(share).unwrap_or(u32::MAX))
     }
@@ -113,7 +118,7 @@ impl State {
     pub fn may_record_outage(&self, datacenter: &str) -> bool {
         let allowed = self.policy.breaker_allowances().1 as usize;
         let counted = self.outages.values().filter(|outage| !outage.acknowledged).count();
-        self.feature_level >= FLEET_LEVEL
+        ApplyRule::FleetBreaker.holds_at(self.feature_level)
             && allowed > 0
             && (counted < allowed || self.outages.contains_key(datacenter))
     }

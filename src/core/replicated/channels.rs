@@ -157,11 +157,11 @@ impl OutsideChannel {
 impl State {
     /// Returns the options of the last channel that a member had within its cluster.
     pub fn channel_setup(&self, server: &ServerId) -> Option<&ChannelSetup> {
-        self.records().channels.get(server)
+        self.channel_setups.get(server)
     }
 
     pub fn binlog_gap(&self, server: &ServerId) -> Option<&BinlogGap> {
-        self.records().gaps.get(server)
+        self.binlog_gaps.get(server)
     }
 
     /// Returns the channel that feeds a cluster.
@@ -171,12 +171,12 @@ impl State {
 
     /// Returns the record of an outside channel, even if only former primaries still have it.
     pub fn outside_record(&self, cluster: &ClusterId) -> Option<&OutsideChannel> {
-        self.records().outside.get(cluster)
+        self.outside_channels.get(cluster)
     }
 
     /// Returns the clusters that have an outside channel.
     pub fn fed_clusters(&self) -> impl Iterator<Item = &ClusterId> {
-        self.records().outside.keys()
+        self.outside_channels.keys()
     }
 
     pub fn last_recovery_id(&self, cluster: &ClusterId) -> Option<u64> {

@@ -28,6 +28,7 @@ use super::{
 use crate::{
     agreement::DatedVerdict,
     analysis::Verdict,
+    migrate,
     refusal::Refusal,
     structure::{
         Durability, Member,
@@ -42,24 +43,11 @@ use crate::{
 use quorate_model::{
     channel_setup::ChannelSetup,
     gtid::GtidSet,
-    policy::{Overrides, Policy, PromotionRule, WholePolicy},
+    policy::{Overrides, Policy, PromotionRule},
     server::{ClusterId, Flavor, ServerId},
     sinks::EventId,
     site::Site,
 };
-
-/// The feature level that introduced [`Change::TakeBack`], the rollback from the point of no return.
-pub const TAKE_BACK_LEVEL: u32 = 2;
-
-/// The feature level that introduced [`Change::StartOperation`].
-pub const OPERATIONS_LEVEL: u32 = 3;
-
-/// From this level on a replica is recorded as a semi-sync replica before it starts to acknowledge, and
-/// co-primary pairs can be created.
-pub const REPAIR_LEVEL: u32 = 4;
-
-/// The feature level that introduced [`StartOperation::agreed`].
-pub const AGREEMENT_LEVEL: u32 = 7;
 
 /// One change, with the metadata of the leader that proposed it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -292,11 +280,16 @@ pub enum Change {
         value: Option<String>,
     },
     /// Replaces the group's policy.
+    #[serde(rename = "set_whole_policy")]
     SetPolicy {
         /// The policy version that was edited. The change is refused if it is no longer current.
         version: u64,
+        #[serde(with = "migrate::policy")]
         policy: Box<Policy>,
     },
+    /// Replaces a part of the group's policy. Only earlier releases propose it.
+    #[serde(rename = "set_policy")]
+    SetPartOfPolicy { version: u64, policy: Box<migrate::FirstPart> },
     /// Confirms a member whose identity changed, or releases a member from quarantine.
     ConfirmMember { cluster: ClusterId, server: ServerId },
     /// Records the servers' results for the policy's `datacenter_query`.
@@ -325,14 +318,14 @@ pub enum Change {
     /// Advances the log time, so that expiries take effect.
     Tick,
     /// Records that all voters support commands up to this level.
-    RaiseFeatureLevel { level: u32 },
-    /// Raises the feature level to 8, 9 or 10. Releases before 0.2.0 would accept any `RaiseFeatureLevel` and
-    /// then apply later entries by their own rules. They cannot decode this command, so they stop here.
-    FinishUpgrade { level: u32 },
-    /// Raises the feature level to 11 or higher. No release can decode this with a level that it does not support.
-    RequireLevel {
+    #[serde(rename = "require_level", alias = "raise_feature_level", alias = "finish_upgrade")]
+    RaiseLevel {
+        /// A node cannot decode a level that it does not support, and therefore stops at this entry.
         #[serde(deserialize_with = "kinds::supported_level")]
         level: u32,
+        /// The policy keys that get their default if they are 0.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        defaults: Vec<String>,
     },
     /// Replaces the policy overrides of one cluster.
     SetClusterPolicy {
@@ -455,8 +448,6 @@ pub enum Change {
     StartDrain(Box<StartDrain>),
     /// Records the progress of a drain or a return.
     UpdateDrain { drain: u64, update: Box<DrainUpdate> },
-    /// Like `SetPolicy`, for all keys of the group's policy.
-    SetWholePolicy { version: u64, policy: Box<WholePolicy> },
     /// Starts a recovery whose candidate an operator has already made writable, and publishes that candidate.
     DeclarePrimary {
         cluster: ClusterId,

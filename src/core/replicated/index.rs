@@ -12,21 +12,17 @@ use std::{
     fmt, mem,
 };
 
-use serde::{Deserialize, Serialize};
-
 use self::changes::ChangeFeed;
 pub use self::changes::Changed;
-use super::{State, records::Records};
+use super::State;
 use quorate_model::{
     address::Address,
     server::{ClusterId, ServerId},
 };
 
-/// The private part of a [`State`]: its indexes, if they are enabled, and its [`Records`]. Only the records are
-/// serialized, hashed and compared.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Indexes(#[serde(skip)] Option<Box<Enabled>>, Records);
+/// The indexes of a [`State`], if they are enabled.
+#[derive(Clone, Default)]
+pub struct Indexes(Option<Box<Enabled>>);
 
 #[derive(Clone)]
 struct Enabled {
@@ -81,37 +77,19 @@ struct ClusterKeys {
 }
 
 impl PartialEq for Indexes {
-    fn eq(&self, other: &Self) -> bool {
-        self.1 == other.1
+    /// Derived data makes no difference between two states.
+    fn eq(&self, _: &Self) -> bool {
+        true
     }
 }
 
 impl fmt::Debug for Indexes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.1.fmt(f)
-    }
-}
-
-impl State {
-    pub(super) fn records(&self) -> &Records {
-        &self.indexes.1
-    }
-
-    pub(super) fn records_mut(&mut self) -> &mut Records {
-        &mut self.indexes.1
+        f.write_str("Indexes")
     }
 }
 
 impl Indexes {
-    /// Like [`State::records_mut`], for a caller that reads other fields of the state meanwhile.
-    pub(super) fn records_mut(&mut self) -> &mut Records {
-        &mut self.1
-    }
-
-    pub(super) fn has_no_records(&self) -> bool {
-        self.1 == Records::default()
-    }
-
     fn tables(&self) -> Option<&Tables> {
         self.0.as_ref().map(|enabled| &enabled.tables)
     }

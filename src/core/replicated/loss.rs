@@ -5,13 +5,11 @@ use serde::{Deserialize, Serialize};
 use super::{
     Change, Recovery, RecoveryKind, State, StepRecord,
     recovery::{StepResult, Waiver},
-    state::RESUME_LEVEL,
 };
 use crate::step::StepEnd;
 use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
 
-/// The name of the step that says whether writes were lost. Its result is `done` if none was that a client saw commit,
-/// `failed` if one was, and otherwise `unknown`.
+/// The name of the step that describes the comparison of the old primary with the new one.
 pub(crate) const COMPARE_STEP: &str = "compare";
 pub(super) const MAY_HAVE_BEEN_RELEASED: &str =
     "MariaDB confirms a waiting commit that KILL QUERY interrupts, which only the old primary can rule out";
@@ -28,7 +26,6 @@ pub struct FenceReading {
 /// What the old primary has that the current one lacks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Finding {
     Nothing,
     /// Nothing now, but it may have lost commits in a crash or a restore.
@@ -38,10 +35,19 @@ pub enum Finding {
     MayBeConfirmed(GtidSet),
 }
 
+/// Whether a failover has lost a write that a client saw commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LossVerdict {
+    NoneLost,
+    Lost,
+    Unknown,
+}
+
 impl State {
     /// Returns the command that records what a fence of a recovery's old primary has measured, if anything.
     pub fn record_of_fence(&self, recovery: u64, end: &StepEnd) -> Option<Change> {
-        let facts = end.facts().filter(|_| self.feature_level >= RESUME_LEVEL)?;
+        let facts = end.facts()?;
         let committed = match facts.identity.flavor {
             Flavor::MariaDb => end.committed_before_fence()?.clone(),
             Flavor::MySql => {
@@ -56,7 +62,7 @@ impl State {
     }
 
     fn fence_reading(&self, recovery: u64) -> Option<&FenceReading> {
-        self.records().notes.get(&recovery)?.fence.as_ref()
+        self.recovery_notes.get(&recovery)?.fence.as_ref()
     }
 
     /// Returns whether the old primary has written transactions since a fence read it.
@@ -79,7 +85,7 @@ impl State {
     /// Returns the transactions of the old primary that the new one is known to lack.
     pub fn lost_by(&self, recovery: &Recovery) -> Option<GtidSet> {
         let mut lost = recovery.decision.as_ref()?.lost.clone();
-        let notes = self.records().notes.get(&recovery.id);
+        let notes = self.recovery_notes.get(&recovery.id);
         notes.iter().flat_map(|notes| &notes.missing).for_each(|missing| lost.merge(missing));
         Some(lost).filter(|lost| !lost.is_empty())
     }
@@ -93,15 +99,11 @@ impl Recovery {
             && self.kind != RecoveryKind::Switchover
     }
 
-    pub(super) fn comparison(&self) -> Option<StepResult> {
-        self.steps.iter().rfind(|step| step.step == COMPARE_STEP).map(StepRecord::result)
-    }
-
     /// Returns whether settings alone suggest that no confirmed write was lost.
     pub(super) fn awaits_comparison(&self) -> bool {
         self.relies_on_semi_sync()
             && self.old_primary.identity.flavor == Flavor::MariaDb
-            && self.comparison().is_none()
+            && self.loss_verdict.is_none()
     }
 
     /// Returns the step that stands for the comparison while nothing but its result is missing.

@@ -23,7 +23,7 @@ const RECORDED_WITHIN_MS: u64 = 2_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct ProblemHistory {
+pub struct ProblemHistory {
     /// The problems that have not ended, oldest first.
     pub open: BTreeMap<ClusterId, Vec<RecordedProblem>>,
     /// The newest events, as many as policy `audit_keep` allows.
@@ -38,7 +38,6 @@ impl ProblemHistory {
 
 /// A problem as the leader first saw it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RecordedProblem {
     pub code: Code,
     pub server: ServerId,
@@ -77,7 +76,6 @@ pub enum Transition {
 
 /// The beginning or the end of a problem, as it is kept. The position and the times are as in an `AuditEntry`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ProblemEvent {
     pub index: u64,
     pub part: u32,
@@ -165,22 +163,22 @@ impl State {
         let of_start = |kind| matches!(kind, EventKind::RecoveryRefused | EventKind::RecoveryStarted);
         let last =
             self.audit.iter().rev().find(|e| e.cluster.as_ref() == Some(cluster) && of_start(e.kind))?;
-        let EventSubject::Refusal { reason, why } = last.subject()? else { return None };
+        let EventSubject::Refusal { reason, why } = last.subject.clone()? else { return None };
         Some((last.wall_ms, reason, why))
     }
 
     /// Returns the recorded problems of a cluster that have not ended, oldest first.
     pub fn open_problems(&self, cluster: &ClusterId) -> &[RecordedProblem] {
-        self.records().problems.open.get(cluster).map_or(&[], Vec::as_slice)
+        self.problem_history.open.get(cluster).map_or(&[], Vec::as_slice)
     }
 
     pub fn problem_events(&self) -> &VecDeque<ProblemEvent> {
-        &self.records().problems.events
+        &self.problem_history.events
     }
 
     /// Returns the problems that a cluster had when a recovery started.
     pub fn problems_before(&self, recovery: &Recovery) -> &[RecordedProblem] {
-        self.records().notes.get(&recovery.id).map_or(&[], |notes| &notes.problems)
+        self.recovery_notes.get(&recovery.id).map_or(&[], |notes| &notes.problems)
     }
 
     /// Returns the wall time at which a node first missed the primary that a failover was to replace.
@@ -193,7 +191,7 @@ impl State {
                 event.kind == EventKind::Verdict
                     && event.cluster.as_ref() == Some(&recovery.cluster)
                     && event.wall_ms.abs_diff(began_ms) <= RECORDED_WITHIN_MS
-                    && event.subject() != Some(EventSubject::HealthyVerdict)
+                    && event.subject != Some(EventSubject::HealthyVerdict)
             })
         };
         // A primary that shuts down keeps its replicas for a while. Unless the other nodes have missed it too, only the
@@ -251,7 +249,7 @@ mod tests {
         };
         let mut state = samples::state();
         state.audit.extend((0..verdicts).map(verdict));
-        state.records_mut().notes.entry(recovery.id).or_default().problems.push(RecordedProblem {
+        state.recovery_notes.entry(recovery.id).or_default().problems.push(RecordedProblem {
             code: Code::UnreachablePrimary,
             server: samples::id(1),
             address: samples::address(1),

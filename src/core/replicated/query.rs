@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use super::{
     operation::Operation,
     recovery::{Ending, Recovery, RecoveryKind, Waiver},
-    state::{READINESS_LEVEL, RESUME_LEVEL, State},
+    state::State,
 };
 use crate::{
     agreement::VoteContext,
     analysis::{Class, repairable},
+    migrate::ApplyRule,
     mutant::{Mutant, is_injected},
     refusal::Refusal,
     structure::{Cluster, Member, Switch},
@@ -89,12 +90,12 @@ impl State {
         let counts = |recovery: &Recovery| match recovery.ending {
             Some(Ending::Succeeded) => recovery.epoch + 1 == epoch,
             Some(Ending::Cancelled) => {
-                self.feature_level >= READINESS_LEVEL
+                ApplyRule::RollbackLeavesBehind.holds_at(self.feature_level)
                     && recovery.epoch == epoch
                     && (recovery.decision.as_ref().is_some_and(|decision| decision.moves_early(server))
                         || recovery.passed_over.iter().any(|passed| passed.server == *server)
                         // An earlier decision may have had other ackers.
-                        || self.feature_level >= RESUME_LEVEL
+                        || ApplyRule::AckersChosenAgain.holds_at(self.feature_level)
                             && recovery.decision.is_some()
                             && recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| ackers.contains(server)))
             }
@@ -126,7 +127,7 @@ impl State {
         let members = || self.clusters.get(id).into_iter().flat_map(|cluster| cluster.members.values());
         let servers = || members().map(|member| &member.server);
         let addresses: Vec<String> = members().map(|member| member.address.to_string()).collect();
-        let mut excerpt = Self {
+        Self {
             feature_level: self.feature_level,
             log_time_ms: self.log_time_ms,
             voters: self.voters.clone(),
@@ -141,13 +142,11 @@ impl State {
             rules: entries(&self.rules, servers()),
             sites: entries(&self.sites, &addresses),
             outages: self.outages.clone(),
+            reopened_failures: self.reopened_failures.clone(),
+            unconfirmed_failures: self.unconfirmed_failures.clone(),
+            outside_channels: entries(&self.outside_channels, [id]),
             ..Self::default()
-        };
-        excerpt.records_mut().policy.clone_from(&self.records().policy);
-        excerpt.records_mut().reopened.clone_from(&self.records().reopened);
-        excerpt.records_mut().unconfirmed.clone_from(&self.records().unconfirmed);
-        excerpt.records_mut().outside = entries(&self.records().outside, [id]);
-        excerpt
+        }
     }
 
     /// Finds a cluster by id, by alias, or by the address or host name of a member. The refusal suggests
@@ -232,7 +231,7 @@ impl State {
     /// Returns how policy entries are compared with host names. `apply` depends on that, so it changes on all nodes at
     /// the same entry.
     pub(crate) fn capitals(&self) -> Capitals {
-        if self.feature_level >= super::state::RETURN_LEVEL {
+        if ApplyRule::CapitalsIgnored.holds_at(self.feature_level) {
             Capitals::Ignored
         } else {
             Capitals::Significant
@@ -315,8 +314,7 @@ impl State {
 
     /// Returns the policy's `datacenter_pattern` and `region_pattern`.
     fn location_patterns(&self) -> (Option<&Filter>, Option<&Filter>) {
-        let Some(added) = &self.records().policy else { return (None, None) };
-        (added.datacenter_pattern.as_ref(), added.region_pattern.as_ref())
+        (self.policy.datacenter_pattern.as_ref(), self.policy.region_pattern.as_ref())
     }
 
     /// Returns the region of a datacenter from the policy, or else as its servers report it or are named.
@@ -533,11 +531,11 @@ mod tests {
         cluster.members.get_mut(&samples::id(1)).unwrap().address = Address::new("db1.ams.eu", 3306);
         let mut state = samples::state();
         state.clusters.insert(cluster.id.clone(), cluster.clone());
-        let mut policy = state.whole_policy();
-        policy.failover.datacenters = [("db8.fra.eu".to_owned(), "listed".to_owned())].into();
-        policy.environment.datacenter_pattern = Some("[.]([^.]+)[.]".into());
-        policy.environment.region_pattern = Some("[.]([^.]+)$".into());
-        let change = Change::SetWholePolicy { version: 1, policy: Box::new(policy) };
+        let mut policy = state.policy.clone();
+        policy.datacenters = [("db8.fra.eu".to_owned(), "listed".to_owned())].into();
+        policy.datacenter_pattern = Some("[.]([^.]+)[.]".into());
+        policy.region_pattern = Some("[.]([^.]+)$".into());
+        let change = Change::SetPolicy { version: 1, policy: Box::new(policy) };
         state.apply_entry(
             1,
             &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },

@@ -22,6 +22,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::special::{ByPosition, CatchUp, SpecialCases};
+use super::{
+    loss::{FenceReading, LossVerdict},
+    problems::RecordedProblem,
+};
 use crate::step::StepEnd;
 use crate::{
     agreement::DatedVerdict,
@@ -200,12 +204,23 @@ impl From<&StepEnd> for StepResult {
 
 impl StepRecord {
     pub fn result(&self) -> StepResult {
-        self.result.unwrap_or_else(|| crate::legacy::step_result(&self.outcome))
+        self.result.unwrap_or(StepResult::Unknown)
     }
 
     pub(crate) fn is_done(&self) -> bool {
         self.result() == StepResult::Done
     }
+}
+
+/// What was known before a recovery, and learnt after it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecoveryNotes {
+    /// The problems that the cluster had when the recovery started.
+    pub problems: Vec<RecordedProblem>,
+    pub fence: Option<FenceReading>,
+    /// The transactions of the old primary that its comparison has found missing.
+    pub missing: Option<GtidSet>,
 }
 
 /// An operator's acknowledgement of a recovery.
@@ -283,6 +298,9 @@ pub struct Recovery {
     /// The voters at the time when the evidence was counted. The group may have changed since.
     #[serde(default)]
     pub voters: Vec<u64>,
+    /// What the comparison of the old primary with the new one has shown, once it is made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss_verdict: Option<LossVerdict>,
 }
 
 impl Decision {
@@ -368,7 +386,7 @@ impl Recovery {
         if self.decision.as_ref()?.special.is_history_rewritten {
             return Some("a primary had lost transactions, and may have reused their GTIDs");
         }
-        if self.comparison() == Some(StepResult::Done) {
+        if self.loss_verdict == Some(LossVerdict::NoneLost) {
             return None;
         }
         match &self.decision.as_ref()?.special.by_position {
@@ -382,7 +400,7 @@ impl Recovery {
         }
         if self.awaits_comparison() {
             return Some(super::loss::MAY_HAVE_BEEN_RELEASED);
-        } else if self.comparison() == Some(StepResult::Unknown) {
+        } else if self.loss_verdict == Some(LossVerdict::Unknown) {
             return Some("the old primary does not show what its clients saw commit");
         }
         let old = &self.old_primary;
@@ -399,7 +417,7 @@ impl Recovery {
         if let Some(doubt) = self.loss_doubt().filter(|_| lost.is_empty()) {
             return Some(format!("no data loss is known, but {doubt}"));
         }
-        let unless = match self.comparison() {
+        let unless = match self.loss_verdict {
             None => ", unless the old primary was shut down while commits waited",
             Some(_) => "",
         };

@@ -15,9 +15,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{State, state::RESUME_LEVEL};
+use super::State;
 use crate::{
     agreement::majority,
+    migrate::ApplyRule,
     refusal::Refusal,
     structure::{Cluster, Member, Target},
 };
@@ -141,19 +142,43 @@ pub struct CopyAttempt {
     /// The node that sent the CLONE statement or runs the command.
     pub node: u64,
     pub start: CopyStart,
-    /// The index of the last report on the attempt's progress, or 0 once the attempt is known to have left the
-    /// recipient's data untouched.
-    pub reported_index: u64,
+    #[serde(rename = "reported_index")]
+    pub last_report: CopyReport,
     pub failure: Option<String>,
+}
+
+/// What was last reported about an attempt to copy. It is stored as a number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "u64", into = "u64")]
+pub enum CopyReport {
+    /// The attempt began or made progress at this log index.
+    Progress(u64),
+    /// The attempt has left the recipient's data untouched.
+    Untouched,
+}
+
+impl From<u64> for CopyReport {
+    fn from(stored: u64) -> Self {
+        if stored == 0 { Self::Untouched } else { Self::Progress(stored) }
+    }
+}
+
+impl From<CopyReport> for u64 {
+    fn from(report: CopyReport) -> Self {
+        match report {
+            CopyReport::Progress(index) => index,
+            CopyReport::Untouched => 0,
+        }
+    }
 }
 
 impl CopyAttempt {
     pub(crate) fn is_untouched(&self) -> bool {
-        self.reported_index == 0
+        self.last_report == CopyReport::Untouched
     }
 
     pub(super) fn set_untouched(&mut self) {
-        self.reported_index = 0;
+        self.last_report = CopyReport::Untouched;
     }
 }
 
@@ -315,7 +340,8 @@ impl State {
     pub(crate) fn attempt_in_doubt<'a>(&self, reseed: &'a Reseed) -> Option<&'a CopyAttempt> {
         let (last, earlier) = reseed.attempts.split_last()?;
         let was_complete = reseed.prior_role.is_some() && earlier.iter().all(CopyAttempt::is_untouched);
-        let is_copying = self.feature_level >= RESUME_LEVEL && reseed.stage == ReseedStage::Copying;
+        let is_copying = ApplyRule::RecipientStaysInService.holds_at(self.feature_level)
+            && reseed.stage == ReseedStage::Copying;
         (is_copying && was_complete && !last.is_untouched()).then_some(last)
     }
 

@@ -81,7 +81,7 @@ pub(crate) fn is_started(channel: &Channel) -> bool {
 
 impl State {
     pub fn replica_record(&self, server: &ServerId) -> ReplicaRecord {
-        self.records().replicas.get(server).copied().unwrap_or_default()
+        self.replica_records.get(server).copied().unwrap_or_default()
     }
 
     /// Returns whether a replica's applier ran before its restart, and has not been started since, as with
@@ -106,19 +106,19 @@ impl State {
 
     #[cfg(test)]
     pub(crate) fn replica_record_mut(&mut self, server: &ServerId) -> &mut ReplicaRecord {
-        self.records_mut().replicas.entry(server.clone()).or_default()
+        self.replica_records.entry(server.clone()).or_default()
     }
 
     pub fn raised_limit(&self, server: &ServerId) -> Option<RaisedLimit> {
-        self.records().raised_limits.get(server).copied()
+        self.raised_limits.get(server).copied()
     }
 
     /// Returns a set that includes every confirmed write of the cluster, if its returned primary has shown one and has
     /// stayed read-only since.
     pub(crate) fn confirmed_within(&self, cluster: &Cluster) -> Option<&GtidSet> {
-        let (returned, run) = self.records().returned.get(&cluster.id).zip(cluster.primary_run())?;
+        let (returned, run) = self.returned_primaries.get(&cluster.id).zip(cluster.primary_run())?;
         let is_current = returned.epoch == run.epoch
-            && run.mode == WriteMode::RestartedReadOnly
+            && run.mode == WriteMode::LeftReadOnly
             && is_same_start(returned.started_at_s, run.started_at_s);
         is_current.then_some(&returned.executed)
     }

@@ -8,21 +8,26 @@ use sha2::{Digest, Sha256};
 use super::{
     audit::AuditEntry,
     breaker::Outage,
+    channels::{BinlogGap, OutsideChannel},
     command::Outcome,
     drain::Drain,
     drill::Drills,
     index::Indexes,
     observation::Observation,
     operation::{Operation, OperationStatus},
-    recovery::Recovery,
+    problems::ProblemHistory,
+    recovery::{Recovery, RecoveryNotes},
     reseed::Reseed,
+    returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary},
 };
 use crate::{
     analysis::{Class, Verdict},
+    migrate::{self, ApplyRule, Remnants, StateIn},
     refusal::Refusal,
     structure::{Cluster, Suspension, Switch, rejoin_tasks::RejoinTask},
 };
 use quorate_model::{
+    channel_setup::ChannelSetup,
     policy::{ClusterPolicy, Policy, PromotionRule},
     server::{ClusterId, ServerId},
     sinks::{EventId, SinkProgress},
@@ -31,48 +36,10 @@ use quorate_model::{
 
 /// The highest feature level that this build supports. A feature level is a version of the log's format: a
 /// command may be proposed only once every voter supports the level that introduced it.
-pub const FEATURE_LEVEL: u32 = 13;
+pub const FEATURE_LEVEL: u32 = 14;
 
-/// The initial level of every group. It must not depend on the build, because the same log must produce the
-/// same state on all nodes.
-pub const FIRST_FEATURE_LEVEL: u32 = 1;
-
-/// From this level on the group has an id, and a member's rejoin task follows a change of its identity or
-/// address.
-pub const OWNERSHIP_MARKER_LEVEL: u32 = 2;
-
-/// From this level on events are delivered to sinks, and the sinks' cursors are stored.
-pub const SINKS_LEVEL: u32 = 3;
-
-/// From this level on servers and clusters have tags.
-pub const TAGS_LEVEL: u32 = 5;
-
-/// From this level on observe mode is available.
-pub const OBSERVE_LEVEL: u32 = 5;
-
-/// From this level on servers can be queried for their datacenter and region.
-pub const SITES_LEVEL: u32 = 6;
-
-/// From this level on clusters have a desired state and policy overrides, and stalled commits can start a
-/// failover.
-pub const DESIRED_STATE_LEVEL: u32 = 8;
-
-/// From this level on the circuit breaker and the history of recoveries adapt to the size of the fleet.
-pub const FLEET_LEVEL: u32 = 9;
-
-/// From this level on servers can be reseeded, and drills are recorded.
-pub const RESEED_LEVEL: u32 = 10;
-
-/// From this level on the backoff of a refused failover ends with its cause, replicas that are out of service
-/// leave the record of ackers, and drains are recorded.
-pub const READINESS_LEVEL: u32 = 11;
-
-/// From this level on a failover can choose its ackers again, a promotion that has failed can be resumed, and the
-/// commands and the state of [`super::records`] exist.
-pub const RESUME_LEVEL: u32 = 12;
-
-/// From this level on the log has the records of [`super::returns`], and a forgotten acker stays retired.
-pub const RETURN_LEVEL: u32 = 13;
+/// The newest format of snapshots and backups. A release refuses a newer one rather than drop its fields.
+pub const SNAPSHOT_FORMAT: u32 = 6;
 
 /// Tag names with their values. A tag without a value has an empty string.
 pub type Tags = BTreeMap<String, String>;
@@ -120,7 +87,6 @@ pub struct State {
     pub feature_level: u32,
     /// The group's unique id, which is written into the ownership markers of its clusters
     /// ([`quorate_model::ownership`]). The group's name cannot serve, because two groups may share one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_id: Option<String>,
     /// The log time in milliseconds. It never decreases.
     pub log_time_ms: u64,
@@ -135,13 +101,10 @@ pub struct State {
     /// Failovers and switchovers, by id.
     pub recoveries: BTreeMap<u64, Recovery>,
     /// Operations that do not change a primary, by id.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub operations: BTreeMap<u64, Operation>,
     /// Rejoin tasks, by id.
-    #[serde(rename = "orders")]
     pub rejoin_tasks: BTreeMap<u64, RejoinTask>,
     /// Cooldowns, by the id of the recovery that started them.
-    #[serde(rename = "blocks")]
     pub cooldowns: BTreeMap<u64, Cooldown>,
     pub downtimes: BTreeMap<ServerId, Suspension>,
     pub maintenance: BTreeMap<ClusterId, Suspension>,
@@ -158,56 +121,70 @@ pub struct State {
     /// The log times at which automatic failovers started, within the circuit breaker's window.
     pub starts: VecDeque<u64>,
     /// The last event that each sink has handled, by the sink's name in policy.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cursors: BTreeMap<String, EventId>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<ServerId, Tags>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_tags: BTreeMap<ClusterId, Tags>,
     /// Failures seen in observe mode, by id.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub observations: BTreeMap<u64, Observation>,
     /// The datacenter and region that each server reported, by `HOST:PORT`.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sites: BTreeMap<String, Site>,
     /// The policy of each cluster that overrides keys of the group's. Read it through [`State::policy_of`].
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_policies: BTreeMap<ClusterId, ClusterPolicy>,
     /// Log index of the last `quorate confirm` of each member. Observers then forget how they recognised the
     /// server before.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub confirmed: BTreeMap<ServerId, u64>,
     /// The delivery state of each sink beyond its cursor, by the sink's name in policy.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sink_progress: BTreeMap<String, SinkProgress>,
     /// Maintenance locks, by server.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub locks: BTreeMap<ServerId, ServerLock>,
     /// The datacenters that were lost within the circuit breaker's window, by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outages: BTreeMap<String, Outage>,
-    #[serde(default, skip_serializing_if = "Drills::is_empty")]
     pub drills: Drills,
     /// Reseeds, by id.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reseeds: BTreeMap<u64, Reseed>,
     /// Drains and returns, by id.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drains: BTreeMap<u64, Drain>,
-    /// Derived data that speeds up lookups, and the state that was added after this type was released.
-    #[serde(rename = "extension", default, skip_serializing_if = "Indexes::has_no_records")]
+    /// The former primaries on which the applications' sessions are still to be ended, each with the log time of its
+    /// demotion.
+    pub demoted: BTreeMap<ServerId, u64>,
+    /// The failed recoveries after which the old primary has been seen writable.
+    pub reopened_failures: BTreeSet<u64>,
+    /// The failed recoveries whose ackers had received no write of the candidate when they were pointed back.
+    pub unconfirmed_failures: BTreeSet<u64>,
+    /// The problems that have begun and ended.
+    pub problem_history: ProblemHistory,
+    /// What was known before a recovery and learnt after it, by its id.
+    pub recovery_notes: BTreeMap<u64, RecoveryNotes>,
+    /// The options of the last channel that each member had within its cluster.
+    pub channel_setups: BTreeMap<ServerId, ChannelSetup>,
+    /// The channel through which each cluster replicates from outside.
+    pub outside_channels: BTreeMap<ClusterId, OutsideChannel>,
+    /// The gap in each member's binlogs.
+    pub binlog_gaps: BTreeMap<ServerId, BinlogGap>,
+    /// What each replica has last shown.
+    pub replica_records: BTreeMap<ServerId, ReplicaRecord>,
+    /// The original `max_connections` of each member on which it is raised.
+    pub raised_limits: BTreeMap<ServerId, RaisedLimit>,
+    /// What a returned primary held before it was replaced.
+    pub returned_primaries: BTreeMap<ClusterId, ReturnedPrimary>,
+    /// Derived data that speeds up lookups. It is neither stored nor compared.
+    #[serde(skip)]
     pub indexes: Indexes,
+    #[serde(skip)]
+    pub remnants: Remnants,
 }
 
 impl Default for State {
+    /// Returns the state before the first log entry. It must not depend on the build, because the same log must
+    /// produce the same state on all nodes.
     fn default() -> Self {
         Self {
-            feature_level: FIRST_FEATURE_LEVEL,
+            feature_level: migrate::FIRST_LEVEL,
             group_id: None,
             log_time_ms: 0,
             voters: BTreeMap::new(),
             recoveries_switch: Switch::default(),
-            policy: Policy::default(),
+            policy: migrate::policy::initial(),
             policy_version: 1,
             clusters: BTreeMap::new(),
             recoveries: BTreeMap::new(),
@@ -235,7 +212,19 @@ impl Default for State {
             drills: Drills::default(),
             reseeds: BTreeMap::new(),
             drains: BTreeMap::new(),
+            demoted: BTreeMap::new(),
+            reopened_failures: BTreeSet::new(),
+            unconfirmed_failures: BTreeSet::new(),
+            problem_history: ProblemHistory::default(),
+            recovery_notes: BTreeMap::new(),
+            channel_setups: BTreeMap::new(),
+            outside_channels: BTreeMap::new(),
+            binlog_gaps: BTreeMap::new(),
+            replica_records: BTreeMap::new(),
+            raised_limits: BTreeMap::new(),
+            returned_primaries: BTreeMap::new(),
             indexes: Indexes::default(),
+            remnants: Remnants::default(),
         }
     }
 }
@@ -247,14 +236,9 @@ impl State {
     /// applied each entry, and nodes are upgraded at different log indexes, so the sentences can differ long
     /// after an upgrade.
     pub fn hash(&self) -> String {
-        let bytes = serde_json::to_vec(&self.without_sentences()).expect("the state is serializable");
+        let bytes = serde_json::to_vec(&StateIn::format_of_level(&self.without_sentences()))
+            .expect("the state is serializable");
         Sha256::digest(bytes).iter().take(16).map(|b| format!("{b:02x}")).collect()
-    }
-
-    /// Returns whether [`Self::hash`] can be compared with the hashes of the other nodes. Below feature level
-    /// 8 the group may contain older nodes, whose hash includes the sentences.
-    pub fn has_comparable_hash(&self) -> bool {
-        self.feature_level >= DESIRED_STATE_LEVEL
     }
 
     /// Returns a copy without the text that `apply` may have worded. Stored refusals are reduced to their
@@ -286,12 +270,20 @@ impl State {
 
     /// Assigns the group's id, unless it has one. The id is derived from the voters' random incarnations, the
     /// log index and the wall time.
-    pub(super) fn assign_group_id(&mut self, index: u64, wall_ms: u64) {
-        if self.group_id.is_none() && self.feature_level >= OWNERSHIP_MARKER_LEVEL {
+    pub(crate) fn assign_group_id(&mut self, index: u64, wall_ms: u64) {
+        if self.group_id.is_none() && ApplyRule::GroupId.holds_at(self.feature_level) {
             let seed = serde_json::to_vec(&(&self.voters, index, wall_ms)).expect("the seed is serializable");
             self.group_id = Some(Sha256::digest(seed).iter().take(8).map(|b| format!("{b:02x}")).collect());
             self.indexes.touch_all();
         }
+    }
+
+    /// Removes the records of a server that is no longer a member.
+    pub(super) fn forget_records_of(&mut self, server: &ServerId) {
+        self.channel_setups.remove(server);
+        self.binlog_gaps.remove(server);
+        self.replica_records.remove(server);
+        self.raised_limits.remove(server);
     }
 
     /// Sets the voters from a membership entry of the log, and drops the verdicts of all other nodes.

@@ -2,7 +2,8 @@
 //! candidate that may have taken writes. That candidate is out of service until it has been compared with the primary,
 //! or until another recovery promotes it after all.
 
-use super::{Decision, Ending, Recovery, RecoveryKind, State, recovery::Revoked, state::RESUME_LEVEL};
+use super::{Decision, Ending, Recovery, RecoveryKind, State, recovery::Revoked};
+use crate::migrate::ApplyRule;
 use crate::structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinTaskStage};
 use quorate_model::{facts::ServerFacts, server::ServerId};
 
@@ -23,7 +24,9 @@ impl State {
         cluster: &'a Cluster,
         member: &Member,
     ) -> Option<&'a Decision> {
-        if self.feature_level < RESUME_LEVEL || member.state != MemberState::Replaced {
+        if !ApplyRule::UnfinishedPromotions.holds_at(self.feature_level)
+            || member.state != MemberState::Replaced
+        {
             return None;
         }
         let mut decisions = self.failed_promotions(cluster).map(|(_, decision)| decision);
@@ -48,12 +51,12 @@ impl State {
 
     /// Returns whether the primary has been seen writable since a recovery failed.
     pub(crate) fn has_reopened_since(&self, failed: &Recovery) -> bool {
-        self.records().reopened.contains(&failed.id)
+        self.reopened_failures.contains(&failed.id)
     }
 
     /// Returns whether a recovery has proved, as it failed, that no acker had a write of its candidate.
     pub(crate) fn has_confirmed_nothing(&self, failed: &Recovery) -> bool {
-        self.records().unconfirmed.contains(&failed.id)
+        self.unconfirmed_failures.contains(&failed.id)
     }
 
     /// Returns whether `server` may have acknowledged a write of the candidate of an unfinished promotion. It must
@@ -137,7 +140,9 @@ impl State {
         recovery.decision.as_ref().is_some_and(|decision| {
             let is_sibling = decision.siblings.iter().any(|sibling| sibling.target.server == *server);
             decision.moves_early(server)
-                || self.feature_level >= RESUME_LEVEL && recovery.semi_sync.is_some() && is_sibling
+                || ApplyRule::AckersChosenAgain.holds_at(self.feature_level)
+                    && recovery.semi_sync.is_some()
+                    && is_sibling
         })
     }
 }

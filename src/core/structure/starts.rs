@@ -94,8 +94,9 @@ pub enum WriteMode {
     Writable,
     /// It became read-only while it ran, or it was never seen writable.
     SetReadOnly,
-    /// It was writable, and has been read-only since a restart or a failed recovery.
-    RestartedReadOnly,
+    /// It should be writable, and nobody has asked that it be read-only: a restart or a recovery has left it so.
+    #[serde(rename = "restarted_read_only")]
+    LeftReadOnly,
 }
 
 impl Starts {

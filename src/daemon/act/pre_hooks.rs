@@ -9,7 +9,7 @@ use crate::base::{context::NodeContext, group::SYSTEM_USER, ports::HookResult};
 use quorate_core::{
     publish::pre_hooks::{self, HookTrigger},
     refusal::Refusal,
-    replicated::{Change, Command, EventKind, Outcome, State, state::DESIRED_STATE_LEVEL},
+    replicated::{Change, Command, EventKind, Outcome, State},
     structure::Cluster,
 };
 use quorate_model::{
@@ -73,10 +73,8 @@ pub(crate) fn detection_event(
     detection: &HookTrigger,
 ) -> Option<Change> {
     let kind = EventKind::FailureDetected;
-    let is_selected = context.read(|state| {
-        state.feature_level >= DESIRED_STATE_LEVEL
-            && state.policy.sinks.values().any(|sink| sink.events.contains(&kind.name()))
-    });
+    let is_selected =
+        context.read(|state| state.policy.sinks.values().any(|sink| sink.events.contains(&kind.name())));
     is_selected.then(|| Change::Note {
         kind,
         cluster: Some(cluster.id.clone()),

@@ -9,6 +9,8 @@ use std::{
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
+use futures::future::join_all;
+
 use super::{group::Group, ports::Ports, proxies::Proxies};
 use quorate_api::backend::RequestState;
 use quorate_core::{
@@ -16,7 +18,11 @@ use quorate_core::{
     replicated::{State, state::FEATURE_LEVEL},
 };
 use quorate_model::server::ClusterId;
+use quorate_model::upgrade::Release;
 use quorate_raft::Leadership;
+
+/// How long a voter may take to report its release.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node's ports and its interface to the Raft group, with shortcuts for the most common calls.
 #[derive(Clone)]
@@ -77,13 +83,27 @@ impl NodeContext {
         while !self.read(&condition) && applied.changed().await.is_ok() {}
     }
 
-    /// Returns the feature level to which this node lets a leader raise the group automatically: the highest
-    /// that it supports, or the level in force if it holds the upgrade.
-    pub fn offered_level(&self) -> u32 {
-        match self.ports.host.holds_upgrade() {
-            true => self.read(|state| state.feature_level).min(FEATURE_LEVEL),
-            false => FEATURE_LEVEL,
+    pub fn own_release(&self) -> Release {
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        Release { version, level: FEATURE_LEVEL, holds: self.ports.host.holds_upgrade() }
+    }
+
+    /// Returns the release of a node, or `None` if it does not respond within `timeout`.
+    pub async fn release_of(&self, node: u64, timeout: Duration) -> Option<Release> {
+        match node == self.node_id() {
+            true => Some(self.own_release()),
+            false => self.within(timeout, self.ports.peers.release(node)).await?.ok(),
         }
+    }
+
+    /// Returns the release of each voter that responds.
+    pub async fn releases_of_voters(&self) -> BTreeMap<u64, Release> {
+        let ask = async |node| Some((node, self.release_of(node, RELEASE_TIMEOUT).await?));
+        join_all(self.ports.log.membership().voters.into_iter().map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Returns the current leadership, as far as this node knows.

@@ -27,6 +27,8 @@ pub const SYSTEM_USER: &str = quorate_core::replicated::SYSTEM_USER;
 /// How long a leader that has just started waits for the other nodes' log times, and how often it looks.
 const LOG_TIME_WAIT: Duration = Duration::from_millis(2_500);
 const LOG_TIME_POLL: Duration = Duration::from_millis(10);
+/// How long a request waits for the first leader to raise the feature level.
+const LEVEL_WAIT: Duration = Duration::from_secs(5);
 
 /// This node's interface for proposing changes to the group.
 pub struct Group {
@@ -81,6 +83,9 @@ impl Group {
         request_id: Option<String>,
     ) -> Result<Committed, ProposeError> {
         let change = change.into();
+        if !matches!(change, Change::RaiseLevel { .. }) {
+            self.await_level().await;
+        }
         let refused = self.feature_level_refusal(&change).or_else(|| self.observe_only_refusal(&change));
         if let Some(outcome) = refused {
             return Ok(Committed { index: self.ports.log.applied_now(), term, outcome });
@@ -90,6 +95,21 @@ impl Group {
         let committed = self.ports.log.propose(term, command).await?;
         self.note_confirmed(term, began);
         Ok(committed)
+    }
+
+    /// Gives the leader of a new or an old group a moment to raise the feature level to one at which nodes act.
+    pub async fn await_level(&self) {
+        let is_operational = || self.ports.log.read(|state| state.is_operational());
+        if is_operational() {
+            return;
+        }
+        let mut applied = self.ports.log.applied();
+        let raised = async { while !is_operational() && applied.changed().await.is_ok() {} };
+        tokio::select! {
+            biased;
+            () = raised => {}
+            () = self.ports.host.sleep(LEVEL_WAIT) => {}
+        }
     }
 
     /// Refuses a change that needs a higher feature level than the group has.

@@ -49,6 +49,7 @@ use quorate_model::{
     lag::LagSource,
     server::{ClusterId, ServerId},
     sinks::Destination,
+    upgrade::Release,
 };
 use quorate_probe::{Priority, ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
 use quorate_raft::{Committed, Leadership, Membership, ProposeError, ReadError};
@@ -191,8 +192,8 @@ pub trait Peers: Send + Sync + 'static {
         node: u64,
         cluster: ClusterId,
     ) -> BoxFuture<'static, Result<RepairableProblems, String>>;
-    /// Returns the feature level to which a node lets the leader raise the group.
-    fn level(&self, node: u64) -> BoxFuture<'static, Result<u32, String>>;
+    /// Returns the release that a node runs, and whether it holds an upgrade.
+    fn release(&self, node: u64) -> BoxFuture<'static, Result<Release, String>>;
     /// Forwards a change to the leader.
     fn submit(
         &self,

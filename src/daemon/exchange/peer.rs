@@ -140,9 +140,8 @@ impl PeerHandler {
         self.observer.repairable_problems(cluster).await
     }
 
-    /// Returns the feature level to which this node lets the leader raise the group.
-    pub fn level(&self) -> u32 {
-        self.context.offered_level()
+    pub fn release(&self) -> quorate_model::upgrade::Release {
+        self.context.own_release()
     }
 
     /// Proposes a change forwarded by another node. Fails unless this node is the leader.

@@ -125,7 +125,7 @@ fn due_tasks(state: &State, led_term: Option<u64>, only_observes: bool) -> Vec<(
             .filter(|task| !only_observes && state.check_automatic_start(task).is_ok());
         let announcements = quarantined.map(|task| Task::AnnounceReseed(task.id));
         let demoted = state
-            .demoted()
+            .demoted
             .iter()
             .filter(|(server, at_ms)| !only_observes && duty(state, server, **at_ms) != Duty::Later);
         let sessions = demoted.map(|(server, at_ms)| Task::EndSessions(server.clone(), *at_ms));

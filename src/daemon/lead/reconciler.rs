@@ -25,6 +25,7 @@ use crate::{
 use quorate_core::{
     operation::failure_streaks::Activity,
     reconcile::{self, ClusterView, Failure, GroupView, Intent, Key, Memory, Outcome, Task, rules::Report},
+    replicated::state::FEATURE_LEVEL,
     replicated::{Change, Changed, EventKind, command::StartRecovery},
 };
 use quorate_model::server::ClusterId;
@@ -284,9 +285,9 @@ impl Reconciler {
             log_now_ms: context.group.log_now_ms(self.worker.term),
             now_ms,
         };
-        let offered_level = context.offered_level();
+        let holds = context.ports.host.holds_upgrade();
         let (intents, is_starting) = context.read(|state| {
-            let is_starting = state.feature_level < offered_level;
+            let is_starting = !state.is_operational() || !holds && state.feature_level < FEATURE_LEVEL;
             (reconcile::reconcile_group(state, &view, &mut self.memory), is_starting)
         });
         self.schedule

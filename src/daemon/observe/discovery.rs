@@ -243,7 +243,7 @@ impl Discovery {
         let seed = self.resolve_seed(seed, &facts).await?;
         let mut crawl =
             Crawl::new(seed.clone(), self.ports.log.read(|state| recorded_cluster(state, &seed, &facts)));
-        crawl.outside_sources = self.ports.log.read(|state| state.whole_policy().environment.outside_sources);
+        crawl.outside_sources = self.ports.log.read(|state| state.policy.outside_sources.clone());
         let mut readings = vec![(seed.clone(), Via::Source { replica: None }, Ok(facts))];
         while !readings.is_empty() {
             for (address, via, reading) in readings {

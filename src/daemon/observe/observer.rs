@@ -81,7 +81,6 @@ struct Observer {
     views: Snapshots,
     /// The log index up to which the replicated state has been followed.
     followed_index: Option<u64>,
-    feature_level: u32,
     /// The policies that were copied last. Clusters with equal policies share the copies.
     last_policies: [Arc<Policy>; 2],
     /// The sequence numbers of this process's verdicts begin here.
@@ -128,7 +127,6 @@ pub fn observe(context: NodeContext, out: mpsc::Sender<ObserverEvent>) -> Observ
         due: BTreeMap::new(),
         views: views.clone(),
         followed_index: None,
-        feature_level: 0,
         last_policies: Default::default(),
         first_sequence,
         sequence: first_sequence,

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use crate::{base::group::SYSTEM_USER, process::settings::raft_options};
 use quorate_config::Config;
 use quorate_core::{
-    replicated::{Ending, Phase, State, state::READINESS_LEVEL},
+    replicated::{Ending, Phase, State},
     structure::Switch,
 };
 use quorate_raft::{self as raft, RebuiltGroup};
@@ -93,12 +93,11 @@ fn suspend_automation(state: &mut State, origin: &str) {
     state.recoveries_switch = Switch { enabled: false, by: SYSTEM_USER.into(), why, at_ms, observe: false };
     state.rejoin_tasks.clear();
     state.verdicts.clear();
-    let has_roles = state.feature_level >= READINESS_LEVEL;
     for cluster in state.clusters.values_mut() {
         cluster.active_recovery = None;
         cluster.generation += 1;
         // No server is fenced or made writable before it has been seen in its recorded role again.
-        cluster.starts.servers.values_mut().for_each(|start| start.found_writable = has_roles);
+        cluster.starts.servers.values_mut().for_each(|start| start.found_writable = true);
         cluster.starts.primary = None;
     }
     for recovery in state.recoveries.values_mut().filter(|r| r.running()) {

@@ -143,6 +143,7 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     tracing::info!(node = config.node_id, group = config.group, client = %config.listen.client, "serving");
     let (why, has_failed) = tokio::select! {
         signal = stop_signal() => (signal, false),
+        obstacle = super::old_group::found(&actors.context) => (obstacle.to_string(), true),
         error = raft.stopped() => (format!("raft stopped: {error}"), true),
     };
     tracing::info!(why, "stopping");

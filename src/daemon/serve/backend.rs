@@ -42,7 +42,7 @@ use quorate_api::backend::{
 };
 use quorate_core::{
     agreement::DatedVerdict,
-    analysis::node::UnstoredCode,
+    analysis::Code,
     plan::{
         declared_primary::LastSeen,
         readiness::{Probes, Readiness, assessment::Writes, outlook::Outlook},
@@ -189,9 +189,9 @@ impl NodeBackend {
         };
         let query = async |node: u64| {
             if node == raft.node_id() {
-                let hash = if with_hashes { raft.comparable_state_hash().await } else { None };
+                let hash = if with_hashes { raft.state_hash().await } else { None };
                 let state = hash.map(|(index, hash)| StateHash { index, hash });
-                return Some((node, program(upgrade::own_release(&self.context), state)));
+                return Some((node, program(self.context.own_release(), state)));
             }
             let peer = PeerClient::new(raft.peer_channel(node).ok()?);
             let greet = |with_state, timeout| {
@@ -206,7 +206,7 @@ impl NodeBackend {
             if with_hashes && let Some(with_hash) = greet(true, STATE_HASH_TIMEOUT).await {
                 hello = with_hash;
             }
-            let release = upgrade::release_of(&hello);
+            let release = crate::base::ports::peers::release_of(&hello);
             let HelloResponse { state_hash: hash, state_index: index, .. } = hello;
             let state = (!hash.is_empty()).then_some(StateHash { index, hash });
             Some((node, program(release, state)))
@@ -260,7 +260,7 @@ impl Backend for NodeBackend {
         }
         match raft.read_barrier().await {
             Ok(_) => {
-                self.await_level_of_new_group().await;
+                self.context.group.await_level().await;
                 Ok(())
             }
             Err(ReadError::NoLeader | ReadError::LeaderUnreachable { .. }) => {
@@ -380,7 +380,7 @@ impl Backend for NodeBackend {
         self.describe_lock_holders(server).await
     }
 
-    async fn group_problems(&self) -> Vec<(UnstoredCode, String)> {
+    async fn group_problems(&self) -> Vec<(Code, String)> {
         self.local_group_problems().await
     }
 
@@ -512,8 +512,7 @@ impl Backend for NodeBackend {
             members.insert(id, quorate_raft::NodeInfo { node_addr: address.to_string(), ..info });
         }
         raft.init(members).await.map_err(init_failure)?;
-        self.raise_level_of_new_group();
-        self.await_feature_level().await;
+        self.context.group.await_level().await;
         Ok(self.group().await)
     }
 

@@ -10,14 +10,14 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::watch,
     task::coop::consume_budget,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 use super::backend::NodeBackend;
 use crate::base::group::SYSTEM_USER;
 use quorate_api::backend::{Backend, DiscoveryRequest};
 use quorate_config::{Config, ListedServer};
-use quorate_core::replicated::{State, state::FIRST_FEATURE_LEVEL};
+use quorate_core::replicated::State;
 use quorate_model::server::ClusterId;
 use quorate_session::keyring;
 
@@ -26,8 +26,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Backoff after the first failure. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// How long the leader of a new group waits for the feature level to rise.
-const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of different failures that are logged for one entry.
 const FAILURES_MAX: usize = 10;
 /// Maximum number of entries that are adopted at once.
@@ -87,14 +85,8 @@ pub(crate) async fn adopt_listed(backend: Arc<NodeBackend>, mut list: watch::Rec
 
 /// Adopts the clusters of `servers` whenever they are not on record. Never returns.
 async fn keep_adopted(backend: &NodeBackend, servers: &[Listed]) {
-    // A cluster that is adopted at the first level gets neither a desired state nor, at once, a marker.
+    backend.context.group.await_level().await;
     let mut applied = backend.raft.applied();
-    let raised = async {
-        while backend.raft.read(|state| state.feature_level == FIRST_FEATURE_LEVEL)
-            && applied.changed().await.is_ok()
-        {}
-    };
-    let _held_or_raised = timeout(FEATURE_LEVEL_TIMEOUT, raised).await;
     let mut entries: Vec<Entry<'_>> = servers.iter().map(|listed| (listed, Progress::default())).collect();
     let mut checked_index = 0;
     loop {

@@ -390,7 +390,7 @@ impl Peers for FakePorts {
         no_response()
     }
 
-    fn level(&self, _node: u64) -> BoxFuture<'static, Result<u32, String>> {
+    fn release(&self, _node: u64) -> BoxFuture<'static, Result<quorate_model::upgrade::Release, String>> {
         no_response()
     }
 

@@ -3,30 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use super::{EnvironmentPolicy, Policy};
-
-/// Keys that describe the group of nodes or the whole fleet. A cluster cannot override them.
-pub const GROUP_WIDE_KEYS: &[&str] = &[
-    "audit_keep",
-    "breaker_datacenters",
-    "auto_reseeds_at_once",
-    "breaker_percent",
-    "breaker_recoveries",
-    "breaker_window_ms",
-    "datacenter_pattern",
-    "datacenter_query",
-    "datacenters",
-    "recoveries_at_once",
-    "recoveries_keep",
-    "region_pattern",
-    "regions",
-    "replication_tls",
-    "sinks",
-    "start_within_ms",
-    "verdict_fresh_for_ms",
-];
+use super::Policy;
 
 /// Policy keys with their values as JSON text.
 pub type Overrides = BTreeMap<String, String>;
@@ -43,22 +21,24 @@ pub struct ClusterPolicy {
 impl ClusterPolicy {
     /// Applies `overrides` to the group's policy and validates the result. An error names the key.
     pub fn new(group: &Policy, overrides: Overrides) -> Result<Self, String> {
-        let mut keys = group.keys();
-        for (key, text) in &overrides {
-            if GROUP_WIDE_KEYS.contains(&key.as_str()) {
+        Ok(Self { effective: group.with_overrides(&overrides)?, overrides })
+    }
+}
+
+impl Policy {
+    /// Returns the validated policy of a cluster with these overrides. An error names the key.
+    pub fn with_overrides(&self, overrides: &Overrides) -> Result<Self, String> {
+        let mut effective = self.clone();
+        for (key, text) in overrides {
+            if Self::is_group_wide(key) {
                 return Err(format!(
                     "policy key `{key}` applies to the whole group and cannot be set for one cluster"
                 ));
             }
-            if EnvironmentPolicy::has_key(key) {
-                continue;
-            }
-            let value: Value =
-                serde_json::from_str(text).map_err(|error| format!("policy key `{key}`: {error}"))?;
-            keys.insert(key.clone(), value);
+            serde_json::from_str(text)
+                .and_then(|value| effective.set(key, value))
+                .map_err(|error| format!("policy key `{key}`: {error}"))?;
         }
-        let effective: Policy = serde_json::from_value(keys.into()).map_err(|error| error.to_string())?;
-        effective.check()?;
-        Ok(Self { overrides, effective })
+        effective.check().map(|()| effective)
     }
 }

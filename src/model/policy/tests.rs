@@ -1,4 +1,4 @@
-//! Tests of the policy's bounds and encoding.
+//! Tests of the policy's limits and overrides.
 
 use super::*;
 
@@ -20,34 +20,29 @@ fn every_number_has_an_upper_bound() {
 }
 
 #[test]
-fn added_keys_are_serialized_only_when_set() {
-    let written = serde_json::to_value(Policy::default()).unwrap();
-    assert_eq!(written.as_object().unwrap().len(), 35, "a new key must be listed in OPTIONAL_KEYS");
-    for (key, default, level) in OPTIONAL_KEYS {
-        assert!(written.get(key).is_none(), "{key}");
-        let one = Map::from_iter([((*key).to_owned(), serde_json::from_str(default).unwrap())]);
-        assert_eq!(serde_json::from_value::<Policy>(one.into()).unwrap(), Policy::default(), "{key}");
-        assert!(*level > 1, "{key}");
-    }
-    assert_eq!(Policy::default().level(), 1);
-    let changed = Policy { on_writable_replica: OnWritableReplica::Tell, ..Policy::default() };
-    assert_eq!(changed.level(), 2);
-    assert_eq!(Policy::default().changes(&changed), [r#"on_writable_replica "close" -> "tell""#]);
-}
-
-#[test]
-fn a_sink_needs_the_level_that_added_its_event() {
-    for (event, level) in [("published", 3), ("failure_detected", 8)] {
-        let sinks = serde_json::json!({"sinks": {"pager": {"to": {"command": "page"}, "events": [event]}}});
-        assert_eq!(serde_json::from_value::<Policy>(sinks).unwrap().level(), level, "{event}");
-    }
-}
-
-#[test]
 fn policy_changes_are_described_per_key() {
     let before = Policy::default();
     let datacenters = BTreeMap::from([("db1".to_owned(), "dc1".to_owned())]);
     let after = Policy { lag_s: 30, datacenters, ..Policy::default() };
     assert_eq!(before.changes(&after), [r#"datacenters {} -> {"db1":"dc1"}"#, "lag_s 10 -> 30"]);
     assert!(before.changes(&before).is_empty());
+}
+
+#[test]
+fn an_override_changes_one_key_or_is_refused_by_its_name() {
+    let overrides = |key: &str, value: &str| Overrides::from([(key.to_owned(), value.to_owned())]);
+    let group = Policy { lag_s: 7, ..Policy::default() };
+    assert_eq!(Policy::from_keys(group.keys()).unwrap(), group);
+    let own = group.with_overrides(&overrides("end_sessions_after_ms", "40")).unwrap();
+    assert_eq!(group.changes(&own), ["end_sessions_after_ms 3000 -> 40"]);
+    for (key, value) in [
+        ("unprotected_silence_ms", "18446744073709551615"),
+        ("silence_ms", "499"),
+        ("spared_accounts", r#"["a\nb"]"#),
+        ("spared_accounts", "["),
+        ("datacenter_pattern", r#""(dc.)""#),
+        ("nonsense", "1"),
+    ] {
+        assert!(group.with_overrides(&overrides(key, value)).unwrap_err().contains(key), "{key}={value}");
+    }
 }

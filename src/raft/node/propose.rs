@@ -42,12 +42,10 @@ impl Raft {
     }
 
     async fn write(&self, command: Command, term: Option<u64>) -> Result<Committed, ProposeError> {
-        let proposal = Proposal::encode(command, self.read(|state| state.feature_level)).map_err(
-            |error| match error {
-                EncodeError::TooLarge(bytes) => ProposeError::TooLarge { bytes, limit: COMMAND_BYTES_MAX },
-                EncodeError::Failed(what) => ProposeError::Encode { what },
-            },
-        )?;
+        let proposal = Proposal::encode(&command).map_err(|error| match error {
+            EncodeError::TooLarge(bytes) => ProposeError::TooLarge { bytes, limit: COMMAND_BYTES_MAX },
+            EncodeError::Failed(what) => ProposeError::Encode { what },
+        })?;
         match self.write_once(proposal.clone(), term).await {
             Err(ProposeError::NoQuorum) if self.wait_for_first_quorum().await => {
                 self.write_once(proposal, term).await

@@ -9,7 +9,6 @@ use openraft::async_runtime::WatchReceiver;
 
 use super::{Leadership, Membership, Raft};
 use crate::{runtime, service::is_initialized, store::sync::SyncStats};
-use quorate_core::replicated::State;
 
 /// A node's view of its own Raft state. Entries are given by log index, and are `None` if there is no such
 /// entry yet.
@@ -113,15 +112,6 @@ impl Raft {
             *known = Some((index, runtime::run_blocking(move || applied.state.hash()).await.ok()?));
         }
         known.clone()
-    }
-
-    /// Returns [`Self::state_hash`], or `None` while the group may contain older nodes that compute the hash
-    /// differently.
-    pub async fn comparable_state_hash(&self) -> Option<(u64, String)> {
-        if !self.read(State::has_comparable_hash) {
-            return None;
-        }
-        self.state_hash().await
     }
 
     /// Waits for a response from openraft's core loop. Returns `false` if the loop has stopped.

@@ -26,7 +26,7 @@ use crate::ports::{Directory, Disk};
 /// Newest format of a data directory that this program reads and writes.
 pub const FORMAT: u32 = 1;
 
-const IDENTITY: &str = "identity.json";
+pub(crate) const IDENTITY: &str = "identity.json";
 const LOCK: &str = "LOCK";
 
 /// The content of `identity.json`.

@@ -22,7 +22,7 @@ const CACHE_BYTES: u64 = 2 * 1024 * 1024;
 const LOCK_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// File name of the high-water mark.
-const HIGH_WATER_FILE: &str = "mark";
+pub(crate) const HIGH_WATER_FILE: &str = "mark";
 
 /// An open database.
 struct SledBackend {

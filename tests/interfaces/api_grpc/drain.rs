@@ -24,7 +24,10 @@ fn request(server: &str) -> pb::DrainServersRequest {
 /// Returns a log at a feature level that has drains.
 fn log() -> Log {
     let mut log = Log::with_orders();
-    log.apply(Change::raise_level_to(11));
+    log.apply(Change::RaiseLevel {
+        level: quorate_core::replicated::state::FEATURE_LEVEL,
+        defaults: Vec::new(),
+    });
     log
 }
 

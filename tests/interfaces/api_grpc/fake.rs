@@ -17,7 +17,7 @@ use quorate_api::{
 };
 use quorate_core::{
     agreement::DatedVerdict,
-    analysis::node::UnstoredCode,
+    analysis::Code,
     plan::{
         declared_primary::LastSeen,
         readiness::{Probes, Readiness, assessment},
@@ -417,7 +417,7 @@ impl Backend for Fake {
         None
     }
 
-    async fn group_problems(&self) -> Vec<(UnstoredCode, String)> {
+    async fn group_problems(&self) -> Vec<(Code, String)> {
         Vec::new()
     }
 

@@ -11,7 +11,10 @@ const FILE: &str = "silence_ms = \"2s\"\n\n[clusters.orders]\nallow_known_loss =
 
 fn log_with_overrides_enabled() -> Log {
     let mut log = Log::new();
-    log.apply(Change::RaiseFeatureLevel { level: 8 });
+    log.apply(Change::RaiseLevel {
+        level: quorate_core::replicated::state::FEATURE_LEVEL,
+        defaults: Vec::new(),
+    });
     log.apply(super::world::adopt());
     log
 }
@@ -66,7 +69,6 @@ async fn a_file_is_applied_once_and_omitted_keys_are_reset() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_with_one_error_changes_nothing() {
     let current = Fake::leading(log_with_overrides_enabled());
-    let not_upgraded = Fake::leading(Log::with_orders());
     for (fake, rest, cause) in [
         (&current, "[clusters.order]\nlag_s = 3", "did you mean orders?"),
         (
@@ -74,7 +76,6 @@ async fn a_file_with_one_error_changes_nothing() {
             "[sinks.chat]\nto = { webhook = \"chat\" }\nevents = [\"no_such_event\"]",
             "no_such_event",
         ),
-        (&not_upgraded, "", "needs feature level 8"),
     ] {
         let output = apply(fake.serve().await, format!("{FILE}{rest}"), &[]).await;
         assert!(output.code == 1 && output.err.contains(cause), "{rest}: {}", output.err);

@@ -4,14 +4,17 @@
 
 use std::{
     fs,
+    net::SocketAddr,
     path::{Path, PathBuf},
     process::Command,
     sync::{Arc, Mutex},
 };
 
-use quorate_core::replicated::State;
-use quorate_raft::{Options, rebuild_unsafe, restore_into};
+use quorate_core::replicated::state::FEATURE_LEVEL;
+use quorate_model::policy::Policy;
+use quorate_raft::{Options, restore_into};
 use serde_json::Value;
+use test_support::node::{CommandOutput, Group, quorate, until};
 
 use crate::{
     api_grpc::{fake::Fake, world::Log},
@@ -19,11 +22,13 @@ use crate::{
 };
 
 /// The subcommands whose output was saved: the name of the file, and the arguments.
-const SAVED_COMMANDS: [(&str, &[&str]); 7] = [
+const SAVED_COMMANDS: [(&str, &[&str]); 9] = [
     ("clusters", &["clusters"]),
     ("recoveries", &["recoveries"]),
     ("settings", &["settings"]),
     ("policy", &["policy", "get"]),
+    ("policy-billing", &["policy", "get", "--cluster", "billing"]),
+    ("drills", &["drills"]),
     ("operations", &["operations"]),
     ("topology-orders", &["topology", "orders"]),
     ("topology-billing", &["topology", "billing"]),
@@ -54,7 +59,7 @@ const VOLATILE_KEYS: [&str; 18] = [
 fn releases() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
     let all: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
-    assert!(all.len() >= 2, "{all:?}");
+    assert!(all.len() >= 6, "{all:?}");
     all
 }
 
@@ -84,10 +89,8 @@ fn compare(saved: &Value, current: &Value, at: &str, found: &mut Vec<String>) {
     }
 }
 
-/// Returns the differences between the saved output of `release` and the output of a node with this state.
-async fn missing(release: &Path, state: State, index: u64) -> Vec<String> {
-    let log = Log { state, index };
-    let node = Fake::new(1, Some(1), Arc::new(Mutex::new(log))).serve().await;
+/// Returns the differences between the saved output of `release` and the output of a node.
+async fn missing(release: &Path, node: SocketAddr) -> Vec<String> {
     let mut found = Vec::new();
     for (name, args) in SAVED_COMMANDS {
         // The oldest releases had fewer subcommands.
@@ -115,27 +118,70 @@ async fn missing(release: &Path, state: State, index: u64) -> Vec<String> {
     found
 }
 
-fn options(id: u64, data: PathBuf) -> Options {
-    let mut options = Options::new(id, "released", data);
-    options.free_bytes_min = 0;
-    options
+/// Starts the three nodes of a release on their own files, which fix their ports.
+fn start(release: &Path, holds_upgrade: bool) -> Group {
+    Group::prepared(3, None, |node| {
+        let (archive, into) = (release.join("nodes.tar.gz"), node.folder.parent().unwrap());
+        let mut tar = Command::new("tar");
+        tar.arg("xzf").arg(&archive).arg("-C").arg(into).arg(format!("node{}", node.id));
+        assert!(tar.status().unwrap().success(), "{archive:?}");
+        // With this file, cooldowns and downtimes would expire as the archive ages.
+        let _ = fs::remove_file(node.folder.join("data/log-time.json"));
+        node.client_port = 7500 + node.id as u16;
+        node.environment.push(("QUORATE_HOLD_UPGRADE".into(), holds_upgrade.to_string()));
+    })
 }
 
+fn has_level(group: &Group, level: u32) -> bool {
+    let output = group.at(1, &["nodes", "status", "--json"]);
+    serde_json::from_str::<Value>(&output.out).is_ok_and(|status| status["feature_level"] == level)
+}
+
+/// The cases are one test, because they need the same ports.
 #[tokio::test(flavor = "multi_thread")]
-async fn data_directories_of_earlier_releases_open_without_loss() {
+async fn nodes_start_on_the_data_of_every_release_without_loss() {
     for release in releases() {
-        let folder = tempfile::tempdir().unwrap();
-        let archive = release.join("nodes.tar.gz");
-        let unpacked = Command::new("tar").arg("xzf").arg(&archive).arg("-C").arg(folder.path()).status();
-        assert!(unpacked.unwrap().success(), "{archive:?}");
-        for id in 1..=3 {
-            let options = options(id, folder.path().join(format!("node{id}/data")));
-            let mut seen = None;
-            let opened = rebuild_unsafe(&options, |state| seen = Some(state.clone())).await.unwrap();
-            let found = missing(&release, seen.unwrap(), opened.index).await;
-            assert!(found.is_empty(), "{release:?}, node {id}:\n{}", found.join("\n"));
+        let group = start(&release, false);
+        until("the group has the current level", || has_level(&group, FEATURE_LEVEL));
+        for node in &group.nodes {
+            let found = missing(&release, ([127, 0, 0, 1], node.client_port).into()).await;
+            assert!(found.is_empty(), "{release:?}, node {}:\n{}", node.id, found.join("\n"));
+        }
+        let (policy, defaults) = (group.json(1, &["policy", "get"]), Policy::default().keys());
+        for key in ["failover_stalled_commits_ms", "unprotected_silence_ms", "end_sessions_after_ms"] {
+            assert_eq!(policy["settings"][key], defaults[key], "{release:?}: {key}");
         }
     }
+    let release = |name: &str| releases().into_iter().find(|path| path.ends_with(name)).unwrap();
+    a_held_group_of_0_5_0_keeps_its_level(&release("77710057"));
+    an_older_group_that_is_held_is_told_what_to_do(&release("72005cbd"));
+}
+
+fn a_held_group_of_0_5_0_keeps_its_level(release: &Path) {
+    let group = start(release, true);
+    until("the group is held", || group.at(1, &["nodes", "status"]).out.contains("held at feature level 13"));
+    assert_eq!(check(&group).code, 0);
+    group.json(1, &["policy", "set", "lag_s=3"]);
+    assert!(has_level(&group, 13));
+}
+
+fn an_older_group_that_is_held_is_told_what_to_do(release: &Path) {
+    let advice = "finish the upgrade to 0.5.0 first";
+    let mut group = start(release, true);
+    let checked = check(&group);
+    assert!(checked.code != 0 && checked.err.contains(advice), "{}", checked.err);
+    until("a node exits", || group.nodes.iter_mut().any(|node| node.exit_code() == Some(1)));
+    assert!(group.nodes.iter().any(|node| node.log().contains(advice)));
+    group.nodes.iter_mut().for_each(|node| node.kill());
+    assert!(check(&group).err.contains("feature level 12"), "the level has not risen");
+}
+
+/// Runs `serve --check` for the first node, with `hold_upgrade`.
+fn check(group: &Group) -> CommandOutput {
+    let config = group.nodes[0].folder.join("held.toml");
+    let text = fs::read_to_string(group.nodes[0].config()).unwrap();
+    fs::write(&config, format!("hold_upgrade = true\n{text}")).unwrap();
+    quorate(&["serve", "--check", "--config", config.to_str().unwrap()])
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,9 +190,11 @@ async fn backups_of_earlier_releases_are_restored_without_loss() {
         let folder = tempfile::tempdir().unwrap();
         let backup = fs::read(release.join("state.backup")).unwrap();
         let mut seen = None;
-        let options = options(4, folder.path().join("data"));
+        let mut options = Options::new(4, "released", folder.path().join("data"));
+        options.free_bytes_min = 0;
         let made = restore_into(&options, &backup, |state| seen = Some(state.clone())).await.unwrap();
-        let found = missing(&release, seen.unwrap(), made.index).await;
+        let log = Log { state: seen.unwrap(), index: made.index };
+        let found = missing(&release, Fake::new(1, Some(1), Arc::new(Mutex::new(log))).serve().await).await;
         assert!(found.is_empty(), "{release:?}:\n{}", found.join("\n"));
     }
 }

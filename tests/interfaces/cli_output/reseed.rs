@@ -3,7 +3,6 @@
 use quorate_core::replicated::{
     Change, Outcome,
     reseed::{CopyStart, ReseedEnding, ReseedOptions, ReseedUpdate, SavedFile, StartReseed},
-    state::FEATURE_LEVEL,
 };
 use serde_json::Value;
 
@@ -18,7 +17,10 @@ use crate::{
 /// Returns a log in which reseed 13 of db4 has saved two transactions and has failed during the copy.
 fn log() -> Log {
     let mut log = Log::with_orders();
-    log.apply(Change::raise_level_to(FEATURE_LEVEL));
+    log.apply(Change::RaiseLevel {
+        level: quorate_core::replicated::state::FEATURE_LEVEL,
+        defaults: Vec::new(),
+    });
     let start = StartReseed {
         cluster: cluster_id(),
         generation: log.state.clusters[&cluster_id()].generation,

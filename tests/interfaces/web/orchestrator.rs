@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_core::replicated::{Change, state::DESIRED_STATE_LEVEL};
+use quorate_core::replicated::Change;
 use serde_json::{Value, json};
 
 use crate::{
@@ -123,7 +123,10 @@ async fn changes_made_by_get_take_effect() {
 #[tokio::test]
 async fn maintenance_is_a_lock_and_leaves_the_downtime_alone() {
     let fake = Fake::leading(Log::with_orders());
-    fake.apply(Change::RaiseFeatureLevel { level: DESIRED_STATE_LEVEL });
+    fake.apply(Change::RaiseLevel {
+        level: quorate_core::replicated::state::FEATURE_LEVEL,
+        defaults: Vec::new(),
+    });
     let cases = [
         ("begin-downtime/db3/3306/anna/disk/2h", 200, "/Code", json!("OK")),
         ("begin-maintenance/db3/3306/anna/upgrade", 200, "/Code", json!("OK")),

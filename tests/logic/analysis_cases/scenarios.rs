@@ -31,6 +31,7 @@
 
 use std::fs;
 
+use quorate_core::analysis::node;
 use quorate_core::{
     analysis::{Code, Finding, observation::ProbeResult, receiver::ReceiverIdle},
     refusal::Refusal,
@@ -56,7 +57,7 @@ use crate::analysis_cases::{
 #[test]
 fn every_scenario_table_matches() {
     // A node's own problems do not come from the analysis of a cluster, and neither does readiness.
-    let of_node = quorate_core::analysis::node::CODES.map(|info| info.code);
+    let of_node: Vec<Code> = node::CODES.iter().chain(&node::LISTED).map(|info| info.code).collect();
     for code in Code::ALL.iter().filter(|code| !of_node.contains(code) && **code != Code::CannotFailOver) {
         check(*code);
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use quorate_core::analysis::{Code, Repair, node::UnstoredCode, rows, unrepaired};
+use quorate_core::analysis::{Code, Repair, rows, unrepaired};
 
 use crate::docs::{generated, read};
 
@@ -43,11 +43,7 @@ fn each_runbook_starts_with_the_codes_description_and_is_in_the_manual() {
 #[test]
 fn runbooks_and_problem_codes_match() {
     let named = sections();
-    let codes: Vec<String> = Code::ALL
-        .iter()
-        .map(Code::to_string)
-        .chain(UnstoredCode::ALL.iter().map(|code| code.name().to_owned()))
-        .collect();
+    let codes: Vec<String> = Code::ALL.iter().map(Code::to_string).collect();
     for code in &codes {
         let runbooks = named.iter().filter(|name| *name == code).count();
         assert_eq!(
@@ -74,11 +70,6 @@ fn the_table_of_problem_codes_is_current() {
         };
         let anchor = code.to_string().to_lowercase();
         writeln!(table, "| [`{code}`](#{anchor}) | {severity} | {repaired} | {} |", row.describes).unwrap();
-    }
-    for code in UnstoredCode::ALL {
-        let (name, severity) = (code.name(), serde_json::to_value(code.severity()).unwrap());
-        let (anchor, severity) = (name.to_lowercase(), severity.as_str().unwrap());
-        writeln!(table, "| [`{name}`](#{anchor}) | {severity} | no | {} |", code.describes()).unwrap();
     }
     generated::part(PAGE, "codes", &table);
 }

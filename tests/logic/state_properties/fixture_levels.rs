@@ -13,8 +13,10 @@ const BEGIN_AT_FIRST_LEVEL: &[&str] = &[
     "src/core/samples.rs",
     // It tests the snapshot's format at each level.
     "src/raft/machine.rs",
-    // These need a new group, whose policy differs from that of an upgraded one.
-    "src/core/replicated/records.rs",
+    // These need a new group, or one of the first release.
+    "src/core/migrate/sentences.rs",
+    "src/core/reconcile/tests/records.rs",
+    "src/core/replicated/apply/levels.rs",
     "src/daemon/observe/observer/record.rs",
     // These replay whole logs, which raise the level themselves.
     "tests/fuzz/log.rs",

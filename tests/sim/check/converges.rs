@@ -3,9 +3,7 @@
 //! replicas replicate from it.
 
 use quorate_core::{
-    replicated::{
-        Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedStage, state::RESUME_LEVEL,
-    },
+    replicated::{Ending, Job, Operation, OperationStatus, Recovery, reseed::ReseedStage},
     structure::{Durability, Member, MemberState},
 };
 use quorate_model::server::ServerId;
@@ -13,7 +11,6 @@ use quorate_model::server::ServerId;
 use super::{Check, two_histories::awaits_choice_of_history};
 use crate::{
     fleet::{ServerNo, SimServer, channel::Channel},
-    held_upgrade::held_level,
     trace::Event,
     world::World,
 };
@@ -102,8 +99,7 @@ fn needs_operator(world: &World) -> bool {
         // Without GTIDs, nothing shows whether a server that does not sync its commits has lost any.
         let candidate = failed.decision.as_ref().and_then(|it| world.server_at(&it.candidate.address));
         let spec = candidate.map(|no| &world.fleet.server(no).spec);
-        world.holds_upgrade && held_level(world.seed) < RESUME_LEVEL
-            || spec.is_some_and(|spec| !spec.has_gtids() && spec.sync_binlog != 1)
+        spec.is_some_and(|spec| !spec.has_gtids() && spec.sync_binlog != 1)
             || ackers.any(|acker| awaits_confirmation(&acker.target.server))
     })
 }

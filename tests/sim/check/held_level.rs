@@ -4,7 +4,7 @@
 use quorate_core::replicated::Change;
 
 use super::Check;
-use crate::{held_upgrade::held_level, raft::EntryPayload, trace::Event, world::World};
+use crate::{raft::EntryPayload, trace::Event, world::World};
 
 pub struct HeldLevel;
 
@@ -22,8 +22,8 @@ impl Check for HeldLevel {
         }
         let is_raised = matches!(
             change,
-            Change::RaiseFeatureLevel { level } | Change::FinishUpgrade { level } | Change::RequireLevel { level }
-                if *level > held_level(world.seed)
+            Change::RaiseLevel { level, .. }
+                if *level > quorate_core::migrate::OLDEST_LEVEL
         );
         match is_raised && world.holds_upgrade && command.by != "operator" {
             true => Err(format!("node {} has finished an upgrade that is held", command.node)),

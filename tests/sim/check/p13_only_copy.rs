@@ -3,12 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::replicated::state::RESUME_LEVEL;
-
 use super::Check;
 use crate::{
     fleet::{ServerNo, Statement, log::Payload},
-    held_upgrade::held_level,
     trace::Event,
     world::World,
 };
@@ -36,17 +33,7 @@ impl Check for OnlyCopy {
                 let may_hold = |(other, server): (usize, &crate::fleet::SimServer)| {
                     server.holds(txn.id) || world.impostors.since(ServerNo(other)).is_some()
                 };
-                let is_hidden = world.holds_upgrade
-                    && held_level(world.seed) < RESUME_LEVEL
-                    && server.may_have_lost_writes()
-                    && rows.iter().all(|row| !world.clients.rows.contains_key(row))
-                    && world
-                        .primary()
-                        .is_some_and(|it| world.fleet.server(it).log.executed_as_read().contains(&txn.gtid));
-                if is_committed
-                    && !is_hidden
-                    && !world.saved.contains(&txn.id)
-                    && !servers.iter().enumerate().any(may_hold)
+                if is_committed && !world.saved.contains(&txn.id) && !servers.iter().enumerate().any(may_hold)
                 {
                     return Err(format!(
                         "{statement:?} on server {no} destroyed the only copy of {} (rows {rows:?})",

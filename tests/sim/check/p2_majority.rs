@@ -73,8 +73,7 @@ fn check_observed(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), St
         .failure()
         .is_some_and(|(_, _, evidence)| matches!(evidence.primary, PrimaryEvidence::Gone { .. }));
     let is_unprotected = world.semi_sync_acks.is_none() && !is_gone;
-    let unprotected_ms =
-        if is_unprotected { state.whole_policy().environment.unprotected_silence_ms } else { 0 };
+    let unprotected_ms = if is_unprotected { state.policy.unprotected_silence_ms } else { 0 };
     // Allow 10 % for the drift of the node's clock.
     let silence = state.policy.silence_ms.max(unprotected_ms) * 9 / 10;
     // An impostor has been responding at the address, so the real primary has been gone for long enough.

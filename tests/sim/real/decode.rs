@@ -162,7 +162,7 @@ pub fn entry(index: u64, value: &[u8], parts: &[Vec<u8>]) -> Entry {
         Payload::Blank => EntryPayload::Blank,
         Payload::Normal(proposal) => {
             let command: Command = rmp_serde::from_slice(&proposal.command).expect("a command");
-            let change = quorate_core::replicated::codec::decode(command.change).expect("a known command");
+            let change = quorate_core::migrate::decode(command.change).expect("a known command");
             EntryPayload::Command(Command { change, ..command })
         }
         Payload::Membership(membership) => EntryPayload::Config(config(&membership)),

@@ -31,7 +31,7 @@ use quorate_core::{
 use quorate_model::{
     channel_setup::ChannelSetup,
     gtid::GtidSet,
-    policy::WholePolicy,
+    policy::Policy,
     server::{ClusterId, ServerId},
     sinks::EventId,
     site::Site,
@@ -63,7 +63,7 @@ generators! {
         SetDurability, ReportVerdict, StartRecovery, StartCanary, SettleCanary, TakeOver, DecidePromotion,
         NextCandidate, BeginUndo, RecordIntent, Publish, RecordSteps, FinishRecovery, AdvanceRejoinTask,
         Acknowledge, SetRecoveries, ObserveRecoveries, SetDowntime, SetMaintenance, SetPromotionRule, SetTag,
-        SetPolicy, ConfirmMember, Note, Tick, RaiseFeatureLevel;
+        SetPartOfPolicy, ConfirmMember, Note, Tick;
     |i|
     RecordRefusal => Change::RecordRefusal { recovery: i.recovery() },
     LiftBackoff => Change::LiftBackoff { recovery: i.recovery() },
@@ -86,8 +86,7 @@ generators! {
         % 2), region: None })].into() },
     RecordTold => Change::RecordTold { sink: "pager".into(), event: EventId { index: i.draw.extra.into(),
         part: 0 }, cluster: Some(i.id()), told: DeliveryStatus::Taken },
-    RequireLevel => Change::RequireLevel { level: FEATURE_LEVEL - u32::from(i.flag()) },
-    FinishUpgrade => Change::FinishUpgrade { level: FEATURE_LEVEL - u32::from(i.draw.extra % 4) },
+    RaiseLevel => i.state.raise_level_to(FEATURE_LEVEL - u32::from(i.draw.extra % 4)),
     SetClusterPolicy => Change::SetClusterPolicy { cluster: i.id(), version: i.state.policy_version,
         overrides: i.flag().then(|| ("rejoin".into(), "false".into())).into_iter().collect() },
     SetDesired => Change::SetDesired { cluster: i.id(), before: Box::new(i.cluster.desired.clone()), after:
@@ -132,10 +131,10 @@ generators! {
         30_000, why: why(), waived: vec![] } } else { DrainGoal::Return }, targets: vec![(i.id(),
         vec![i.server()])], denied: [].into() })),
     UpdateDrain => Change::UpdateDrain { drain: last(&i.state.drains), update: Box::new(i.drain_update()) },
-    SetWholePolicy => Change::SetWholePolicy { version: i.state.policy_version, policy: Box::new(i.whole_policy()) },
+    SetPolicy => Change::SetPolicy { version: i.state.policy_version, policy: Box::new(i.policy()) },
     DeclarePrimary => i.declaration(),
     SettleSessions => Change::SettleSessions { server: i.server(), demoted_ms:
-        i.state.demoted().get(&i.server()).copied().unwrap_or(1), text: why() },
+        i.state.demoted.get(&i.server()).copied().unwrap_or(1), text: why() },
     RecordProblems => Change::RecordProblems { changes: vec![ProblemChange { cluster: i.id(), server: i.server(),
         code: Code::DeadPrimary, ago_ms: i.draw.extra.into(), transition: if i.flag() { Transition::Began { text:
         why() } } else { Transition::Ended { returns: 0, is_unread: false } } }] },
@@ -208,9 +207,9 @@ impl Input<'_> {
         gtid_set(self.cluster.flavor, self.draw.request % 3)
     }
 
-    fn whole_policy(&self) -> WholePolicy {
-        let mut policy = self.state.whole_policy();
-        policy.environment.end_sessions_after_ms = if self.flag() { 5_000 } else { 0 };
+    fn policy(&self) -> Policy {
+        let mut policy = self.state.policy.clone();
+        policy.end_sessions_after_ms = if self.flag() { 5_000 } else { 0 };
         policy
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::plan::{FullPolicy, Keys};
-use quorate_model::{duration, policy::WholePolicy, suggest::similar_names};
+use quorate_model::{duration, policy::Policy, suggest::similar_names};
 
 /// The table that holds the overrides.
 const CLUSTERS: &str = "clusters";
@@ -45,7 +45,7 @@ pub fn parse(bytes: Vec<u8>) -> Result<Declared, String> {
 }
 
 fn parse_keys(table: &toml::Table) -> Result<Keys, String> {
-    let defaults = WholePolicy::default().keys();
+    let defaults = Policy::default().keys();
     let mut keys = Keys::new();
     for (key, value) in table {
         if !defaults.contains_key(key) {
@@ -80,8 +80,8 @@ fn parse_value(key: &str, value: &toml::Value, defaults: &Keys) -> Result<Value,
         _ => to_json(key, value)?,
     };
     // The round trip checks the type, and fills in the defaults inside sinks and hooks.
-    let policy = WholePolicy::from_keys(Keys::from_iter([(key.to_owned(), json)]))
-        .map_err(|error| error.to_string())?;
+    let policy =
+        Policy::from_keys(Keys::from_iter([(key.to_owned(), json)])).map_err(|error| error.to_string())?;
     Ok(policy.keys().remove(key).unwrap_or_default())
 }
 
@@ -117,7 +117,7 @@ fn duration_in_unit(text: &str, unit_ms: u128) -> Result<Value, String> {
 
 /// Formats the overrides, and those keys of the group that differ from their defaults.
 pub fn print(policy: &FullPolicy) -> Result<String, String> {
-    let defaults = WholePolicy::default().keys();
+    let defaults = Policy::default().keys();
     let mut group = policy.group.keys();
     group.retain(|key, value| defaults.get(key) != Some(&*value));
     let mut sections = vec![to_table(&group)?];

@@ -5,13 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::format::Declared;
-use quorate_model::policy::{EnvironmentPolicy, GROUP_WIDE_KEYS, WholePolicy};
-
-/// The feature level that introduced per-cluster overrides.
-pub(crate) const OVERRIDES_LEVEL: u32 = 8;
-/// The keys that an upgrade sets to 0, so that it changes no behaviour without the operator's consent.
-const OFF_AFTER_UPGRADE: [&str; 3] =
-    ["failover_stalled_commits_ms", "unprotected_silence_ms", "end_sessions_after_ms"];
+use quorate_model::policy::Policy;
 
 /// Policy keys with their values.
 pub type Keys = Map<String, Value>;
@@ -19,7 +13,7 @@ pub type Keys = Map<String, Value>;
 /// The group's policy together with all overrides.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub struct FullPolicy {
-    pub group: WholePolicy,
+    pub group: Policy,
     /// The overrides of each cluster that has any, by its name.
     pub clusters: BTreeMap<String, Keys>,
 }
@@ -49,23 +43,13 @@ pub struct Plan {
     pub differences: Vec<Difference>,
     /// After each step, every cluster has either all of its old values or all of its new ones.
     pub steps: Vec<Step>,
-    pub warnings: Vec<String>,
 }
 
 impl Plan {
     /// Validates the whole file and plans its changes.
-    pub fn new(current: &FullPolicy, mut declared: Declared) -> Result<Self, String> {
+    pub fn new(current: &FullPolicy, declared: Declared) -> Result<Self, String> {
         let mut plan = Self::default();
-        let (old_keys, defaults) = (current.group.keys(), WholePolicy::default().keys());
-        for key in OFF_AFTER_UPGRADE {
-            if old_keys[key] == 0 && !declared.group.contains_key(key) {
-                declared.group.insert(key.to_owned(), 0.into());
-                plan.warnings.push(format!(
-                    "`{key}` stays 0 (off) until the file sets it; its default is {}",
-                    defaults[key]
-                ));
-            }
-        }
+        let old_keys = current.group.keys();
         let group = to_policy(declared.group)?;
         group.check()?;
         let new_keys = group.keys();
@@ -81,7 +65,7 @@ impl Plan {
             let target = cluster_values(&group, new).map_err(|why| format!("cluster {name}: {why}"))?;
             plan.add_differences(Some(name), old, new);
             let start = cluster_values(&current.group, old);
-            let is_old_or_new = |group: &WholePolicy, overrides: &Keys| {
+            let is_old_or_new = |group: &Policy, overrides: &Keys| {
                 cluster_values(group, overrides)
                     .is_ok_and(|values| values == target || start.as_ref() == Ok(&values))
             };
@@ -107,18 +91,11 @@ impl Plan {
 
     /// Refuses a plan that a group at this feature level would refuse part of.
     pub(crate) fn check_feature_level(&self, level: u32) -> Result<(), String> {
-        for Difference { cluster, key, to, .. } in &self.differences {
-            let (what, needed) = match (cluster, to) {
-                _ if let Some(level) = EnvironmentPolicy::level_of_key(key) => (format!("`{key}`"), level),
-                (None, Some(value)) => {
-                    let alone = to_policy(Keys::from_iter([(key.clone(), value.clone())]))?;
-                    (format!("this value of `{key}`"), alone.failover.level())
-                }
-                _ => (format!("a cluster's override of `{key}`"), OVERRIDES_LEVEL),
-            };
-            if needed > level {
+        for Difference { key, .. } in &self.differences {
+            if let Some(needed) = Policy::key(key).and_then(|key| key.level).filter(|needed| *needed > level)
+            {
                 return Err(format!(
-                    "{what} needs feature level {needed}, but the group has level {level}; finish the upgrade \
+                    "`{key}` needs feature level {needed}, but the group has level {level}; finish the upgrade \
                      first (see `quorate nodes status`)"
                 ));
             }
@@ -141,18 +118,18 @@ pub(crate) fn changed_keys<'a>(old: &'a Keys, new: &'a Keys) -> BTreeSet<&'a str
     old.keys().chain(new.keys()).map(String::as_str).filter(|key| old.get(*key) != new.get(*key)).collect()
 }
 
-fn to_policy(keys: Keys) -> Result<WholePolicy, String> {
-    WholePolicy::from_keys(keys).map_err(|error| error.to_string())
+fn to_policy(keys: Keys) -> Result<Policy, String> {
+    Policy::from_keys(keys).map_err(|error| error.to_string())
 }
 
 /// Returns the values in force for a cluster, without the group-wide keys. Fails if they are invalid.
-pub(crate) fn cluster_values(group: &WholePolicy, overrides: &Keys) -> Result<Keys, String> {
+pub(crate) fn cluster_values(group: &Policy, overrides: &Keys) -> Result<Keys, String> {
     let overrides = overrides.iter().map(|(key, value)| (key.clone(), value.to_string())).collect();
     Ok(overridable(group.with_overrides(&overrides)?.keys()))
 }
 
 fn overridable(mut keys: Keys) -> Keys {
-    keys.retain(|key, _| !GROUP_WIDE_KEYS.contains(&key.as_str()));
+    keys.retain(|key, _| !Policy::is_group_wide(key));
     keys
 }
 

@@ -18,7 +18,7 @@ fn states(current: &FullPolicy, plan: &Plan) -> Vec<FullPolicy> {
         match step {
             Step::Group(changes) => {
                 let keys = next.group.keys().into_iter().chain(changes.clone()).collect();
-                next.group = quorate_model::policy::WholePolicy::from_keys(keys).unwrap();
+                next.group = quorate_model::policy::Policy::from_keys(keys).unwrap();
             }
             Step::Cluster { name, set, unset } => {
                 let overrides = next.clusters.entry(name.clone()).or_default();
@@ -73,8 +73,7 @@ spared_accounts = ["ops%"]
 #[test]
 fn durations_take_the_unit_of_their_key_and_false_means_null() {
     let FullPolicy { group, clusters } = policy_of(FULL_FILE);
-    assert_eq!(group.environment.end_sessions_after_ms, 40_000);
-    let group = group.failover;
+    assert_eq!(group.end_sessions_after_ms, 40_000);
     assert_eq!((group.silence_ms, group.lag_s, group.block_for_ms), (2_000, 60, 0));
     assert_eq!((group.pre_hooks[0].timeout_ms, group.sinks["chat"].give_up_after_ms), (3_000, 3_600_000));
     assert_eq!(group.datacenters["db_s"], "dc2");
@@ -87,7 +86,7 @@ fn neither_the_applied_file_nor_an_export_changes_anything() {
         let policy = policy_of(file);
         for again in [file, &print(&policy).unwrap()] {
             let plan = plan(&policy, again).unwrap();
-            assert_eq!((plan.steps, plan.differences, plan.warnings), (vec![], vec![], vec![]), "{again}");
+            assert_eq!((plan.steps, plan.differences), (vec![], vec![]), "{again}");
         }
         assert_eq!(policy_of(&print(&policy).unwrap()), policy);
     }
@@ -124,27 +123,10 @@ fn a_cluster_never_has_a_mix_of_old_and_new_values() {
 }
 
 #[test]
-fn failovers_for_stalled_commits_are_enabled_only_by_naming_the_key() {
-    let upgraded = policy_of("failover_stalled_commits_ms = 0");
-    let kept = plan(&upgraded, "# defaults").unwrap();
-    assert_eq!((kept.steps.len(), kept.warnings.len()), (0, 1));
-    let added = policy_of("unprotected_silence_ms = 0\nend_sessions_after_ms = 0");
-    let kept = plan(&added, "# defaults").unwrap();
-    assert_eq!((kept.steps.len(), kept.warnings.len()), (0, 2));
-    let named = plan(&upgraded, "failover_stalled_commits_ms = 15000").unwrap();
-    assert_eq!(states(&upgraded, &named).pop(), Some(FullPolicy::default()));
-    let tuned = policy_of("failover_stalled_commits_ms = 60000");
-    assert_eq!(states(&tuned, &plan(&tuned, "# defaults").unwrap()).pop(), Some(FullPolicy::default()));
-}
-
-#[test]
-fn only_changes_above_the_feature_level_are_refused() {
-    let at_level_7 = |file| plan(&FullPolicy::default(), file).unwrap().check_feature_level(7);
-    assert_eq!(at_level_7("lag_s = 5\nnever_promote = []\nregions = { dc1 = \"eu\" }"), Ok(()));
-    assert!(
-        at_level_7("never_promote = [\"^a\"]").unwrap_err().contains("`never_promote` needs feature level 8")
-    );
-    assert!(at_level_7("[clusters.orders]\nlag_s = 5").unwrap_err().contains("override of `lag_s`"));
+fn a_key_that_the_file_does_not_name_gets_its_default_also_from_zero() {
+    let off =
+        policy_of("failover_stalled_commits_ms = 0\nunprotected_silence_ms = 0\nend_sessions_after_ms = 0");
+    assert_eq!(states(&off, &plan(&off, "# defaults").unwrap()).pop(), Some(FullPolicy::default()));
 }
 
 #[test]

@@ -129,7 +129,7 @@ impl PromotionMachine {
             return match (blocked_by, catch_up) {
                 (None, None) => match self.end_incomplete_transaction(&end, context) {
                     Some(point) => vec![point],
-                    None if self.fence_can_leak(context) => self.check_fence(context),
+                    None if self.fence_can_leak() => self.check_fence(context),
                     None => self.start_ackers(context),
                 },
                 (None, Some(catch_up)) => self.start_catch_up(&catch_up),

@@ -7,7 +7,7 @@
 
 use crate::{
     operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS},
-    replicated::{Change, state::READINESS_LEVEL},
+    replicated::Change,
     step::{Action, StepEnd},
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
@@ -17,10 +17,8 @@ const CHECK_TIMEOUT_MS: u64 = 250;
 
 impl PromotionMachine {
     /// Returns whether the old primary's fence lets privileged accounts through.
-    pub(super) fn fence_can_leak(&self, context: &Context<'_>) -> bool {
-        self.is_switchover()
-            && self.recovery.old_primary.identity.flavor == Flavor::MariaDb
-            && context.state.feature_level >= READINESS_LEVEL
+    pub(super) fn fence_can_leak(&self) -> bool {
+        self.is_switchover() && self.recovery.old_primary.identity.flavor == Flavor::MariaDb
     }
 
     pub(super) fn check_fence(&mut self, context: &Context<'_>) -> Vec<Effect> {

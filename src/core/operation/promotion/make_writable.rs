@@ -21,9 +21,7 @@ use crate::{
     plan::{applied::is_drained, preview::removes_channel_late, watermarks},
     replicated::{
         Change,
-        command::TAKE_BACK_LEVEL,
         recovery::{Decision, Ending, Phase, RecoveryKind},
-        state::RESUME_LEVEL,
     },
     step::{Action, ServerCommand, StepEnd},
 };
@@ -146,7 +144,7 @@ impl PromotionMachine {
             self.commit.detached = true;
             self.commit.is_semi_sync_in_doubt |=
                 end.facts().is_some_and(|facts| facts.semi_sync.source_enabled == Some(false));
-            let facts = end.facts().filter(|_| self.fence_can_leak(context));
+            let facts = end.facts().filter(|_| self.fence_can_leak());
             self.repoint.applied_at_detach = facts.map(|facts| facts.executed.clone());
             self.repoint.old_channel_removed = end.facts().is_some_and(|facts| facts.channels.is_empty());
             return self.maybe_promote(context);
@@ -302,10 +300,7 @@ impl PromotionMachine {
     fn on_attempt_failed(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
         self.commit.failed_attempts += 1;
         self.commit.is_semi_sync_in_doubt = true;
-        // If a node does not understand `TakeBack` yet, this recovery fails and the next one promotes another
-        // replica.
-        let may_take_back =
-            !self.commit.clients_have_written && context.state.feature_level >= TAKE_BACK_LEVEL;
+        let may_take_back = !self.commit.clients_have_written;
         if self.commit.failed_attempts < MAX_ATTEMPTS && !(may_take_back && self.write_pause_expired(context))
         {
             self.commit.retry_at_ms = Some(context.now_ms + RETRY_DELAY_MS);
@@ -393,7 +388,7 @@ impl PromotionMachine {
         if let Some(why) = self.lost_own_writes(&end, context) {
             return self.finish(Ending::Failed, why, context);
         }
-        if self.may_have_lost_writes(facts) && context.state.feature_level >= RESUME_LEVEL {
+        if self.may_have_lost_writes(facts) {
             let mut why = format!("{why}; it has restarted, and may have lost writes");
             if self.recovery.kind == RecoveryKind::Switchover {
                 let candidate = self.current_decision().candidate.address;

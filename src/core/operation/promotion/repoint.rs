@@ -6,10 +6,7 @@ use super::stages::{POINT_TIMEOUT_MS, SHORT_TIMEOUT_MS};
 use crate::{
     operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
     plan::choose::ahead,
-    replicated::{
-        recovery::{Decision, Revoked},
-        state::DESIRED_STATE_LEVEL,
-    },
+    replicated::recovery::{Decision, Revoked},
     step::{Action, StepEnd},
 };
 use quorate_model::server::ServerId;
@@ -24,7 +21,7 @@ impl PromotionMachine {
         for sibling in decision.siblings.iter().filter(|s| !done.contains(&s.target.server)) {
             match self.by_position().is_some() && sibling.target.server == self.recovery.old_primary.server {
                 true => self.repoint.last = Some(sibling.clone()),
-                false => effects.extend(self.read_or_repoint(&decision, sibling, context)),
+                false => effects.extend(self.read_or_repoint(&decision, sibling)),
             }
         }
         // Whether a channel that an operator has left behind may be removed is for the reconciler to check.
@@ -44,17 +41,10 @@ impl PromotionMachine {
         effects
     }
 
-    fn read_or_repoint(
-        &mut self,
-        decision: &Decision,
-        sibling: &Revoked,
-        context: &Context<'_>,
-    ) -> Option<Effect> {
+    fn read_or_repoint(&mut self, decision: &Decision, sibling: &Revoked) -> Option<Effect> {
         // A replica that this node has not read may be ahead of the new primary.
-        let is_unread = !self.is_switchover()
-            && context.state.feature_level >= DESIRED_STATE_LEVEL
-            && !self.inputs.facts.contains_key(&sibling.target.server);
-        match is_unread || self.is_leaking_fence(&sibling.target.server, context) {
+        let is_unread = !self.is_switchover() && !self.inputs.facts.contains_key(&sibling.target.server);
+        match is_unread || self.is_leaking_fence(&sibling.target.server) {
             true => Some(self.run(
                 StepPurpose::Repoint,
                 sibling.target.clone(),
@@ -101,8 +91,8 @@ impl PromotionMachine {
         self.maybe_finish_repoint(context)
     }
 
-    fn is_leaking_fence(&self, server: &ServerId, context: &Context<'_>) -> bool {
-        *server == self.recovery.old_primary.server && self.fence_can_leak(context)
+    fn is_leaking_fence(&self, server: &ServerId) -> bool {
+        *server == self.recovery.old_primary.server && self.fence_can_leak()
     }
 
     pub(super) fn maybe_finish_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {
@@ -113,7 +103,7 @@ impl PromotionMachine {
             true => Vec::new(),
             false => {
                 let last = self.repoint.last.take();
-                let step = last.and_then(|old| self.read_or_repoint(&self.current_decision(), &old, context));
+                let step = last.and_then(|old| self.read_or_repoint(&self.current_decision(), &old));
                 step.map_or_else(|| self.finish_succeeded(context), |step| vec![step])
             }
         }
@@ -154,7 +144,7 @@ impl PromotionMachine {
         end: StepEnd,
         context: &Context<'_>,
     ) -> Vec<Effect> {
-        let of_old_primary = end.facts().filter(|_| self.is_leaking_fence(server, context));
+        let of_old_primary = end.facts().filter(|_| self.is_leaking_fence(server));
         if *action != Action::Fence
             && let Some(effects) = of_old_primary.and_then(|facts| self.on_old_primary_read(facts))
         {

@@ -12,7 +12,6 @@ use crate::{
     replicated::{
         Change,
         recovery::{Decision, Ending, RecoveryKind, Revoked, Waiver},
-        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
     step::{Action, SourceOptions, Step, StepEnd},
     structure::Target,
@@ -164,8 +163,7 @@ impl PromotionMachine {
         context: &Context<'_>,
     ) -> Effect {
         let (state, server) = (context.state, &target.server);
-        let may_be_manual =
-            self.recovery.to.as_ref() != Some(server) && state.feature_level >= READINESS_LEVEL;
+        let may_be_manual = self.recovery.to.as_ref() != Some(server);
         let cluster = state.clusters.get(&self.recovery.cluster).filter(|_| may_be_manual);
         let is_manual = cluster.is_some_and(|cluster| manual::recorded(cluster, server).is_some());
         // Even a replica that is left alone must stop acknowledging the old primary's commits (P6).
@@ -340,8 +338,7 @@ impl PromotionMachine {
                 };
                 // Below this feature level the waiver is not in the log, so only the check before the start
                 // applies.
-                let is_waived = self.recovery.waived.contains(&Waiver::PreparedXa)
-                    || context.state.feature_level < DESIRED_STATE_LEVEL;
+                let is_waived = self.recovery.waived.contains(&Waiver::PreparedXa);
                 if has_prepared_xa && !is_waived {
                     return self.start_undo(format!("the primary has {}", report.note), context);
                 }

@@ -222,16 +222,6 @@ fn candidate_that_lost_required_transactions_is_not_published() {
     assert!(!world.trace.contains(&"publish".to_owned()), "{:?}", world.trace);
 }
 
-#[test]
-fn failed_test_write_fails_the_recovery() {
-    let mut world = World::new(RecoveryKind::Failover, None);
-    world.state.feature_level = samples::older_level(TAKE_BACK_LEVEL - 1);
-    world.ends.insert(("verify_write", id(2)), StepEnd::Refused { why: "read only".into() });
-    assert!(world.run(false));
-    assert_eq!(world.recovery().ending, Some(Ending::Failed));
-    assert!(world.trace.iter().all(|t| t != "publish"));
-}
-
 /// Otherwise the statement could run late, after another server was promoted, and both would accept writes.
 #[test]
 fn possibly_writable_candidate_is_fenced_before_another_is_promoted() {
@@ -259,17 +249,13 @@ fn possibly_writable_candidate_is_fenced_before_another_is_promoted() {
 
 #[test]
 fn candidate_that_was_never_made_writable_stays_eligible() {
-    let without_take_back = samples::older_level(TAKE_BACK_LEVEL - 1);
-    for (level, ending) in [(FEATURE_LEVEL, Ending::Succeeded), (without_take_back, Ending::Failed)] {
-        let mut world = World::new(RecoveryKind::Failover, None);
-        world.state.feature_level = level;
-        world.ends.insert(("detach", id(2)), StepEnd::Refused { why: "still applying".into() });
-        assert!(world.run(false));
-        assert_eq!(world.recovery().ending, Some(ending));
-        let cluster = &world.state.clusters[&world.recovery().cluster];
-        assert_eq!(cluster.members[&id(2)].state, MemberState::Normal);
-        assert!(world.state.rejoin_task_of(&id(2)).is_none());
-    }
+    let mut world = World::new(RecoveryKind::Failover, None);
+    world.ends.insert(("detach", id(2)), StepEnd::Refused { why: "still applying".into() });
+    assert!(world.run(false));
+    assert_eq!(world.recovery().ending, Some(Ending::Succeeded));
+    let cluster = &world.state.clusters[&world.recovery().cluster];
+    assert_eq!(cluster.members[&id(2)].state, MemberState::Normal);
+    assert!(world.state.rejoin_task_of(&id(2)).is_none());
 }
 
 #[test]

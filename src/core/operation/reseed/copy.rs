@@ -11,10 +11,7 @@ use crate::{
             foreign_data, holds_only_copy,
         },
     },
-    replicated::{
-        reseed::{CopyAttempt, CopyStart, ReseedUpdate},
-        state::READINESS_LEVEL,
-    },
+    replicated::reseed::{CopyAttempt, CopyStart, ReseedUpdate},
 };
 use quorate_model::{
     copy::{CloneState, CloneStatus},
@@ -101,12 +98,8 @@ impl ReseedMachine {
             facts.map_or(GtidSet::empty(turn.cluster.flavor), |facts| facts.executed.clone())
         };
         let donor_position = executed_by(turn.readings.members.get(&donor.server)).position();
-        let access =
-            turn.readings.access.get(address).filter(|_| turn.state.feature_level >= READINESS_LEVEL);
-        if access.is_none()
-            && turn.cluster.flavor == Flavor::MySql
-            && turn.state.feature_level >= READINESS_LEVEL
-        {
+        let access = turn.readings.access.get(address);
+        if access.is_none() && turn.cluster.flavor == Flavor::MySql {
             return Err(wait(format!("waiting for the settings of {address}")));
         }
         let settings = access.and_then(|access| access.settings.clone());
@@ -135,7 +128,7 @@ impl ReseedMachine {
     }
 
     fn follow_command(&mut self, turn: &Turn<'_>, attempt: &CopyAttempt) -> NextAction {
-        self.note_progress(attempt.reported_index, turn.now_ms);
+        self.note_progress(attempt.last_report.into(), turn.now_ms);
         match turn.now_ms.saturating_sub(self.progress_ms) < SILENCE_MS {
             true => wait(""),
             false => copy_failed(attempt, format!("node {}, which ran the command, is silent", attempt.node)),

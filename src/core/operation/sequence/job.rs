@@ -4,7 +4,6 @@ use super::{
     ActionResult, FixedSequence, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequence, SequenceContext,
     by_gtid::GtidMove, by_position::PositionMove, facts,
 };
-use crate::legacy::DONE;
 use crate::{
     plan::arrange::rules::CATCH_UP_S,
     replicated::{Job, JobKind, State},
@@ -48,10 +47,10 @@ pub fn sequence_for(
 /// Returns the history text for a finished job. `note` is the summary that its sequence ended with.
 pub fn describe_result(job: &Job, note: &str) -> String {
     match &job.kind {
-        JobKind::Tend { command, .. } if note.is_empty() => format!("{DONE}: {command}"),
-        JobKind::Tend { command, .. } => format!("{DONE}: {command}: {note}"),
-        JobKind::Leave { .. } => format!("{DONE}: detached from its source"),
-        JobKind::Follow { .. } => format!("{DONE}: {note}"),
+        JobKind::Tend { command, .. } if note.is_empty() => format!("done: {command}"),
+        JobKind::Tend { command, .. } => format!("done: {command}: {note}"),
+        JobKind::Leave { .. } => format!("done: detached from its source"),
+        JobKind::Follow { .. } => format!("done: {note}"),
     }
 }
 

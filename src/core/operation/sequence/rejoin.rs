@@ -299,7 +299,7 @@ impl Rejoin {
         let recorded = || state.channel_setup(server)?.by_gtid;
         self.had_gtids =
             returned.channel(&self.channel(state, returned)).map(|it| it.by_gtid).or_else(recorded);
-        let baseline = origin::baseline(state, &self.task, returned, primary);
+        let baseline = origin::baseline(&self.task, returned, primary);
         self.baseline = baseline.map(Box::new).map(Change::RecordUnconfirmed);
         let history =
             cluster.map(|c| guard::shares_history(c, (server, Some(returned)), &self.primary.server));

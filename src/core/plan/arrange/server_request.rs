@@ -12,10 +12,7 @@ use crate::{
         watermarks::Watermarks,
     },
     refusal::Refusal,
-    replicated::{
-        Job, JobKind, State,
-        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-    },
+    replicated::{Job, JobKind, State},
     step::{ServerCommand, SourceOptions},
 };
 use quorate_model::{facts::Receiver, policy::OnWritableReplica, server::ServerId};
@@ -145,8 +142,7 @@ pub fn plan(
         ServerRequest::PurgeLogs(until) => {
             let before = purge::first_kept(topology, entry, until)?;
             let text = format!("delete the binlogs of {name} before {before}");
-            let is_checked = state.feature_level >= DESIRED_STATE_LEVEL;
-            let delayed = if is_checked { purge::delayed_replicas(topology, entry) } else { Vec::new() };
+            let delayed = purge::delayed_replicas(topology, entry);
             (vec![job(ServerCommand::PurgeLogs { before, delayed }, None)], text)
         }
         ServerRequest::Skip => {
@@ -201,8 +197,7 @@ pub fn plan(
 fn awaits_new_source(state: &State, topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> bool {
     let (cluster, server) = (topology.cluster, &entry.member.server);
     let channel_and_primary = entry.cluster_channel().zip(topology.primary());
-    state.feature_level >= READINESS_LEVEL
-        && cluster.desired.stopped.contains_key(server)
+    cluster.desired.stopped.contains_key(server)
         && entry.source != cluster.primary.as_ref()
         && placement::why_left_behind(state, cluster, entry.member).is_some()
         && channel_and_primary.is_some_and(|(channel, primary)| primary.executed.contains(&channel.received))

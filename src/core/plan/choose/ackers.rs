@@ -12,7 +12,7 @@ use crate::{
     refusal::Refusal,
     replicated::{
         recovery::{Decision, Recovery, RecoveryKind, Waiver},
-        state::{READINESS_LEVEL, RESUME_LEVEL, State},
+        state::State,
     },
     structure::{Cluster, Member, starts::WriteMode},
 };
@@ -34,7 +34,7 @@ pub(super) fn assign(
     decision: &mut Decision,
 ) -> Result<(), Refusal> {
     let Some((acks, _)) = recovery.semi_sync else { return Ok(()) };
-    if recovery.kind != RecoveryKind::Switchover && state.feature_level >= READINESS_LEVEL {
+    if recovery.kind != RecoveryKind::Switchover {
         record_evidence(state, cluster, recovery, inputs, candidate, decision);
     }
     let is_placed = |member: &Member| acker_placement::is_allowed(state, cluster, candidate.member, member);
@@ -78,20 +78,17 @@ pub(super) fn assign(
         },
     );
     let replicas = ackers.iter().map(|member| Replica::new(member, true)).chain(spare).collect();
-    let choice = View { state, cluster, replicas }
-        .choose(Occasion::Promotion { acks: acks as usize, kind: recovery.kind });
+    let choice = View { state, cluster, replicas }.choose(Occasion::Promotion { acks: acks as usize });
     ackers.extend(choice.enable.iter().map(|replica| replica.member));
     // A resumed switchover has no writable primary to return to. Instead of being refused, it leaves the candidate
     // read-only until the old primary can acknowledge (`Decision::lacks_ackers`).
     let is_urgent = recovery.kind != RecoveryKind::Switchover
         || state.failed_promotions(cluster).any(|(_, failed)| failed.candidate == decision.candidate)
-            && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly);
+            && cluster.primary_run().is_some_and(|run| run.mode == WriteMode::LeftReadOnly);
     let policy = state.policy_of(&recovery.cluster);
     let old_primary = siblings.iter().filter(|member| member.server == recovery.old_primary.server);
     let late = old_primary.filter(|member| {
         is_urgent
-            // Below this feature level, the reconciler would assume that an operator had made the primary read-only.
-            && state.feature_level >= RESUME_LEVEL
             && policy.on_too_few_ackers == TooFewAckers::Refuse
             && policy.reopen_restarted_primary
             && is_placed(member)
@@ -100,16 +97,14 @@ pub(super) fn assign(
     if decision.unprotected.is_some() {
         return Ok(());
     }
-    if state.feature_level >= READINESS_LEVEL {
-        // The promotion records the ackers and a switchover's old primary. The reconciler enables other
-        // replicas afterwards, and records each first (P6).
-        let acknowledges = |member: &Member| match member.server == recovery.old_primary.server {
-            true => is_placed(member) && !acker_placement::is_drained(state, cluster, &member.server),
-            false => ackers.iter().any(|acker| acker.server == member.server),
-        };
-        let non_ackers = siblings.iter().filter(|member| !acknowledges(member));
-        decision.special.non_ackers = non_ackers.map(|member| member.server.clone()).collect();
-    }
+    // The promotion records the ackers and a switchover's old primary. The reconciler enables other
+    // replicas afterwards, and records each first (P6).
+    let acknowledges = |member: &Member| match member.server == recovery.old_primary.server {
+        true => is_placed(member) && !acker_placement::is_drained(state, cluster, &member.server),
+        false => ackers.iter().any(|acker| acker.server == member.server),
+    };
+    let non_ackers = siblings.iter().filter(|member| !acknowledges(member));
+    decision.special.non_ackers = non_ackers.map(|member| member.server.clone()).collect();
     decision.semi_sync_acks = Some(acks);
     decision.ackers = ackers.into_iter().map(|member| revoked(member, recovery)).collect();
     Ok(())

@@ -29,7 +29,6 @@ use crate::{
     replicated::{
         Decision, Recovery, RecoveryKind, State,
         recovery::{ByPosition, Revoked, Waiver},
-        state::READINESS_LEVEL,
     },
     step::{
         Coordinates,
@@ -247,8 +246,7 @@ impl<'a> Positions<'a> {
         (inputs, leading): (&'a DecisionInputs, Option<&ServerId>),
     ) -> Option<Self> {
         let is_allowed = state.policy_of(&cluster.id).failover_by_position;
-        if !(is_allowed || recovery.kind == RecoveryKind::Switchover) || state.feature_level < READINESS_LEVEL
-        {
+        if !(is_allowed || recovery.kind == RecoveryKind::Switchover) {
             return None;
         }
         // A recovery does not read a replica with several sources, although a dry run has its probes.

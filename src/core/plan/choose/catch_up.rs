@@ -14,7 +14,7 @@ use crate::{
     },
     replicated::{
         recovery::{CatchUp, Recovery, RecoveryKind},
-        state::{DESIRED_STATE_LEVEL, State},
+        state::State,
     },
     structure::{Cluster, Member},
 };
@@ -48,10 +48,7 @@ pub(super) fn assign(
     let is_ideal =
         |c: &Candidate<'_>| c.drawbacks.weight() == 0 && c.can_serve_all_replicas() && c.held.contains(held);
     // In a switchover every replica still receives from the old primary.
-    if state.feature_level < DESIRED_STATE_LEVEL
-        || recovery.kind == RecoveryKind::Switchover
-        || recovery.to.is_none() && candidates.iter().any(is_ideal)
-    {
+    if recovery.kind == RecoveryKind::Switchover || recovery.to.is_none() && candidates.iter().any(is_ideal) {
         return;
     }
     let donors = donors(state, cluster, recovery, (inputs, setbacks));

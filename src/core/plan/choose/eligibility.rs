@@ -16,7 +16,7 @@ use crate::{
     refusal::Considered,
     replicated::{
         recovery::{Recovery, RecoveryKind, Waiver},
-        state::{DESIRED_STATE_LEVEL, State},
+        state::State,
     },
     structure::{Cluster, Member, Target},
 };
@@ -187,9 +187,7 @@ fn check<'a>(
     let suspended = recovery.decision.as_ref().and_then(|d| d.special.delay_to_restore(&member.server));
     let delay_s = channel.delay_s.max(suspended.unwrap_or(0));
     if delay_s > 0 {
-        let may_be_donor = recovery.kind != RecoveryKind::Switchover
-            && state.feature_level >= DESIRED_STATE_LEVEL
-            && !is_by_position;
+        let may_be_donor = recovery.kind != RecoveryKind::Switchover && !is_by_position;
         return Err(Ineligible::Delayed { delay_s, may_be_donor });
     }
     // A switchover can keep the current primary, so a server in downtime is not even a last resort unless the

@@ -3,7 +3,7 @@
 use super::DecisionInputs;
 use crate::replicated::{
     recovery::{Ending, Recovery, RecoveryKind},
-    state::{DESIRED_STATE_LEVEL, State},
+    state::State,
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 
@@ -68,5 +68,5 @@ pub(super) fn purged(
         GtidSet::MySql(_) => errant.intersection(facts.purged.as_ref()?),
         GtidSet::MariaDb(_) => errant,
     };
-    (state.feature_level >= DESIRED_STATE_LEVEL && !purged.is_empty() && are_few(&purged)).then_some(purged)
+    (!purged.is_empty() && are_few(&purged)).then_some(purged)
 }

@@ -6,7 +6,7 @@ use crate::{
         guard::{self, Chosen, Hold, Use},
         manual::{self, ManualState},
     },
-    replicated::{Recovery, RecoveryKind, State, state::READINESS_LEVEL},
+    replicated::{Recovery, RecoveryKind, State},
     structure::{Cluster, Member},
 };
 use quorate_model::{facts::ServerFacts, server::ServerId};
@@ -28,7 +28,6 @@ pub(super) fn manual_state(
 /// afterwards, with its delay.
 fn keeps_delay(state: &State, recovery: &Recovery, server: &ServerId, facts: Option<&ServerFacts>) -> bool {
     recovery.kind != RecoveryKind::Switchover
-        && state.feature_level >= READINESS_LEVEL
         && state.downtimes.contains_key(server)
         && facts.is_some_and(|facts| facts.channels.iter().any(|channel| channel.delay_s > 0))
 }

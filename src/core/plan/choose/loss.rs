@@ -379,10 +379,10 @@ mod tests {
         };
         let written = |last: u32| samples::set(&format!("{}:1-{last}", samples::id(1)));
         for (kind, mode, held, is_safe) in [
-            (RecoveryKind::Forced, WriteMode::RestartedReadOnly, 10, true),
-            (RecoveryKind::Forced, WriteMode::RestartedReadOnly, 9, false),
+            (RecoveryKind::Forced, WriteMode::LeftReadOnly, 10, true),
+            (RecoveryKind::Forced, WriteMode::LeftReadOnly, 9, false),
             (RecoveryKind::Forced, WriteMode::Writable, 10, false),
-            (RecoveryKind::Failover, WriteMode::RestartedReadOnly, 10, false),
+            (RecoveryKind::Failover, WriteMode::LeftReadOnly, 10, false),
         ] {
             let mut cluster = samples::cluster(Flavor::MySql, 3);
             cluster.starts.primary = Some(PrimaryRun { epoch: 1, started_at_s: 9, mode });

@@ -87,11 +87,6 @@ impl Case {
         case
     }
 
-    /// Lowers the feature level to one at which no candidate catches up from a donor.
-    fn without_donors(&mut self) {
-        self.state.feature_level = samples::older_level(DESIRED_STATE_LEVEL - 1);
-    }
-
     /// Returns the server from which the chosen candidate catches up.
     fn chosen_donor(&self) -> Option<ServerId> {
         self.decide().unwrap().catch_up().map(|catch_up| catch_up.donor.server.clone())
@@ -250,11 +245,6 @@ fn completeness_comes_first_then_version_then_rule_then_datacenter_then_what_is_
     case.set_applied(2, 9);
     case.set_applied(3, 9);
     assert_eq!((case.chosen(), case.chosen_donor()), (id(2), Some(id(4))), "what it fetches counts");
-    case.without_donors();
-    assert_eq!(case.chosen(), id(4), "the most received transactions");
-    assert_eq!(case.reason_for(2), format!("it lacks {PRIMARY}:10"));
-    assert!(case.reason_for(4).contains("everything that the replicas received"), "{}", case.reason_for(4));
-    assert!(case.reason_for(4).contains("newer than that of db2:3306 (9.6.0)"), "{}", case.reason_for(4));
 }
 
 #[test]
@@ -412,10 +402,6 @@ fn a_server_in_downtime_that_is_the_most_up_to_date_is_a_donor_or_else_is_promot
     case.set_applied(3, 12);
     case.add_errant(3, 1);
     assert_eq!((case.chosen(), case.chosen_donor()), (id(2), Some(id(3))));
-    case.without_donors();
-    assert_eq!(case.chosen(), id(3));
-    case.semi_sync(1, &[2, 3, 4]);
-    assert_eq!(case.chosen(), id(3));
 }
 
 /// A candidate cannot send its future replicas the transactions that it has purged.

@@ -17,7 +17,6 @@ const QUORUM_FIX: &str = "Start or reconnect a majority of the nodes; `quorate n
 
 /// The reason why a primary would not be replaced.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Cause {
     #[error("the cluster has no single primary")]
     NoPrimary,
@@ -62,7 +61,6 @@ fn node_list(nodes: &[u64]) -> String {
 
 /// The origin of an obstacle, which determines whether an operator must act.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Nature {
     /// Something is broken, missing or misconfigured.
     Fault,
@@ -112,7 +110,6 @@ impl Cause {
 
 /// A reason why a primary would not be replaced, with its fix.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Obstacle {
     pub cause: Cause,
     /// What to do, as a sentence without its full stop. Empty if the text of the cause says it.

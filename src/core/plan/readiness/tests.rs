@@ -243,7 +243,7 @@ fn a_primary_that_is_back_without_ackers_is_not_ready() {
     use crate::structure::starts::{PrimaryRun, WriteMode};
     let mut fixture = Fixture::semi_sync(3);
     fixture.cluster_mut().starts.primary =
-        Some(PrimaryRun { epoch: 1, started_at_s: 1, mode: WriteMode::RestartedReadOnly });
+        Some(PrimaryRun { epoch: 1, started_at_s: 1, mode: WriteMode::LeftReadOnly });
     assert_eq!(reasons(&fixture.readiness().primary_loss), [""; 0]);
     (fixture.facts(1).read_only, fixture.facts(1).semi_sync.source_clients) = (true, Some(0));
     assert_eq!(reasons(&fixture.readiness().primary_loss), ["STAYS_READ_ONLY"]);

@@ -14,7 +14,6 @@ use quorate_model::server::ServerId;
 
 /// What a node knows about one voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Voter {
     /// The voter has not been asked recently.
     Unknown,

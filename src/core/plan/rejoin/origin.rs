@@ -5,12 +5,7 @@
 
 use crate::{
     plan::{arrange::rules, durability},
-    replicated::{
-        Change, Recovery, RecoveryKind, State,
-        loss::Finding,
-        recovery::Waiver,
-        state::{READINESS_LEVEL, RESUME_LEVEL},
-    },
+    replicated::{Change, Recovery, RecoveryKind, State, loss::Finding, recovery::Waiver},
     step::Action,
     structure::{
         Member, Target,
@@ -98,7 +93,7 @@ pub(super) fn missed_a_replica(recovery: &Recovery, old: &Target, harmless: &[&M
 
 /// Returns whether the server has started since its failure, or `None` if that is not known.
 fn has_restarted(state: &State, recovery: &Recovery, returned: &ServerFacts) -> Option<bool> {
-    let uptime_s = returned.uptime_s.filter(|_| state.feature_level >= READINESS_LEVEL)?;
+    let uptime_s = returned.uptime_s?;
     // The log time lags behind the present, so the server started no earlier than this.
     let since_ms = state.log_time_ms.saturating_sub(recovery.started_ms);
     Some(uptime_s.saturating_add(1).saturating_mul(1_000) <= since_ms + RESTART_DETECTABLE_UPTIME_S * 1_000)
@@ -172,19 +167,13 @@ pub(crate) fn evidence(
 /// Returns the record of what a server has, if it has lost transactions of its own. A later write on it reuses one of
 /// their GTIDs, and only this record then tells it from the primary's transaction.
 pub(crate) fn baseline(
-    state: &State,
     task: &RejoinTask,
     returned: &ServerFacts,
     primary: &ServerFacts,
 ) -> Option<Unconfirmed> {
     let lost = returned.executed.missing_own_writes(&returned.identity, &primary.executed);
     let ExportSelection { wanted: errant, shared } = rules::errant_selection(returned, primary);
-    (state.feature_level >= RESUME_LEVEL && !lost.is_empty()).then_some(Unconfirmed {
-        task: task.id,
-        errant,
-        shared,
-        last_binlog: String::new(),
-    })
+    (!lost.is_empty()).then_some(Unconfirmed { task: task.id, errant, shared, last_binlog: String::new() })
 }
 
 /// Returns the command that completes the record of a failover, once its old primary has been compared. `errant` holds what
@@ -195,7 +184,7 @@ pub(crate) fn comparison(
     returned: &ServerFacts,
     errant: Option<&GtidSet>,
 ) -> Option<Change> {
-    let recovery = state.recoveries.get(&task.recovery).filter(|_| state.feature_level >= RESUME_LEVEL)?;
+    let recovery = state.recoveries.get(&task.recovery)?;
     let is_old_primary = task.cause == RejoinCause::Replaced && !known.was_candidate && !known.was_lost_later;
     let start = state.clusters.get(&task.cluster)?.starts.servers.get(&task.target.server);
     // A server that has been restored from a backup has more or less than the failover knew it to have.

@@ -134,7 +134,6 @@ fn assert_refusals(flavor: Flavor, cases: &[Case]) {
 fn an_unsafe_reseed_is_refused_on_both_flavors() {
     let cases: &[Case] = &[
         (|_| {}, "planned"),
-        (|s| s.state.feature_level = samples::older_level(9), "level"),
         (|s| s.request.address = address(1), "is the primary"),
         (|s| s.member(3).source = Some(id(4)), "has replicas (db3:3306)"),
         (|s| s.facts(4).replicas = listed(77), "has replicas (server_id 77)"),
@@ -391,24 +390,6 @@ fn the_plan_keeps_the_delay_and_semi_sync_and_names_what_is_lost() {
         (plan.start.errant, plan.unsaved),
         (written(Flavor::MySql, 4, 12), written(Flavor::MySql, 4, 11))
     );
-}
-
-#[test]
-fn a_group_that_records_no_rewinds_trusts_only_the_gtids_of_a_server_that_syncs() {
-    let is_warned = |it: &Fixture| it.plan().unwrap().warnings.iter().any(|text| text.contains("reused"));
-    for flavor in [Flavor::MySql, Flavor::MariaDb] {
-        let mut fixture = Fixture::new(flavor);
-        fixture.facts(1).durability = Some((0, 1));
-        assert!(!is_warned(&fixture));
-        fixture.state.feature_level = samples::older_level(READINESS_LEVEL - 1);
-        assert!(matches!(fixture.plan(), Err(Refusal::PossibleDataLoss { .. })));
-        fixture.facts(1).durability = Some((1, 1));
-        assert!(is_warned(&fixture));
-        fixture.diverge(4);
-        assert!(matches!(fixture.plan(), Err(Refusal::PossibleDataLoss { .. })));
-        fixture.request.discard_unsaved = true;
-        assert!(is_warned(&fixture));
-    }
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn trimmed(w: &mut World) {
     w.cluster().rewinds.insert(id(1), rewind);
     w.set_read_only(1, true);
     w.restart(1);
-    w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::RestartedReadOnly;
+    w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::LeftReadOnly;
     w.inspect(1, "USAGE", &[("rpl_status", "IDLE_SLAVE")]);
 }
 
@@ -82,7 +82,7 @@ fn restarted_read_only(w: &mut World) {
     w.set_read_only(1, true);
     w.facts(1).durability = Some((1, 1));
     w.cluster().durability = Durability::Async;
-    w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::RestartedReadOnly;
+    w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::LeftReadOnly;
     w.peer_problems.insert((Code::ReadOnlyPrimary, id(1)));
 }
 

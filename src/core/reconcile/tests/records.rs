@@ -4,11 +4,21 @@ use super::{
     NOTHING, Table,
     world::{NOW_MS, World},
 };
+use crate::replicated::State;
 use crate::{
     analysis::{Code, observation::ProbeResult},
     samples::{self, id},
 };
+use quorate_model::upgrade::Release;
 use quorate_model::{facts::ListedReplica, server::Flavor};
+
+fn at_level(w: &mut World, level: u32) {
+    w.state.feature_level = samples::older_level(level);
+}
+
+fn release(w: &mut World, node: u64) -> &mut Release {
+    w.releases.get_mut(&node).unwrap()
+}
 
 /// Makes the primary's `SHOW REPLICAS` list server `n` at the address of server 4.
 fn list_as_replica(w: &mut World, n: u32) {
@@ -88,12 +98,18 @@ pub const TABLES: &[Table] = &[
         ("the query is wrong", |w| w.state.policy.datacenter_query = Some("SELCT".into()), "syntax error"),
     ]),
     ("raise the feature level", &[
-        ("one voter supports a lower level", |w| { w.state.feature_level = samples::older_level(1); w.levels.insert(2, 7); }, "level: 7"),
-        ("every voter offers the new level", |w| w.state.feature_level = samples::older_level(7), "RequireLevel { level: 13 }"),
-        ("a follower holds the upgrade", |w| { w.state.feature_level = samples::older_level(7); w.levels.insert(2, 7); }, "Fail"),
-        ("the leader holds the upgrade", |w| { w.state.feature_level = samples::older_level(7); w.levels.insert(1, 7); }, "Fail"),
-        ("one voter is unreachable", |w| { w.state.feature_level = samples::older_level(1); w.levels.remove(&2); }, "Fail"),
-        ("a non-voter supports a lower level", |w| { w.state.feature_level = samples::older_level(6); w.levels.extend([(3, 7), (9, 1)]); }, "level: 7"),
+        ("every voter supports the new level", |w| at_level(w, 13), "RaiseLevel { level: 14"),
+        ("one voter runs 0.5.0", |w| { at_level(w, 13); release(w, 2).level = 13; }, "Fail"),
+        ("a follower holds the upgrade", |w| { at_level(w, 13); release(w, 2).holds = true; }, "Fail"),
+        ("the leader holds the upgrade", |w| { at_level(w, 13); release(w, 1).holds = true; }, "Fail"),
+        ("one voter is unreachable", |w| { at_level(w, 13); w.releases.remove(&2); }, "Fail"),
+        ("a non-voter runs 0.5.0", |w| { at_level(w, 13); let old = Release { level: 13, ..release(w, 3).clone() }; w.releases.insert(9, old); }, "level: 14"),
+        ("an old group has a majority", |w| { at_level(w, 7); w.releases.remove(&2); }, "level: 13"),
+        ("an old group has no majority", |w| { at_level(w, 7); w.releases.retain(|node, _| *node == 1); }, "Fail"),
+        ("an old group has an old voter", |w| { at_level(w, 12); release(w, 2).level = 12; }, "Fail"),
+        ("an old group is held", |w| { at_level(w, 12); release(w, 2).holds = true; }, "Fail"),
+        ("a new group is held", |w| { w.state = State::default(); release(w, 2).holds = true; }, "level: 14"),
+        ("a new group has a voter of 0.5.0", |w| { w.state = State::default(); release(w, 2).level = 13; }, "level: 13"),
     ]),
     ("give the group an id", &[("it has none", |w| w.state.group_id = None, "UpdateMembers")]),
     ("let expiries take effect", &[("a downtime is over", |w| w.downtime(2), "Tick")]),

@@ -108,7 +108,7 @@ pub(crate) fn failed_promotion(w: &mut World) {
     w.state.rejoin_tasks.insert(7, RejoinTask { epoch: 2, ..samples::rejoin_task(2) });
     w.set_read_only(1, true);
     w.cluster().starts.primary =
-        Some(PrimaryRun { epoch: 2, started_at_s: 1, mode: WriteMode::RestartedReadOnly });
+        Some(PrimaryRun { epoch: 2, started_at_s: 1, mode: WriteMode::LeftReadOnly });
     w.peer_problems.insert((Code::ReadOnlyPrimary, id(1)));
 }
 
@@ -162,7 +162,7 @@ pub(crate) fn overtaken(w: &mut World) {
 
 /// Records that the primary was writable, and has restarted read-only since.
 pub(crate) fn was_writable(w: &mut World) {
-    for mode in [WriteMode::Writable, WriteMode::RestartedReadOnly] {
+    for mode in [WriteMode::Writable, WriteMode::LeftReadOnly] {
         let (cluster, run) = (w.cluster().id.clone(), PrimaryRun { epoch: 2, started_at_s: 1, mode });
         let change = Change::RecordPrimaryRun { cluster, run };
         w.state.apply_entry(
@@ -223,7 +223,7 @@ pub const TABLES: &[Table] = &[
         ("it looks promoted", |w| { out_of_retries(w); w.semi_sync_of(1).source_clients = Some(0); w.set_read_only(2, false); w.facts(2).channels.clear() }, NOTHING),
         ("the primary has restarted read-only", |w| {
             out_of_retries(w); w.set_read_only(1, true);
-            w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::RestartedReadOnly;
+            w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::LeftReadOnly;
         }, "Reconnect"),
         ("a failover left it behind", |w| { w.after_failover().left_behind = vec![(id(3), "down".into())]; w.follow(3, 2); out_of_retries(w) }, NOTHING),
         ("it has applied what its source has lost", |w| { out_of_retries(w); w.facts(3).executed = primary_gtids(11) }, NOTHING),
@@ -288,7 +288,6 @@ pub const TABLES: &[Table] = &[
         ("its writes were never confirmed, and the primary's may have been", overtaken, "keeps its role"),
         ("its old channel has fetched more", |w| { diverged(w); w.facts(2).executed.merge(&primary_gtids(11)) }, "may have overwritten"),
         ("only its acker has kept its write", |w| { written_and_acknowledged(w); w.facts(2).executed = primary_gtids(10) }, TO_ITS_ACKER),
-        ("the upgrade is held", |w| { failed_promotion(w); with_candidates_write(w, 2); w.state.feature_level = samples::older_level(11) }, NOTHING),
     ]),
     ("move the replicas of a dead source", &[
         ("a majority sees it", dead_source, "db2:3306 is dead: give its replica another source"),
@@ -372,7 +371,6 @@ pub const TABLES: &[Table] = &[
     ]),
     ("commit a probe write", &[
         ("the primary is idle", |w| w.state.policy.write_probe_interval_ms = 1_000, "WriteProbe"),
-        ("a voter runs an older release", |w| { w.state.policy.write_probe_interval_ms = 1_000; w.state.feature_level = samples::older_level(7); }, NOTHING),
     ]),
 ];
 

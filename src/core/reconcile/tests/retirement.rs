@@ -69,9 +69,8 @@ pub const TABLES: &[Table] = &[
         ("the primary is down too", |w| { stopped(w); w.kill(1); }, NOTHING),
         ("the primary has restarted", |w| {
             stopped(w); w.set_read_only(1, true);
-            w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::RestartedReadOnly;
+            w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::LeftReadOnly;
         }, NOTHING),
-        ("older nodes are in the group", |w| { stopped(w); w.state.feature_level = crate::samples::older_level(10); }, NOTHING),
     ]),
     ("retire a silent semi-sync replica", &[
         ("the policy's time is over", overdue, "cause: Silent"),

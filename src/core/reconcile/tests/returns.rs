@@ -70,7 +70,7 @@ fn crashed(w: &mut World) {
 
 fn without_ackers(w: &mut World) {
     w.set_read_only(1, true);
-    w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::RestartedReadOnly;
+    w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::LeftReadOnly;
     (2..=3).for_each(|n| w.disable_acks(n));
 }
 

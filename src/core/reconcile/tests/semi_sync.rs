@@ -66,7 +66,7 @@ fn crashed(w: &mut World) {
     // `sync_binlog` and `innodb_flush_log_at_trx_commit`.
     w.facts(1).durability = Some((1, 1));
     w.cluster().starts.primary =
-        Some(PrimaryRun { epoch: 1, started_at_s: 500, mode: WriteMode::RestartedReadOnly });
+        Some(PrimaryRun { epoch: 1, started_at_s: 500, mode: WriteMode::LeftReadOnly });
     w.peer_problems.insert((Code::ReadOnlyPrimary, id(1)));
 }
 
@@ -261,12 +261,12 @@ pub const TABLES: &[Table] = &[
         }, "on: false }, back: None } }]], through: {ServerId(\"00000000-0000-0000-0000-000000000002\")}"),
     ]),
     ("record the primary's run", &[
-        ("it restarted read-only", |w| { w.set_read_only(1, true); w.restart(1); }, "RestartedReadOnly"),
+        ("it restarted read-only", |w| { w.set_read_only(1, true); w.restart(1); }, "LeftReadOnly"),
         ("it died before its first record", |w| { w.cluster().starts.primary = None; w.kill(1); }, "mode: Writable"),
         ("it died read-only before its first record", |w| { w.cluster().starts.primary = None; w.set_read_only(1, true); w.kill(1); }, NOTHING),
         ("old facts do not replace a record", |w| { set_mode(w, WriteMode::SetReadOnly); w.kill(1); }, NOTHING),
         ("an operator set it read-only", |w| w.set_read_only(1, true), "SetReadOnly"),
-        ("a failed recovery's fence arrived after its return", |w| read_only_again(w, true, 300), "RestartedReadOnly"),
+        ("a failed recovery's fence arrived after its return", |w| read_only_again(w, true, 300), "LeftReadOnly"),
         ("an operator set it read-only well after that return", |w| read_only_again(w, true, 2_000), "SetReadOnly"),
         ("an operator set it read-only just after Quorate had reopened it", |w| read_only_again(w, false, 300), "SetReadOnly"),
         ("it is in downtime", |w| { read_only_again(w, true, 300); w.downtime(1); }, "SetReadOnly"),

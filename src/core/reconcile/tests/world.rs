@@ -37,6 +37,7 @@ use quorate_model::{
     grants::Grants,
     gtid::GtidSet,
     server::{Flavor, ServerId},
+    upgrade::Release,
 };
 
 pub const NOW_MS: u64 = 100_000;
@@ -50,8 +51,8 @@ pub struct World {
     pub peer_problems: RepairableProblems,
     /// Servers that can be read and are not members.
     pub non_members: BTreeMap<Address, ServerFacts>,
-    /// The feature levels that nodes 2 and 3 report.
-    pub levels: BTreeMap<u64, u32>,
+    /// What the nodes that respond report.
+    pub releases: BTreeMap<u64, Release>,
     /// The members that an operation is changing.
     pub moving: BTreeSet<ServerId>,
     /// The transactions before the primary's current binlog.
@@ -97,7 +98,9 @@ impl World {
             history: History::default(),
             peer_problems: RepairableProblems::new(),
             non_members: BTreeMap::new(),
-            levels: [(2, FEATURE_LEVEL), (3, FEATURE_LEVEL)].into(),
+            releases: (1..=3)
+                .map(|node| (node, Release { version: String::new(), level: FEATURE_LEVEL, holds: false }))
+                .collect(),
             moving: BTreeSet::new(),
             binlog_start: primary_gtids(10),
             has_prepared_xa: false,
@@ -332,7 +335,7 @@ impl World {
             Task::AskProblems(_) => {
                 Response::Problems([(2, self.peer_problems.clone()), (3, self.peer_problems.clone())].into())
             }
-            Task::AskLevels => Response::Levels(self.levels.clone()),
+            Task::AskReleases => Response::Releases(self.releases.clone()),
             _ => return None,
         })
     }

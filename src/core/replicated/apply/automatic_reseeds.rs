@@ -2,6 +2,7 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
+    migrate::ApplyRule,
     refusal::Refusal,
     replicated::{
         State,
@@ -9,7 +10,6 @@ use crate::{
             StartReseed,
             automatic::{Automatic, Hold},
         },
-        state::RESUME_LEVEL,
     },
     structure::rejoin_tasks::Unconfirmed,
 };
@@ -21,7 +21,7 @@ impl State {
         let open: Vec<_> =
             self.rejoin_tasks_of(&task.cluster).map(|task| (task.id, task.target.server.clone())).collect();
         // A reseed replaces the task, and still needs the record.
-        let outlasts_task = self.feature_level >= RESUME_LEVEL;
+        let outlasts_task = ApplyRule::EvidenceOutlastsTask.holds_at(self.feature_level);
         let recorded = &mut self.cluster_mut(&task.cluster)?.unconfirmed;
         recorded.retain(|server, earlier| {
             open.iter().any(|(id, of)| *id == earlier.task || outlasts_task && of == server)

@@ -24,7 +24,7 @@ impl State {
         let mut setups = setups.clone();
         let members = &self.cluster_mut(cluster)?.members;
         setups.retain(|server, _| members.contains_key(server));
-        self.records_mut().channels.extend(setups);
+        self.channel_setups.extend(setups);
         Ok(Applied::default())
     }
 
@@ -35,7 +35,7 @@ impl State {
         gap: Option<&BinlogGap>,
     ) -> Result<Applied, Refusal> {
         let is_member = self.cluster_mut(cluster)?.members.contains_key(server);
-        let gaps = &mut self.records_mut().gaps;
+        let gaps = &mut self.binlog_gaps;
         match gap.filter(|_| is_member) {
             Some(gap) => gaps.insert(server.clone(), gap.clone()),
             None => gaps.remove(server),
@@ -55,7 +55,7 @@ impl State {
         if let Some(cluster) = self.clusters.get_mut(id).filter(|_| is_standby) {
             cluster.desired.read_only_in_epoch = Some(cluster.epoch);
         }
-        let outside = &mut self.records_mut().outside;
+        let outside = &mut self.outside_channels;
         match channel {
             Some(channel) => outside.insert(id.clone(), channel.clone()),
             None => outside.remove(id),

@@ -8,7 +8,7 @@ use crate::{
     replicated::{EventKind, State},
 };
 use quorate_model::{
-    policy::{ClusterPolicy, Overrides, Policy, WholePolicy},
+    policy::{ClusterPolicy, Overrides, Policy},
     server::ClusterId,
 };
 
@@ -28,11 +28,8 @@ impl State {
                 now: self.policy_version,
             });
         }
-        let after = self.whole_policy().with_overrides(overrides).map_err(Refusal::Invalid)?;
-        let changes = WholePolicy::new(self.policy_of(id).clone(), self.environment_policy_of(id))
-            .changes(&after)
-            .join(", ");
-        let own = ClusterPolicy { overrides: overrides.clone(), effective: after.failover };
+        let own = ClusterPolicy::new(&self.policy, overrides.clone()).map_err(Refusal::Invalid)?;
+        let changes = self.policy_of(id).changes(&own.effective).join(", ");
         self.cluster_mut(id)?.generation += 1;
         match overrides.is_empty() {
             true => self.cluster_policies.remove(id),

@@ -4,90 +4,29 @@ use std::collections::BTreeMap;
 
 use super::{Applied, Context};
 use crate::{
+    migrate::ApplyRule,
     refusal::{EPOCH, Refusal},
-    replicated::{
-        Decision, EventKind, Job, JobKind, Operation, OperationStatus, State,
-        state::{DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, READINESS_LEVEL, RESUME_LEVEL},
-    },
+    replicated::{Decision, EventKind, Job, JobKind, Operation, OperationStatus, State},
     step::ServerCommand,
     structure::{
-        Cluster, Durability,
+        Cluster,
         desired::{Desired, SemiSyncGoal, StoppedThreads},
         starts::{PrimaryRun, ServerStart, WriteMode},
     },
 };
-use quorate_model::{
-    policy::EnvironmentPolicy,
-    server::{ClusterId, ServerId},
-};
-
-/// A new group raises its feature level within moments. A group whose first event is older than this was
-/// created by an earlier release and has been upgraded.
-const NEW_GROUP_FOR_MS: u64 = 60_000;
+use quorate_model::server::{ClusterId, ServerId};
 
 impl State {
-    /// Raises the feature level. A group that reaches [`DESIRED_STATE_LEVEL`] takes its desired state from
-    /// its records.
-    pub(super) fn raise_feature_level(&mut self, context: &mut Context<'_>, level: u32) {
-        let before = self.feature_level;
-        self.feature_level = before.max(level);
-        let age_ms =
-            self.audit.front().map_or(0, |first| context.command.wall_ms.saturating_sub(first.wall_ms));
-        let is_new = before == FIRST_FEATURE_LEVEL && age_ms <= NEW_GROUP_FOR_MS;
-        if is_new && level >= EnvironmentPolicy::LEVEL {
-            self.records_mut().policy = Some(EnvironmentPolicy::default());
-        }
-        if before >= DESIRED_STATE_LEVEL || level < DESIRED_STATE_LEVEL {
-            return;
-        }
-        if !self.clusters.is_empty() {
-            // A group from the first release has no id. Otherwise it would take a change of a cluster to give
-            // it one.
-            self.assign_group_id(context.index, context.command.wall_ms);
-        }
-        let ids: Vec<ClusterId> = self.clusters.keys().cloned().collect();
-        for id in ids {
-            let desired = self.desired_from_records(&self.clusters[&id]);
-            self.clusters.entry(id).and_modify(|cluster| cluster.desired = desired);
-        }
-        if !is_new {
-            // An upgrade must not add a new reason for failovers without the operator's consent.
-            self.policy.failover_stalled_commits_ms = 0;
-        }
-    }
-
-    /// Replays the operators' commands that are still on record, and lets the last recorded durability
-    /// override them.
-    fn desired_from_records(&self, cluster: &Cluster) -> Desired {
-        let mut desired = Desired::default();
-        let done = self
-            .operations
-            .values()
-            .filter(|op| op.cluster == cluster.id && op.status == OperationStatus::Done);
-        done.for_each(|operation| apply_operation_to_desired(&mut desired, cluster, operation));
-        let recorded = Desired::from_recorded(&cluster.durability);
-        match cluster.durability {
-            Durability::SemiSync { .. } => {
-                (desired.semi_sync, desired.ackers) = (recorded.semi_sync, recorded.ackers)
-            }
-            Durability::Async => (desired.semi_sync, desired.ackers) = Default::default(),
-            // The last `semi-sync on` still stands. Without one, the reconciler adopts what it observes.
-            Durability::Unprotected { .. } => {}
-        }
-        let pair = cluster.primary.clone().zip(cluster.co_primary());
-        desired.pair = pair.map(|(primary, other)| [primary, other.server.clone()]);
-        desired
-    }
-
     /// Makes the result of an operator's finished operation the desired state.
     pub(super) fn adopt_operation_result(&mut self, operation: &Operation) {
-        if self.feature_level < DESIRED_STATE_LEVEL || operation.status != OperationStatus::Done {
+        if !ApplyRule::DesiredState.holds_at(self.feature_level) || operation.status != OperationStatus::Done
+        {
             return;
         }
         if let Some(cluster) = self.clusters.get_mut(&operation.cluster) {
             let mut desired = cluster.desired.clone();
             apply_operation_to_desired(&mut desired, cluster, operation);
-            if self.feature_level >= READINESS_LEVEL {
+            if ApplyRule::ManualStateRecorded.holds_at(self.feature_level) {
                 record_stopped_threads(&mut desired, operation);
                 record_ordinary_replicas(cluster, operation);
             }
@@ -119,16 +58,18 @@ impl State {
         for sibling in recovery.decision.iter().flat_map(|decision| &decision.siblings) {
             cluster.join_primary_side(&sibling.target.server);
         }
-        if self.feature_level >= DESIRED_STATE_LEVEL {
+        if ApplyRule::PrimaryRunRecorded.holds_at(self.feature_level) {
             cluster.starts.primary = Some(promoted_run(cluster));
         }
-        if let Some(run) = cluster.starts.primary.as_mut().filter(|_| self.feature_level >= RESUME_LEVEL)
+        if let Some(run) =
+            cluster.starts.primary.as_mut().filter(|_| ApplyRule::OpensLate.holds_at(self.feature_level))
             && recovery.decision.as_ref().is_some_and(Decision::lacks_ackers)
         {
-            run.mode = WriteMode::RestartedReadOnly;
+            run.mode = WriteMode::LeftReadOnly;
         }
         let epoch = cluster.epoch;
-        if self.feature_level >= READINESS_LEVEL && cluster.desired.read_only_in_epoch == epoch.checked_sub(1)
+        if ApplyRule::ReadOnlyInherited.holds_at(self.feature_level)
+            && cluster.desired.read_only_in_epoch == epoch.checked_sub(1)
         {
             // The promotion counts as a restart that has undone `quorate read-only on`.
             cluster.desired.read_only_in_epoch = Some(epoch);
@@ -225,7 +166,7 @@ fn record_stopped_threads(desired: &mut Desired, operation: &Operation) {
 
 /// Applies to `desired` what an operation requested. Automatic repairs, whose jobs are independent (`each`),
 /// request nothing.
-fn apply_operation_to_desired(desired: &mut Desired, cluster: &Cluster, operation: &Operation) {
+pub(crate) fn apply_operation_to_desired(desired: &mut Desired, cluster: &Cluster, operation: &Operation) {
     let jobs = || operation.stages.iter().flatten().filter(|_| !operation.each);
     for Job { server, kind } in jobs() {
         let JobKind::Tend { command, .. } = kind else { continue };
@@ -270,6 +211,7 @@ mod tests {
         plan::arrange::Plan,
         replicated::{Change, Command, Outcome},
         samples::{self, id},
+        structure::Durability,
     };
     use quorate_model::server::Flavor;
 
@@ -341,7 +283,7 @@ mod tests {
             run(&mut state, 1, ServerCommand::WaitForAcks { acks: 1 }, false);
             assert!(cluster(&state).desired.is_default(), "level 7 nodes must compute the same state");
             state.clusters.values_mut().for_each(|cluster| cluster.durability = durability.clone());
-            apply(&mut state, 0, Change::RaiseFeatureLevel { level: 8 });
+            apply(&mut state, 0, Change::RaiseLevel { level: 8, defaults: Vec::new() });
             let desired = &cluster(&state).desired;
             assert_eq!((desired.semi_sync, desired.ackers.len()), (goal, ackers), "{durability}");
         }
@@ -351,7 +293,7 @@ mod tests {
     fn an_old_read_only_command_does_not_bind_a_primary_that_is_writable_after_the_upgrade() {
         let mut state = state(7, Durability::Async);
         run(&mut state, 1, ServerCommand::ReadOnly { on: true }, false);
-        apply(&mut state, 0, Change::RaiseFeatureLevel { level: 8 });
+        apply(&mut state, 0, Change::RaiseLevel { level: 8, defaults: Vec::new() });
         let run = PrimaryRun { epoch: 1, started_at_s: 1, mode: WriteMode::Writable };
         state.record_primary_run(&cluster(&state).id.clone(), run).unwrap();
         assert_eq!(cluster(&state).desired.read_only_in_epoch, None);
@@ -361,7 +303,7 @@ mod tests {
     fn an_upgraded_group_gets_its_id_without_a_change_of_a_cluster() {
         let mut state = state(1, Durability::Async);
         let generation = cluster(&state).generation;
-        apply(&mut state, 0, Change::RaiseFeatureLevel { level: 8 });
+        apply(&mut state, 0, Change::RaiseLevel { level: 8, defaults: Vec::new() });
         assert!(state.group_id.is_some());
         assert_eq!(cluster(&state).generation, generation);
     }
@@ -375,13 +317,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_group_fails_over_on_stalled_commits_by_default() {
+    fn an_old_log_switches_the_failover_of_stalled_commits_off_unless_its_group_was_new() {
         for (level, age_ms, enabled) in [(1, 100, true), (1, 86_400_000, false), (7, 100, false)] {
             let mut state = state(level, Durability::Async);
             let first =
                 Change::Note { kind: EventKind::Group, cluster: None, server: None, text: "t".into() };
             apply(&mut state, 1_000, first);
-            apply(&mut state, 1_000 + age_ms, Change::RaiseFeatureLevel { level: 8 });
+            apply(&mut state, 1_000 + age_ms, Change::RaiseLevel { level: 8, defaults: Vec::new() });
             assert_eq!(
                 state.policy.failover_stalled_commits_ms > 0,
                 enabled,

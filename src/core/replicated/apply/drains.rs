@@ -3,11 +3,11 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
+    migrate::ApplyRule,
     refusal::Refusal,
     replicated::{
         EventKind, State,
         drain::{DRAINS_MAX, Drain, DrainFailure, DrainGoal, DrainPart, DrainStage, DrainUpdate, StartDrain},
-        state::RETURN_LEVEL,
     },
     structure::Suspension,
 };
@@ -159,7 +159,9 @@ impl State {
     /// Returns whether a drained server's rule, which expires at `until_ms`, was set by none of its drains.
     fn is_operators_rule(&self, server: &ServerId, until_ms: u64) -> bool {
         let by_drains: Vec<u64> = self.drains_of(server).filter_map(|part| part.until_ms).collect();
-        self.feature_level >= RETURN_LEVEL && !by_drains.is_empty() && !by_drains.contains(&until_ms)
+        ApplyRule::ReturnKeepsLaterRule.holds_at(self.feature_level)
+            && !by_drains.is_empty()
+            && !by_drains.contains(&until_ms)
     }
 
     /// A failed switchover or operation rolls itself back, and a switchover that has succeeded is not reversed.

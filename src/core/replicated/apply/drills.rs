@@ -3,6 +3,7 @@
 use super::{Applied, Context, members::unknown};
 use crate::{
     analysis::Class,
+    migrate::ApplyRule,
     refusal::{EPOCH, Refusal},
     replicated::{
         audit::EventKind,
@@ -11,7 +12,6 @@ use crate::{
             RunningDrill,
         },
         recovery::RecoveryKind,
-        state::READINESS_LEVEL,
         state::State,
     },
     structure::{Cluster, Switch},
@@ -34,8 +34,9 @@ impl State {
     /// Returns the suspension that refuses or stops a drill. Observe mode is none, because a drill is how an
     /// operator gains the trust to leave that mode.
     pub(crate) fn drill_suspension(&self, cluster: &Cluster) -> Option<Refusal> {
-        let allows =
-            |switch: &Switch| switch.enabled || switch.observe && self.feature_level >= READINESS_LEVEL;
+        let allows = |switch: &Switch| {
+            switch.enabled || switch.observe && ApplyRule::DrillsWhileObserving.holds_at(self.feature_level)
+        };
         self.suspension_refusal_unless(cluster, allows)
     }
 

@@ -5,7 +5,7 @@ use crate::{
     refusal::Refusal,
     replicated::{
         State, StepRecord,
-        loss::{COMPARE_STEP, FenceReading, Finding},
+        loss::{COMPARE_STEP, FenceReading, Finding, LossVerdict},
         recovery::StepResult,
     },
 };
@@ -15,7 +15,7 @@ impl State {
     /// Keeps the earliest reading, because the kills of one node's fence commit transactions that another then sees.
     pub(super) fn record_fence(&mut self, id: u64, reading: &FenceReading) -> Result<Applied, Refusal> {
         self.recoveries.get(&id).ok_or_else(|| unknown("recovery", &id.to_string()))?;
-        let kept = &mut self.records_mut().notes.entry(id).or_default().fence;
+        let kept = &mut self.recovery_notes.entry(id).or_default().fence;
         let is_later = |kept: &FenceReading| match reading.written.flavor() {
             Flavor::MySql => reading.written.contains(&kept.written),
             Flavor::MariaDb => kept.written == reading.written && reading.committed.contains(&kept.committed),
@@ -26,7 +26,7 @@ impl State {
         Ok(Applied::default())
     }
 
-    /// Adds the comparison to the recovery's steps. The first one stands, because a later one may follow a rebuild.
+    /// Records the verdict, and a step that describes it. The first one stands, because a later one may follow a rebuild.
     pub(super) fn record_comparison(
         &mut self,
         context: &Context<'_>,
@@ -34,35 +34,43 @@ impl State {
         finding: &Finding,
     ) -> Result<Applied, Refusal> {
         let recovery = self.recoveries.get_mut(&id).ok_or_else(|| unknown("recovery", &id.to_string()))?;
-        let Some(decision) = recovery.decision.as_ref().filter(|_| recovery.comparison().is_none()) else {
+        let Some(decision) = recovery.decision.as_ref().filter(|_| recovery.loss_verdict.is_none()) else {
             return Ok(Applied::default());
         };
         let is_known = !decision.lost.is_empty() && !recovery.relies_on_semi_sync();
-        let (result, outcome, missing) = match finding {
+        let (verdict, outcome, missing) = match finding {
             // The old primary no longer shows all that it has had.
             _ if decision.special.is_history_rewritten => return Ok(Applied::default()),
             Finding::Nothing | Finding::NothingProven if is_known => return Ok(Applied::default()),
             Finding::Nothing => {
-                (StepResult::Done, "done: the new primary has all its transactions".to_owned(), None)
+                (LossVerdict::NoneLost, "done: the new primary has all its transactions".to_owned(), None)
             }
             Finding::NothingProven if recovery.loss_doubt().is_none() && recovery.relies_on_semi_sync() => {
                 return Ok(Applied::default());
             }
             Finding::NothingProven => {
                 let outcome = "unknown: it has nothing more, but it does not sync every commit, or it has been restored";
-                (StepResult::Unknown, outcome.to_owned(), None)
+                (LossVerdict::Unknown, outcome.to_owned(), None)
             }
-            Finding::Unconfirmed(set) => {
-                (StepResult::Done, format!("done: it alone has {set}, which no client saw commit"), Some(set))
-            }
+            Finding::Unconfirmed(set) => (
+                LossVerdict::NoneLost,
+                format!("done: it alone has {set}, which no client saw commit"),
+                Some(set),
+            ),
             Finding::MayBeConfirmed(set) if recovery.relies_on_semi_sync() => (
-                StepResult::Unknown,
+                LossVerdict::Unknown,
                 format!("unknown: it alone has {set}, which clients may have seen commit"),
                 Some(set),
             ),
             Finding::MayBeConfirmed(set) => {
-                (StepResult::Failed, format!("failed: it alone has {set}"), Some(set))
+                (LossVerdict::Lost, format!("failed: it alone has {set}"), Some(set))
             }
+        };
+        recovery.loss_verdict = Some(verdict);
+        let result = match verdict {
+            LossVerdict::NoneLost => StepResult::Done,
+            LossVerdict::Lost => StepResult::Failed,
+            LossVerdict::Unknown => StepResult::Unknown,
         };
         recovery.steps.push(StepRecord {
             step: COMPARE_STEP.to_owned(),
@@ -75,7 +83,7 @@ impl State {
             result: Some(result),
         });
         if missing.is_some_and(|set| set.flavor() == recovery.old_primary.identity.flavor) {
-            self.records_mut().notes.entry(id).or_default().missing = missing.cloned();
+            self.recovery_notes.entry(id).or_default().missing = missing.cloned();
         }
         Ok(Applied::default())
     }

@@ -1,13 +1,10 @@
 //! Adds, changes and removes clusters and members.
 
 use super::{Applied, Context};
-use crate::replicated::state::RETURN_LEVEL;
 use crate::{
+    migrate::ApplyRule,
     refusal::{EPOCH, GENERATION, Refusal},
-    replicated::{
-        audit::EventKind,
-        state::{DESIRED_STATE_LEVEL, OWNERSHIP_MARKER_LEVEL, State},
-    },
+    replicated::{audit::EventKind, state::State},
     structure::{
         Cluster, Durability, Member, MemberState,
         desired::Desired,
@@ -58,7 +55,7 @@ impl State {
             primary: primary.clone(),
             members: members.iter().map(|m| (m.server.clone(), m.clone())).collect(),
             durability: durability.clone(),
-            desired: match self.feature_level >= DESIRED_STATE_LEVEL {
+            desired: match ApplyRule::DesiredState.holds_at(self.feature_level) {
                 true => Desired::from_recorded(durability),
                 false => Desired::default(),
             },
@@ -113,7 +110,7 @@ impl State {
 
     /// Updates the rejoin tasks of these members to their new identity and address.
     fn retarget_rejoin_tasks(&mut self, id: &ClusterId, members: &[Member]) {
-        if self.feature_level < OWNERSHIP_MARKER_LEVEL {
+        if !ApplyRule::TasksFollowMembers.holds_at(self.feature_level) {
             return;
         }
         self.update_rejoin_tasks(id, |task| {
@@ -256,7 +253,7 @@ impl State {
         }
         self.forget_reseeded(id, Some(server))?;
         // The primary counts the dead connection of a silent acker for many minutes.
-        let may_be_counted = self.feature_level >= RETURN_LEVEL
+        let may_be_counted = ApplyRule::ForgottenAckerStaysRetired.holds_at(self.feature_level)
             && self.cluster_mut(id)?.silent_retired().any(|member| member.server == *server);
         let cluster = self.cluster_mut(id)?;
         let Some(member) = cluster.members.remove(server) else {
@@ -276,7 +273,7 @@ impl State {
         self.rules.remove(server);
         self.tags.remove(server);
         self.confirmed.remove(server);
-        self.records_mut().forget(server);
+        self.forget_records_of(server);
         let address = member.address.to_string();
         let text = format!("removed {address} from the cluster");
         self.audit(context, EventKind::Forgotten, Some(id), Some(address), None, text);
@@ -302,15 +299,15 @@ impl State {
         self.cluster_tags.remove(id);
         self.cluster_policies.remove(id);
         self.drills.forget(id);
-        self.records_mut().problems.open.remove(id);
-        self.records_mut().outside.remove(id);
-        self.records_mut().returned.remove(id);
+        self.problem_history.open.remove(id);
+        self.outside_channels.remove(id);
+        self.returned_primaries.remove(id);
         for server in servers {
             self.downtimes.remove(&server);
             self.rules.remove(&server);
             self.tags.remove(&server);
             self.confirmed.remove(&server);
-            self.records_mut().forget(&server);
+            self.forget_records_of(&server);
         }
         self.audit(context, EventKind::Forgotten, Some(id), None, None, text);
         Ok(Applied::default())
@@ -402,7 +399,7 @@ impl State {
             let text = format!("{name} is quarantined: it may hold the transactions that {address} has lost");
             self.audit(context, EventKind::Quarantined, Some(id), Some(name), None, text);
         }
-        if self.feature_level >= DESIRED_STATE_LEVEL {
+        if ApplyRule::ConfirmationsRecorded.holds_at(self.feature_level) {
             self.confirmed.insert(server.clone(), context.index);
         }
         let accepted =

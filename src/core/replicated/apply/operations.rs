@@ -1,19 +1,16 @@
 //! Applies the commands that start, advance, roll back and finish an operation.
-//!
-//! Every event text here must start with `operation ID`, because `State::operation_of` parses it.
-//!
-//! Stored fields keep their released names: `status` is an operation's status, `description` its description, `kind`
-//! the kind of a job, `command` a server command and `back` the command that rolls it back.
 
 mod conflicts;
 
 use super::{Applied, Context, members::unknown};
+use crate::replicated::audit::EventSubject;
 use crate::{
     agreement::majority,
+    migrate::ApplyRule,
     refusal::{EPOCH, Refusal},
     replicated::{
         audit::EventKind,
-        command::{REPAIR_LEVEL, StartOperation},
+        command::StartOperation,
         index::RecordKind,
         operation::{Agreement, Job, JobKind, Operation, OperationStatus},
         recovery::{Revoked, StepRecord},
@@ -22,16 +19,15 @@ use crate::{
     step::ServerCommand,
     structure::{Cluster, Durability},
 };
-use crate::{
-    legacy::{OPERATION, SWITCHING_SEMI_SYNC},
-    replicated::audit::EventSubject,
-};
 use quorate_model::server::{ClusterId, ServerId};
 
 /// The maximum number of jobs in one operation.
 const JOBS_MAX: usize = 2_000;
 /// The maximum number of step records that are kept for one operation.
 const STEPS_KEPT: usize = 4_000;
+
+/// The reason in `Durability::Unprotected` during an operation. It is part of the state's hash, so it cannot be reworded.
+const SWITCHING_SEMI_SYNC: &str = "semi-sync is being switched on or off";
 
 impl State {
     pub(super) fn start_operation(
@@ -72,7 +68,7 @@ impl State {
         let agreed = start.agreed.iter().map(|agreed| self.check_agreement(cluster, agreed));
         let agreed = agreed.collect::<Result<String, Refusal>>()?;
         let (id, cluster_id) = (operation.id, operation.cluster.clone());
-        let text = format!("{OPERATION}{id} started: {}{agreed}", operation.description);
+        let text = format!("operation {id} started: {}{agreed}", operation.description);
         self.operations.insert(id, operation);
         self.indexes.add(RecordKind::Operation, &cluster_id, id);
         self.audit(context, EventKind::OperationStarted, Some(&cluster_id), None, None, text);
@@ -154,7 +150,7 @@ impl State {
         if operation.status == OperationStatus::Running {
             operation.status = OperationStatus::Undoing { why: why.to_owned() };
             let (cluster, text) =
-                (operation.cluster.clone(), format!("{OPERATION}{id} is being rolled back: {why}"));
+                (operation.cluster.clone(), format!("operation {id} is being rolled back: {why}"));
             self.audit(context, EventKind::OperationUndoing, Some(&cluster), None, None, text);
             self.set_event_subject(EventSubject::Operation(id));
         }
@@ -184,7 +180,7 @@ impl State {
             }
             OperationStatus::Undoing { why } if left.is_empty() => OperationStatus::Undone { why },
             OperationStatus::Undoing { why } => OperationStatus::Unfinished { why, left: left.to_vec() },
-            _ => return Err(Refusal::Invalid(format!("{OPERATION}{id} still has unfinished jobs"))),
+            _ => return Err(Refusal::Invalid(format!("operation {id} still has unfinished jobs"))),
         };
         let operation = self.active_operation_mut(context, id)?;
         operation.status = status;
@@ -214,18 +210,18 @@ impl State {
                     left.iter().map(|(s, state)| format!("{}: {state}", name(s))).collect();
                 match operation.each && operation.stage == operation.stages.len() {
                     true => {
-                        format!("{OPERATION}{id} ({description}) finished except for {}", left.join("; "))
+                        format!("operation {id} ({description}) finished except for {}", left.join("; "))
                     }
                     false => format!(
-                        "{OPERATION}{id} ({description}) was aborted ({why}); not rolled back: {}",
+                        "operation {id} ({description}) was aborted ({why}); not rolled back: {}",
                         left.join("; ")
                     ),
                 }
             }
             OperationStatus::Undone { why } => {
-                format!("{OPERATION}{id} ({description}) was rolled back: {why}")
+                format!("operation {id} ({description}) was rolled back: {why}")
             }
-            _ => format!("{OPERATION}{id} finished: {description}"),
+            _ => format!("operation {id} finished: {description}"),
         }
     }
 
@@ -271,7 +267,7 @@ impl State {
                     OperationStatus::Undoing { why: format!("interrupted by recovery {recovery_id}") };
             }
             texts.push((id, format!(
-                "{OPERATION}{id} ({description}) was interrupted and will be rolled back after the recovery"
+                "operation {id} ({description}) was interrupted and will be rolled back after the recovery"
             )));
             let jobs = operation.stages.iter().flatten();
             let of_primary =
@@ -310,7 +306,8 @@ impl State {
         let acknowledges = |job: &Job| {
             let on = |command: &ServerCommand| matches!(command, ServerCommand::Acknowledge { on: true, .. });
             let JobKind::Tend { command, back: rollback } = &job.kind else { return false };
-            self.feature_level >= REPAIR_LEVEL && (on(command) || rollback.as_ref().is_some_and(on))
+            ApplyRule::AckersRecordedFirst.holds_at(self.feature_level)
+                && (on(command) || rollback.as_ref().is_some_and(on))
         };
         let new_ackers = jobs().filter(|job| job.involves_source(primary) || acknowledges(job));
         let new_ackers = new_ackers.map(|job| job.server.clone());
@@ -347,11 +344,11 @@ impl State {
         match self.operations.get(&id) {
             None => Err(unknown("operation", &id.to_string())),
             Some(operation) if operation.status.ended() => Err(Refusal::Invalid(format!(
-                "{OPERATION}{id} has already ended: {}",
+                "operation {id} has already ended: {}",
                 operation.status.name()
             ))),
             Some(operation) if operation.owner.1 > context.command.term => {
-                Err(Refusal::Invalid(format!("{OPERATION}{id} belongs to the leader of a newer term")))
+                Err(Refusal::Invalid(format!("operation {id} belongs to the leader of a newer term")))
             }
             Some(operation) => Ok(operation),
         }

@@ -13,7 +13,7 @@ use crate::{
     structure::{Suspension, Switch},
 };
 use quorate_model::{
-    policy::{EnvironmentPolicy, Policy, PromotionRule, WholePolicy},
+    policy::{Policy, PromotionRule},
     server::{ClusterId, ServerId},
 };
 
@@ -220,7 +220,6 @@ impl State {
         context: &mut Context<'_>,
         version: u64,
         policy: &Policy,
-        environment: Option<&EnvironmentPolicy>,
     ) -> Result<Applied, Refusal> {
         if version != self.policy_version {
             return Err(Refusal::Outdated {
@@ -229,32 +228,25 @@ impl State {
                 now: self.policy_version,
             });
         }
-        let before = self.whole_policy();
-        let after = WholePolicy::new(policy.clone(), environment.unwrap_or(&before.environment).clone());
-        after.check().map_err(Refusal::Invalid)?;
+        policy.check().map_err(Refusal::Invalid)?;
         self.cluster_policies = self.cluster_policies_over(policy)?;
-        let changes = before.changes(&after).join(", ");
-        let is_new_pattern = before.environment.datacenter_pattern != after.environment.datacenter_pattern;
-        if environment.is_some() {
-            self.records_mut().policy = Some(after.environment);
-        }
+        let before = std::mem::replace(&mut self.policy, policy.clone());
         if policy.datacenter_query.is_none() {
             self.sites.clear();
         }
-        self.policy = policy.clone();
-        if is_new_pattern {
+        if before.datacenter_pattern != policy.datacenter_pattern {
             self.relocate_members();
         }
         self.policy_version += 1;
         for cluster in self.clusters.values_mut() {
             cluster.generation += 1;
         }
-        let text = match changes.as_str() {
+        let text = match before.changes(policy).join(", ").as_str() {
             "" => format!("policy version {}: no changes", self.policy_version),
-            _ => format!("policy version {}: {changes}", self.policy_version),
+            changes => format!("policy version {}: {changes}", self.policy_version),
         };
         self.audit(context, EventKind::Policy, None, None, None, text);
-        self.update_cursors(context, &before.failover.sinks);
+        self.update_cursors(context, &before.sinks);
         Ok(Applied::default())
     }
 }

@@ -18,7 +18,7 @@ impl State {
         let position =
             self.open_problems(id).iter().position(|open| (&open.server, open.code) == (server, *code));
         let (at_ms, wall_ms) = (self.log_time_ms.saturating_sub(*ago_ms), context.command.wall_ms);
-        let history = &mut self.indexes.records_mut().problems;
+        let history = &mut self.problem_history;
         let (address, lasted_ms) = match (transition, position, member) {
             (Transition::Began { text }, None, Some(member)) => {
                 history.open.entry(id.clone()).or_default().push(RecordedProblem {
@@ -65,7 +65,7 @@ impl State {
             problems.into_iter().take(KEPT_WITH_RECOVERY).cloned().collect();
         problems.sort_by_key(|problem| problem.began_ms);
         if !problems.is_empty() {
-            self.indexes.records_mut().notes.entry(recovery).or_default().problems = problems;
+            self.recovery_notes.entry(recovery).or_default().problems = problems;
         }
     }
 }

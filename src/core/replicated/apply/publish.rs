@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 
 use super::{Applied, Context, members::unknown};
 use crate::{
+    migrate::ApplyRule,
     refusal::Refusal,
     replicated::{
         audit::{AuditEntry, EventKind},
         command::DeliveryStatus,
-        state::{DESIRED_STATE_LEVEL, State},
+        state::State,
     },
 };
 use quorate_model::{
@@ -77,7 +78,7 @@ impl State {
             if !keeps_cursor {
                 self.cursors.insert(name.clone(), now);
             }
-            if self.feature_level >= DESIRED_STATE_LEVEL && before.get(name) != Some(sink) {
+            if ApplyRule::SinkProgress.holds_at(self.feature_level) && before.get(name) != Some(sink) {
                 // The failures were those of the old definition.
                 self.clear_failures(name, |_| true);
             }
@@ -93,7 +94,7 @@ impl State {
         id: Option<&ClusterId>,
         status: &DeliveryStatus,
     ) -> Result<Applied, Refusal> {
-        if self.feature_level >= DESIRED_STATE_LEVEL {
+        if ApplyRule::SinkProgress.holds_at(self.feature_level) {
             let definition = self.policy.sinks.get(sink).cloned().ok_or_else(|| unknown("sink", sink))?;
             self.record_delivery(context, (sink, &definition), event, id, status);
             return Ok(Applied::default());

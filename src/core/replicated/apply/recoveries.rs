@@ -6,6 +6,7 @@ use crate::replicated::audit::EventSubject;
 use crate::{
     agreement::DatedVerdict,
     analysis::{Code, Finding, Verdict},
+    migrate::ApplyRule,
     mutant::{self, Mutant, is_injected},
     refusal::{Refusal, format_seconds},
     replicated::{
@@ -13,7 +14,7 @@ use crate::{
         command::StartRecovery,
         index::RecordKind,
         recovery::{Decision, Ending, PassedOver, Phase, Recovery, RecoveryKind, StepRecord, Waiver},
-        state::{Cooldown, DESIRED_STATE_LEVEL, READINESS_LEVEL, RESUME_LEVEL, State},
+        state::{Cooldown, State},
     },
     structure::{
         Cluster, Durability, MemberState,
@@ -131,6 +132,7 @@ impl State {
             acknowledged: None,
             undo: None,
             supersedes: self.clusters[&start.cluster].active_recovery,
+            loss_verdict: None,
             passed_over: Vec::new(),
             voters: self.voters.keys().copied().collect(),
         };
@@ -213,7 +215,7 @@ impl State {
         why: &str,
         decision: &Decision,
     ) -> Result<Applied, Refusal> {
-        let may_change_ackers = self.feature_level >= RESUME_LEVEL;
+        let may_change_ackers = ApplyRule::AckersChosenAgain.holds_at(self.feature_level);
         let recovery = self.owned_mut(context, id)?;
         if recovery.phase != Phase::Decided
             || recovery.undo.is_some()
@@ -273,8 +275,10 @@ impl State {
         recovery.decision = Some(decision.clone());
         let waives_semi_sync = recovery.semi_sync.is_some() && recovery.waived.contains(&Waiver::Loss);
         let cluster = recovery.cluster.clone();
-        if let Some(cluster) =
-            self.clusters.get_mut(&cluster).filter(|_| self.feature_level >= DESIRED_STATE_LEVEL)
+        if let Some(cluster) = self
+            .clusters
+            .get_mut(&cluster)
+            .filter(|_| ApplyRule::DecisionRecordsAckers.holds_at(self.feature_level))
         {
             // A replica on which a switchover enables semi-sync acknowledges the old primary's commits after
             // a rollback.
@@ -332,11 +336,11 @@ impl State {
         let (epoch, semi_sync) = (recovery.epoch, recovery.semi_sync.is_some());
         let durability = durability_of(recovery, &decision);
         let loss = recovery.loss_summary().unwrap_or_default();
-        let opens_late = decision.lacks_ackers() && self.feature_level >= RESUME_LEVEL;
+        let opens_late = decision.lacks_ackers() && ApplyRule::OpensLate.holds_at(self.feature_level);
         let new = decision.candidate.clone();
         self.restart_rejoins(&cluster_id);
         self.record_demotion(&cluster_id, &old.server);
-        let stays_read_only = self.feature_level >= READINESS_LEVEL
+        let stays_read_only = ApplyRule::ReadOnlyInherited.holds_at(self.feature_level)
             && self.clusters.get(&cluster_id).is_some_and(Cluster::is_read_only_by_request);
         let cluster = self.cluster_mut(&cluster_id)?;
         cluster.primary = Some(new.server.clone());

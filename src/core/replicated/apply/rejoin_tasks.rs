@@ -3,23 +3,16 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
+    migrate::ApplyRule,
     mutant::{Mutant, is_injected},
     refusal::{EPOCH, Refusal},
-    replicated::{
-        Ending,
-        audit::EventKind,
-        index::RecordKind,
-        state::{DESIRED_STATE_LEVEL, RESUME_LEVEL, State},
-    },
+    replicated::{Ending, audit::EventKind, index::RecordKind, state::State},
     structure::{
         Durability, MemberState, Target,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage, quarantine_text},
     },
 };
 use quorate_model::server::{ClusterId, ServerId};
-
-/// The feature level from which on a server's downtime ends when it becomes the primary.
-const DOWNTIME_ENDS_LEVEL: u32 = 2;
 
 impl State {
     /// Creates a rejoin task for a server, or returns its existing one. It is refused for the primary, during
@@ -142,8 +135,9 @@ impl State {
         let task = task.clone();
         let has_failed =
             self.recoveries.get(&task.recovery).is_some_and(|r| r.ending == Some(Ending::Failed));
-        let is_failed_candidate =
-            task.cause == RejoinCause::Replaced && has_failed && self.feature_level >= RESUME_LEVEL;
+        let is_failed_candidate = task.cause == RejoinCause::Replaced
+            && has_failed
+            && ApplyRule::UnfinishedPromotions.holds_at(self.feature_level);
         let (kind, mut text) = stage_event(&task, is_failed_candidate);
         let decision = self.recoveries.get(&task.recovery).and_then(|recovery| recovery.decision.as_ref());
         if *stage == RejoinTaskStage::Rejoining && decision.is_some_and(|d| d.special.by_position.is_some()) {
@@ -163,7 +157,7 @@ impl State {
     /// not prevent a later failover of the primary; an operator who wants that sets a new one.
     pub(super) fn end_downtime(&mut self, context: &mut Context<'_>, cluster: &ClusterId, primary: &Target) {
         // The first release kept the downtime, and the same log must produce the same state.
-        if self.feature_level < DOWNTIME_ENDS_LEVEL {
+        if !ApplyRule::PromotionEndsDowntime.holds_at(self.feature_level) {
             return;
         }
         if let Some(downtime) = self.downtimes.remove(&primary.server) {
@@ -189,7 +183,9 @@ impl State {
     /// Returns the servers that are being pointed at the primary. A list of ackers that was computed earlier
     /// must not drop them.
     pub(super) fn rejoining(&self, cluster: &ClusterId) -> Vec<ServerId> {
-        let tasks = self.rejoin_tasks_of(cluster).filter(|_| self.feature_level >= DESIRED_STATE_LEVEL);
+        let tasks = self
+            .rejoin_tasks_of(cluster)
+            .filter(|_| ApplyRule::RejoiningAckersKept.holds_at(self.feature_level));
         let rejoining = tasks.filter(|task| task.stage == RejoinTaskStage::Rejoining);
         rejoining.map(|task| task.target.server.clone()).collect()
     }
@@ -219,7 +215,9 @@ impl State {
         if *stage == RejoinTaskStage::Rejoined {
             // A primary that had lost transactions rejoins a holder only after it has got them back.
             let own = cluster.rewinds.get(&task.target.server).zip(cluster.primary.as_ref());
-            match self.feature_level >= RESUME_LEVEL && own.is_some_and(|(it, to)| it.holders.contains(to)) {
+            match ApplyRule::RewoundServerAdoptsHistory.holds_at(self.feature_level)
+                && own.is_some_and(|(it, to)| it.holders.contains(to))
+            {
                 true => cluster.adopt_primary_history(&task.target.server),
                 false => cluster.join_primary_side(&task.target.server),
             }

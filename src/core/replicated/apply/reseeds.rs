@@ -3,15 +3,15 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
+    migrate::ApplyRule,
     refusal::{Refusal, format_seconds},
     replicated::{
         EventKind, Job, JobKind, State,
         command::StartOperation,
         reseed::{
-            CopyAttempt, CopyStart, PriorRole, Reseed, ReseedEnding, ReseedStage, ReseedUpdate, SavedFile,
-            StartReseed, automatic::Automatic,
+            CopyAttempt, CopyReport, CopyStart, PriorRole, Reseed, ReseedEnding, ReseedStage, ReseedUpdate,
+            SavedFile, StartReseed, automatic::Automatic,
         },
-        state::{READINESS_LEVEL, RESUME_LEVEL},
     },
     step::ServerCommand,
     structure::{
@@ -50,7 +50,7 @@ impl State {
         if is_acker {
             self.check_other_ackers(cluster, &start.member)?;
         }
-        let is_resume_level = self.feature_level >= RESUME_LEVEL;
+        let is_resume_level = ApplyRule::RecipientStaysInService.holds_at(self.feature_level);
         let stays_in_service = (is_acker || is_resume_level)
             && known.is_some_and(|m| m.is_in_service() && m.identity == start.member.identity);
         let is_plain_replica = known.is_some_and(|member| {
@@ -76,7 +76,8 @@ impl State {
             attempts: Vec::new(),
             progress: CopyProgress::default(),
             is_incomplete,
-            prior_role: (!is_incomplete && self.feature_level >= READINESS_LEVEL).then_some(role),
+            prior_role: (!is_incomplete && ApplyRule::PriorRoleRecorded.holds_at(self.feature_level))
+                .then_some(role),
             automatic,
             cancelled_by: None,
             ending: None,
@@ -163,7 +164,11 @@ impl State {
             ReseedUpdate::BeginCopy(start) => Some(begin_copy(context, &mut reseed, start)),
             ReseedUpdate::Progress { progress, message, .. } => {
                 (reseed.progress, reseed.message) = (*progress, message.clone());
-                reseed.attempts.last_mut().into_iter().for_each(|last| last.reported_index = context.index);
+                reseed
+                    .attempts
+                    .last_mut()
+                    .into_iter()
+                    .for_each(|last| last.last_report = CopyReport::Progress(context.index));
                 None
             }
             ReseedUpdate::CopyFailed { why, is_permanent, .. } => {
@@ -341,7 +346,8 @@ impl State {
             format!("{address} has incomplete data and stays out of service; {again}")
         } else if reseed.stage == ReseedStage::LeavingSemiSync {
             format!("{address} keeps its data and stays in service")
-        } else if (reseed.stage == ReseedStage::Copying || self.feature_level >= RESUME_LEVEL)
+        } else if (reseed.stage == ReseedStage::Copying
+            || ApplyRule::RecipientStaysInService.holds_at(self.feature_level))
             && reseed.prior_role == Some(PriorRole::PlainReplica)
             && reseed.errant.is_empty()
         {
@@ -499,7 +505,7 @@ fn begin_copy(context: &Context<'_>, reseed: &mut Reseed, start: &CopyStart) -> 
         token: context.index,
         node: context.command.node,
         start: start.clone(),
-        reported_index: context.index,
+        last_report: CopyReport::Progress(context.index),
         failure: None,
     });
     let attempt = match reseed.attempts.len() {

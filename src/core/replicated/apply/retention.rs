@@ -2,10 +2,8 @@
 
 use super::Context;
 use crate::{
-    replicated::{
-        Ending, EventKind, Recovery, State,
-        state::{Cooldown, FLEET_LEVEL, RESUME_LEVEL},
-    },
+    migrate::ApplyRule,
+    replicated::{Ending, EventKind, Recovery, State, state::Cooldown},
     structure::Cluster,
 };
 use quorate_model::server::ClusterId;
@@ -68,7 +66,7 @@ impl State {
         while self.audit.len() as u64 > self.policy.audit_keep {
             self.audit.pop_front();
         }
-        let problem_events = &mut self.indexes.records_mut().problems.events;
+        let problem_events = &mut self.problem_history.events;
         problem_events.drain(..problem_events.len().saturating_sub(self.policy.audit_keep as usize));
         let count = |state: &Self| state.operations.len() + state.recoveries.len() + state.cooldowns.len();
         let (before, keep) = (count(self), self.policy.recoveries_keep as usize);
@@ -94,7 +92,7 @@ impl State {
         if self.recoveries.len() <= keep {
             return;
         }
-        let last = match self.feature_level >= FLEET_LEVEL {
+        let last = match ApplyRule::RetentionByCluster.holds_at(self.feature_level) {
             true => self.recoveries.keys().nth_back(keep).copied().unwrap_or(0),
             false => u64::MAX,
         };
@@ -108,7 +106,7 @@ impl State {
                 && let Some(recovery) = self.recoveries.remove(&id)
             {
                 self.cooldowns.remove(&id);
-                self.indexes.records_mut().notes.remove(&id);
+                self.recovery_notes.remove(&id);
                 self.indexes.touch(&recovery.cluster);
             }
         }
@@ -118,7 +116,7 @@ impl State {
     /// that ended in a cluster. One that has failed under the current primary says who may have later writes.
     fn is_needed(&self, recovery: &Recovery) -> bool {
         let cooldown = self.cooldowns.get(&recovery.id);
-        if self.feature_level < FLEET_LEVEL {
+        if !ApplyRule::RetentionByCluster.holds_at(self.feature_level) {
             return recovery.running() || cooldown.is_some();
         }
         let last_ended = self.recoveries_of(&recovery.cluster).rfind(|other| !other.running());
@@ -128,7 +126,7 @@ impl State {
         recovery.running()
             || cooldown.is_some_and(|cooldown| cooldown.lifted.is_none())
             || is_last && self.clusters.contains_key(&recovery.cluster)
-            || self.feature_level >= RESUME_LEVEL
+            || ApplyRule::UnfinishedPromotions.holds_at(self.feature_level)
                 && self.clusters.get(&recovery.cluster).is_some_and(has_failed_in_epoch)
     }
 

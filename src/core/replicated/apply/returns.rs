@@ -22,7 +22,7 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let (mut replicas, members) = (replicas.clone(), &self.cluster_mut(cluster)?.members);
         replicas.retain(|server, _| members.contains_key(server));
-        self.records_mut().replicas.extend(replicas);
+        self.replica_records.extend(replicas);
         Ok(Applied::default())
     }
 
@@ -35,7 +35,7 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let member = self.cluster_mut(cluster)?.members.get(server);
         let address = member.ok_or_else(|| unknown("server", &server.0))?.address.to_string();
-        let limits = &mut self.records_mut().raised_limits;
+        let limits = &mut self.raised_limits;
         let text = match raised {
             Some(raised) => {
                 limits.insert(server.clone(), raised);
@@ -67,7 +67,7 @@ impl State {
         }
         let is_primary = cluster.primary.as_ref() == Some(server);
         let member = cluster.members.get(server).ok_or_else(|| unknown("server", &server.0))?.clone();
-        let records = &mut self.records_mut().replicas;
+        let records = &mut self.replica_records;
         let Some(record) = records.get_mut(server).filter(|it| it.lazy_redo_in == Some(started_at_s)) else {
             return Ok(Applied::default());
         };
@@ -105,7 +105,7 @@ impl State {
         if self.replica_record(server).lazy_redo_in.is_none() {
             return false;
         }
-        self.records_mut().replicas.get_mut(server).is_some_and(|record| {
+        self.replica_records.get_mut(server).is_some_and(|record| {
             (record.lazy_redo_in, record.lazy_binlog) = (None, None);
             std::mem::take(&mut record.has_crashed)
         })
@@ -120,7 +120,7 @@ impl State {
         if returned.epoch != now {
             return Err(Refusal::Outdated { what: EPOCH.into(), then: returned.epoch, now });
         }
-        self.records_mut().returned.insert(id.clone(), returned.clone());
+        self.returned_primaries.insert(id.clone(), returned.clone());
         Ok(Applied::default())
     }
 }

@@ -77,10 +77,8 @@ impl State {
             Change::SetRecoveries { cluster: None, .. }
             | Change::ObserveRecoveries { cluster: None, .. }
             | Change::SetPolicy { .. }
-            | Change::SetWholePolicy { .. }
-            | Change::RaiseFeatureLevel { .. }
-            | Change::FinishUpgrade { .. }
-            | Change::RequireLevel { .. } => {
+            | Change::SetPartOfPolicy { .. }
+            | Change::RaiseLevel { .. } => {
                 self.indexes.touch_all();
                 None
             }

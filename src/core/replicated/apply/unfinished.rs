@@ -2,7 +2,8 @@
 
 use super::Context;
 use crate::{
-    replicated::{Ending, State, state::RESUME_LEVEL},
+    migrate::ApplyRule,
+    replicated::{Ending, State},
     structure::{
         Member, MemberState,
         rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
@@ -24,14 +25,16 @@ impl State {
 
     /// Notes that the primary of a cluster is writable, so that it may have later writes than any failed candidate.
     pub(super) fn record_reopening(&mut self, id: &ClusterId) {
-        let Some(cluster) = self.clusters.get(id).filter(|_| self.feature_level >= RESUME_LEVEL) else {
+        let Some(cluster) =
+            self.clusters.get(id).filter(|_| ApplyRule::UnfinishedPromotions.holds_at(self.feature_level))
+        else {
             return;
         };
         let failed: Vec<u64> = self.failed_promotions(cluster).map(|(recovery, _)| recovery.id).collect();
-        let reopened = &mut self.indexes.records_mut().reopened;
+        let reopened = &mut self.reopened_failures;
         reopened.retain(|id| self.recoveries.contains_key(id));
         reopened.extend(failed);
-        self.indexes.records_mut().returned.remove(id);
+        self.returned_primaries.remove(id);
     }
 
     /// Notes that a failed recovery has pointed all of its ackers back, which it does only if they have acknowledged
@@ -42,8 +45,8 @@ impl State {
             failed.and_then(|failed| failed.decision.as_ref()).map_or(&[][..], |decision| &decision.ackers);
         let are_back =
             !ackers.is_empty() && ackers.iter().all(|acker| repointed.contains(&acker.target.server));
-        if are_back && self.feature_level >= RESUME_LEVEL {
-            let unconfirmed = &mut self.indexes.records_mut().unconfirmed;
+        if are_back && ApplyRule::UnfinishedPromotions.holds_at(self.feature_level) {
+            let unconfirmed = &mut self.unconfirmed_failures;
             unconfirmed.retain(|id| self.recoveries.contains_key(id));
             unconfirmed.insert(id);
         }
@@ -76,10 +79,14 @@ impl State {
         }
         // From now on the primary is read-only because of this recovery, as after a restart, and not by an
         // operator's decision.
-        if let Some(run) = cluster.starts.primary.as_mut().filter(|_| self.feature_level >= RESUME_LEVEL)
+        if let Some(run) = cluster
+            .starts
+            .primary
+            .as_mut()
+            .filter(|_| ApplyRule::UnfinishedPromotions.holds_at(self.feature_level))
             && run.mode == WriteMode::Writable
         {
-            run.mode = WriteMode::RestartedReadOnly;
+            run.mode = WriteMode::LeftReadOnly;
         }
         if let Some(member) = cluster.members.get_mut(&candidate.server) {
             member.state = MemberState::Replaced;

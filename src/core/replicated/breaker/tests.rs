@@ -108,7 +108,7 @@ fn the_default_limit_grows_with_the_fleet_and_a_chosen_one_does_not() {
     let rows: [Row; 6] = [
         (40, |_| {}, 5),
         (300, |_| {}, 30),
-        (300, |state| state.feature_level = samples::older_level(FLEET_LEVEL - 1), 5),
+        (300, |state| state.feature_level = samples::older_level(8), 5),
         (300, |state| state.policy.breaker_recoveries = 7, 7),
         (300, |state| state.policy.breaker_percent = Some(0), 5),
         (300, |state| (state.policy.breaker_recoveries, state.policy.breaker_percent) = (7, Some(5)), 15),

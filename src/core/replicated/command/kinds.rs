@@ -1,11 +1,7 @@
-//! Properties of each kind of change: its feature level, whether it starts work on servers, and its name.
+//! Properties of each kind of change: its name, its feature level, and whether it starts work on servers.
 
-use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
-use crate::replicated::state::{
-    DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, READINESS_LEVEL, RESEED_LEVEL,
-    RESUME_LEVEL, RETURN_LEVEL, SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
-};
-use crate::replicated::{audit::EventSubject, reseed::ReseedUpdate};
+use super::Change;
+use crate::{migrate::OLDEST_LEVEL, replicated::audit::EventSubject};
 use quorate_model::policy::Policy;
 
 pub(crate) fn supported_level<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
@@ -16,120 +12,20 @@ pub(crate) fn supported_level<'de, D: serde::Deserializer<'de>>(deserializer: D)
     }
 }
 
-impl Change {
-    /// Returns the change that raises the feature level to `level`.
-    pub fn raise_level_to(level: u32) -> Self {
-        match level {
-            READINESS_LEVEL.. => Self::RequireLevel { level },
-            DESIRED_STATE_LEVEL.. => Self::FinishUpgrade { level },
-            _ => Self::RaiseFeatureLevel { level },
-        }
-    }
+/// Returns the feature level that setting these policy keys needs.
+fn level_of_keys(keys: impl IntoIterator<Item = impl AsRef<str>>) -> u32 {
+    keys.into_iter().filter_map(|name| Policy::key(name.as_ref())?.level).fold(OLDEST_LEVEL, u32::max)
+}
 
-    /// Adds the subject to a `Note`, if the group's feature level can store it.
+impl Change {
+    /// Adds the subject to a `Note`.
     #[must_use]
-    pub fn about(self, subject: EventSubject, feature_level: u32) -> Self {
+    pub fn about(self, subject: EventSubject) -> Self {
         match self {
-            Self::Note { kind, cluster, server, text } if feature_level >= READINESS_LEVEL => {
+            Self::Note { kind, cluster, server, text } => {
                 Self::NoteAbout { kind, subject, cluster, server, text }
             }
             other => other,
-        }
-    }
-
-    /// Returns the feature level that introduced the change. It may be proposed only once every voter
-    /// supports that level, because a node stops when it meets an unknown command.
-    #[deny(clippy::wildcard_enum_match_arm)]
-    pub fn level(&self) -> u32 {
-        match self {
-            Self::SetPolicy { policy, .. } => policy.level(),
-            Self::TakeBack { .. } => TAKE_BACK_LEVEL,
-            Self::RecordRefusal { .. } | Self::LiftBackoff { .. } => READINESS_LEVEL,
-            Self::CreateRejoinTask { .. } => 2,
-            Self::RecordTold { .. } => SINKS_LEVEL,
-            Self::StartOperation(start) => start.level(),
-            Self::RecordSites { .. } => SITES_LEVEL,
-            Self::SetClusterPolicy { overrides, .. } => {
-                overrides.keys().map(|key| Policy::level_of_key(key)).fold(DESIRED_STATE_LEVEL, u32::max)
-            }
-            Self::SetDesired { .. }
-            | Self::RecordStarts { .. }
-            | Self::LockServer { .. }
-            | Self::UnlockServer { .. }
-            | Self::RecordPrimaryRun { .. } => DESIRED_STATE_LEVEL,
-            Self::RecordOutage { .. } => FLEET_LEVEL,
-            Self::UpdateReseed { update, .. } if matches!(**update, ReseedUpdate::CopyRefused { .. }) => {
-                READINESS_LEVEL
-            }
-            Self::RecordDrill { .. } | Self::StartReseed(_) | Self::UpdateReseed { .. } => RESEED_LEVEL,
-            Self::RetireAcker { .. }
-            | Self::EndRetirement { .. }
-            | Self::RecordDuplicate { .. }
-            | Self::RecordRewind { .. }
-            | Self::RecordLateWrites { .. }
-            | Self::RecordJunction { .. }
-            | Self::SetCredentials { .. }
-            | Self::AdoptWithCredentials { .. }
-            | Self::ReplacePrimary { .. }
-            | Self::NoteAbout { .. }
-            | Self::StartDrain(_)
-            | Self::UpdateDrain { .. }
-            | Self::RecordUnconfirmed(_)
-            | Self::StartAutomaticReseed(_)
-            | Self::RecordUnprotectedWrites { .. } => READINESS_LEVEL,
-            Self::SetWholePolicy { policy, .. } => policy.level(),
-            Self::DeclarePrimary { .. }
-            | Self::SettleSessions { .. }
-            | Self::RecordProblems { .. }
-            | Self::RecordFence { .. }
-            | Self::RecordComparison { .. }
-            | Self::RecordChannels { .. }
-            | Self::RecordGap { .. }
-            | Self::RecordOutside { .. } => RESUME_LEVEL,
-            Self::RecordReplicas { .. }
-            | Self::RecordRaisedLimit { .. }
-            | Self::RecordReturnedPrimary { .. }
-            | Self::RecordRunEnd { .. } => RETURN_LEVEL,
-            Self::SetTag { .. } => TAGS_LEVEL,
-            Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
-                OBSERVE_LEVEL
-            }
-            Self::AdvanceOperation { .. } | Self::UndoOperation { .. } | Self::FinishOperation { .. } => {
-                OPERATIONS_LEVEL
-            }
-            // The proposer has asked every voter whether it supports the new level.
-            Self::FinishUpgrade { .. } | Self::RequireLevel { .. } => FIRST_FEATURE_LEVEL,
-            // These are the commands of the first release.
-            Self::AdoptCluster { .. }
-            | Self::UpdateMembers { .. }
-            | Self::SetPrimary { .. }
-            | Self::FollowPrimary { .. }
-            | Self::ForgetServer { .. }
-            | Self::ForgetCluster { .. }
-            | Self::SetAlias { .. }
-            | Self::SetDurability { .. }
-            | Self::ReportVerdict { .. }
-            | Self::StartRecovery(_)
-            | Self::StartCanary(_)
-            | Self::SettleCanary { .. }
-            | Self::TakeOver { .. }
-            | Self::DecidePromotion { .. }
-            | Self::NextCandidate { .. }
-            | Self::BeginUndo { .. }
-            | Self::RecordIntent { .. }
-            | Self::Publish { .. }
-            | Self::RecordSteps { .. }
-            | Self::FinishRecovery { .. }
-            | Self::AdvanceRejoinTask { .. }
-            | Self::Acknowledge { .. }
-            | Self::SetRecoveries { .. }
-            | Self::SetDowntime { .. }
-            | Self::SetMaintenance { .. }
-            | Self::SetPromotionRule { .. }
-            | Self::ConfirmMember { .. }
-            | Self::Note { .. }
-            | Self::Tick
-            | Self::RaiseFeatureLevel { .. } => FIRST_FEATURE_LEVEL,
         }
     }
 
@@ -151,90 +47,104 @@ impl Change {
 
     /// Returns a short name for log lines.
     pub fn name(&self) -> &'static str {
+        self.name_and_level().0
+    }
+
+    /// Returns the feature level that the group needs for the change, because a node stops at an unknown command.
+    pub fn level(&self) -> u32 {
+        self.name_and_level().1
+    }
+
+    fn name_and_level(&self) -> (&'static str, u32) {
         match self {
-            Self::AdoptCluster { .. } => "adopt_cluster",
-            Self::UpdateMembers { .. } => "update_members",
-            Self::SetPrimary { .. } => "set_primary",
-            Self::FollowPrimary { .. } => "follow_primary",
-            Self::ForgetServer { .. } => "forget_server",
-            Self::ForgetCluster { .. } => "forget_cluster",
-            Self::SetAlias { .. } => "set_alias",
-            Self::SetDurability { .. } => "set_durability",
-            Self::ReportVerdict { .. } => "report_verdict",
-            Self::StartRecovery(_) => "start_recovery",
-            Self::StartCanary(_) => "call_witness",
-            Self::SettleCanary { .. } => "settle_witness",
-            Self::TakeOver { .. } => "take_over",
-            Self::DecidePromotion { .. } => "decide_promotion",
-            Self::NextCandidate { .. } => "next_candidate",
-            Self::BeginUndo { .. } => "begin_undo",
-            Self::RecordRefusal { .. } => "record_refusal",
-            Self::LiftBackoff { .. } => "lift_backoff",
-            Self::RecordIntent { .. } => "record_intent",
-            Self::TakeBack { .. } => "take_back",
-            Self::Publish { .. } => "publish",
-            Self::RecordSteps { .. } => "record_steps",
-            Self::FinishRecovery { .. } => "finish_recovery",
-            Self::StartOperation(_) => "start_operation",
-            Self::AdvanceOperation { .. } => "advance_operation",
-            Self::UndoOperation { .. } => "undo_operation",
-            Self::FinishOperation { .. } => "finish_operation",
-            Self::CreateRejoinTask { .. } => "issue_order",
-            Self::AdvanceRejoinTask { .. } => "advance_order",
-            Self::Acknowledge { .. } => "acknowledge",
-            Self::SetRecoveries { .. } => "set_recoveries",
-            Self::ObserveRecoveries { .. } => "observe_recoveries",
-            Self::RecordObservation(_) => "record_observation",
-            Self::EndObservation { .. } => "end_observation",
-            Self::SetDowntime { .. } => "set_downtime",
-            Self::SetMaintenance { .. } => "set_maintenance",
-            Self::SetPromotionRule { .. } => "set_promotion_rule",
-            Self::SetTag { .. } => "set_tag",
-            Self::SetPolicy { .. } | Self::SetWholePolicy { .. } => "set_policy",
-            Self::ConfirmMember { .. } => "confirm_member",
-            Self::RecordSites { .. } => "record_sites",
-            Self::Note { .. } => "note",
-            Self::RecordTold { .. } => "record_told",
-            Self::SetClusterPolicy { .. } => "set_cluster_policy",
-            Self::SetDesired { .. } => "set_desired",
-            Self::RecordStarts { .. } => "record_starts",
-            Self::RecordPrimaryRun { .. } => "record_primary_run",
-            Self::LockServer { .. } => "lock_server",
-            Self::UnlockServer { .. } => "unlock_server",
-            Self::RecordOutage { .. } => "record_outage",
-            Self::RecordDrill { .. } => "record_drill",
-            Self::StartReseed(_) => "start_reseed",
-            Self::UpdateReseed { .. } => "update_reseed",
-            Self::RetireAcker { .. } => "retire_acker",
-            Self::EndRetirement { .. } => "end_retirement",
-            Self::RecordDuplicate { .. } => "record_duplicate",
-            Self::RecordUnprotectedWrites { .. } => "record_unprotected_writes",
-            Self::RecordUnconfirmed(_) => "record_unconfirmed",
-            Self::StartAutomaticReseed(_) => "start_automatic_reseed",
-            Self::RecordRewind { .. } => "record_rewind",
-            Self::RecordLateWrites { .. } => "record_late_writes",
-            Self::RecordJunction { .. } => "record_junction",
-            Self::SetCredentials { .. } => "set_credentials",
-            Self::AdoptWithCredentials { .. } => "adopt_with_credentials",
-            Self::ReplacePrimary { .. } => "replace_primary",
-            Self::NoteAbout { .. } => "note_about",
-            Self::StartDrain(_) => "start_drain",
-            Self::UpdateDrain { .. } => "update_drain",
-            Self::DeclarePrimary { .. } => "declare_primary",
-            Self::SettleSessions { .. } => "settle_sessions",
-            Self::RecordProblems { .. } => "record_problems",
-            Self::RecordFence { .. } => "record_fence",
-            Self::RecordComparison { .. } => "record_comparison",
-            Self::RecordChannels { .. } => "record_channels",
-            Self::RecordGap { .. } => "record_gap",
-            Self::RecordOutside { .. } => "record_outside",
-            Self::RecordReplicas { .. } => "record_replicas",
-            Self::RecordRaisedLimit { .. } => "record_raised_limit",
-            Self::RecordReturnedPrimary { .. } => "record_returned_primary",
-            Self::RecordRunEnd { .. } => "record_run_end",
-            Self::Tick => "tick",
-            Self::RaiseFeatureLevel { .. } => "raise_feature_level",
-            Self::FinishUpgrade { .. } | Self::RequireLevel { .. } => "finish_upgrade",
+            Self::AdoptCluster { .. } => ("adopt_cluster", OLDEST_LEVEL),
+            Self::UpdateMembers { .. } => ("update_members", OLDEST_LEVEL),
+            Self::SetPrimary { .. } => ("set_primary", OLDEST_LEVEL),
+            Self::FollowPrimary { .. } => ("follow_primary", OLDEST_LEVEL),
+            Self::ForgetServer { .. } => ("forget_server", OLDEST_LEVEL),
+            Self::ForgetCluster { .. } => ("forget_cluster", OLDEST_LEVEL),
+            Self::SetAlias { .. } => ("set_alias", OLDEST_LEVEL),
+            Self::SetDurability { .. } => ("set_durability", OLDEST_LEVEL),
+            Self::ReportVerdict { .. } => ("report_verdict", OLDEST_LEVEL),
+            Self::StartRecovery(_) => ("start_recovery", OLDEST_LEVEL),
+            Self::StartCanary(_) => ("call_witness", OLDEST_LEVEL),
+            Self::SettleCanary { .. } => ("settle_witness", OLDEST_LEVEL),
+            Self::TakeOver { .. } => ("take_over", OLDEST_LEVEL),
+            Self::DecidePromotion { .. } => ("decide_promotion", OLDEST_LEVEL),
+            Self::NextCandidate { .. } => ("next_candidate", OLDEST_LEVEL),
+            Self::BeginUndo { .. } => ("begin_undo", OLDEST_LEVEL),
+            Self::RecordRefusal { .. } => ("record_refusal", OLDEST_LEVEL),
+            Self::LiftBackoff { .. } => ("lift_backoff", OLDEST_LEVEL),
+            Self::RecordIntent { .. } => ("record_intent", OLDEST_LEVEL),
+            Self::TakeBack { .. } => ("take_back", OLDEST_LEVEL),
+            Self::Publish { .. } => ("publish", OLDEST_LEVEL),
+            Self::RecordSteps { .. } => ("record_steps", OLDEST_LEVEL),
+            Self::FinishRecovery { .. } => ("finish_recovery", OLDEST_LEVEL),
+            Self::StartOperation(_) => ("start_operation", OLDEST_LEVEL),
+            Self::AdvanceOperation { .. } => ("advance_operation", OLDEST_LEVEL),
+            Self::UndoOperation { .. } => ("undo_operation", OLDEST_LEVEL),
+            Self::FinishOperation { .. } => ("finish_operation", OLDEST_LEVEL),
+            Self::CreateRejoinTask { .. } => ("issue_order", OLDEST_LEVEL),
+            Self::AdvanceRejoinTask { .. } => ("advance_order", OLDEST_LEVEL),
+            Self::Acknowledge { .. } => ("acknowledge", OLDEST_LEVEL),
+            Self::SetRecoveries { .. } => ("set_recoveries", OLDEST_LEVEL),
+            Self::ObserveRecoveries { .. } => ("observe_recoveries", OLDEST_LEVEL),
+            Self::RecordObservation(_) => ("record_observation", OLDEST_LEVEL),
+            Self::EndObservation { .. } => ("end_observation", OLDEST_LEVEL),
+            Self::SetDowntime { .. } => ("set_downtime", OLDEST_LEVEL),
+            Self::SetMaintenance { .. } => ("set_maintenance", OLDEST_LEVEL),
+            Self::SetPromotionRule { .. } => ("set_promotion_rule", OLDEST_LEVEL),
+            Self::SetTag { .. } => ("set_tag", OLDEST_LEVEL),
+            Self::SetPolicy { policy, .. } => {
+                ("set_policy", level_of_keys(policy.differences(&Policy::default())))
+            }
+            Self::SetPartOfPolicy { .. } => ("set_policy", OLDEST_LEVEL),
+            Self::ConfirmMember { .. } => ("confirm_member", OLDEST_LEVEL),
+            Self::RecordSites { .. } => ("record_sites", OLDEST_LEVEL),
+            Self::Note { .. } => ("note", OLDEST_LEVEL),
+            Self::RecordTold { .. } => ("record_told", OLDEST_LEVEL),
+            Self::SetClusterPolicy { overrides, .. } => {
+                ("set_cluster_policy", level_of_keys(overrides.keys()))
+            }
+            Self::SetDesired { .. } => ("set_desired", OLDEST_LEVEL),
+            Self::RecordStarts { .. } => ("record_starts", OLDEST_LEVEL),
+            Self::RecordPrimaryRun { .. } => ("record_primary_run", OLDEST_LEVEL),
+            Self::LockServer { .. } => ("lock_server", OLDEST_LEVEL),
+            Self::UnlockServer { .. } => ("unlock_server", OLDEST_LEVEL),
+            Self::RecordOutage { .. } => ("record_outage", OLDEST_LEVEL),
+            Self::RecordDrill { .. } => ("record_drill", OLDEST_LEVEL),
+            Self::StartReseed(_) => ("start_reseed", OLDEST_LEVEL),
+            Self::UpdateReseed { .. } => ("update_reseed", OLDEST_LEVEL),
+            Self::RetireAcker { .. } => ("retire_acker", OLDEST_LEVEL),
+            Self::EndRetirement { .. } => ("end_retirement", OLDEST_LEVEL),
+            Self::RecordDuplicate { .. } => ("record_duplicate", OLDEST_LEVEL),
+            Self::RecordUnprotectedWrites { .. } => ("record_unprotected_writes", OLDEST_LEVEL),
+            Self::RecordUnconfirmed(_) => ("record_unconfirmed", OLDEST_LEVEL),
+            Self::StartAutomaticReseed(_) => ("start_automatic_reseed", OLDEST_LEVEL),
+            Self::RecordRewind { .. } => ("record_rewind", OLDEST_LEVEL),
+            Self::RecordLateWrites { .. } => ("record_late_writes", OLDEST_LEVEL),
+            Self::RecordJunction { .. } => ("record_junction", OLDEST_LEVEL),
+            Self::SetCredentials { .. } => ("set_credentials", OLDEST_LEVEL),
+            Self::AdoptWithCredentials { .. } => ("adopt_with_credentials", OLDEST_LEVEL),
+            Self::ReplacePrimary { .. } => ("replace_primary", OLDEST_LEVEL),
+            Self::NoteAbout { .. } => ("note_about", OLDEST_LEVEL),
+            Self::StartDrain(_) => ("start_drain", OLDEST_LEVEL),
+            Self::UpdateDrain { .. } => ("update_drain", OLDEST_LEVEL),
+            Self::DeclarePrimary { .. } => ("declare_primary", OLDEST_LEVEL),
+            Self::SettleSessions { .. } => ("settle_sessions", OLDEST_LEVEL),
+            Self::RecordProblems { .. } => ("record_problems", OLDEST_LEVEL),
+            Self::RecordFence { .. } => ("record_fence", OLDEST_LEVEL),
+            Self::RecordComparison { .. } => ("record_comparison", OLDEST_LEVEL),
+            Self::RecordChannels { .. } => ("record_channels", OLDEST_LEVEL),
+            Self::RecordGap { .. } => ("record_gap", OLDEST_LEVEL),
+            Self::RecordOutside { .. } => ("record_outside", OLDEST_LEVEL),
+            Self::RecordReplicas { .. } => ("record_replicas", OLDEST_LEVEL),
+            Self::RecordRaisedLimit { .. } => ("record_raised_limit", OLDEST_LEVEL),
+            Self::RecordReturnedPrimary { .. } => ("record_returned_primary", OLDEST_LEVEL),
+            Self::RecordRunEnd { .. } => ("record_run_end", OLDEST_LEVEL),
+            Self::Tick => ("tick", OLDEST_LEVEL),
+            // The proposer has asked the voters whether they support the new level.
+            Self::RaiseLevel { .. } => ("finish_upgrade", 0),
         }
     }
 }

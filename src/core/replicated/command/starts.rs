@@ -4,21 +4,15 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AGREEMENT_LEVEL, OPERATIONS_LEVEL, REPAIR_LEVEL};
 use crate::{
     agreement::DatedVerdict,
     analysis::{Class, Code},
     replicated::{
-        operation::{Agreement, Job, JobKind},
+        operation::{Agreement, Job},
         recovery::{RecoveryKind, Revoked, Waiver},
-        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
-    step::ServerCommand,
 };
 use quorate_model::server::{ClusterId, ServerId};
-
-/// The feature level that introduced [`ServerCommand::RebuildWithout`] and [`ServerCommand::RenewAccount`].
-const REBUILD_LEVEL: u32 = 6;
 
 /// The command that starts a failover or switchover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -92,25 +86,4 @@ pub struct StartOperation {
     /// outside the primary's datacenter acknowledge. `None` leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub across_datacenters: Option<bool>,
-}
-
-impl StartOperation {
-    /// Returns the highest feature level that any part of the command needs.
-    pub(super) fn level(&self) -> u32 {
-        let level = |job: &Job| match &job.kind {
-            _ if self.across_datacenters.is_some() => READINESS_LEVEL,
-            JobKind::Tend { command: ServerCommand::StartApplier { .. }, .. } => READINESS_LEVEL,
-            JobKind::Tend { command: ServerCommand::WaitForAcksBestEffort { .. }, .. } => DESIRED_STATE_LEVEL,
-            _ if !self.agreed.is_empty() => AGREEMENT_LEVEL,
-            JobKind::Tend {
-                command: ServerCommand::RebuildWithout { .. } | ServerCommand::RenewAccount { .. },
-                ..
-            } => REBUILD_LEVEL,
-            JobKind::Tend { command: ServerCommand::Pair { .. } | ServerCommand::Unpair { .. }, .. } => {
-                REPAIR_LEVEL
-            }
-            _ => OPERATIONS_LEVEL,
-        };
-        self.stages.iter().flatten().map(level).max().unwrap_or(OPERATIONS_LEVEL)
-    }
 }

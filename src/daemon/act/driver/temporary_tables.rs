@@ -43,7 +43,7 @@ impl TemporaryTables {
             return None;
         }
         let (old, policy) =
-            (&recovery.old_primary, context.read(|state| state.environment_policy_of(&recovery.cluster)));
+            (&recovery.old_primary, context.read(|state| state.policy_of(&recovery.cluster).clone()));
         if policy.end_sessions_after_ms == 0
             || is_zero(context, &old.address, &may_log_temporary_tables(old.identity.flavor)).await
                 == Ok(true)

@@ -17,7 +17,7 @@ use quorate_core::{
         self, Notification, Recipient,
         retry::{self, PROBLEM_MS, RetryDecision},
     },
-    replicated::{State, command::DeliveryStatus, state::DESIRED_STATE_LEVEL},
+    replicated::{State, command::DeliveryStatus},
 };
 use quorate_model::{
     server::ClusterId,
@@ -158,12 +158,7 @@ impl Deliveries {
             let due_ms = waiting.and_then(|delivery| delivery.retry.as_ref()).map_or(0, |retry| retry.due_ms);
             (due_ms.max(self.paused_until_ms).max(now_ms), queue.events.front(), cluster)
         });
-        let first = match state.feature_level >= DESIRED_STATE_LEVEL {
-            true => heads.min(),
-            // Nodes of the previous release keep one cursor for all clusters, so no event may overtake another.
-            false => heads.min_by_key(|(_, event, _)| *event),
-        };
-        first.map(|(due_ms, _, cluster)| (due_ms, cluster.clone()))
+        heads.min().map(|(due_ms, _, cluster)| (due_ms, cluster.clone()))
     }
 
     /// Takes the first event of a queue for an attempt.

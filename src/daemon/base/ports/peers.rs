@@ -8,10 +8,11 @@ use quorate_core::{
     analysis::{Code, Verdict, repairable::RepairableProblems},
     migrate::step_end,
     plan::watermarks::Watermarks,
-    replicated::{Change, Outcome, codec, state::FEATURE_LEVEL},
+    replicated::{Change, Outcome, state::FEATURE_LEVEL},
     step::StepEnd,
 };
 use quorate_model::server::{ClusterId, ServerId};
+use quorate_model::upgrade::Release;
 use quorate_proto::node::v1::{
     self as v1, DeadSourcesRequest, DelegateRequest, HelloRequest, MarksRequest, Report, ReportBatchRequest,
     SubmitRequest, UrgentRequest, peer_client::PeerClient,
@@ -51,6 +52,12 @@ fn reports(verdicts: &[(Verdict, Option<VerdictTime>)]) -> Vec<Report> {
         Some(Report { verdict_bytes, stamp, since_ms })
     };
     verdicts.iter().filter_map(report).collect()
+}
+
+pub(crate) fn release_of(hello: &quorate_proto::node::v1::HelloResponse) -> Release {
+    // A node of 0.5.0 that holds the upgrade understates `feature_level`.
+    let level = hello.feature_level.max(hello.supported_level);
+    Release { version: hello.version.clone(), level, holds: hello.holds_upgrade }
 }
 
 impl Peers for GrpcPeers {
@@ -132,8 +139,7 @@ impl Peers for GrpcPeers {
         .boxed()
     }
 
-    /// Returns the highest feature level (version of the log's format) that `node` supports.
-    fn level(&self, node: u64) -> BoxFuture<'static, Result<u32, String>> {
+    fn release(&self, node: u64) -> BoxFuture<'static, Result<Release, String>> {
         let request = HelloRequest {
             node_id: self.raft.node_id(),
             group: self.raft.group().to_owned(),
@@ -143,7 +149,7 @@ impl Peers for GrpcPeers {
             with_state: false,
         };
         let client = self.client(node);
-        async move { Ok(into_message(client?.hello(request).await)?.feature_level) }.boxed()
+        async move { Ok(release_of(&into_message(client?.hello(request).await)?)) }.boxed()
     }
 
     fn hold_clients(
@@ -165,10 +171,9 @@ impl Peers for GrpcPeers {
         by: String,
         request_id: Option<String>,
     ) -> BoxFuture<'static, Result<(u64, Outcome), String>> {
-        let (client, feature_level) = (self.client(node), self.raft.read(|state| state.feature_level));
+        let client = self.client(node);
         async move {
-            let change_bytes =
-                encode(&*codec::encode(&change, feature_level).map_err(|error| error.to_string())?);
+            let change_bytes = encode(&change);
             let request = SubmitRequest { change_bytes, by, request_id: request_id.unwrap_or_default() };
             let response = into_message(client?.submit(request).await)?;
             Ok((response.index, decode(&response.outcome_bytes)?))

@@ -62,7 +62,7 @@ impl PeerApi {
 impl PeerService for PeerApi {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloResponse>, Status> {
         let state = match request.into_inner().with_state {
-            true => self.raft.comparable_state_hash().await,
+            true => self.raft.state_hash().await,
             false => None,
         };
         let (state_index, state_hash) = state.unwrap_or_default();
@@ -71,7 +71,7 @@ impl PeerService for PeerApi {
             group: self.raft.group().to_owned(),
             incarnation: self.raft.incarnation().to_owned(),
             version: env!("CARGO_PKG_VERSION").into(),
-            feature_level: self.peer_handler.level(),
+            feature_level: FEATURE_LEVEL,
             state_hash,
             state_index,
             supported_level: FEATURE_LEVEL,
@@ -188,7 +188,7 @@ impl PeerService for PeerApi {
             }
         }
         let sent = decode(&request.change_bytes).map_err(Status::invalid_argument)?;
-        let change = quorate_core::replicated::codec::decode(sent)
+        let change = quorate_core::migrate::decode(sent)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let request_id = Some(request.request_id).filter(|id| !id.is_empty());
         let submitted = self.peer_handler.submit(change, &request.by, request_id).await;

@@ -16,7 +16,7 @@ use crate::{
 use quorate_core::mutant::{Mutant, is_injected};
 use quorate_core::{
     plan::readiness,
-    replicated::{Change, State, state::READINESS_LEVEL},
+    replicated::{Change, State},
     structure::Cluster,
 };
 use quorate_model::server::ClusterId;
@@ -63,7 +63,7 @@ struct Logged {
 
 impl Logged {
     fn read(state: &State, id: &ClusterId) -> Option<Self> {
-        let cluster = state.clusters.get(id).filter(|_| state.feature_level >= READINESS_LEVEL)?;
+        let cluster = state.clusters.get(id)?;
         let recovery = state.undecided_failover(cluster)?;
         Some(Self {
             recovery: recovery.id,

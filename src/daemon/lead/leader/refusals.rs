@@ -33,7 +33,6 @@ impl Refusals {
         &mut self,
         cluster: &ClusterId,
         (reason, refusal): (&str, &dyn fmt::Display),
-        feature_level: u32,
         unique: impl FnOnce() -> String,
     ) -> Option<(String, Change)> {
         if self.0.get(cluster).is_none_or(|event| event.reason != reason) {
@@ -43,10 +42,8 @@ impl Refusals {
                 server: None,
                 text: format!("{reason}: {refusal}"),
             };
-            let note = note.about(
-                EventSubject::Refusal { reason: reason.to_owned(), why: refusal.to_string() },
-                feature_level,
-            );
+            let note =
+                note.about(EventSubject::Refusal { reason: reason.to_owned(), why: refusal.to_string() });
             let event =
                 RefusalEvent { reason: reason.to_owned(), request: unique(), note, is_submitted: false };
             self.0.insert(cluster.clone(), event);
@@ -86,9 +83,8 @@ impl Leader {
 
     /// Records in the log why a failover has not started, unless this reason is already recorded.
     pub(super) fn report_delay(&mut self, cluster: &ClusterId, reason: &str, why: &dyn fmt::Display) {
-        let (host, level) = (&self.context.ports.host, self.context.read(|state| state.feature_level));
-        let Some((request, note)) =
-            self.refusals.event_to_commit(cluster, (reason, why), level, || host.unique())
+        let host = &self.context.ports.host;
+        let Some((request, note)) = self.refusals.event_to_commit(cluster, (reason, why), || host.unique())
         else {
             return;
         };

@@ -40,7 +40,7 @@ impl Runner {
     /// Returns an error if the server was not listed. One that is down is reported elsewhere.
     async fn list_and_end(&self, cluster: ClusterId, member: &Member) -> Result<Option<Listing>, ()> {
         let (node, target, began_ms) = (&self.leading.node, member.target(), self.leading.node.now_ms());
-        let spared = node.read(|state| state.environment_policy_of(&cluster).spared_accounts);
+        let spared = node.read(|state| state.policy_of(&cluster).spared_accounts.clone());
         let driver = Driver::new(
             node,
             self.leading.term,

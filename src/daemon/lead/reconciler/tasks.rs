@@ -34,9 +34,6 @@ use quorate_session::keyring;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a request to another node.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
-/// The timeout of a request for a node's feature level. It is longer because the nodes of a new group may
-/// still be connecting.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// If pre-hooks take longer than this, the reason for the repair is checked again.
 const SLOW_HOOKS_MS: u64 = 500;
 /// How many servers run an operator's query at a time.
@@ -120,7 +117,9 @@ impl Worker {
                 let _permit = self.queries.acquire().await;
                 Outcome::Answered(Response::Binlogs(self.context.ports.servers.list_binlogs(&address).await))
             }
-            Task::AskLevels => Outcome::Answered(self.fetch_peer_levels().await),
+            Task::AskReleases => {
+                Outcome::Answered(Response::Releases(self.context.releases_of_voters().await))
+            }
             Task::Fail(why) => Outcome::Failed(why),
         }
     }
@@ -295,24 +294,5 @@ impl Worker {
         };
         let others = nodes.into_keys().filter(|node| *node != self.context.node_id());
         Response::Problems(join_all(others.map(request)).await.into_iter().flatten().collect())
-    }
-
-    async fn fetch_peer_levels(&self) -> Response {
-        let request = async |node: u64| {
-            Some((
-                node,
-                self.context.within(LEVEL_TIMEOUT, self.context.ports.peers.level(node)).await?.ok()?,
-            ))
-        };
-        let others = self
-            .context
-            .ports
-            .log
-            .membership()
-            .voters
-            .into_iter()
-            .filter(|node| *node != self.context.node_id());
-        let own = (self.context.node_id(), self.context.offered_level());
-        Response::Levels(join_all(others.map(request)).await.into_iter().flatten().chain([own]).collect())
     }
 }

@@ -13,12 +13,7 @@ use quorate_core::{
     plan::revoked,
     publish::pre_hooks::selected,
     refusal::{EPOCH, GENERATION, Refusal},
-    replicated::{
-        Change, RecoveryKind, State,
-        command::StartRecovery,
-        recovery::Waiver,
-        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-    },
+    replicated::{Change, RecoveryKind, State, command::StartRecovery},
 };
 use quorate_model::server::ServerId;
 
@@ -117,14 +112,6 @@ impl RoleChanges {
             RecoveryKind::Switchover => Vec::new(),
             _ => self.leader.evidence(&request.cluster).await,
         };
-        let mut waived = request.waived.clone();
-        let level = self.node.read(|state| state.feature_level);
-        // Nodes of an earlier release cannot decode the newer waivers.
-        waived.retain(|waiver| match waiver {
-            Waiver::PreparedXa => level >= DESIRED_STATE_LEVEL,
-            Waiver::OlderReplicas => level >= READINESS_LEVEL,
-            _ => true,
-        });
         let start = StartRecovery {
             kind: request.kind,
             cluster: request.cluster.clone(),
@@ -136,7 +123,7 @@ impl RoleChanges {
             revoked: revoked::by_verdicts(&cluster, &evidence),
             evidence,
             semi_sync: start::semi_sync(&cluster),
-            waived,
+            waived: request.waived.clone(),
             to: request.to.clone(),
             kill_writers: request.kill_writers,
         };

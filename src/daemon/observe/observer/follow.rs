@@ -47,7 +47,6 @@ impl Observer {
 
     fn take_changed_clusters(&mut self) -> BTreeSet<ClusterId> {
         self.context.read(|state| {
-            self.feature_level = state.feature_level;
             let before = self.followed_index.replace(state.last_change_index());
             match before.map_or(Changed::All, |index| state.changed_since(index)) {
                 Changed::Clusters(ids) => ids,

@@ -10,10 +10,7 @@ use super::{
     cluster_watch::{ClusterWatch, VerdictKey},
     early_probe::EarlyProbe,
 };
-use quorate_core::{
-    analysis::{Code, Finding, Verdict, problem},
-    replicated::state::DESIRED_STATE_LEVEL,
-};
+use quorate_core::analysis::{Finding, Verdict, problem};
 use quorate_model::server::ServerId;
 use quorate_probe::Outcome;
 
@@ -62,15 +59,7 @@ impl Observer {
     /// Returns this node's finding on a cluster's primary, or `None` if the cluster has no primary.
     fn finding(&self, watch: &ClusterWatch) -> Option<Finding> {
         watch.record.cluster.primary.as_ref()?;
-        Some(match problem::finding(&watch.view(self.now_ms)) {
-            // Nodes of the previous release cannot decode this verdict. The problem is still shown to users.
-            Finding::Failure { code: Code::PrimaryCannotCommit, .. }
-                if self.feature_level < DESIRED_STATE_LEVEL =>
-            {
-                Finding::Healthy
-            }
-            finding => finding,
-        })
+        Some(problem::finding(&watch.view(self.now_ms)))
     }
 
     /// Sends a new verdict to the reporter and returns it.

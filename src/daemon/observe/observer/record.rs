@@ -224,14 +224,14 @@ fn settings(member: &Member, is_primary: bool, policy: &Policy) -> ProbeSettings
 mod tests {
     use super::*;
     use quorate_core::{
-        replicated::{Change, Command, state::FEATURE_LEVEL},
+        replicated::{Command, state::FEATURE_LEVEL},
         samples,
     };
     use quorate_model::server::{ClusterId, Flavor};
 
     #[test]
     fn a_primary_that_refuses_connections_gets_no_allowance_for_a_pause() {
-        let (mut state, change) = (State::default(), Change::raise_level_to(FEATURE_LEVEL));
+        let (mut state, change) = (State::default(), State::default().raise_level_to(FEATURE_LEVEL));
         state.apply_entry(
             1,
             &Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change },

@@ -154,7 +154,7 @@ impl NodeBackend {
             (primary, ownership::own_claim(state, id))
         });
         let primary = primary.ok_or("the cluster has no known primary")?;
-        let own_marker = own_marker.ok_or("some nodes of this group still run an older version")?;
+        let own_marker = own_marker.ok_or("this group has no id yet")?;
         let mut tries = 1..MARKER_ATTEMPTS;
         while let Err(why) =
             ownership::write_marker(&self.context, &primary, Some(own_marker.clone()), others.to_vec()).await

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::NodeBackend;
 use crate::base::group::SYSTEM_USER;
 use quorate_core::{
-    analysis::{members::server::format_duration, node::UnstoredCode},
+    analysis::{Code, members::server::format_duration},
     refusal::format_seconds,
     replicated::{Change, EventKind},
 };
@@ -33,13 +33,13 @@ const EXPIRY_WARNING_S: u64 = 14 * 86_400;
 const CERTIFICATES_MAX: usize = 10;
 
 impl NodeBackend {
-    pub(super) async fn local_group_problems(&self) -> Vec<(UnstoredCode, String)> {
+    pub(super) async fn local_group_problems(&self) -> Vec<(Code, String)> {
         let me = self.raft.node_id();
         let down = self.dead_nodes().into_iter();
         let mut all: Vec<_> =
-            down.map(|node| (UnstoredCode::NodeDown, format!("node {node} does not respond"))).collect();
+            down.map(|node| (Code::NodeDown, format!("node {node} does not respond"))).collect();
         if self.raft.heard_leader().is_none() && !self.raft.membership().nodes.is_empty() {
-            all.push((UnstoredCode::NoQuorum, format!("node {me} hears no leader that has a quorum")));
+            all.push((Code::NoQuorum, format!("node {me} hears no leader that has a quorum")));
         }
         let now_s = self.context.ports.host.wall_ms() / 1_000;
         let expiring =
@@ -49,7 +49,7 @@ impl NodeBackend {
                 Some(left_s) => format!("expires in {}", format_seconds(left_s)),
                 None => "has expired".to_owned(),
             };
-            (UnstoredCode::CertificateExpires, format!("the certificate of {owner} {when}"))
+            (Code::CertificateExpires, format!("the certificate of {owner} {when}"))
         }));
         all
     }

@@ -6,17 +6,13 @@ use tokio::time::timeout;
 
 use super::{NodeBackend, init_failure};
 use quorate_api::backend::{Failure, GroupChange, GroupErrorKind};
-use quorate_core::replicated::{Change, EventKind, state::FIRST_FEATURE_LEVEL};
+use quorate_core::replicated::{Change, EventKind};
 use quorate_model::address::Address;
 use quorate_raft::ChangeError;
 
 /// How long a change of the group waits for its audit entry. The change may be what the group needs in order
 /// to commit again.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long `nodes init` waits for the first leader to raise the feature level.
-const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long any other request waits for that.
-const NEW_GROUP_WAIT: Duration = Duration::from_secs(3);
 
 impl NodeBackend {
     /// Tells the operator if this node has moved, and the group does not know it.
@@ -27,31 +23,6 @@ impl NodeBackend {
                 "the group knows this node by the address {recorded}, where it does not respond; if it has moved, run \
                  `quorate nodes replace {id} {id}={address}`"
             );
-        }
-    }
-
-    /// Waits until a new group has agreed on its feature level. Until then it refuses most commands as too
-    /// new for its voters.
-    pub(super) async fn await_feature_level(&self) {
-        let mut applied = self.raft.applied();
-        let raised = async {
-            while self.raft.read(|state| state.feature_level == FIRST_FEATURE_LEVEL)
-                && applied.changed().await.is_ok()
-            {}
-        };
-        if timeout(FEATURE_LEVEL_TIMEOUT, raised).await.is_err() {
-            tracing::warn!(
-                "the new group has not agreed on a feature level yet; check that all of its nodes \
-                 are running"
-            );
-        }
-    }
-
-    /// Holds a request back for a moment while a group that is seconds old agrees on its feature level. An empty group
-    /// of the first release looks the same, so the wait is short.
-    pub(super) async fn await_level_of_new_group(&self) {
-        if self.raft.read(|state| state.feature_level == FIRST_FEATURE_LEVEL && state.clusters.is_empty()) {
-            let _ = timeout(NEW_GROUP_WAIT, self.await_feature_level()).await;
         }
     }
 

@@ -1,22 +1,17 @@
 //! Records the channel through which a discovered primary is fed from outside its cluster.
 
-use std::time::Duration;
-
 use super::NodeBackend;
 use crate::observe::discovery::DiscoveredTopology;
 use quorate_api::backend::{Backend, Failure};
 use quorate_core::{
     refusal::Refusal,
-    replicated::{Change, Outcome, channels::OutsideChannel, state::RESUME_LEVEL},
+    replicated::{Change, Outcome, channels::OutsideChannel},
     structure::{Cluster, Member},
 };
 use quorate_model::{
     address::Address,
     server::{ClusterId, Flavor},
 };
-
-/// A new group reaches its feature level within this time.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A primary's outside channel, as a discovery has read it.
 pub(super) struct FoundChannel {
@@ -32,13 +27,7 @@ impl NodeBackend {
         found: &DiscoveredTopology,
         primary: &Member,
     ) -> Result<FoundChannel, Failure> {
-        let (servers, mut applied) = (&self.context.ports.servers, self.context.ports.log.applied());
-        let level = || self.raft.read(|state| state.feature_level);
-        let raised = async { while level() < RESUME_LEVEL && applied.changed().await.is_ok() {} };
-        self.context.within(LEVEL_TIMEOUT, raised).await;
-        if level() < RESUME_LEVEL {
-            return Err(Refusal::FeatureLevel { needs: RESUME_LEVEL, has: level() }.into());
-        }
+        let servers = &self.context.ports.servers;
         let known =
             self.raft.read(|state| state.member_at(&primary.address).map(|(cluster, _)| cluster.clone()));
         let cluster = known.unwrap_or_else(|| Cluster {

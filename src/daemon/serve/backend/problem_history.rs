@@ -12,7 +12,6 @@ use quorate_core::{
     replicated::{
         Change,
         problems::{ProblemChange, ProblemEvent},
-        state::RESUME_LEVEL,
     },
 };
 use quorate_model::server::ClusterId;
@@ -30,7 +29,7 @@ impl NodeBackend {
         loop {
             time::sleep(INTERVAL).await;
             let leadership = self.context.leadership();
-            if !leadership.is_leader || self.raft.read(|state| state.feature_level < RESUME_LEVEL) {
+            if !leadership.is_leader {
                 tracker = Tracker::default();
                 continue;
             }

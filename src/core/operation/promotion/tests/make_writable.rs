@@ -190,23 +190,19 @@ fn switchover_is_rolled_back_if_the_candidate_rejects_writes() {
 /// all healthy.
 #[test]
 fn one_failed_attempt_after_the_write_pause_does_not_fail_the_switchover() {
-    for level in [samples::older_level(TAKE_BACK_LEVEL - 1), FEATURE_LEVEL] {
-        let mut world = World::new(RecoveryKind::Switchover, None);
-        world.state.feature_level = level;
-        world.ends.insert(("stop_receiver", id(2)), refused("not begun in time"));
-        let effects = world.feed(Event::Begin { resumed: false });
-        let mut queue = VecDeque::from(effects);
-        while let Some(effect) = queue.pop_front() {
-            if matches!(&effect, Effect::Run { step, .. } if step.action.name() == "stop_receiver") {
-                world.now_ms += 3_000;
-            }
-            queue.extend(world.carry_out(effect));
+    let mut world = World::new(RecoveryKind::Switchover, None);
+    world.ends.insert(("stop_receiver", id(2)), refused("not begun in time"));
+    let effects = world.feed(Event::Begin { resumed: false });
+    let mut queue = VecDeque::from(effects);
+    while let Some(effect) = queue.pop_front() {
+        if matches!(&effect, Effect::Run { step, .. } if step.action.name() == "stop_receiver") {
+            world.now_ms += 3_000;
         }
-        world.ends.clear();
-        world.wait(3_000);
-        let ending = if level == 1 { Ending::Succeeded } else { Ending::Cancelled };
-        assert_eq!(world.recovery().ending, Some(ending), "{:?}", world.trace);
+        queue.extend(world.carry_out(effect));
     }
+    world.ends.clear();
+    world.wait(3_000);
+    assert_eq!(world.recovery().ending, Some(Ending::Cancelled), "{:?}", world.trace);
 }
 
 #[test]

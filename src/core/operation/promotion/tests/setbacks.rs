@@ -24,13 +24,9 @@ fn up_to(n: u32, last: u32) -> ServerFacts {
 
 #[test]
 fn too_few_ackers_applies_when_the_only_acker_cannot_be_connected() {
-    for (policy, level, is_promoted) in [
-        (TooFewAckers::PromoteUnprotected, FEATURE_LEVEL, true),
-        (TooFewAckers::Refuse, FEATURE_LEVEL, false),
-        (TooFewAckers::PromoteUnprotected, crate::replicated::state::RESUME_LEVEL - 1, false),
-    ] {
+    for (policy, is_promoted) in [(TooFewAckers::PromoteUnprotected, true), (TooFewAckers::Refuse, false)] {
         let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
-        (world.state.policy.on_too_few_ackers, world.state.feature_level) = (policy, level);
+        world.state.policy.on_too_few_ackers = policy;
         world.facts.insert(id(2), up_to(2, 11));
         fail(&mut world, &["point"], 3);
         assert!(world.run(false));

@@ -7,12 +7,7 @@ pub(super) use crate::{
     analysis::Class,
     plan::watermarks::{self, Watermarks},
     refusal::Refusal,
-    replicated::{
-        Command,
-        command::{StartRecovery, TAKE_BACK_LEVEL},
-        recovery::Revoked,
-        state::FEATURE_LEVEL,
-    },
+    replicated::{Command, command::StartRecovery, recovery::Revoked},
     samples::{self, dead, id, set},
     step::StepReport,
     structure::{

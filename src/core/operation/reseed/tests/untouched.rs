@@ -1,7 +1,6 @@
 //! Tests that a recipient returns to service exactly if its data is known to be untouched.
 
 use super::*;
-use crate::replicated::state::READINESS_LEVEL;
 
 const REJOINS: &str = "will be pointed at the primary again";
 const INCOMPLETE: &str = "has incomplete data";
@@ -36,10 +35,7 @@ impl World {
 
 #[test]
 fn a_recipient_stays_in_service_until_the_leader_isolates_it() {
-    let mut fixture = Fixture::new(Flavor::MySql);
-    assert!(plain_replica(fixture.clone(), Flavor::MySql).is_in_service());
-    fixture.state.feature_level = samples::older_level(READINESS_LEVEL);
-    assert!(!plain_replica(fixture, Flavor::MySql).is_in_service());
+    assert!(plain_replica(Fixture::new(Flavor::MySql), Flavor::MySql).is_in_service());
 }
 
 #[test]
@@ -103,7 +99,6 @@ fn missing_evidence_leaves_the_data_incomplete() {
         (|w| w.fixture.facts(4).started_at_s = Some(w.now_ms / 1_000), INCOMPLETE),
         (|w| w.fixture.facts(4).started_at_s = None, INCOMPLETE),
         (|w| w.fixture.facts(4).executed = GtidSet::empty(w.flavor), INCOMPLETE),
-        (|w| w.fixture.state.feature_level = samples::older_level(READINESS_LEVEL), INCOMPLETE),
     ];
     for (number, (change, expected)) in cases.iter().enumerate() {
         let mut world = plain_replica(Fixture::new(Flavor::MySql), Flavor::MySql);

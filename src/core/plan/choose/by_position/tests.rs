@@ -160,8 +160,7 @@ fn a_position_in_a_later_file_is_not_further_if_the_earlier_file_was_shortened()
             state.policy.allow_known_loss = false;
             (recovery.to, recovery.waived) = (Some(id(2)), waived.to_vec());
             let cluster = state.clusters.values_mut().next().unwrap();
-            let run =
-                PrimaryRun { epoch: cluster.epoch, started_at_s: 1, mode: WriteMode::RestartedReadOnly };
+            let run = PrimaryRun { epoch: cluster.epoch, started_at_s: 1, mode: WriteMode::LeftReadOnly };
             cluster.starts.primary = Some(run);
             cluster.starts.servers.entry(id(1)).or_default().wrote_unsynced = true;
         })
@@ -196,7 +195,7 @@ fn a_restart_that_is_not_on_record_is_allowed_for() {
 fn a_stale_replica_does_not_tie_with_the_others_after_a_restart() {
     let made = decision(|state, _, inputs| {
         let cluster = state.clusters.values_mut().next().unwrap();
-        let run = PrimaryRun { epoch: cluster.epoch, started_at_s: 1, mode: WriteMode::RestartedReadOnly };
+        let run = PrimaryRun { epoch: cluster.epoch, started_at_s: 1, mode: WriteMode::LeftReadOnly };
         cluster.starts.primary = Some(run);
         cluster.starts.servers.entry(id(1)).or_default().wrote_unsynced = true;
         let channel = &mut inputs.facts.get_mut(&id(2)).unwrap().channels[0];

@@ -11,9 +11,6 @@ fn of_two_incomplete_mariadb_servers_the_one_that_lacks_less_is_chosen() {
     case.set_rule(2, PromotionRule::Prefer);
     case.set_rule(4, PromotionRule::MustNot);
     assert_eq!((case.chosen(), case.chosen_donor()), (id(2), Some(id(4))));
-    case.without_donors();
-    assert_eq!(case.chosen(), id(3), "completeness outranks promotion rules");
-    assert_eq!(case.decide().unwrap().lost.to_string(), "0-1-500");
 }
 
 /// Regression test for simulation seed 4001501. MariaDB reports only the position of the relay log. A replica
@@ -43,9 +40,6 @@ fn a_mariadb_replica_has_everything_before_its_received_position() {
     let channel = case.channel(3);
     (channel.source, channel.source_server_id) = (Address::new("db9", 3306), Some(9));
     assert_eq!((case.chosen(), case.chosen_donor()), (id(2), Some(id(3))), "it no longer counts as complete");
-    case.without_donors();
-    let lost = case.decide().unwrap().lost;
-    assert_eq!(lost.to_string(), "0-2-114", "another source's history is unknown");
 }
 
 /// A replica with a diverged history (its receiver stopped with error 1236) has received none of the old

@@ -1,23 +1,22 @@
 //! Decides which operations of one cluster may run at the same time.
 
 use crate::{
+    migrate::ApplyRule,
     refusal::Refusal,
     replicated::{
         operation::{Job, JobKind, Operation},
-        state::{RESUME_LEVEL, State},
+        state::State,
     },
     step::ServerCommand,
     structure::{Cluster, Durability},
 };
 
-/// The feature level from which a repair of the primary does not wait for moves of its replicas.
-const PRIMARY_REPAIR_LEVEL: u32 = 10;
-
 impl State {
     /// Refuses an operation that needs a server which a running operation holds.
     pub(super) fn check_conflicts(&self, cluster: &Cluster, operation: &Operation) -> Result<(), Refusal> {
         // A move can wait a minute for its new source, and the primary must not refuse writes for that long.
-        let is_urgent = self.feature_level >= PRIMARY_REPAIR_LEVEL && restores_primary(cluster, operation);
+        let is_urgent = ApplyRule::PrimaryRepairFirst.holds_at(self.feature_level)
+            && restores_primary(cluster, operation);
         let changes_primary = |other: &Operation| {
             other.changed_servers().any(|server| cluster.primary.as_ref() == Some(server))
         };
@@ -42,9 +41,12 @@ impl State {
         };
         let mut jobs = operation.stages.iter().flatten().filter(stops);
         let reseed = jobs.find_map(|job| self.running_reseeds().find(|reseed| reseed.server == job.server));
-        reseed.filter(|_| self.feature_level >= RESUME_LEVEL).map_or(Ok(()), |reseed| {
-            Err(Refusal::Held { server: reseed.address.to_string(), by: format!("reseed {}", reseed.id) })
-        })
+        reseed.filter(|_| ApplyRule::ReseedHoldsRecipient.holds_at(self.feature_level)).map_or(
+            Ok(()),
+            |reseed| {
+                Err(Refusal::Held { server: reseed.address.to_string(), by: format!("reseed {}", reseed.id) })
+            },
+        )
     }
 }
 

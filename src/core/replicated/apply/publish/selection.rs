@@ -21,7 +21,7 @@ impl From<RecoveryKind> for ChangeKind {
 impl State {
     /// Returns the operation that an event belongs to.
     pub fn operation_of(&self, entry: &AuditEntry) -> Option<&Operation> {
-        let EventSubject::Operation(id) = entry.subject()? else { return None };
+        let EventSubject::Operation(id) = entry.subject.clone()? else { return None };
         self.operations.get(&id)
     }
 

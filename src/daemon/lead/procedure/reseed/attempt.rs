@@ -7,13 +7,7 @@ use rustix::fs::{Access, access};
 use tokio::sync::watch;
 
 use super::ReseedContext;
-use quorate_core::{
-    replicated::{
-        reseed::ReseedUpdate,
-        state::{READINESS_LEVEL, RESUME_LEVEL},
-    },
-    structure::Target,
-};
+use quorate_core::{replicated::reseed::ReseedUpdate, structure::Target};
 use quorate_model::{
     copy::CopyProgress,
     text::{redact_passwords, sanitize_text},
@@ -194,13 +188,11 @@ pub(super) async fn run_command(
         Ok(status) => format!("{last_line} ({status})"),
         Err(why) => why,
     };
-    let level = context.node.read(|state| state.feature_level);
-    let is_recorded = is_untouched && level >= if is_permanent { READINESS_LEVEL } else { RESUME_LEVEL };
     // A refusal ends the reseed, unless the attempt has failed before.
-    if !is_recorded || !is_permanent {
+    if !is_untouched || !is_permanent {
         context.deliver(ReseedUpdate::CopyFailed { token, why: why.clone(), is_permanent }).await;
     }
-    if is_recorded {
+    if is_untouched {
         context.deliver(ReseedUpdate::CopyRefused { token, why }).await;
     }
 }

@@ -122,7 +122,7 @@ impl Peers for Fakes {
     fn repairable_problems(&self, _: u64, _: ClusterId) -> Response<RepairableProblems> {
         pending().boxed()
     }
-    fn level(&self, _: u64) -> Response<u32> {
+    fn release(&self, _: u64) -> Response<quorate_model::upgrade::Release> {
         pending().boxed()
     }
     fn submit(&self, _: u64, _: Change, _: String, _: Option<String>) -> Response<(u64, Outcome)> {

@@ -1,51 +1,49 @@
-//! Reads the records and messages of earlier releases, which carry some facts only in their text.
-//!
-//! This is the only place where a decision looks at a sentence, and it does so only if the typed field is absent.
-//! The strings are frozen. Nodes of those releases search for them too, so the messages that contain them are built
-//! from these constants.
+//! Derives the typed fields that the records of earlier releases have only as sentences.
 
-use crate::{
-    replicated::{AuditEntry, EventKind, audit::EventSubject, recovery::StepResult},
-    step::FenceFindings,
+use super::ApplyRule;
+use crate::replicated::{
+    AuditEntry, EventKind, State, StepRecord, audit::EventSubject, recovery::StepResult,
 };
 
-/// Part of a fence's note if running statements or commits blocked `read_only`.
-pub const FENCE_WAS_BLOCKED: &str = "read-only was blocked";
-/// Part of a fence's note if the server has prepared XA transactions.
-pub const PREPARED_XA: &str = "prepared XA";
+/// Completes the events and the steps of a state that has been read.
+pub(super) fn type_records(state: &mut State) {
+    for entry in state.audit.iter_mut().filter(|entry| entry.subject.is_none()) {
+        entry.subject = event_subject(entry);
+    }
+    state.recoveries.values_mut().for_each(|recovery| type_steps(&mut recovery.steps));
+    state.operations.values_mut().for_each(|operation| type_steps(&mut operation.steps));
+}
 
-pub(crate) const DONE: &str = "done";
-pub(crate) const UNKNOWN: &str = "unknown";
-pub(crate) const OPERATION: &str = "operation ";
-pub(crate) const DATACENTER: &str = "datacenter ";
-pub(crate) const LOST: &str = " is lost: ";
-pub(crate) const BACK: &str = " is back: ";
-pub(crate) const QUERY_ALERT: &str = "(policy datacenter_query)";
-/// `apply` stores this reason in `Durability::Unprotected`, where it is part of the state's hash.
-pub(crate) const SWITCHING_SEMI_SYNC: &str = "semi-sync is being switched on or off";
-
-pub(crate) fn fence_findings(note: &str) -> FenceFindings {
-    FenceFindings {
-        was_blocked: note.contains(FENCE_WAS_BLOCKED),
-        has_prepared_xa: note.contains(PREPARED_XA),
+pub(super) fn type_steps(steps: &mut [StepRecord]) {
+    for step in steps {
+        step.result.get_or_insert_with(|| step_result(&step.outcome));
     }
 }
 
-pub(crate) fn step_result(outcome: &str) -> StepResult {
-    if outcome.starts_with(DONE) {
+/// Returns the subject of the note that was recorded last, if an earlier release may have proposed it.
+pub(crate) fn subject_of_note(state: &State) -> Option<EventSubject> {
+    state
+        .audit
+        .back()
+        .filter(|_| !ApplyRule::TypedNotes.holds_at(state.feature_level))
+        .and_then(event_subject)
+}
+
+fn step_result(outcome: &str) -> StepResult {
+    if outcome.starts_with("done") {
         StepResult::Done
-    } else if outcome.starts_with(UNKNOWN) {
+    } else if outcome.starts_with("unknown") {
         StepResult::Unknown
     } else {
         StepResult::Failed
     }
 }
 
-pub(crate) fn event_subject(entry: &AuditEntry) -> Option<EventSubject> {
+fn event_subject(entry: &AuditEntry) -> Option<EventSubject> {
     let text = &entry.text;
     match entry.kind {
         EventKind::OperationStarted | EventKind::OperationUndoing | EventKind::OperationEnded => {
-            let id = text.strip_prefix(OPERATION)?.split(|c: char| !c.is_ascii_digit()).next()?;
+            let id = text.strip_prefix("operation ")?.split(|c: char| !c.is_ascii_digit()).next()?;
             id.parse().ok().map(EventSubject::Operation)
         }
         EventKind::Verdict => {
@@ -57,12 +55,15 @@ pub(crate) fn event_subject(entry: &AuditEntry) -> Option<EventSubject> {
             let (reason, why) = text.split_once(": ")?;
             Some(EventSubject::Refusal { reason: reason.to_owned(), why: why.to_owned() })
         }
-        EventKind::Alert if text.contains(QUERY_ALERT) => Some(EventSubject::DatacenterQueryFailed),
+        EventKind::Alert if text.contains("(policy datacenter_query)") => {
+            Some(EventSubject::DatacenterQueryFailed)
+        }
         EventKind::Alert if entry.cluster.is_none() => {
-            let text = text.strip_prefix(DATACENTER)?;
-            let lost = text.split_once(LOST).map(|(name, _)| EventSubject::DatacenterLost(name.to_owned()));
+            let text = text.strip_prefix("datacenter ")?;
+            let lost =
+                text.split_once(" is lost: ").map(|(name, _)| EventSubject::DatacenterLost(name.to_owned()));
             lost.or_else(|| {
-                text.split_once(BACK).map(|(name, _)| EventSubject::DatacenterBack(name.to_owned()))
+                text.split_once(" is back: ").map(|(name, _)| EventSubject::DatacenterBack(name.to_owned()))
             })
         }
         _ => None,
@@ -91,13 +92,13 @@ mod tests {
             ),
             (EventKind::Maintenance, "operation 17 is planned", None),
         ] {
-            let (mut state, by) = (crate::samples::state(), String::new());
+            let (mut state, by) = (State::default(), String::new());
             let change = Change::Note { kind, cluster: None, server: None, text: text.into() };
             state.apply_entry(
                 1,
                 &Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by, request_id: None, change },
             );
-            assert_eq!(state.audit[0].subject(), subject, "{text}");
+            assert_eq!(state.audit[0].subject, subject, "{text}");
         }
     }
 
@@ -106,8 +107,5 @@ mod tests {
         assert_eq!(step_result("done, but it cannot be made writable yet: x"), StepResult::Done);
         assert_eq!(step_result("refused: not done"), StepResult::Failed);
         assert_eq!(step_result("unknown: timeout"), StepResult::Unknown);
-        let found = fence_findings("read-only was blocked: error 1205; 2 prepared XA transactions (a, b)");
-        assert!(found.was_blocked && found.has_prepared_xa);
-        assert_eq!(fence_findings("killed 3 sessions"), FenceFindings::default());
     }
 }
