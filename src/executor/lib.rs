@@ -54,6 +54,7 @@ pub use self::{
     copy::{CloneSession, CloneTrial},
     inspect::ChannelConfig,
     permit::Permit,
+    session_cache::OpenError,
     stall_detector::StallDetector,
 };
 use quorate_core::{
@@ -201,7 +202,7 @@ impl Executor {
 
     /// Opens a session to the server unless there is one, and returns when it was opened. Only a permit that
     /// is confirmed after that time covers the session ([`Permit::confirmed`]).
-    pub async fn open(&self, target: &Target, deadline: Duration) -> Result<Instant, String> {
+    pub async fn open(&self, target: &Target, deadline: Duration) -> Result<Instant, OpenError> {
         let until = Instant::now() + deadline;
         self.session_cache(target).ready(&self.options(), &target.identity, true, until).await
     }
@@ -210,7 +211,7 @@ impl Executor {
     /// may be a write of this node that hangs behind those commits and cannot be killed. The step's changes then run only
     /// while that session still holds the lock, by which other nodes see that this one may be at work. Only a
     /// release, which is harmless when late, goes on after that.
-    pub async fn open_for(&self, step: &Step, deadline: Duration) -> Result<Instant, String> {
+    pub async fn open_for(&self, step: &Step, deadline: Duration) -> Result<Instant, OpenError> {
         let (until, target) = (Instant::now() + deadline, &step.target);
         let ends_waits = match step.action {
             Action::Tend(ServerCommand::ReleaseCommits { .. } | ServerCommand::WaitForAcks { acks: 0 }) => {

@@ -35,6 +35,31 @@ use quorate_session::{
     identity_condition, keyring::Credentials,
 };
 
+/// Why no session is ready for a step. Nothing of the step has been sent.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum OpenError {
+    #[error("another step is still running on {0}")]
+    Busy(Address),
+    #[error("cannot connect to {0}: {1}")]
+    Connect(Address, SessionError),
+    #[error("timed out connecting to {0}")]
+    TimedOut(Address),
+    #[error("the session was closed")]
+    Closed,
+    #[error("the server could not be confirmed to be {0}: {1}")]
+    Unconfirmed(Box<Identity>, SessionError),
+    #[error("an earlier executor session of this node (connection {0}) is still open")]
+    Predecessor(u64),
+    #[error(transparent)]
+    Session(#[from] SessionError),
+}
+
+impl From<OpenError> for StepEnd {
+    fn from(error: OpenError) -> Self {
+        Self::Refused { why: error.to_string() }
+    }
+}
+
 /// Timeout of a ping, and of the first statements on a new session.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a step that can do without the session lock waits for the lock's holder to end.
@@ -285,7 +310,7 @@ impl SessionCache {
         identity: &Identity,
         needs_lock: bool,
         until: Instant,
-    ) -> Result<Instant, String> {
+    ) -> Result<Instant, OpenError> {
         let mut inner = self.lock_before(options, until).await?;
         let opening = match inner.is_open() {
             true => Ok(()),
@@ -293,8 +318,8 @@ impl SessionCache {
         };
         self.note_use();
         opening?;
-        let opened = inner.current.as_mut().ok_or("the session was closed")?;
-        opened.session.attach_driver().await.map_err(|error| error.to_string())?;
+        let opened = inner.current.as_mut().ok_or(OpenError::Closed)?;
+        opened.session.attach_driver().await?;
         opened.end_predecessor(options, identity, needs_lock, until).await?;
         Ok(opened.since)
     }
@@ -304,9 +329,9 @@ impl SessionCache {
         &self,
         options: &ExecutorContext,
         until: Instant,
-    ) -> Result<MutexGuard<'_, CacheState>, String> {
+    ) -> Result<MutexGuard<'_, CacheState>, OpenError> {
         let waited = options.before(until, self.inner.lock()).await;
-        waited.ok_or_else(|| format!("another step is still running on {}", self.address))
+        waited.ok_or_else(|| OpenError::Busy(self.address.clone()))
     }
 
     async fn open_before(
@@ -314,12 +339,12 @@ impl SessionCache {
         inner: &mut CacheState,
         options: &ExecutorContext,
         until: Instant,
-    ) -> Result<(), String> {
+    ) -> Result<(), OpenError> {
         inner.current = None;
         match options.before(until, self.open(inner, options, false)).await {
             Some(Ok(())) => Ok(()),
-            Some(Err(error)) => Err(format!("cannot connect to {}: {error}", self.address)),
-            None => Err(format!("timed out connecting to {}", self.address)),
+            Some(Err(error)) => Err(OpenError::Connect(self.address.clone(), error)),
+            None => Err(OpenError::TimedOut(self.address.clone())),
         }
     }
 
@@ -334,7 +359,7 @@ impl SessionCache {
         until: Instant,
     ) -> Result<SessionLease<'_>, StepEnd> {
         let refused = |why: String| StepEnd::Refused { why };
-        let mut inner = self.lock_before(options, until).await.map_err(refused)?;
+        let mut inner = self.lock_before(options, until).await.map_err(StepEnd::from)?;
         if let Some(opened) = &mut inner.current {
             opened.session.attach_driver().await.map_err(|error| refused(error.to_string()))?;
         }
@@ -400,14 +425,13 @@ impl OpenSession {
         identity: &Identity,
         needs_lock: bool,
         until: Instant,
-    ) -> Result<(), String> {
+    ) -> Result<(), OpenError> {
         let left = || until.saturating_duration_since(Instant::now());
         if self.predecessor.is_some() {
             // A session stays connected to the same server, so one check is enough.
             let guard = format!("SELECT ~0 + IF({},0,1)", identity_condition(identity));
             let checked = self.session.run(&guard, left()).await;
-            checked
-                .map_err(|error| format!("the server could not be confirmed to be {identity}: {error}"))?;
+            checked.map_err(|error| OpenError::Unconfirmed(Box::new(identity.clone()), error))?;
         }
         let (mut killed, began) = (BTreeSet::new(), Instant::now());
         while let Some(holder) = self.predecessor {
@@ -415,16 +439,14 @@ impl OpenSession {
                 return Ok(());
             }
             if left() <= KILL_POLL_INTERVAL {
-                return Err(format!(
-                    "an earlier executor session of this node (connection {holder}) is still open"
-                ));
+                return Err(OpenError::Predecessor(holder));
             }
             match holder != 0 && killed.insert(holder) {
-                true => self.kill(holder, left()).await.map_err(|error| error.to_string())?,
+                true => self.kill(holder, left()).await?,
                 false => options.sleep(KILL_POLL_INTERVAL).await,
             }
             let sql = options.session_locks().acquire_statement(options.node, &*self.session);
-            let sets = self.session.run(&sql, left()).await.map_err(|error| error.to_string())?;
+            let sets = self.session.run(&sql, left()).await?;
             self.set_lock_holder(session_lock::holder(&sets));
         }
         if !killed.is_empty() {

@@ -20,18 +20,27 @@ const PART_BYTES: usize = 256 << 10;
 /// `ER_NO_BINARY_LOGGING`
 const NO_BINARY_LOGGING: u16 = 1381;
 
+/// Why binlogs could not be listed, exported or saved.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BinlogError {
+    #[error(transparent)]
+    Session(#[from] SessionError),
+    /// The server has responded, but its data cannot be understood or stored.
+    #[error("{0}")]
+    Unusable(String),
+}
+
 impl Session {
-    /// Returns the selected transactions as a stream of parts of a binlog file. Errors are messages for the
-    /// operator.
+    /// Returns the selected transactions as a stream of parts of a binlog file.
     pub async fn export_transactions(
         mut self,
         selection: ExportSelection,
-    ) -> Result<impl Stream<Item = Result<ExportPart, String>> + Send + use<>, String> {
-        let first = self.first_binlog(&selection).await.map_err(|error| error.to_string())?;
+    ) -> Result<impl Stream<Item = Result<ExportPart, BinlogError>> + Send + use<>, BinlogError> {
+        let first = self.first_binlog(&selection).await?;
         let (dump, preceding) = match first {
             Some((file, preceding)) => {
                 let dump = BinlogDump::start(&mut self, (&file, BinlogDump::FIRST_EVENT), PATIENCE).await;
-                (Some(dump.map_err(|error| error.to_string())?), preceding)
+                (Some(dump?), preceding)
             }
             None => (None, GtidSet::empty(self.flavor())),
         };
@@ -93,20 +102,20 @@ struct Export {
 }
 
 impl Export {
-    async fn next_part(&mut self) -> Result<ExportPart, String> {
+    async fn next_part(&mut self) -> Result<ExportPart, BinlogError> {
         while let Some(dump) = self.dump.as_mut().filter(|_| self.filter.buffered() < PART_BYTES) {
-            let needs_more = match dump.next().await.map_err(|error| error.to_string())? {
-                Some(piece) => self.filter.push(&piece)?,
+            let needs_more = match dump.next().await? {
+                Some(piece) => self.filter.push(&piece).map_err(BinlogError::Unusable)?,
                 None => false,
             };
             if !needs_more {
                 self.dump = None;
             }
             if self.filter.bytes() > EXPORT_BYTES_MAX {
-                return Err(format!(
+                return Err(BinlogError::Unusable(format!(
                     "the transactions exceed the limit of {} GiB; copy the server's binlog files instead",
                     EXPORT_BYTES_MAX >> 30
-                ));
+                )));
             }
         }
         Ok(match self.filter.buffered() {

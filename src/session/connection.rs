@@ -122,8 +122,6 @@ impl Connection {
 const MAY_REQUIRE_TLS: [u16; 2] = [INSECURE_TRANSPORT, 1045];
 const INSECURE_TRANSPORT: u16 = 3159;
 
-const NO_TLS: &str = "the server offers no TLS, but this node's configuration requires it";
-
 impl Session {
     /// Connects, reads the greeting and logs in, all within `options.login_within`. If the server may have
     /// refused the login for lack of TLS, retries with TLS even though the account has no TLS settings.
@@ -158,9 +156,7 @@ impl Session {
         }
         let over_tls = SessionOptions { any_tls: true, ..options.clone() };
         Box::pin(Self::log_in(address, account, &over_tls)).await.map_err(|error| match error {
-            SessionError::Tls(ref why) if refused.code() == Some(INSECURE_TRANSPORT) && why != NO_TLS => {
-                error
-            }
+            SessionError::Tls(_) if refused.code() == Some(INSECURE_TRANSPORT) => error,
             SessionError::Exhausted(_) => error,
             _ => refused,
         })
@@ -178,7 +174,7 @@ impl Session {
         let login = async {
             let tls = if plain { None } else { Some(TlsClient::new(address, &account.tls).await?) };
             if tls.is_some() && !greeting.tls {
-                return Err(SessionError::Tls(NO_TLS.to_owned()));
+                return Err(SessionError::NoTls);
             }
             let login = Driver::log_in(socket, &packet, tls, account, options).await;
             login.map_err(|error| old_tls::explain(&error, &greeting).filter(|_| !plain).unwrap_or(error))

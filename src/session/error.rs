@@ -53,6 +53,9 @@ pub enum SessionError {
     /// The TLS handshake or configuration failed.
     #[error("TLS: {0}")]
     Tls(String),
+    /// The server does not offer TLS, which the account requires.
+    #[error("TLS: the server offers no TLS, but this node's configuration requires it")]
+    NoTls,
     /// A statement failed on the server. The session remains usable.
     #[error("error {code} ({state}): {message}")]
     Server {
@@ -102,7 +105,9 @@ impl SessionError {
             }
             Self::Unsupported(_) => "upgrade the server",
             Self::Exhausted(resource) => resource.remedy(),
-            Self::Closed(_) | Self::Tls(_) | Self::Server { .. } | Self::Protocol(_) => return None,
+            Self::Closed(_) | Self::Tls(_) | Self::NoTls | Self::Server { .. } | Self::Protocol(_) => {
+                return None;
+            }
         })
     }
 

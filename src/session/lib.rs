@@ -37,6 +37,7 @@ pub use self::facts::inventory as scheduled_events;
 
 pub use self::{
     account::{Account, Purpose, Secret, Tls},
+    binlog_export::BinlogError,
     connection::{BatchResult, Session, SessionOptions},
     dial::{REDIAL_INTERVAL, REDIAL_INTERVAL_FAST},
     error::SessionError,

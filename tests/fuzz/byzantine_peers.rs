@@ -179,9 +179,9 @@ async fn a_forged_verdict_does_not_count_towards_a_majority() {
     // Node 2's other responses are garbage, and each is reported as an error.
     let peers = GrpcPeers::new(group.one.clone());
     let cluster = || ClusterId("c1".into());
-    let marks = peers.watermarks(2, cluster()).await.unwrap_err();
+    let marks = peers.watermarks(2, cluster()).await.unwrap_err().to_string();
     assert!(marks.contains("cannot decode"), "{marks}");
-    let submitted = peers.submit(2, Change::Tick, "b".into(), None).await.unwrap_err();
+    let submitted = peers.submit(2, Change::Tick, "b".into(), None).await.unwrap_err().to_string();
     assert!(submitted.contains("cannot decode"), "{submitted}");
     let step = Step::new(
         Target { server: server(1), identity: identity(1), address: Address::new("x", 1) },
@@ -190,7 +190,8 @@ async fn a_forged_verdict_does_not_count_towards_a_majority() {
     let end = peers
         .delegate(2, Delegation { recovery: 1, term: 1, step, within: Duration::from_secs(1) })
         .await
-        .unwrap_err();
+        .unwrap_err()
+        .to_string();
     assert!(end.contains("cannot decode"), "{end}");
     group.stop().await;
 }

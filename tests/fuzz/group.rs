@@ -33,7 +33,7 @@ use quorate_daemon::{
     },
     exchange::peer::service::PeerApi,
 };
-use quorate_executor::Permit;
+use quorate_executor::{OpenError, Permit};
 use quorate_model::{
     access::Access,
     address::Address,
@@ -51,7 +51,7 @@ use quorate_proto::node::v1::{
     peer_server::{Peer, PeerServer},
 };
 use quorate_raft::{Options, PeerChannel, Raft};
-use quorate_session::{ReadError, SessionError};
+use quorate_session::{BinlogError, ReadError, SessionError};
 use tempfile::TempDir;
 use tokio::{
     net::TcpListener,
@@ -110,8 +110,8 @@ impl Servers for FakeServers {
     fn drop_all(&self) {}
     fn drop_busy(&self) {}
     fn set_nodes(&self, _: Vec<u64>) {}
-    fn open(&self, _: &Target, _: Duration) -> BoxFuture<'static, Result<tokio::time::Instant, String>> {
-        async { Err("no step is expected here".to_owned()) }.boxed()
+    fn open(&self, _: &Target, _: Duration) -> BoxFuture<'static, Result<tokio::time::Instant, OpenError>> {
+        async { Err(OpenError::Closed) }.boxed()
     }
     fn run(&self, _: Permit, _: Step, _: Duration) -> BoxFuture<'static, StepEnd> {
         async { StepEnd::Refused { why: "no step is expected here".into() } }.boxed()
@@ -128,7 +128,7 @@ impl Servers for FakeServers {
     fn read_as<'a>(&'a self, _: &'a Address, _: &'a str) -> BoxFuture<'a, Option<Result<(), ReadError>>> {
         unreachable!()
     }
-    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
+    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, SessionError>> {
         Box::pin(future::ready(Ok(None)))
     }
     fn read_transactions(
@@ -136,14 +136,14 @@ impl Servers for FakeServers {
         _: &Address,
         _: GtidSet,
         _: GtidSet,
-    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, SessionError>> {
         unreachable!()
     }
     fn export_transactions(
         &self,
         _: &Address,
         _: ExportSelection,
-    ) -> BoxStream<'static, Result<ExportPart, String>> {
+    ) -> BoxStream<'static, Result<ExportPart, BinlogError>> {
         unreachable!()
     }
     fn save_transactions(
@@ -151,14 +151,18 @@ impl Servers for FakeServers {
         _: &Address,
         _: ExportSelection,
         _: PathBuf,
-    ) -> BoxFuture<'static, Result<ExportSummary, String>> {
+    ) -> BoxFuture<'static, Result<ExportSummary, BinlogError>> {
         unreachable!()
     }
-    fn query<'a>(&'a self, _: &'a Address, _: &'a str) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
-        Box::pin(future::ready(Err("running queries is not supported".to_owned())))
+    fn query<'a>(
+        &'a self,
+        _: &'a Address,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, SessionError>> {
+        Box::pin(future::ready(Err(SessionError::Refused)))
     }
-    fn list_binlogs<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>> {
-        Box::pin(future::ready(Err("listing binlogs is not supported".to_owned())))
+    fn list_binlogs<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, BinlogError>> {
+        Box::pin(future::ready(Err(SessionError::Refused.into())))
     }
     fn set_inherited(&self, _: &Target, _: GtidSet) {}
     fn add_inherited(&self, _: &Address, _: &mut ServerFacts) {}
@@ -167,7 +171,7 @@ impl Servers for FakeServers {
         &self,
         step: &Step,
         deadline: Duration,
-    ) -> BoxFuture<'static, Result<tokio::time::Instant, String>> {
+    ) -> BoxFuture<'static, Result<tokio::time::Instant, OpenError>> {
         self.open(&step.target, deadline)
     }
     fn copier(&self) -> Option<Arc<Copier>> {

@@ -236,8 +236,8 @@ async fn step(script: Script, identity: Identity, action: Action) -> StepEnd {
     let deadline = READ_TIMEOUT / 2;
     let step = Step::new(Target { server: ServerId("s".into()), identity, address }, action);
     let ends = async {
-        if let Err(why) = executor.open(&step.target, deadline).await {
-            return StepEnd::Refused { why };
+        if let Err(error) = executor.open(&step.target, deadline).await {
+            return error.into();
         }
         let permit = Permit::new("7", 7, 1, tokio::time::Instant::now(), deadline);
         executor.execute(&permit, &step, deadline).await

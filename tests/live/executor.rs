@@ -71,7 +71,7 @@ fn permit() -> Permit {
 async fn run_within(executor: &Executor, step: &Step, deadline: Duration) -> StepEnd {
     match executor.open_for(step, deadline).await {
         Ok(_) => executor.execute(&permit(), step, deadline).await,
-        Err(why) => StepEnd::Refused { why },
+        Err(error) => error.into(),
     }
 }
 

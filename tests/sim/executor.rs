@@ -17,7 +17,7 @@ use quorate_daemon::base::ports::{
     Host, Probe, Servers,
     copier::{Copier, CopySettings},
 };
-use quorate_executor::{ChannelConfig, Environment, Executor, ExecutorOptions, Permit};
+use quorate_executor::{ChannelConfig, Environment, Executor, ExecutorOptions, OpenError, Permit};
 use quorate_model::{
     access::Access,
     address::Address,
@@ -28,7 +28,7 @@ use quorate_model::{
     server::ServerId,
 };
 use quorate_probe::{ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
-use quorate_session::{self as session, Link, Purpose, ReadError, SessionError, SessionOptions};
+use quorate_session::{self as session, BinlogError, Link, Purpose, ReadError, SessionError, SessionOptions};
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
@@ -150,9 +150,12 @@ impl Servers for SimServers {
         .boxed()
     }
 
-    fn list_binlogs<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Vec<(String, u64)>, String>> {
+    fn list_binlogs<'a>(
+        &'a self,
+        address: &'a Address,
+    ) -> BoxFuture<'a, Result<Vec<(String, u64)>, BinlogError>> {
         async move {
-            self.environment.query(address, Statement::Ping).await.map_err(|error| error.to_string())?;
+            self.environment.query(address, Statement::Ping).await?;
             let sizes = self.environment.sim.with(|world| {
                 let log = &world.fleet.server(world.server_at(address).expect("it has just responded")).log;
                 log.binlogs().map_or_else(Vec::new, |files| files.sizes(log.entries().len()))
@@ -167,9 +170,9 @@ impl Servers for SimServers {
         &'a self,
         address: &'a Address,
         sql: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, SessionError>> {
         async move {
-            self.environment.query(address, Statement::Ping).await.map_err(|error| error.to_string())?;
+            self.environment.query(address, Statement::Ping).await?;
             let asked = sql.split('\'').nth(1).unwrap_or_default();
             let asked_number = binlog::file_number(asked).unwrap_or(0);
             let ((number, end), at_start) = self.environment.sim.with(|world| {
@@ -193,9 +196,13 @@ impl Servers for SimServers {
                     "Previous_gtids",
                     "1",
                     "9",
-                    at_start.as_deref().ok_or("there is no such binlog")?,
+                    at_start
+                        .as_deref()
+                        .ok_or_else(|| SessionError::Unsupported("there is no such binlog".into()))?,
                 ],
-                other => return Err(format!("the query is not simulated: {other}")),
+                other => {
+                    return Err(SessionError::Unsupported(format!("the query is not simulated: {other}")));
+                }
             };
             Ok(row.iter().map(|value| Some((*value).to_owned())).collect())
         }
@@ -207,10 +214,10 @@ impl Servers for SimServers {
         address: &Address,
         selection: ExportSelection,
         _: PathBuf,
-    ) -> BoxFuture<'static, Result<ExportSummary, String>> {
+    ) -> BoxFuture<'static, Result<ExportSummary, BinlogError>> {
         let (environment, address) = (self.environment.clone(), address.clone());
         async move {
-            environment.query(&address, Statement::Ping).await.map_err(|error| error.to_string())?;
+            environment.query(&address, Statement::Ping).await?;
             Ok(environment.sim.with(|world| world.save_transactions(&address, &selection)))
         }
         .boxed()
@@ -245,7 +252,7 @@ impl Servers for SimServers {
         self.executor.set_nodes(nodes);
     }
 
-    fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+    fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, OpenError>> {
         let (executor, target, node) = (self.executor.clone(), target.clone(), self.environment.process.0);
         self.environment
             .sim
@@ -253,7 +260,7 @@ impl Servers for SimServers {
         async move { executor.open(&target, deadline).await }.boxed()
     }
 
-    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, OpenError>> {
         let (executor, step, node) = (self.executor.clone(), step.clone(), self.environment.process.0);
         let server = step.target.server.clone();
         self.environment.sim.with(|world| world.record_event(Event::Opening { node, server }));
@@ -298,7 +305,7 @@ impl Servers for SimServers {
     }
 
     /// Not simulated: the servers have no grants.
-    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
+    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, SessionError>> {
         ready(Ok(None)).boxed()
     }
 
@@ -307,16 +314,16 @@ impl Servers for SimServers {
         _: &Address,
         _: GtidSet,
         _: GtidSet,
-    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
-        ready(Err("reading binlogs is not supported".to_owned())).boxed()
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, SessionError>> {
+        ready(Err(SessionError::Unsupported("reading binlogs is not supported".to_owned()))).boxed()
     }
 
     fn export_transactions(
         &self,
         _: &Address,
         _: ExportSelection,
-    ) -> BoxStream<'static, Result<ExportPart, String>> {
-        Box::pin(stream::iter([Err("reading binlogs is not supported".to_owned())]))
+    ) -> BoxStream<'static, Result<ExportPart, BinlogError>> {
+        Box::pin(stream::iter([Err(BinlogError::Unusable("reading binlogs is not supported".to_owned()))]))
     }
 
     /// Not simulated: no server inherits GTIDs that its state does not name.

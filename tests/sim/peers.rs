@@ -11,7 +11,7 @@ use quorate_core::{
     step::StepEnd,
 };
 use quorate_daemon::{
-    base::ports::{BatchReceipt, Delegation, Peers, VerdictBatch},
+    base::ports::{BatchReceipt, Delegation, PeerError, Peers, VerdictBatch},
     exchange::peer::PeerHandler,
 };
 use quorate_model::server::ClusterId;
@@ -33,7 +33,7 @@ pub struct SimPeers {
     pub boot: u64,
 }
 
-type Response<T> = BoxFuture<'static, Result<T, String>>;
+type Response<T> = BoxFuture<'static, Result<T, PeerError>>;
 
 impl SimPeers {
     fn call<T: Send + 'static>(
@@ -50,8 +50,8 @@ impl SimPeers {
         async move {
             match clock.timeout_at(until, rx).await {
                 Some(Ok(answer)) => answer,
-                Some(Err(_)) => Err("the connection was lost".into()),
-                None => Err("no response from the peer".into()),
+                Some(Err(_)) => Err(PeerError::NoAnswer("the connection was lost".into())),
+                None => Err(PeerError::NoAnswer("no response from the peer".into())),
             }
         }
         .boxed()
@@ -84,7 +84,7 @@ impl Peers for SimPeers {
         self.call(node, CALL_MS + bound_ms, move |handler| {
             async move {
                 let verdict = handler.urgent(cluster, bound_ms).await;
-                verdict.ok_or_else(|| "this node does not watch that cluster".into())
+                verdict.ok_or_else(unwatched)
             }
             .boxed()
         })
@@ -99,7 +99,7 @@ impl Peers for SimPeers {
         self.call(node, CALL_MS, move |handler| {
             async move {
                 let watermarks = handler.watermarks(cluster).await;
-                watermarks.ok_or_else(|| "this node does not watch that cluster".into())
+                watermarks.ok_or_else(unwatched)
             }
             .boxed()
         })
@@ -109,7 +109,7 @@ impl Peers for SimPeers {
         self.call(node, CALL_MS, move |handler| {
             async move {
                 let problems = handler.repairable_problems(cluster).await;
-                problems.ok_or_else(|| "this node does not watch that cluster".into())
+                problems.ok_or_else(unwatched)
             }
             .boxed()
         })
@@ -136,7 +136,13 @@ impl Peers for SimPeers {
         request_id: Option<String>,
     ) -> Response<(u64, Outcome)> {
         self.call(node, 5 * CALL_MS, move |handler| {
-            async move { handler.submit(change, &by, request_id).await.map_err(|e| e.to_string()) }.boxed()
+            async move {
+                handler
+                    .submit(change, &by, request_id)
+                    .await
+                    .map_err(|error| PeerError::Failed(error.to_string()))
+            }
+            .boxed()
         })
     }
 
@@ -146,6 +152,10 @@ impl Peers for SimPeers {
     }
 }
 
+fn unwatched() -> PeerError {
+    PeerError::Failed("this node does not watch that cluster".into())
+}
+
 impl World {
     fn call<T: Send + 'static>(
         &mut self,
@@ -153,7 +163,7 @@ impl World {
         boot: u64,
         to: u64,
         answer: impl FnOnce(PeerHandler) -> Response<T> + Send + 'static,
-        reply: oneshot::Sender<Result<T, String>>,
+        reply: oneshot::Sender<Result<T, PeerError>>,
     ) {
         let incarnation = self.nodes.get(&from).map(|n| n.incarnation.clone());
         self.send_packet(Endpoint::Node(from), Endpoint::Node(to), move |world| {

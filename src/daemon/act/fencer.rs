@@ -48,8 +48,7 @@ pub struct Fencer {
 }
 
 impl Fencer {
-    pub fn new(context: impl Into<NodeContext>) -> Self {
-        let context = context.into();
+    pub fn new(context: NodeContext) -> Self {
         Self { context, busy: Arc::default(), seen_writable: Arc::default() }
     }
 

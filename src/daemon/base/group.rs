@@ -64,8 +64,7 @@ impl From<ProposeError> for SubmitError {
 }
 
 impl Group {
-    pub fn new(ports: impl Into<Ports>) -> Self {
-        let ports = ports.into();
+    pub fn new(ports: Ports) -> Self {
         Self {
             ports,
             clock: Mutex::default(),
@@ -78,11 +77,10 @@ impl Group {
     pub async fn propose(
         &self,
         term: u64,
-        change: impl Into<Change>,
+        change: Change,
         by: &str,
         request_id: Option<String>,
     ) -> Result<Committed, ProposeError> {
-        let change = change.into();
         if !matches!(change, Change::RaiseLevel { .. }) {
             self.await_level().await;
         }
@@ -127,11 +125,10 @@ impl Group {
     /// Submits a change: proposes it if this node is the leader, and otherwise forwards it to the leader.
     pub async fn submit(
         &self,
-        change: impl Into<Change>,
+        change: Change,
         by: &str,
         request_id: Option<String>,
     ) -> Result<(u64, Outcome), SubmitError> {
-        let change = change.into();
         let leadership = self.ports.log.leadership_now();
         if leadership.is_leader {
             let committed = self.propose(leadership.term, change, by, request_id).await?;
@@ -140,7 +137,7 @@ impl Group {
         let leader = leadership.leader.ok_or(SubmitError::NoLeader)?;
         let request_id = request_id.filter(|_| !is_injected(Mutant::RequestIdNotForwarded));
         let response = self.ports.peers.submit(leader, change, by.to_owned(), request_id).await;
-        response.map_err(SubmitError::Unknown)
+        response.map_err(|error| SubmitError::Unknown(error.to_string()))
     }
 
     /// Starts the log clock of a term, unless it is running. That takes a round trip, so a new leader does it

@@ -38,7 +38,7 @@ use quorate_core::{
     step::{Coordinates, Step, StepEnd},
     structure::Target,
 };
-use quorate_executor::Permit;
+use quorate_executor::{OpenError, Permit};
 use quorate_model::{
     access::Access,
     address::Address,
@@ -53,7 +53,7 @@ use quorate_model::{
 };
 use quorate_probe::{Priority, ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
 use quorate_raft::{Committed, Leadership, Membership, ProposeError, ReadError};
-use quorate_session as session;
+use quorate_session::{self as session, BinlogError, SessionError};
 use quorate_web::metrics::Gauge;
 
 /// One node's view of the replicated log and its state machine.
@@ -166,14 +166,32 @@ pub struct BatchReceipt {
     pub accepts_renewals: bool,
 }
 
-/// Requests to the other nodes. Errors are human-readable messages, and callers apply their own timeouts.
+/// Why a request to another node has no result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PeerError {
+    /// No usable response arrived. The node may or may not have acted.
+    #[error("{0}")]
+    NoAnswer(String),
+    /// The node responded with this error.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl PeerError {
+    /// Returns the error of a request that its caller has given up.
+    pub fn timed_out() -> Self {
+        Self::NoAnswer("the request timed out".to_owned())
+    }
+}
+
+/// Requests to the other nodes. Callers apply their own timeouts.
 pub trait Peers: Send + Sync + 'static {
     /// Sends verdicts to the leader in one message.
     fn report_batch(
         &self,
         node: u64,
         batch: VerdictBatch,
-    ) -> BoxFuture<'static, Result<BatchReceipt, String>>;
+    ) -> BoxFuture<'static, Result<BatchReceipt, PeerError>>;
     /// Asks a node to probe a cluster's primary at once, within the timeout `bound_ms`, and returns its
     /// verdict.
     fn urgent(
@@ -181,19 +199,19 @@ pub trait Peers: Send + Sync + 'static {
         node: u64,
         cluster: ClusterId,
         bound_ms: u64,
-    ) -> BoxFuture<'static, Result<Verdict, String>>;
+    ) -> BoxFuture<'static, Result<Verdict, PeerError>>;
     /// Asks a node to run a step.
-    fn delegate(&self, node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, String>>;
+    fn delegate(&self, node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, PeerError>>;
     /// Returns a node's GTID watermarks for a cluster's members (P6).
-    fn watermarks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>>;
+    fn watermarks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, PeerError>>;
     /// Returns the automatically repairable problems that a node sees, other than a failed primary.
     fn repairable_problems(
         &self,
         node: u64,
         cluster: ClusterId,
-    ) -> BoxFuture<'static, Result<RepairableProblems, String>>;
+    ) -> BoxFuture<'static, Result<RepairableProblems, PeerError>>;
     /// Returns the release that a node runs, and whether it holds an upgrade.
-    fn release(&self, node: u64) -> BoxFuture<'static, Result<Release, String>>;
+    fn release(&self, node: u64) -> BoxFuture<'static, Result<Release, PeerError>>;
     /// Forwards a change to the leader.
     fn submit(
         &self,
@@ -201,7 +219,7 @@ pub trait Peers: Send + Sync + 'static {
         change: Change,
         by: String,
         request_id: Option<String>,
-    ) -> BoxFuture<'static, Result<(u64, Outcome), String>>;
+    ) -> BoxFuture<'static, Result<(u64, Outcome), PeerError>>;
     /// Asks a node to make its proxies hold the clients of a cluster's primary, and returns whether all of
     /// them confirmed.
     fn hold_clients(
@@ -210,7 +228,7 @@ pub trait Peers: Send + Sync + 'static {
         cluster: ClusterId,
         recovery: u64,
         expires_in_ms: u64,
-    ) -> BoxFuture<'static, Result<bool, String>>;
+    ) -> BoxFuture<'static, Result<bool, PeerError>>;
 }
 
 /// A handle to the prober of one server. Dropping it stops the prober.
@@ -265,7 +283,7 @@ pub trait Servers: Send + Sync + 'static {
     ) -> BoxFuture<'a, Option<Result<(), session::ReadError>>>;
     /// Tests the grants and logins that a failover needs on a server, over new connections. Returns `None` if
     /// the implementation cannot test them.
-    fn inspect(&self, address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>>;
+    fn inspect(&self, address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, SessionError>>;
     /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's executed GTID
     /// set; on MariaDB, only its part before the wanted transactions.
     fn read_transactions(
@@ -273,14 +291,14 @@ pub trait Servers: Send + Sync + 'static {
         address: &Address,
         executed: GtidSet,
         wanted: GtidSet,
-    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>>;
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, SessionError>>;
     /// Returns the selected transactions from the server's binlogs, as the parts of a binlog file. The work
     /// happens on the thread that polls the stream.
     fn export_transactions(
         &self,
         address: &Address,
         selection: ExportSelection,
-    ) -> BoxStream<'static, Result<ExportPart, String>>;
+    ) -> BoxStream<'static, Result<ExportPart, BinlogError>>;
     /// Saves the selected transactions in a binlog file that only this node's user may read. The file replaces
     /// `path` once it is complete, and is not written if no transaction was found.
     fn save_transactions(
@@ -288,15 +306,18 @@ pub trait Servers: Send + Sync + 'static {
         address: &Address,
         selection: ExportSelection,
         path: PathBuf,
-    ) -> BoxFuture<'static, Result<ExportSummary, String>>;
+    ) -> BoxFuture<'static, Result<ExportSummary, BinlogError>>;
     /// Runs an operator-defined query over a new connection and returns its first row.
     fn query<'a>(
         &'a self,
         address: &'a Address,
         sql: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>>;
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, SessionError>>;
     /// Returns the end of each of a server's binlogs, oldest first.
-    fn list_binlogs<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>>;
+    fn list_binlogs<'a>(
+        &'a self,
+        address: &'a Address,
+    ) -> BoxFuture<'a, Result<Vec<Coordinates>, BinlogError>>;
     /// Remembers which GTIDs a MariaDB server holds although its own GTID state may not name them, as after a
     /// restore from a backup.
     fn set_inherited(&self, target: &Target, inherited: GtidSet);
@@ -316,9 +337,9 @@ pub trait Servers: Send + Sync + 'static {
     /// Sets the nodes that may have sessions on the servers.
     fn set_nodes(&self, nodes: Vec<u64>);
     /// Opens the executor session to a server if needed, and returns when that session was established.
-    fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>>;
+    fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, OpenError>>;
     /// Like `open`, but waits only for what this step needs.
-    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>>;
+    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, OpenError>>;
     /// Returns the means to copy data between servers, or `None` if the implementation cannot reseed them.
     fn copier(&self) -> Option<Arc<copier::Copier>>;
     /// Returns whether this node refuses every step that would change a server (`--observe-only`).

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::context::NodeContext;
+use super::{context::NodeContext, ports::PeerError};
 use quorate_core::plan::watermarks::Watermarks;
 use quorate_model::server::ClusterId;
 
@@ -22,12 +22,12 @@ pub(crate) fn fetch_from_peers(
             let (ports, cluster) = (context.ports.clone(), cluster.clone());
             async move {
                 let response = ports.within(REQUEST_TIMEOUT, ports.peers.watermarks(node, cluster)).await;
-                let watermarks = response.unwrap_or_else(|| Err("the request timed out".to_owned()));
+                let watermarks = response.unwrap_or_else(|| Err(PeerError::timed_out()));
                 watermarks
                     .map_err(|why| {
                         tracing::info!(
                             node,
-                            why,
+                            why = why.to_string(),
                             "could not fetch the node's GTID watermarks; continuing without them"
                         )
                     })

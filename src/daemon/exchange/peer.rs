@@ -118,7 +118,12 @@ impl PeerHandler {
             return Err(format!("this node has not applied log index {index} yet"));
         }
         self.context.read(|state| check_delegation(state, delegation))?;
-        self.context.ports.servers.open(&delegation.step.target, within).await?;
+        self.context
+            .ports
+            .servers
+            .open(&delegation.step.target, within)
+            .await
+            .map_err(|error| error.to_string())?;
         let began = Instant::now();
         match self.context.within(APPLY_TIMEOUT, log.read_barrier()).await {
             Some(Ok(_)) => {}

@@ -25,7 +25,7 @@ use crate::{
     act::fencer::Fencer,
     base::{
         context::NodeContext,
-        ports::{BatchReceipt, LeaderTimestamp, VerdictBatch},
+        ports::{BatchReceipt, LeaderTimestamp, PeerError, VerdictBatch},
     },
     lead::leader::{LeaderHandle, Message, verdicts::Renewal},
     observe::observer::ObserverEvent,
@@ -208,18 +208,17 @@ impl Reporter {
         };
         let dated_by = clock.map(|clock| clock.stamp);
         self.request(node, batch)
-            .map(move |receipt| Ok(Delivery::Remote { node, dated_by, receipt: receipt? }))
+            .map(move |receipt| {
+                Ok(Delivery::Remote { node, dated_by, receipt: receipt.map_err(|error| error.to_string())? })
+            })
             .boxed()
     }
 
-    fn request(&self, node: u64, batch: VerdictBatch) -> BoxFuture<'static, Result<BatchReceipt, String>> {
+    fn request(&self, node: u64, batch: VerdictBatch) -> BoxFuture<'static, Result<BatchReceipt, PeerError>> {
         let context = self.context.clone();
         let response = context.ports.peers.report_batch(node, batch);
         Box::pin(async move {
-            context
-                .within(REPORT_TIMEOUT, response)
-                .await
-                .unwrap_or_else(|| Err("the request timed out".into()))
+            context.within(REPORT_TIMEOUT, response).await.unwrap_or_else(|| Err(PeerError::timed_out()))
         })
     }
 

@@ -27,7 +27,7 @@ use quorate_model::{
     ownership::OwnershipMarker,
     server::{ClusterId, Flavor, ReplicationGroup, ServerId},
 };
-use quorate_session::{FileUsage, ReadError};
+use quorate_session::{FileUsage, ReadError, SessionError};
 
 pub use history::add_inherited_gtids;
 pub use name::externally_reachable;
@@ -197,8 +197,7 @@ enum Via {
 }
 
 impl Discovery {
-    pub fn new(ports: impl Into<Ports>) -> Self {
-        let ports = ports.into();
+    pub fn new(ports: Ports) -> Self {
         let connections: fn() -> Semaphore = || {
             Semaphore::new(
                 (FileUsage::now().reserve() / RESERVED_FILES_PER_CONNECTION).clamp(1, CONNECTIONS_MAX),
@@ -222,7 +221,7 @@ impl Discovery {
     }
 
     /// Reads one server's grants and accounts.
-    pub(crate) async fn inspect(&self, address: &Address) -> Result<Option<Arc<Access>>, String> {
+    pub(crate) async fn inspect(&self, address: &Address) -> Result<Option<Arc<Access>>, SessionError> {
         let _permit = self.connections.acquire().await;
         self.ports.servers.inspect(address).await
     }

@@ -313,7 +313,8 @@ impl Backend for NodeBackend {
         executed: GtidSet,
         wanted: GtidSet,
     ) -> Result<Vec<BinlogTransaction>, String> {
-        self.context.ports.servers.read_transactions(address, executed, wanted).await
+        let transactions = self.context.ports.servers.read_transactions(address, executed, wanted).await;
+        transactions.map_err(|error| error.to_string())
     }
 
     fn export_transactions(
@@ -321,7 +322,8 @@ impl Backend for NodeBackend {
         address: &Address,
         selection: ExportSelection,
     ) -> BoxStream<'static, Result<ExportPart, String>> {
-        self.context.ports.servers.export_transactions(address, selection)
+        let parts = self.context.ports.servers.export_transactions(address, selection);
+        parts.map(|part| part.map_err(|error| error.to_string())).boxed()
     }
 
     async fn read_for_reseed(&self, cluster: &ClusterId, recipient: &Address) -> Result<Readings, Failure> {

@@ -21,7 +21,9 @@ use tokio::{
 };
 
 pub(crate) use self::servers::REFUSED_COMMAND;
-use crate::base::ports::{BatchReceipt, Delegation, HookResult, Host, Log, Peers, Ports, VerdictBatch};
+use crate::base::ports::{
+    BatchReceipt, Delegation, HookResult, Host, Log, PeerError, Peers, Ports, VerdictBatch,
+};
 use quorate_config::Config;
 use quorate_core::{
     analysis::{Verdict, repairable::RepairableProblems},
@@ -369,16 +371,20 @@ impl Peers for FakePorts {
         _node: u64,
         _cluster: ClusterId,
         _bound_ms: u64,
-    ) -> BoxFuture<'static, Result<Verdict, String>> {
+    ) -> BoxFuture<'static, Result<Verdict, PeerError>> {
         no_response()
     }
 
-    fn delegate(&self, _node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, String>> {
+    fn delegate(&self, _node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, PeerError>> {
         self.record_started(delegation.step.action.name(), delegation.recovery, delegation.term);
         no_response()
     }
 
-    fn watermarks(&self, _node: u64, _cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>> {
+    fn watermarks(
+        &self,
+        _node: u64,
+        _cluster: ClusterId,
+    ) -> BoxFuture<'static, Result<Watermarks, PeerError>> {
         no_response()
     }
 
@@ -386,11 +392,11 @@ impl Peers for FakePorts {
         &self,
         _node: u64,
         _cluster: ClusterId,
-    ) -> BoxFuture<'static, Result<RepairableProblems, String>> {
+    ) -> BoxFuture<'static, Result<RepairableProblems, PeerError>> {
         no_response()
     }
 
-    fn release(&self, _node: u64) -> BoxFuture<'static, Result<quorate_model::upgrade::Release, String>> {
+    fn release(&self, _node: u64) -> BoxFuture<'static, Result<quorate_model::upgrade::Release, PeerError>> {
         no_response()
     }
 
@@ -400,21 +406,27 @@ impl Peers for FakePorts {
         _change: Change,
         _by: String,
         _request_id: Option<String>,
-    ) -> BoxFuture<'static, Result<(u64, Outcome), String>> {
+    ) -> BoxFuture<'static, Result<(u64, Outcome), PeerError>> {
         no_response()
     }
 
-    fn report_batch(&self, _: u64, _: VerdictBatch) -> BoxFuture<'static, Result<BatchReceipt, String>> {
+    fn report_batch(&self, _: u64, _: VerdictBatch) -> BoxFuture<'static, Result<BatchReceipt, PeerError>> {
         no_response()
     }
 
-    fn hold_clients(&self, _: u64, _: ClusterId, _: u64, _: u64) -> BoxFuture<'static, Result<bool, String>> {
+    fn hold_clients(
+        &self,
+        _: u64,
+        _: ClusterId,
+        _: u64,
+        _: u64,
+    ) -> BoxFuture<'static, Result<bool, PeerError>> {
         no_response()
     }
 }
 
-fn no_response<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
-    future::ready(Err("no answer".to_owned())).boxed()
+fn no_response<T: Send + 'static>() -> BoxFuture<'static, Result<T, PeerError>> {
+    future::ready(Err(PeerError::NoAnswer("no answer".to_owned()))).boxed()
 }
 
 impl Host for FakePorts {

@@ -27,18 +27,14 @@ impl Raft {
     /// leader can propose.
     ///
     /// If the future is dropped or returns [`ProposeError::Unknown`], the command may still be committed.
-    pub async fn propose(&self, command: impl Into<Command>) -> Result<Committed, ProposeError> {
-        self.write(command.into(), None).await
+    pub async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
+        self.write(command, None).await
     }
 
     /// Proposes a command like [`Raft::propose`], but only if this node is still the leader of `term` when
     /// the command would be appended.
-    pub async fn propose_as_leader_of(
-        &self,
-        term: u64,
-        command: impl Into<Command>,
-    ) -> Result<Committed, ProposeError> {
-        self.write(command.into(), Some(term)).await
+    pub async fn propose_as_leader_of(&self, term: u64, command: Command) -> Result<Committed, ProposeError> {
+        self.write(command, Some(term)).await
     }
 
     async fn write(&self, command: Command, term: Option<u64>) -> Result<Committed, ProposeError> {

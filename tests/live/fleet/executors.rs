@@ -74,7 +74,7 @@ impl Executors {
                 Ok(_) => {
                     executor.execute(&Permit::new("script", 1, 1, Instant::now(), within), step, within).await
                 }
-                Err(why) => StepEnd::Refused { why },
+                Err(error) => error.into(),
             };
             *now_ms = servers.now_ms();
             servers.advance();

@@ -8,7 +8,7 @@ use std::{
 use futures::future::join_all;
 use mysql_async::{Conn, Error, prelude::Queryable};
 use quorate_core::{
-    step::{Action, Step, StepEnd},
+    step::{Action, Step},
     structure::Target,
 };
 use quorate_executor::{ChannelConfig, Executor, ExecutorOptions, Permit};
@@ -527,7 +527,7 @@ impl ScriptRun<'_> {
                 let permit = Permit::new("r1", 7, 1, Instant::now(), 4 * WAIT_TIMEOUT);
                 executor.execute(&permit, &step, within).await
             }
-            Err(why) => StepEnd::Refused { why },
+            Err(error) => error.into(),
         };
         let outcome = match line {
             Line::StepOutcome(..) => crate::fleet::observations::kind(&end).to_owned(),

@@ -163,5 +163,5 @@ async fn certificates_are_verified_and_each_failure_is_named(install: Install) {
     drop(server);
 
     let server = start(&install, &[install.without_tls().to_owned()]).await;
-    is_tls(login(&server, &plain()).await, "no TLS");
+    assert_eq!(login(&server, &plain()).await, Err(SessionError::NoTls));
 }

@@ -501,7 +501,7 @@ async fn run(
     };
     let since = match context.ports.servers.open_for(&step, left()).await {
         Ok(since) => since,
-        Err(why) => return StepEnd::Refused { why },
+        Err(error) => return error.into(),
     };
     if since > permit.confirmed && is_injected(Mutant::SessionNotConfirmed) {
         permit.confirmed = since;

@@ -114,7 +114,12 @@ impl Driver {
 
     /// Runs one step. An error means that nothing was sent to the server.
     pub async fn step(&self, step: Step, within: Duration) -> Result<StepEnd, StepError> {
-        self.context.ports.servers.open_for(&step, within).await.map_err(StepError::There)?;
+        self.context
+            .ports
+            .servers
+            .open_for(&step, within)
+            .await
+            .map_err(|error| StepError::There(error.to_string()))?;
         let permit = self.confirm_permit(step.action.changes(), within).await?;
         let end = self.context.ports.servers.run(permit, step, within);
         Ok(tokio::select! {
@@ -130,7 +135,12 @@ impl Driver {
         target: &Target,
         within: Duration,
     ) -> Result<Permit, StepError> {
-        self.context.ports.servers.open(target, within).await.map_err(StepError::There)?;
+        self.context
+            .ports
+            .servers
+            .open(target, within)
+            .await
+            .map_err(|error| StepError::There(error.to_string()))?;
         self.confirm_permit(true, within).await
     }
 

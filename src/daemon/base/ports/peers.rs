@@ -1,9 +1,11 @@
 //! Implements the `Peers` port with the gRPC peer service of the node port (`quorate.node.v1`).
 
+use std::error::Error as _;
+
 use futures::future::{BoxFuture, FutureExt as _};
 use tonic::{Response, Status};
 
-use super::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, VerdictTime};
+use super::{BatchReceipt, Delegation, LeaderTimestamp, PeerError, Peers, VerdictBatch, VerdictTime};
 use quorate_core::{
     analysis::{Code, Verdict, repairable::RepairableProblems},
     migrate::step_end,
@@ -34,8 +36,11 @@ impl GrpcPeers {
         Self { raft }
     }
 
-    fn client(&self, node: u64) -> Result<PeerClient<PeerChannel>, String> {
-        self.raft.peer_channel(node).map(PeerClient::new).map_err(|error| error.to_string())
+    fn client(&self, node: u64) -> Result<PeerClient<PeerChannel>, PeerError> {
+        self.raft
+            .peer_channel(node)
+            .map(PeerClient::new)
+            .map_err(|error| PeerError::NoAnswer(error.to_string()))
     }
 }
 
@@ -65,7 +70,7 @@ impl Peers for GrpcPeers {
         &self,
         node: u64,
         batch: VerdictBatch,
-    ) -> BoxFuture<'static, Result<BatchReceipt, String>> {
+    ) -> BoxFuture<'static, Result<BatchReceipt, PeerError>> {
         let renewal = batch.renewal.map(|(sequences, time)| v1::Renewal {
             first_sequence: *sequences.start(),
             last_sequence: *sequences.end(),
@@ -93,13 +98,13 @@ impl Peers for GrpcPeers {
         node: u64,
         cluster: ClusterId,
         bound_ms: u64,
-    ) -> BoxFuture<'static, Result<Verdict, String>> {
+    ) -> BoxFuture<'static, Result<Verdict, PeerError>> {
         let request = UrgentRequest { cluster: cluster.0, bound_ms };
         let client = self.client(node);
-        async move { decode(&into_message(client?.urgent(request).await)?.verdict_bytes) }.boxed()
+        async move { decode_response(&into_message(client?.urgent(request).await)?.verdict_bytes) }.boxed()
     }
 
-    fn delegate(&self, node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, String>> {
+    fn delegate(&self, node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, PeerError>> {
         let within_ms = delegation.within.as_millis() as u64;
         let request = DelegateRequest {
             recovery: delegation.recovery,
@@ -109,14 +114,18 @@ impl Peers for GrpcPeers {
             deadline_ms: within_ms,
         };
         let client = self.client(node);
-        async move { decode(&into_message(client?.delegate(request).await)?.end_bytes).map(step_end::from_peer) }.boxed()
+        async move {
+            decode_response(&into_message(client?.delegate(request).await)?.end_bytes)
+                .map(step_end::from_peer)
+        }
+        .boxed()
     }
 
     /// Returns the GTID watermarks of `node`: the highest GTID set that it has seen on each member.
-    fn watermarks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>> {
+    fn watermarks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, PeerError>> {
         let request = MarksRequest { cluster: cluster.0 };
         let client = self.client(node);
-        async move { decode(&into_message(client?.marks(request).await)?.marks_bytes) }.boxed()
+        async move { decode_response(&into_message(client?.marks(request).await)?.marks_bytes) }.boxed()
     }
 
     /// Returns the automatically repairable problems that `node` sees, other than a failed primary.
@@ -124,7 +133,7 @@ impl Peers for GrpcPeers {
         &self,
         node: u64,
         cluster: ClusterId,
-    ) -> BoxFuture<'static, Result<RepairableProblems, String>> {
+    ) -> BoxFuture<'static, Result<RepairableProblems, PeerError>> {
         let request = DeadSourcesRequest { cluster: cluster.0 };
         let client = self.client(node);
         async move {
@@ -139,7 +148,7 @@ impl Peers for GrpcPeers {
         .boxed()
     }
 
-    fn release(&self, node: u64) -> BoxFuture<'static, Result<Release, String>> {
+    fn release(&self, node: u64) -> BoxFuture<'static, Result<Release, PeerError>> {
         let request = HelloRequest {
             node_id: self.raft.node_id(),
             group: self.raft.group().to_owned(),
@@ -158,7 +167,7 @@ impl Peers for GrpcPeers {
         cluster: ClusterId,
         recovery: u64,
         expires_in_ms: u64,
-    ) -> BoxFuture<'static, Result<bool, String>> {
+    ) -> BoxFuture<'static, Result<bool, PeerError>> {
         let request = v1::HoldClientsRequest { cluster: cluster.0, recovery, expires_in_ms };
         let client = self.client(node);
         async move { Ok(into_message(client?.hold_clients(request).await)?.confirmed) }.boxed()
@@ -170,13 +179,13 @@ impl Peers for GrpcPeers {
         change: Change,
         by: String,
         request_id: Option<String>,
-    ) -> BoxFuture<'static, Result<(u64, Outcome), String>> {
+    ) -> BoxFuture<'static, Result<(u64, Outcome), PeerError>> {
         let client = self.client(node);
         async move {
             let change_bytes = encode(&change);
             let request = SubmitRequest { change_bytes, by, request_id: request_id.unwrap_or_default() };
             let response = into_message(client?.submit(request).await)?;
-            Ok((response.index, decode(&response.outcome_bytes)?))
+            Ok((response.index, decode_response(&response.outcome_bytes)?))
         }
         .boxed()
     }
@@ -199,9 +208,16 @@ impl From<v1::Stamp> for LeaderTimestamp {
     }
 }
 
-/// Returns the response's message, or the peer's error text.
-fn into_message<T>(response: Result<Response<T>, Status>) -> Result<T, String> {
-    response.map(Response::into_inner).map_err(|status| status.message().to_owned())
+/// Returns the response's message, or its error. Only a status that the transport has made has a source.
+fn into_message<T>(response: Result<Response<T>, Status>) -> Result<T, PeerError> {
+    response.map(Response::into_inner).map_err(|status| match status.source() {
+        Some(_) => PeerError::NoAnswer(status.message().to_owned()),
+        None => PeerError::Failed(status.message().to_owned()),
+    })
+}
+
+fn decode_response<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, PeerError> {
+    decode(bytes).map_err(PeerError::NoAnswer)
 }
 
 /// Encodes a payload between nodes as MessagePack with named fields.

@@ -32,7 +32,7 @@ use quorate_core::{
     step::{Step, StepEnd},
     structure::Target,
 };
-use quorate_executor::{Executor, Permit};
+use quorate_executor::{Executor, OpenError, Permit};
 use quorate_model::{
     access::Access,
     address::Address,
@@ -46,7 +46,10 @@ use quorate_model::{
 use quorate_probe::{
     self as probe, Priority, ProbeEvent, ProbeHandle, ProbeHealth, ProbeLoad, ProbeSettings, ProbeTarget,
 };
-use quorate_session::{FileUsage, Purpose, ReadError, ResultSet, Session, SessionOptions, keyring::Keyring};
+use quorate_session::{
+    BinlogError, FileUsage, Purpose, ReadError, ResultSet, Session, SessionError, SessionOptions,
+    keyring::Keyring,
+};
 use quorate_wire::resolver::Resolver;
 
 /// Timeout for reading one server.
@@ -86,11 +89,11 @@ impl Shared {
 
 impl SqlServers {
     /// Runs a query over a new connection.
-    async fn last_result(&self, address: &Address, sql: &str) -> Result<Option<ResultSet>, String> {
+    async fn last_result(&self, address: &Address, sql: &str) -> Result<Option<ResultSet>, SessionError> {
         let mut session = open_for_reading(address, &self.keyring, self.node).await?;
         let sets = session.run(sql, READ_TIMEOUT).await;
         session.close().await;
-        Ok(sets.map_err(|error| error.to_string())?.pop())
+        Ok(sets?.pop())
     }
 
     /// Creates the port for `node`. It probes and reads with the accounts of `keyring`, and runs steps with
@@ -112,10 +115,10 @@ impl SqlServers {
     }
 }
 
-async fn open_for_reading(address: &Address, keyring: &Keyring, node: u64) -> Result<Session, String> {
-    let credentials = keyring.for_server(address).map_err(|error| error.to_string())?;
+async fn open_for_reading(address: &Address, keyring: &Keyring, node: u64) -> Result<Session, SessionError> {
+    let credentials = keyring.for_server(address)?;
     let options = SessionOptions::new(Purpose::Probe, node);
-    Session::open(address, &credentials.account, &options).await.map_err(|error| error.to_string())
+    Session::open(address, &credentials.account, &options).await
 }
 
 impl Servers for SqlServers {
@@ -215,13 +218,9 @@ impl Servers for SqlServers {
         self.executor.inherited().add_to(address, facts);
     }
 
-    fn inspect(&self, address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
+    fn inspect(&self, address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, SessionError>> {
         let address = address.clone();
-        async move {
-            let found = self.executor.inspect(&address, true, READ_TIMEOUT).await;
-            found.map(Some).map_err(|error| error.to_string())
-        }
-        .boxed()
+        async move { self.executor.inspect(&address, true, READ_TIMEOUT).await.map(Some) }.boxed()
     }
 
     /// Reads the transactions of `wanted` from the server's binlogs.
@@ -230,14 +229,13 @@ impl Servers for SqlServers {
         address: &Address,
         executed: GtidSet,
         wanted: GtidSet,
-    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, SessionError>> {
         let address = address.clone();
         async move {
             open_for_reading(&address, &self.keyring, self.node)
                 .await?
                 .read_transactions(&executed, &wanted, BINLOG_SEARCH_TIMEOUT)
                 .await
-                .map_err(|error| error.to_string())
         }
         .boxed()
     }
@@ -246,7 +244,7 @@ impl Servers for SqlServers {
         &self,
         address: &Address,
         selection: ExportSelection,
-    ) -> BoxStream<'static, Result<ExportPart, String>> {
+    ) -> BoxStream<'static, Result<ExportPart, BinlogError>> {
         export::stream(address.clone(), self.keyring.clone(), self.node, selection)
     }
 
@@ -255,7 +253,7 @@ impl Servers for SqlServers {
         address: &Address,
         selection: ExportSelection,
         path: PathBuf,
-    ) -> BoxFuture<'static, Result<ExportSummary, String>> {
+    ) -> BoxFuture<'static, Result<ExportSummary, BinlogError>> {
         export::save(self.export_transactions(address, selection), path).boxed()
     }
 
@@ -263,7 +261,7 @@ impl Servers for SqlServers {
         &'a self,
         address: &'a Address,
         sql: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, SessionError>> {
         async move {
             let rows = self.last_result(address, sql).await?;
             Ok(rows
@@ -275,14 +273,18 @@ impl Servers for SqlServers {
         .boxed()
     }
 
-    fn list_binlogs<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>> {
+    fn list_binlogs<'a>(
+        &'a self,
+        address: &'a Address,
+    ) -> BoxFuture<'a, Result<Vec<Coordinates>, BinlogError>> {
         async move {
             let files = self.last_result(address, "SHOW BINARY LOGS").await?;
             let ends = files
                 .iter()
                 .flat_map(ResultSet::rows)
                 .map(|row| Some((row.get("log_name")?.to_owned(), row.number("file_size")?)));
-            ends.collect::<Option<_>>().ok_or_else(|| "its list of binlogs cannot be read".to_owned())
+            ends.collect::<Option<_>>()
+                .ok_or_else(|| BinlogError::Unusable("its list of binlogs cannot be read".to_owned()))
         }
         .boxed()
     }
@@ -313,12 +315,12 @@ impl Servers for SqlServers {
         self.executor.set_nodes(nodes);
     }
 
-    fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+    fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, OpenError>> {
         let (executor, target) = (self.executor.clone(), target.clone());
         async move { executor.open(&target, deadline).await }.boxed()
     }
 
-    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, OpenError>> {
         let (executor, step) = (self.executor.clone(), step.clone());
         async move { executor.open_for(&step, deadline).await }.boxed()
     }

@@ -383,7 +383,13 @@ async fn request_urgent_verdict(
     let response =
         context.within(limit, context.ports.peers.urgent(node, cluster.clone(), timeout_ms)).await?;
     let verdict = response
-        .map_err(|why| tracing::debug!(node, why, "the node returned no verdict for the urgent probe round"))
+        .map_err(|why| {
+            tracing::debug!(
+                node,
+                why = why.to_string(),
+                "the node returned no verdict for the urgent probe round"
+            )
+        })
         .ok()?;
     // Accept only the node's own verdict on the requested cluster, so that each voter is counted once.
     if verdict.node != node || &verdict.cluster != cluster {

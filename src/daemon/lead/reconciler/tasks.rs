@@ -115,7 +115,8 @@ impl Worker {
             Task::AskProblems(clusters) => Outcome::Answered(self.fetch_peer_problems(&clusters).await),
             Task::ListBinlogs(address) => {
                 let _permit = self.queries.acquire().await;
-                Outcome::Answered(Response::Binlogs(self.context.ports.servers.list_binlogs(&address).await))
+                let binlogs = self.context.ports.servers.list_binlogs(&address).await;
+                Outcome::Answered(Response::Binlogs(binlogs.map_err(|error| error.to_string())))
             }
             Task::AskReleases => {
                 Outcome::Answered(Response::Releases(self.context.releases_of_voters().await))
@@ -277,7 +278,7 @@ impl Worker {
         let request = async |address: Address| {
             let _permit = self.queries.acquire().await;
             let row = self.context.ports.servers.query(&address, sql).await;
-            (address, row)
+            (address, row.map_err(|error| error.to_string()))
         };
         Response::Rows(join_all(addresses.into_iter().map(request)).await.into_iter().collect())
     }

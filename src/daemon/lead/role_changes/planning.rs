@@ -389,8 +389,8 @@ impl RoleChanges {
     /// Runs a step that changes nothing, so leadership need not be confirmed first.
     pub(super) async fn read_only_step(&self, step: Step, within: Duration) -> StepEnd {
         let (servers, until) = (&self.node.ports.servers, Instant::now() + within);
-        if let Err(why) = servers.open(&step.target, within).await {
-            return StepEnd::Refused { why };
+        if let Err(error) = servers.open(&step.target, within).await {
+            return error.into();
         }
         let (index, term) = (self.node.ports.log.applied_now(), self.node.leadership().term);
         let permit = Permit::new("preflight", index, term, Instant::now(), within);

@@ -189,11 +189,13 @@ impl NodeBackend {
     }
 
     /// Returns the finding for a server that answers probes, but could not be inspected over a new session.
-    async fn failed_inspection(&self, member: &Member, why: String) -> CheckFinding {
+    async fn failed_inspection(&self, member: &Member, why: SessionError) -> CheckFinding {
         let read =
             self.context.within(INVENTORY_TIMEOUT, self.context.ports.servers.read(&member.address)).await;
         let (check, text, fix) = match read {
-            Some(Err(ReadError::Session(SessionError::AccessDenied { .. } | SessionError::Tls(_)))) => (
+            Some(Err(ReadError::Session(
+                SessionError::AccessDenied { .. } | SessionError::Tls(_) | SessionError::NoTls,
+            ))) => (
                 CREDENTIALS_CHECK,
                 format!("Quorate's open sessions work, but a new one fails: {why}"),
                 "if the account or the certificates have changed, update the node's files",

@@ -73,7 +73,9 @@ impl NodeBackend {
         for (member, read) in members().zip(join_all(reads).await) {
             if let Err(
                 why @ (ReadError::Grant(_)
-                | ReadError::Session(SessionError::AccessDenied { .. } | SessionError::Tls(_))),
+                | ReadError::Session(
+                    SessionError::AccessDenied { .. } | SessionError::Tls(_) | SessionError::NoTls,
+                )),
             ) = read.ok_or_else(|| Refusal::Invalid(keyring::missing_set(name)))?
             {
                 return Err(discover_failure(DiscoverError::Seed { address: member.address.clone(), why }));

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{FakePorts, lock, no_response};
+use super::{FakePorts, lock};
 use crate::base::ports::{Probe, Servers, copier::Copier};
 use quorate_core::{
     plan::sessions::{Listing, Selection},
@@ -23,7 +23,7 @@ use quorate_core::{
     step::{Action, Coordinates, ServerCommand, Step, StepEnd, StepReport},
     structure::Target,
 };
-use quorate_executor::Permit;
+use quorate_executor::{OpenError, Permit};
 use quorate_model::{
     access::Access,
     address::Address,
@@ -35,7 +35,7 @@ use quorate_model::{
     server::{Flavor, ServerId},
 };
 use quorate_probe::{Priority, ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
-use quorate_session as session;
+use quorate_session::{self as session, BinlogError, SessionError};
 
 /// Probes return nothing. Stopping a receiver succeeds at once, a fence is refused, and other recovery steps
 /// never finish.
@@ -70,7 +70,7 @@ impl Servers for FakePorts {
         );
     }
 
-    fn open(&self, _target: &Target, _deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+    fn open(&self, _target: &Target, _deadline: Duration) -> BoxFuture<'static, Result<Instant, OpenError>> {
         match *lock(&self.opens_new_sessions) {
             // The session is old enough for every permit to cover it.
             false => future::ready(Ok(Instant::now() - Duration::from_secs(1))).boxed(),
@@ -124,7 +124,7 @@ impl Servers for FakePorts {
         unreachable!()
     }
 
-    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
+    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, SessionError>> {
         Box::pin(future::ready(Ok(None)))
     }
 
@@ -133,7 +133,7 @@ impl Servers for FakePorts {
         _: &Address,
         _: GtidSet,
         _: GtidSet,
-    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, SessionError>> {
         unreachable!()
     }
 
@@ -141,7 +141,7 @@ impl Servers for FakePorts {
         &self,
         _: &Address,
         _: ExportSelection,
-    ) -> BoxStream<'static, Result<ExportPart, String>> {
+    ) -> BoxStream<'static, Result<ExportPart, BinlogError>> {
         unreachable!()
     }
 
@@ -150,16 +150,20 @@ impl Servers for FakePorts {
         _: &Address,
         _: ExportSelection,
         _: PathBuf,
-    ) -> BoxFuture<'static, Result<ExportSummary, String>> {
+    ) -> BoxFuture<'static, Result<ExportSummary, BinlogError>> {
         unreachable!()
     }
 
-    fn query<'a>(&'a self, _: &'a Address, _: &'a str) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
-        no_response()
+    fn query<'a>(
+        &'a self,
+        _: &'a Address,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, SessionError>> {
+        future::ready(Err(SessionError::Refused)).boxed()
     }
 
-    fn list_binlogs<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>> {
-        no_response()
+    fn list_binlogs<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, BinlogError>> {
+        future::ready(Err(SessionError::Refused.into())).boxed()
     }
 
     fn set_inherited(&self, _: &Target, _: GtidSet) {}
@@ -168,7 +172,7 @@ impl Servers for FakePorts {
 
     fn note_response(&self, _: &ServerId, _: bool) {}
 
-    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+    fn open_for(&self, step: &Step, deadline: Duration) -> BoxFuture<'static, Result<Instant, OpenError>> {
         self.open(&step.target, deadline)
     }
 

@@ -16,10 +16,10 @@ use quorate_model::{
     address::Address,
     binlog_export::{ExportPart, ExportSelection, ExportSummary},
 };
-use quorate_session::keyring::Keyring;
+use quorate_session::{BinlogError, keyring::Keyring};
 use quorate_wire::private_file::PrivateFile;
 
-type Parts = BoxStream<'static, Result<ExportPart, String>>;
+type Parts = BoxStream<'static, Result<ExportPart, BinlogError>>;
 
 /// Returns the parts of an export. All work happens on the thread that polls the stream.
 pub(super) fn stream(
@@ -35,13 +35,14 @@ pub(super) fn stream(
 }
 
 /// Writes an export to `path`, on a thread of its own.
-pub(super) async fn save(parts: Parts, path: PathBuf) -> Result<ExportSummary, String> {
+pub(super) async fn save(parts: Parts, path: PathBuf) -> Result<ExportSummary, BinlogError> {
     let thread = WorkerThread::new("export");
     thread.run(async move { write(parts, &path).await }).await
 }
 
-async fn write(mut parts: Parts, path: &Path) -> Result<ExportSummary, String> {
-    let unwritable = |error: io::Error| format!("{} cannot be written: {error}", path.display());
+async fn write(mut parts: Parts, path: &Path) -> Result<ExportSummary, BinlogError> {
+    let unwritable =
+        |error: io::Error| BinlogError::Unusable(format!("{} cannot be written: {error}", path.display()));
     path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(unwritable)?;
     let mut file = PrivateFile::create(path).map_err(unwritable)?;
     while let Some(part) = parts.try_next().await? {
@@ -51,5 +52,5 @@ async fn write(mut parts: Parts, path: &Path) -> Result<ExportSummary, String> {
             ExportPart::End(summary) => return file.replace().map(|()| summary).map_err(unwritable),
         }
     }
-    Err("the export ended before it was complete".to_owned())
+    Err(BinlogError::Unusable("the export ended before it was complete".to_owned()))
 }

@@ -31,8 +31,12 @@ pub(crate) async fn run(context: ReseedContext) {
                         (summary.transactions, summary.bytes, summary.missing);
                     break Ok(SavedFile { path: path.display().to_string(), transactions, bytes, missing });
                 }
-                Err(why) if attempts == ATTEMPTS => break Err(why),
-                Err(why) => tracing::warn!(reseed = reseed.id, why, "could not save the errant transactions"),
+                Err(why) if attempts == ATTEMPTS => break Err(why.to_string()),
+                Err(why) => tracing::warn!(
+                    reseed = reseed.id,
+                    why = why.to_string(),
+                    "could not save the errant transactions"
+                ),
             }
         }
         context.node.sleep(RETRY_DELAY).await;

@@ -17,7 +17,8 @@ use tokio::{
 };
 
 use crate::base::ports::{
-    BatchReceipt, Delegation, HookResult, Host, Log, Peers, Probe, Servers, VerdictBatch, copier::Copier,
+    BatchReceipt, Delegation, HookResult, Host, Log, PeerError, Peers, Probe, Servers, VerdictBatch,
+    copier::Copier,
 };
 use quorate_config::Config;
 use quorate_core::{
@@ -31,7 +32,7 @@ use quorate_core::{
     step::{Coordinates, Step, StepEnd},
     structure::Target,
 };
-use quorate_executor::Permit;
+use quorate_executor::{OpenError, Permit};
 use quorate_model::{
     access::Access,
     address::Address,
@@ -45,10 +46,10 @@ use quorate_model::{
 };
 use quorate_probe::{Priority, ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
 use quorate_raft::{Committed, Leadership, Membership, ProposeError, ReadError};
-use quorate_session as session;
+use quorate_session::{self as session, BinlogError, SessionError};
 use quorate_web::metrics::Gauge;
 
-type Response<T> = BoxFuture<'static, Result<T, String>>;
+type Response<T> = BoxFuture<'static, Result<T, PeerError>>;
 
 /// What the observer has asked of the ports.
 #[derive(Default)]
@@ -158,7 +159,7 @@ impl Servers for Fakes {
         self.requests().closed += 1;
     }
     fn set_nodes(&self, _: Vec<u64>) {}
-    fn open(&self, _: &Target, _: Duration) -> Response<Instant> {
+    fn open(&self, _: &Target, _: Duration) -> BoxFuture<'static, Result<Instant, OpenError>> {
         pending().boxed()
     }
     fn run(&self, _: Permit, _: Step, _: Duration) -> BoxFuture<'static, StepEnd> {
@@ -180,7 +181,7 @@ impl Servers for Fakes {
     ) -> BoxFuture<'a, Option<Result<(), session::ReadError>>> {
         unreachable!()
     }
-    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
+    fn inspect(&self, _: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, SessionError>> {
         unreachable!()
     }
     fn read_transactions(
@@ -188,14 +189,14 @@ impl Servers for Fakes {
         _: &Address,
         _: GtidSet,
         _: GtidSet,
-    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, SessionError>> {
         unreachable!()
     }
     fn export_transactions(
         &self,
         _: &Address,
         _: ExportSelection,
-    ) -> BoxStream<'static, Result<ExportPart, String>> {
+    ) -> BoxStream<'static, Result<ExportPart, BinlogError>> {
         unreachable!()
     }
     fn save_transactions(
@@ -203,19 +204,23 @@ impl Servers for Fakes {
         _: &Address,
         _: ExportSelection,
         _: PathBuf,
-    ) -> BoxFuture<'static, Result<ExportSummary, String>> {
+    ) -> BoxFuture<'static, Result<ExportSummary, BinlogError>> {
         unreachable!()
     }
-    fn query<'a>(&'a self, _: &'a Address, _: &'a str) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+    fn query<'a>(
+        &'a self,
+        _: &'a Address,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Option<String>>, SessionError>> {
         pending().boxed()
     }
-    fn list_binlogs<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, String>> {
+    fn list_binlogs<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<Vec<Coordinates>, BinlogError>> {
         unreachable!()
     }
     fn set_inherited(&self, _: &Target, _: GtidSet) {}
     fn add_inherited(&self, _: &Address, _: &mut ServerFacts) {}
     fn note_response(&self, _: &ServerId, _: bool) {}
-    fn open_for(&self, _: &Step, _: Duration) -> BoxFuture<'static, Result<Instant, String>> {
+    fn open_for(&self, _: &Step, _: Duration) -> BoxFuture<'static, Result<Instant, OpenError>> {
         unreachable!()
     }
     fn copier(&self) -> Option<Arc<Copier>> {
