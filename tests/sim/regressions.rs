@@ -66,9 +66,6 @@ const HELD: &[(u64, &str)] = &[
     (2306611, "replicas that a rollback could not reach are reported, although they get no rejoin task"),
     (5, "a held group replaces its primary twice"),
     (6, "a held group fails over with semi-sync"),
-    (1002210, "a held group publishes no primary that only a later level would make writable"),
-    (7, "a held group has no record of an operator's stop"),
-    (102868, "a held group does not reseed a primary that has reused GTIDs after a power failure"),
 ];
 
 /// Tier A seeds that run with `--kind by-position`.

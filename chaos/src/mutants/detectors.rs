@@ -110,7 +110,7 @@ pub const MUTANTS: &[MutantEntry] = &[
             name: "analysis_cases::scenarios::every_scenario_table_matches",
         }],
     ),
-    entry("switchover-holds-no-slot", &[Detector::Sim]),
+    entry("switchover-holds-no-lock", &[Detector::Sim]),
     entry("block-too-short", &[Detector::Sim]),
     entry("block-from-local-clock", &[Detector::Sim]),
     entry("block-forgotten-in-snapshot", &[Detector::Sim]),

@@ -61,7 +61,6 @@ pub async fn apply(session: &mut Session, out: &Printer, file: &Path, dry_run: b
         }
     }
     out.print_verbatim(|| to_json(&plan, version, dry_run), || to_text(&plan, version, dry_run))?;
-    if !out.json {}
     if !dry_run && plan.differences.iter().any(|difference| HOOK_KEYS.contains(&difference.key.as_str())) {
         warn_of_undefined_hooks(session).await;
     }

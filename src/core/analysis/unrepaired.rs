@@ -57,12 +57,14 @@ pub fn why(code: Code) -> Option<&'static str> {
         Code::ScheduledEventsUnknown => "running the wrong event changes data",
         Code::NodeOverloaded => "only an operator can add capacity",
         Code::NodeOutOfResources => "only an operator can raise the limit",
-        Code::NodeLacksLog | Code::NodeDown | Code::NoQuorum => "only an operator can bring the node back",
-        Code::OutsideChannelDown | Code::OwnWritesSuspended | Code::WritesDown => {
-            "the fix depends on the reason"
-        }
-        Code::LagNotMeasured => "Quorate does not change this configuration",
-        Code::CertificateExpires => "only an operator can renew it",
+        Code::OutsideChannelDown => "the message gives the cause",
+        Code::OwnWritesSuspended => "the message gives the grant or the setting",
+        Code::NodeLacksLog
+        | Code::NodeDown
+        | Code::NoQuorum
+        | Code::WritesDown
+        | Code::LagNotMeasured
+        | Code::CertificateExpires => "an operator must find the cause",
         _ => return None,
     })
 }

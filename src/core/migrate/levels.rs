@@ -121,3 +121,39 @@ fn desired_from_records(state: &State, cluster: &Cluster) -> Desired {
     desired.pair = pair.map(|(primary, other)| [primary, other.server.clone()]);
     desired
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{replicated::state::FEATURE_LEVEL, samples};
+
+    /// Returns the releases of nodes 1, 2 and so on, each given by its level and whether it holds the upgrade.
+    fn releases(nodes: &[(u32, bool)]) -> BTreeMap<u64, Release> {
+        (1..)
+            .zip(nodes.iter().map(|&(level, holds)| Release { version: "0.4.0".into(), level, holds }))
+            .collect()
+    }
+
+    #[test]
+    fn a_new_group_starts_at_the_level_of_its_nodes_even_if_they_hold() {
+        let next = |nodes: &[(u32, bool)]| next_level(&State::default(), 3, &releases(nodes));
+        assert_eq!(next(&[(FEATURE_LEVEL, true), (FEATURE_LEVEL, true)]), Some(FEATURE_LEVEL));
+        assert_eq!(next(&[(FEATURE_LEVEL, false), (OLDEST_LEVEL, false)]), Some(OLDEST_LEVEL));
+        assert_eq!(next(&[(FEATURE_LEVEL, false)]), None, "a majority has not responded");
+        assert_eq!(next(&[(FEATURE_LEVEL, false), (FEATURE_LEVEL, false), (12, false)]), None);
+    }
+
+    #[test]
+    fn only_a_group_below_the_oldest_level_has_an_obstacle() {
+        let at = |level| State { feature_level: samples::older_level(level), ..samples::state() };
+        let (mixed, held) =
+            (releases(&[(FEATURE_LEVEL, false), (12, false)]), releases(&[(FEATURE_LEVEL, true)]));
+        let older = obstacle(&at(12), &mixed).unwrap().to_string();
+        assert!(
+            older.starts_with("node 2 runs quorate 0.4.0") && older.contains("stop all nodes"),
+            "{older}"
+        );
+        assert_eq!(obstacle(&at(12), &held), Some(Obstacle::Held { node: 1, level: 12 }));
+        assert_eq!((obstacle(&at(OLDEST_LEVEL), &mixed), obstacle(&at(OLDEST_LEVEL), &held)), (None, None));
+    }
+}

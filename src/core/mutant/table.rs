@@ -40,7 +40,7 @@ table! {
         "a verdict counts regardless of its age";
     ReplicasNotHeard "replicas-not-heard" "P2" ["core/analysis/rows.rs"]
         "an unreachable primary counts as dead even if its replicas still receive from it";
-    SwitchoverHoldsNoLock "switchover-holds-no-slot" "P3" ["core/replicated/query.rs"]
+    SwitchoverHoldsNoLock "switchover-holds-no-lock" "P3" ["core/replicated/query.rs"]
         "a failover starts while a switchover is running";
     BlockTooShort "block-too-short" "P3" ["core/replicated/apply/recoveries.rs"]
         "the cooldown's length is mutantn for another unit and divided";

@@ -174,9 +174,9 @@ mod tests {
         let text = lost_alert("dc2", &gone);
         assert_eq!(text, "datacenter dc2 is lost: a:1, b:1 do not answer, nor does node 3");
         let mut state = crate::samples::state();
-        let mut report = |text: String| {
+        let mut report = |subject, text| {
             state.audit.push_back(AuditEntry {
-                subject: None,
+                subject: Some(subject),
                 index: 1,
                 part: 0,
                 at_ms: 0,
@@ -190,7 +190,10 @@ mod tests {
             });
             reported_lost(&state)
         };
-        assert_eq!(report(text), BTreeSet::from(["dc2".to_owned()]));
-        assert!(report(back_text("dc2", 1, 2)).is_empty());
+        assert_eq!(
+            report(EventSubject::DatacenterLost("dc2".into()), text),
+            BTreeSet::from(["dc2".to_owned()])
+        );
+        assert!(report(EventSubject::DatacenterBack("dc2".into()), back_text("dc2", 1, 2)).is_empty());
     }
 }

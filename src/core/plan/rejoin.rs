@@ -282,10 +282,11 @@ mod tests {
     #[test]
     fn a_replica_that_was_pointed_at_the_second_attempt_was_missed() {
         let mut recovery = samples::recovery(Flavor::MySql);
-        for (outcome, missed) in [("done", false), ("refused: no session", true), ("done", true)] {
-            let (step, server, outcome) = ("point".into(), "db3:3306".into(), outcome.into());
+        use crate::replicated::recovery::StepResult::{Done, Failed};
+        for (result, missed) in [(Done, false), (Failed, true), (Done, true)] {
+            let (step, server, outcome) = ("point".into(), "db3:3306".into(), String::new());
             recovery.steps.push(crate::replicated::StepRecord {
-                result: None,
+                result: Some(result),
                 step,
                 server,
                 outcome,

@@ -1,7 +1,6 @@
 //! Tests the dry run of a drain, and the checks before a drain is recorded.
 
 use quorate_api::backend::Failure;
-use quorate_core::replicated::Change;
 use quorate_proto::v1::{self as pb, arrange_client::ArrangeClient};
 use tonic::transport::Channel;
 
@@ -21,16 +20,6 @@ fn request(server: &str) -> pb::DrainServersRequest {
     }
 }
 
-/// Returns a log at a feature level that has drains.
-fn log() -> Log {
-    let mut log = Log::with_orders();
-    log.apply(Change::RaiseLevel {
-        level: quorate_core::replicated::state::FEATURE_LEVEL,
-        defaults: Vec::new(),
-    });
-    log
-}
-
 /// Repeats a request until it has ended, and returns the result of its only cluster.
 async fn follow(client: &mut ArrangeClient<Channel>, request: &pb::DrainServersRequest) -> pb::ClusterDrain {
     loop {
@@ -43,7 +32,7 @@ async fn follow(client: &mut ArrangeClient<Channel>, request: &pb::DrainServersR
 
 #[tokio::test]
 async fn a_repeated_request_starts_one_drain() {
-    let fake = Fake::leading(log());
+    let fake = Fake::leading(Log::with_orders());
     let mut client = ArrangeClient::new(connect(fake.serve().await).await);
     let request = request("db4");
     fake.fail_next(Failure::NoQuorum);
@@ -57,18 +46,8 @@ async fn a_repeated_request_starts_one_drain() {
 }
 
 #[tokio::test]
-async fn a_group_that_cannot_record_a_drain_refuses_it_and_its_dry_run() {
-    let fake = Fake::leading(Log::with_orders());
-    let mut client = ArrangeClient::new(connect(fake.serve().await).await);
-    for validate_only in [true, false] {
-        let refusal = client.drain_servers(pb::DrainServersRequest { validate_only, ..request("db4") }).await;
-        assert!(refusal.unwrap_err().message().contains("finish-upgrade"));
-    }
-}
-
-#[tokio::test]
 async fn a_dry_run_returns_the_switchover_plan_and_changes_nothing() {
-    let fake = Fake::leading(log());
+    let fake = Fake::leading(Log::with_orders());
     let mut client = ArrangeClient::new(connect(fake.serve().await).await);
     let result =
         follow(&mut client, &pb::DrainServersRequest { validate_only: true, ..request("db1:3306") }).await;
@@ -79,7 +58,7 @@ async fn a_dry_run_returns_the_switchover_plan_and_changes_nothing() {
 
 #[tokio::test]
 async fn a_datacenter_is_drained_only_in_the_allowed_clusters() {
-    let fake = Fake::leading(log());
+    let fake = Fake::leading(Log::with_orders());
     let mut client = ArrangeClient::new(connect(fake.serve().await).await);
     let request = pb::DrainServersRequest {
         servers: vec![],

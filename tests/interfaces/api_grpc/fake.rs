@@ -477,7 +477,7 @@ fn node(id: u64, address: &str, role: NodeRole) -> NodeView {
         incarnation: format!("inc{id}"),
         program: Some(Program {
             version: "0.1.0".into(),
-            feature_level: 1,
+            feature_level: quorate_core::replicated::state::FEATURE_LEVEL,
             holds_upgrade: false,
             state: Some(StateHash { index: 10, hash: "5ca1ab1e".into() }),
         }),

@@ -30,11 +30,12 @@ async fn a_repeated_request_id_takes_effect_once_and_gets_the_first_response() {
     let again = topology.forget_server(request).await.unwrap().into_inner();
     assert_eq!(again, first);
     let submitted = fake.submitted.lock().unwrap().clone();
-    assert_eq!(submitted, [("forget_server".to_owned(), "anna".to_owned(), Some("r1".to_owned()))]);
+    let [(name, by, Some(key))] = &submitted[..] else { panic!("{submitted:?}") };
+    assert_eq!((name.as_str(), by.as_str(), &key[..3]), ("forget_server", "anna", "r1#"));
 }
 
 #[tokio::test]
-async fn a_refused_request_id_stays_refused() {
+async fn a_refused_request_is_judged_again_when_it_is_repeated() {
     let fake = Fake::leading(Log::with_orders());
     let mut topology = TopologyClient::new(connect(fake.serve().await).await);
     let request =
@@ -43,7 +44,7 @@ async fn a_refused_request_id_stays_refused() {
         let error = topology.forget_server(request.clone()).await.unwrap_err();
         assert!(error.message().contains("the primary cannot be forgotten"), "{error}");
     }
-    assert_eq!(fake.submitted.lock().unwrap().len(), 1);
+    assert_eq!(fake.submitted.lock().unwrap().len(), 2);
 }
 
 #[tokio::test]
@@ -56,7 +57,7 @@ async fn the_author_defaults_to_the_clients_address() {
         .unwrap();
     let (_, by, request_id) = fake.submitted.lock().unwrap()[0].clone();
     assert!(by.starts_with("client at 127.0.0.1:"), "{by}");
-    assert_eq!(request_id.unwrap().len(), 36, "a request id was generated");
+    assert_eq!(request_id.unwrap().find('#'), Some(36), "a request id was generated");
 }
 
 #[tokio::test]

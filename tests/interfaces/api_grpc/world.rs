@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_api::backend::{LiveServer, PlanView, ProblemView};
+use quorate_core::replicated::recovery::StepResult;
 use quorate_core::{
     agreement::DatedVerdict,
     analysis::{
@@ -62,7 +63,7 @@ pub struct Log {
 impl Log {
     /// Returns a group of three voters without clusters.
     pub fn new() -> Self {
-        let mut state = State::default();
+        let mut state = State { policy: Default::default(), ..quorate_core::samples::state() };
         state.set_voters((1..=3).map(|n| (n, format!("inc{n}"))).collect());
         Self { state, index: 10 }
     }
@@ -95,7 +96,7 @@ impl Log {
         log.apply(Change::RecordIntent { recovery: id });
         log.apply(Change::Publish { recovery: id });
         let step = |step: &str, server: &str, at_ms, outcome: &str| StepRecord {
-            result: None,
+            result: Some(if outcome == "done" { StepResult::Done } else { StepResult::Unknown }),
             step: step.into(),
             server: server.into(),
             node: 1,

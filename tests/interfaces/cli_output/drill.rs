@@ -38,10 +38,7 @@ fn start(log: &mut Log, request_id: &str, phases: &[(DrillPhase, u64)]) -> u64 {
 fn log() -> Log {
     use DrillPhase::{SwitchBack, SwitchOver, Verify, VerifyAgain};
     let mut log = Log::with_orders();
-    log.apply(Change::RaiseLevel {
-        level: quorate_core::replicated::state::FEATURE_LEVEL,
-        defaults: Vec::new(),
-    });
+    log.apply(Change::Tick);
     let drill =
         start(&mut log, "good", &[(SwitchOver, 200), (Verify, 30), (SwitchBack, 240), (VerifyAgain, 20)]);
     record(&mut log, DrillChange::Finish { drill, verdict: DrillVerdict::default() }, None);

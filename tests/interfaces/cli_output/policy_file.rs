@@ -2,19 +2,14 @@
 
 use std::net::SocketAddr;
 
-use quorate_core::replicated::Change;
 use serde_json::{Value, json};
 
 use super::{Output, fake::Fake, run, world::Log};
 
 const FILE: &str = "silence_ms = \"2s\"\n\n[clusters.orders]\nallow_known_loss = false\n";
 
-fn log_with_overrides_enabled() -> Log {
+fn log_with_one_cluster() -> Log {
     let mut log = Log::new();
-    log.apply(Change::RaiseLevel {
-        level: quorate_core::replicated::state::FEATURE_LEVEL,
-        defaults: Vec::new(),
-    });
     log.apply(super::world::adopt());
     log
 }
@@ -32,7 +27,7 @@ fn json_of(output: &Output) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_applied_once_and_omitted_keys_are_reset() {
-    let fake = Fake::leading(log_with_overrides_enabled());
+    let fake = Fake::leading(log_with_one_cluster());
     let node = fake.serve().await;
     let start = fake.log().index;
     assert_eq!(
@@ -68,7 +63,7 @@ async fn a_file_is_applied_once_and_omitted_keys_are_reset() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_with_one_error_changes_nothing() {
-    let current = Fake::leading(log_with_overrides_enabled());
+    let current = Fake::leading(log_with_one_cluster());
     for (fake, rest, cause) in [
         (&current, "[clusters.order]\nlag_s = 3", "did you mean orders?"),
         (
@@ -85,7 +80,7 @@ async fn a_file_with_one_error_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dry_run_of_set_and_unset_says_that_nothing_was_changed() {
-    let node = Fake::leading(log_with_overrides_enabled()).serve().await;
+    let node = Fake::leading(log_with_one_cluster()).serve().await;
     for args in [&["set", "lag_s=3"][..], &["unset", "lag_s"], &["set", "--cluster", "orders", "lag_s=3"]] {
         let output = run(node, &[&["policy"][..], args, &["--dry-run"]].concat()).await;
         assert!(

@@ -10,9 +10,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quorate_core::replicated::state::FEATURE_LEVEL;
+use quorate_core::replicated::{State, state::FEATURE_LEVEL};
 use quorate_model::policy::Policy;
-use quorate_raft::{Options, restore_into};
+use quorate_raft::{Options, rebuild_unsafe, restore_into};
 use serde_json::Value;
 use test_support::node::{CommandOutput, Group, quorate, until};
 
@@ -55,6 +55,10 @@ const VOLATILE_KEYS: [&str; 18] = [
     "readiness",
     "datacenter_readiness",
 ];
+
+/// Keys of cooldowns, downtimes and rules, which a running node lets expire as the saved data ages.
+const TIMED_KEYS: [&str; 7] =
+    ["blocks", "blocked", "downtimes", "downtime", "maintenance", "rules", "promotion_rule"];
 
 fn releases() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
@@ -118,15 +122,16 @@ async fn missing(release: &Path, node: SocketAddr) -> Vec<String> {
     found
 }
 
+fn unpack(release: &Path, node: u64, into: &Path) {
+    let mut tar = Command::new("tar");
+    tar.arg("xzf").arg(release.join("nodes.tar.gz")).arg("-C").arg(into).arg(format!("node{node}"));
+    assert!(tar.status().unwrap().success(), "{release:?}");
+}
+
 /// Starts the three nodes of a release on their own files, which fix their ports.
 fn start(release: &Path, holds_upgrade: bool) -> Group {
     Group::prepared(3, None, |node| {
-        let (archive, into) = (release.join("nodes.tar.gz"), node.folder.parent().unwrap());
-        let mut tar = Command::new("tar");
-        tar.arg("xzf").arg(&archive).arg("-C").arg(into).arg(format!("node{}", node.id));
-        assert!(tar.status().unwrap().success(), "{archive:?}");
-        // With this file, cooldowns and downtimes would expire as the archive ages.
-        let _ = fs::remove_file(node.folder.join("data/log-time.json"));
+        unpack(release, node.id as u64, node.folder.parent().unwrap());
         node.client_port = 7500 + node.id as u16;
         node.environment.push(("QUORATE_HOLD_UPGRADE".into(), holds_upgrade.to_string()));
     })
@@ -144,7 +149,11 @@ async fn nodes_start_on_the_data_of_every_release_without_loss() {
         let group = start(&release, false);
         until("the group has the current level", || has_level(&group, FEATURE_LEVEL));
         for node in &group.nodes {
-            let found = missing(&release, ([127, 0, 0, 1], node.client_port).into()).await;
+            let mut found = missing(&release, ([127, 0, 0, 1], node.client_port).into()).await;
+            // The test of the logs compares these.
+            found.retain(|it| {
+                !it.split(' ').next().unwrap().split(['.', '[']).any(|key| TIMED_KEYS.contains(&key))
+            });
             assert!(found.is_empty(), "{release:?}, node {}:\n{}", node.id, found.join("\n"));
         }
         let (policy, defaults) = (group.json(1, &["policy", "get"]), Policy::default().keys());
@@ -184,17 +193,42 @@ fn check(group: &Group) -> CommandOutput {
     quorate(&["serve", "--check", "--config", config.to_str().unwrap()])
 }
 
+/// Returns the differences between the saved output of `release` and that of a node whose time stands still.
+async fn missing_in(release: &Path, state: State, index: u64) -> Vec<String> {
+    let node = Fake::new(1, Some(1), Arc::new(Mutex::new(Log { state, index })));
+    missing(release, node.serve().await).await
+}
+
+fn options(id: u64, data: PathBuf) -> Options {
+    let mut options = Options::new(id, "released", data);
+    options.free_bytes_min = 0;
+    options
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_logs_of_earlier_releases_replay_without_loss() {
+    for release in releases() {
+        let folder = tempfile::tempdir().unwrap();
+        for id in 1..=3 {
+            unpack(&release, id, folder.path());
+            let options = options(id, folder.path().join(format!("node{id}/data")));
+            let mut seen = None;
+            let opened = rebuild_unsafe(&options, |state| seen = Some(state.clone())).await.unwrap();
+            let found = missing_in(&release, seen.unwrap(), opened.index).await;
+            assert!(found.is_empty(), "{release:?}, node {id}:\n{}", found.join("\n"));
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_of_earlier_releases_are_restored_without_loss() {
     for release in releases() {
         let folder = tempfile::tempdir().unwrap();
         let backup = fs::read(release.join("state.backup")).unwrap();
         let mut seen = None;
-        let mut options = Options::new(4, "released", folder.path().join("data"));
-        options.free_bytes_min = 0;
+        let options = options(4, folder.path().join("data"));
         let made = restore_into(&options, &backup, |state| seen = Some(state.clone())).await.unwrap();
-        let log = Log { state: seen.unwrap(), index: made.index };
-        let found = missing(&release, Fake::new(1, Some(1), Arc::new(Mutex::new(log))).serve().await).await;
+        let found = missing_in(&release, seen.unwrap(), made.index).await;
         assert!(found.is_empty(), "{release:?}:\n{}", found.join("\n"));
     }
 }

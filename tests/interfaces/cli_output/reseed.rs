@@ -17,10 +17,7 @@ use crate::{
 /// Returns a log in which reseed 13 of db4 has saved two transactions and has failed during the copy.
 fn log() -> Log {
     let mut log = Log::with_orders();
-    log.apply(Change::RaiseLevel {
-        level: quorate_core::replicated::state::FEATURE_LEVEL,
-        defaults: Vec::new(),
-    });
+    log.apply(Change::Tick);
     let start = StartReseed {
         cluster: cluster_id(),
         generation: log.state.clusters[&cluster_id()].generation,

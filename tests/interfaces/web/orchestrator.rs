@@ -123,10 +123,6 @@ async fn changes_made_by_get_take_effect() {
 #[tokio::test]
 async fn maintenance_is_a_lock_and_leaves_the_downtime_alone() {
     let fake = Fake::leading(Log::with_orders());
-    fake.apply(Change::RaiseLevel {
-        level: quorate_core::replicated::state::FEATURE_LEVEL,
-        defaults: Vec::new(),
-    });
     let cases = [
         ("begin-downtime/db3/3306/anna/disk/2h", 200, "/Code", json!("OK")),
         ("begin-maintenance/db3/3306/anna/upgrade", 200, "/Code", json!("OK")),

@@ -14,8 +14,8 @@ const BEGIN_AT_FIRST_LEVEL: &[&str] = &[
     // It tests the snapshot's format at each level.
     "src/raft/machine.rs",
     // These need a new group, or one of the first release.
+    "src/core/migrate/levels.rs",
     "src/core/migrate/sentences.rs",
-    "src/core/reconcile/tests/records.rs",
     "src/core/replicated/apply/levels.rs",
     "src/daemon/observe/observer/record.rs",
     // These replay whole logs, which raise the level themselves.
@@ -24,8 +24,7 @@ const BEGIN_AT_FIRST_LEVEL: &[&str] = &[
     "tests/logic/state_properties.rs",
     "tests/sim/raft.rs",
     "tests/support/commands.rs",
-    // These fix the output of a group at level 1. A test that needs a later feature raises the level.
-    "tests/interfaces/api_grpc/world.rs",
+    // It needs no cluster.
     "tests/interfaces/outlets/definitions.rs",
 ];
 

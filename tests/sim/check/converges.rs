@@ -85,8 +85,8 @@ fn is_rollback_recent(world: &World, recovery: &Recovery) -> bool {
     recovery.undo.as_ref().is_some_and(|undo| now_ms < undo.since_ms + ROLLBACK_LIMIT_MS)
 }
 
-/// Returns whether a recovery failed after its point of no return, and the group cannot resume a promotion or may not
-/// use one of its ackers. In any other case writes must resume, because every server is reachable at the end of a run.
+/// Returns whether a recovery failed after its point of no return, and its candidate may have lost writes or one of
+/// its ackers may not be used. In any other case writes must resume, because every server is reachable at the end of a run.
 fn needs_operator(world: &World) -> bool {
     let recoveries = world.group.state.recoveries.values().rev();
     let recent = recoveries.take_while(|recovery| recovery.ending != Some(Ending::Succeeded));

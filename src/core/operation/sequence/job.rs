@@ -49,7 +49,7 @@ pub fn describe_result(job: &Job, note: &str) -> String {
     match &job.kind {
         JobKind::Tend { command, .. } if note.is_empty() => format!("done: {command}"),
         JobKind::Tend { command, .. } => format!("done: {command}: {note}"),
-        JobKind::Leave { .. } => format!("done: detached from its source"),
+        JobKind::Leave { .. } => "done: detached from its source".to_owned(),
         JobKind::Follow { .. } => format!("done: {note}"),
     }
 }

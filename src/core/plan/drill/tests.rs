@@ -100,7 +100,7 @@ impl World {
         }
         self.cluster().primary = Some(id(n));
         let step = |step: &str, at_ms| StepRecord {
-            result: None,
+            result: Some(crate::replicated::recovery::StepResult::Done),
             step: step.into(),
             server: String::new(),
             node: 1,
@@ -275,7 +275,6 @@ fn a_cluster_must_be_able_to_switch_back() {
 #[test]
 fn one_drill_runs_at_a_time_and_the_history_is_bounded() {
     let mut world = World::new();
-    assert!(!serde_json::to_string(&world.state).unwrap().contains("drills"));
     for round in 0..=DRILLS_KEPT {
         let Outcome::Done { id: drill, .. } = world.start() else { panic!("round {round}") };
         assert_eq!(

@@ -4,7 +4,6 @@ use super::{
     NOTHING, Table,
     world::{NOW_MS, World},
 };
-use crate::replicated::State;
 use crate::{
     analysis::{Code, observation::ProbeResult},
     samples::{self, id},
@@ -108,8 +107,6 @@ pub const TABLES: &[Table] = &[
         ("an old group has no majority", |w| { at_level(w, 7); w.releases.retain(|node, _| *node == 1); }, "Fail"),
         ("an old group has an old voter", |w| { at_level(w, 12); release(w, 2).level = 12; }, "Fail"),
         ("an old group is held", |w| { at_level(w, 12); release(w, 2).holds = true; }, "Fail"),
-        ("a new group is held", |w| { w.state = State::default(); release(w, 2).holds = true; }, "level: 14"),
-        ("a new group has a voter of 0.5.0", |w| { w.state = State::default(); release(w, 2).level = 13; }, "level: 13"),
     ]),
     ("give the group an id", &[("it has none", |w| w.state.group_id = None, "UpdateMembers")]),
     ("let expiries take effect", &[("a downtime is over", |w| w.downtime(2), "Tick")]),

@@ -456,7 +456,6 @@ mod tests {
             let (code, subject) = (Code::DeadIntermediateSource, samples::id(4));
             repair.agreed = vec![Agreement { code, subject, nodes: nodes.iter().copied().collect() }];
             let change = Change::StartOperation(repair);
-            assert_eq!(change.level(), 7);
             assert_eq!(is_done(&apply(&mut state, 10, change)), started, "{nodes:?}");
             let expected = "DeadIntermediateSource on db4:3306, seen by nodes 1, 3";
             assert_eq!(state.audit.iter().any(|entry| entry.text.ends_with(expected)), started);
@@ -574,11 +573,5 @@ mod tests {
             let now = state.clusters[&id].durability.to_string();
             assert!(now.contains(expected), "{now}");
         }
-    }
-
-    #[test]
-    fn a_state_without_operations_serializes_without_the_field() {
-        let text = serde_json::to_string(&state()).unwrap();
-        assert!(!text.contains("operations"));
     }
 }

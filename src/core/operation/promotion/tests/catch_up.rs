@@ -155,9 +155,10 @@ fn a_switchover_is_undone_when_its_fence_finds_a_prepared_xa_transaction() {
         );
         let (facts, note) =
             (Some(Box::new(world.facts[&id(1)].clone())), "1 prepared XA transaction ('a')".into());
+        let fence = crate::step::FenceFindings { has_prepared_xa: true, ..Default::default() };
         world.ends.insert(
             ("make_read_only", id(1)),
-            StepEnd::Done(StepReport { facts, note, ..StepReport::default() }),
+            StepEnd::Done(StepReport { facts, note, fence, ..StepReport::default() }),
         );
         assert!(world.run(false));
         assert_eq!(world.recovery().ending, Some(ending));
