@@ -61,22 +61,9 @@ impl SimPeers {
 impl Peers for SimPeers {
     fn report_batch(&self, node: u64, batch: VerdictBatch) -> Response<BatchReceipt> {
         let sender = self.node;
-        let (seed, incarnation) =
-            self.sim.with(|world| (world.seed, world.nodes[&sender].incarnation.clone()));
-        // In some runs one node receives verdicts as the previous release does.
-        let is_previous_release = seed % 16 == node;
+        let incarnation = self.sim.with(|world| world.nodes[&sender].incarnation.clone());
         self.call(node, CALL_MS, move |handler| {
-            async move {
-                if !is_previous_release {
-                    return Ok(handler.report_batch(sender, &incarnation, batch).await);
-                }
-                let mut stamp = None;
-                for (verdict, judged) in batch.verdicts {
-                    stamp = handler.report(verdict, judged).await;
-                }
-                Ok(BatchReceipt { is_accepted: stamp.is_some(), stamp, accepts_renewals: false })
-            }
-            .boxed()
+            async move { Ok(handler.report_batch(sender, &incarnation, batch).await) }.boxed()
         })
     }
 

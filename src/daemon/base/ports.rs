@@ -162,8 +162,6 @@ pub struct BatchReceipt {
     /// The receiver's time. A node that is not the leader returns it too, so that verdicts can be dated as
     /// soon as that node is elected.
     pub stamp: Option<LeaderTimestamp>,
-    /// Whether the receiver understands renewals. The previous release needs each verdict repeated.
-    pub accepts_renewals: bool,
 }
 
 /// Why a request to another node has no result.

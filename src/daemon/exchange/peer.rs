@@ -10,7 +10,7 @@ use crate::{
     base::{
         context::NodeContext,
         group::SubmitError,
-        ports::{BatchReceipt, Delegation, LeaderTimestamp, VerdictBatch, VerdictTime},
+        ports::{BatchReceipt, Delegation, LeaderTimestamp, VerdictBatch},
     },
     lead::leader::{LeaderHandle, Message, verdicts::Renewal},
     observe::observer::ObserverHandle,
@@ -43,22 +43,6 @@ pub struct PeerHandler {
 }
 
 impl PeerHandler {
-    /// Accepts a verdict if this node is the leader, and returns a timestamp with which the sender dates its
-    /// next verdict.
-    pub async fn report(
-        &self,
-        verdict: Verdict,
-        verdict_time: Option<VerdictTime>,
-    ) -> Option<LeaderTimestamp> {
-        let leadership = self.context.leadership();
-        if !leadership.is_leader {
-            return None;
-        }
-        let now = LeaderTimestamp { term: leadership.term, at_ms: self.context.boottime_ms() };
-        self.leader.verdict(verdict, verdict_time.and_then(|verdict_time| verdict_time.at_ms(now))).await;
-        Some(now)
-    }
-
     /// Accepts the verdicts and the renewal of `node` if this node is the leader. The receipt has a timestamp
     /// in either case.
     pub async fn report_batch(&self, node: u64, incarnation: &str, batch: VerdictBatch) -> BatchReceipt {
@@ -76,7 +60,7 @@ impl PeerHandler {
                 self.leader.send(Message::Renewal(renewal)).await;
             }
         }
-        BatchReceipt { is_accepted: leadership.is_leader, stamp, accepts_renewals: true }
+        BatchReceipt { is_accepted: leadership.is_leader, stamp }
     }
 
     /// Probes the cluster's primary at once for the leader's urgent probe round, within the timeout

@@ -43,9 +43,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const WARN_AFTER_MS: u64 = 5_000;
 /// Interval at which a timestamp is fetched from each voter that is not the leader.
 const CLOCK_INTERVAL_MS: u64 = 5_000;
-/// Minimum interval at which a leader of the previous release is sent all healthy verdicts again. It is a
-/// little less than two intervals between renewals.
-const REPEAT_INTERVAL_MS: u64 = 1_500;
 
 /// Starts the reporter.
 pub fn report(
@@ -65,7 +62,6 @@ pub fn report(
         in_flight: 0,
         is_backing_off: false,
         failures: None,
-        repeat_at_ms: None,
         fetch_clocks_at_ms: 0,
     };
     context.start(reporter.run(events));
@@ -84,8 +80,6 @@ struct Reporter {
     is_backing_off: bool,
     /// The failures since the last delivery.
     failures: Option<Failures>,
-    /// When the healthy verdicts are next repeated, if the leader does not understand renewals.
-    repeat_at_ms: Option<u64>,
     fetch_clocks_at_ms: u64,
 }
 
@@ -146,10 +140,6 @@ impl Reporter {
             ObserverEvent::Forgotten(cluster) => self.outbox.forget(&cluster),
             ObserverEvent::StillHealthy { sequences, judged_ms } => {
                 self.outbox.renew(sequences, judged_ms);
-                if let Some(repeat_at_ms) = self.repeat_at_ms.as_mut().filter(|at_ms| **at_ms <= judged_ms) {
-                    *repeat_at_ms = judged_ms + REPEAT_INTERVAL_MS;
-                    self.outbox.queue_healthy();
-                }
                 self.fetch_clocks();
             }
         }
@@ -161,7 +151,7 @@ impl Reporter {
             return;
         }
         self.work.clear();
-        (self.in_flight, self.is_backing_off, self.repeat_at_ms) = (0, false, None);
+        (self.in_flight, self.is_backing_off) = (0, false);
         self.outbox.queue_all(self.context.boottime_ms());
     }
 
@@ -244,7 +234,7 @@ impl Reporter {
             Finished::Clock { node, stamp } => self.note_clock(node, stamp),
             Finished::Report { verdicts, result } => {
                 self.in_flight -= 1;
-                let result = result.and_then(|delivery| self.on_delivery(delivery, verdicts.is_empty()));
+                let result = result.and_then(|delivery| self.on_delivery(delivery));
                 self.outbox.settle(verdicts, result == Ok(true));
                 match result {
                     Ok(_) => self.on_success(),
@@ -262,14 +252,11 @@ impl Reporter {
 
     /// Returns whether the leader could date the verdicts. If not, they are sent again at once with the
     /// timestamp from this response.
-    fn on_delivery(&mut self, delivery: Delivery, was_empty: bool) -> Result<bool, String> {
+    fn on_delivery(&mut self, delivery: Delivery) -> Result<bool, String> {
         let Delivery::Remote { node, dated_by, receipt } = delivery else { return Ok(true) };
         self.note_clock(node, receipt.stamp);
-        self.repeat_at_ms = (!receipt.accepts_renewals).then(|| self.repeat_at_ms.unwrap_or(0));
         match receipt.stamp.filter(|_| receipt.is_accepted) {
             Some(stamp) => Ok(dated_by.is_some_and(|dated_by| dated_by.term == stamp.term)),
-            // The previous release returns no timestamp for a message without verdicts.
-            None if was_empty && !receipt.accepts_renewals => Ok(true),
             None => Err(format!("node {node} is not the leader")),
         }
     }

@@ -82,11 +82,7 @@ impl Peers for GrpcPeers {
             let request = ReportBatchRequest { reports: reports(&batch.verdicts), renewal };
             let v1::ReportBatchResponse { accepted, stamp } =
                 into_message(client?.report_batch(request).await)?;
-            Ok(BatchReceipt {
-                is_accepted: accepted,
-                stamp: stamp.map(LeaderTimestamp::from),
-                accepts_renewals: true,
-            })
+            Ok(BatchReceipt { is_accepted: accepted, stamp: stamp.map(LeaderTimestamp::from) })
         }
         .boxed()
     }

@@ -79,12 +79,6 @@ impl Outbox {
         }
     }
 
-    /// Queues every healthy verdict, for a leader that does not understand renewals.
-    pub(crate) fn queue_healthy(&mut self) {
-        let healthy = self.newest.iter().filter(|(_, (verdict, _))| verdict.finding == Finding::Healthy);
-        self.backlog.extend(healthy.map(|(cluster, _)| cluster.clone()));
-    }
-
     /// Returns the number of verdicts that wait to be sent.
     pub fn waiting(&self) -> usize {
         self.due.len() + self.backlog.len()
