@@ -10,7 +10,7 @@ use futures::{
 };
 use quorate_core::{
     plan::sessions::{Listing, Selection},
-    step::{Step, StepEnd},
+    step::{Action, Step, StepEnd},
     structure::Target,
 };
 use quorate_daemon::base::ports::{
@@ -290,11 +290,6 @@ impl Servers for SimServers {
         ProbeHealth::default()
     }
 
-    /// No simulated server has an outside channel, so an ordinary reading hides nothing.
-    fn read_all_channels(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
-        self.read(address)
-    }
-
     fn has_credentials(&self, name: &str) -> bool {
         name == session::keyring::DEFAULT_SET
     }
@@ -339,14 +334,29 @@ impl Servers for SimServers {
         false
     }
 
-    /// Not simulated: the sessions of clients stay open.
+    fn read_all_channels(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
+        let address = address.clone();
+        async move {
+            match self.environment.query(&address, Statement::ReadFacts(false)).await? {
+                Reply::Facts(facts) => Ok(Arc::unwrap_or_clone(facts)),
+                other => unreachable!("{other:?} instead of facts"),
+            }
+        }
+        .boxed()
+    }
+
     fn end_sessions<'a>(
         &'a self,
-        _: (&'a Permit, &'a Target),
-        _: (&'a [String], &'a Selection),
-        _: Duration,
+        on: (&'a Permit, &'a Target),
+        which: (&'a [String], &'a Selection),
+        deadline: Duration,
     ) -> BoxFuture<'a, Result<Option<Listing>, StepEnd>> {
-        ready(Ok(None)).boxed()
+        // The executor runs it as this step, and the checkers judge its statements by the permit.
+        let step = (on.0.clone(), Step::new(on.1.clone(), Action::KillWriters));
+        CURRENT_STEP
+            .scope(step, self.executor.end_sessions(on, which, deadline))
+            .map(|listing| listing.map(Some))
+            .boxed()
     }
 }
 

@@ -11,6 +11,7 @@ use quorate_core::{
     step::StepEnd,
 };
 use quorate_daemon::{
+    act::driver::proxies::{Hold, hold_local_proxies},
     base::ports::{BatchReceipt, Delegation, PeerError, Peers, VerdictBatch},
     exchange::peer::PeerHandler,
 };
@@ -133,9 +134,18 @@ impl Peers for SimPeers {
         })
     }
 
-    /// Not simulated: no node has a proxy, and the request does not cross the network.
-    fn hold_clients(&self, _: u64, _: ClusterId, _: u64, _: u64) -> Response<bool> {
-        ready(Ok(true)).boxed()
+    /// No simulated node has a proxy, so only the request and its wait are simulated.
+    fn hold_clients(
+        &self,
+        node: u64,
+        cluster: ClusterId,
+        recovery: u64,
+        expires_in_ms: u64,
+    ) -> Response<bool> {
+        let hold = Hold { cluster, recovery, expires_in_ms };
+        self.call(node, CALL_MS, move |handler| {
+            async move { Ok(hold_local_proxies(&handler.context, &hold).await) }.boxed()
+        })
     }
 }
 

@@ -109,6 +109,10 @@ fn is_desired(world: &World, server: ServerNo, action: &str, statement: &Stateme
         }
         _ if action == "start_replication" => state.replica_record(&member.server).applied_in.is_some(),
         Statement::MaxConnections(_) => state.raised_limit(&member.server).is_some(),
+        // The log's record of a demotion allows the end of the clients' sessions.
+        Statement::KillConnection(_) if action == "kill_writers" => {
+            state.demoted.contains_key(&member.server) && cluster.primary.as_ref() != Some(&member.server)
+        }
         Statement::KillConnection(_) => action == "kill_predecessors",
         Statement::WriteProbe(_) => has_been_primary && state.policy.write_probe_interval_ms > 0,
         Statement::WriteMarker(_) => has_been_primary && state.policy.binlog_marks_ms > 0,

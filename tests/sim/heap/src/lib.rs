@@ -85,7 +85,7 @@ impl Blocks {
 unsafe impl GlobalAlloc for Heap {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match class(layout) {
-            Some(class) => BLOCKS.with(|cooldowns| cooldowns.take(class)),
+            Some(class) => BLOCKS.with(|blocks| blocks.take(class)),
             // SAFETY: as the caller promises.
             None => unsafe { System.alloc(layout) },
         }
@@ -93,7 +93,7 @@ unsafe impl GlobalAlloc for Heap {
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         match class(layout) {
-            Some(class) => BLOCKS.with(|cooldowns| cooldowns.give(class, block)),
+            Some(class) => BLOCKS.with(|blocks| blocks.give(class, block)),
             // SAFETY: the caller passes the original layout, so the system allocated the block.
             None => unsafe { System.dealloc(block, layout) },
         }

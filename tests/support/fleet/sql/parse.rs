@@ -27,6 +27,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "FROM information_schema.COLLATIONS",
     "FROM information_schema.EVENTS",
     "FROM information_schema.TABLES",
+    "FROM information_schema.INNODB_TEMP_TABLE_INFO",
     "FROM information_schema.INNODB_TRX",
     "FROM performance_schema.replication_applier_status_by_worker",
     "FROM performance_schema.session_connect_attrs",
@@ -213,6 +214,15 @@ fn query(sql: &str) -> Parsed {
         _ if has("SELECT IS_USED_LOCK(") => (Statement::MarkHolders(literals(sql).collect()), Shape::Ids),
         _ if has("WAIT_FOR_EXECUTED_GTID_SET(") => wait(Flavor::MySql)?,
         _ if has("MASTER_GTID_WAIT(") => wait(Flavor::MariaDb)?,
+        _ if let Some(rest) =
+            sql.strip_prefix("SELECT 1 FROM information_schema.PROCESSLIST WHERE ID IN (") =>
+        {
+            let ids = rest.split(')').next()?.split(',').map(|id| id.parse().ok());
+            (Statement::ListClients, Shape::AnyOf(ids.collect::<Option<_>>()?))
+        }
+        _ if has("AS is_idle FROM information_schema.PROCESSLIST") => {
+            (Statement::ListClients, Shape::Applications)
+        }
         _ if has("AS in_state_ms") => (Statement::ListClients, Shape::Clients),
         // The model's clients run no long reads, so each one that is busy counts as writing.
         _ if has("'INTENTION_EXCLUSIVE'") => (Statement::ListClients, Shape::Clients),

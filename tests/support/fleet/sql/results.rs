@@ -30,6 +30,10 @@ pub(super) enum Shape {
     Lock,
     Ids,
     Clients,
+    /// The clients that are not being killed, and whether each is idle.
+    Applications,
+    /// One row if any of these sessions is still there.
+    AnyOf(Vec<u64>),
     Time,
     Persisted,
     CloneStatus,
@@ -74,6 +78,13 @@ impl Shape {
             (Self::Lock, Reply::SessionLockHolder(holder)) => vec![row!["got": (holder.is_none()), "holder": [holder]]],
             (Self::Ids, Reply::Holders(ids)) => ids.iter().map(|id| row!["id": id]).collect(),
             (Self::Clients, Reply::Clients(clients)) => clients.iter().map(client).collect(),
+            (Self::AnyOf(ids), Reply::Clients(clients)) => {
+                clients.iter().filter(|client| ids.contains(&client.id)).take(1).map(|_| row!["1": (1u64)]).collect()
+            }
+            (Self::Applications, Reply::Clients(clients)) => {
+                let living = clients.iter().filter(|client| !client.killed);
+                living.map(|client| row!["id": (client.id), "is_idle": (client.idle)]).collect()
+            }
             (Self::Time, Reply::Time(ms)) => vec![row!["now_s": (*ms as f64 / 1_000.0)]],
             (Self::Persisted, Reply::Persisted(all)) => {
                 all.iter().map(|(name, value)| row!["variable_name": name, "value": value]).collect()
