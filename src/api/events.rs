@@ -195,7 +195,7 @@ impl Filter {
         if let Some(kind) = filter.kinds.iter().find(is_unknown) {
             let near = similar_names(
                 kind,
-                EventKind::all().map(EventKind::name).chain(EVENT_KINDS.map(String::from)),
+                EventKind::ALL.into_iter().map(EventKind::name).chain(EVENT_KINDS.map(String::from)),
             );
             let hint =
                 if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };

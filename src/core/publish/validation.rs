@@ -36,8 +36,8 @@ pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
 }
 
 fn event_kind(sink: &str, event: &str) -> Result<EventKind, String> {
-    EventKind::all().find(|kind| kind.name() == event).ok_or_else(|| {
-        let suggestions = similar_names(event, EventKind::all().map(EventKind::name));
+    EventKind::ALL.into_iter().find(|kind| kind.name() == event).ok_or_else(|| {
+        let suggestions = similar_names(event, EventKind::ALL.into_iter().map(EventKind::name));
         let hint = if suggestions.is_empty() {
             String::new()
         } else {

@@ -70,8 +70,7 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// The kinds of the first release. [`Self::all`] returns every kind.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 29] = [
         Self::Discovered,
         Self::Forgotten,
         Self::Verdict,
@@ -97,26 +96,18 @@ impl EventKind {
         Self::Durability,
         Self::Group,
         Self::Alert,
+        Self::OperationStarted,
+        Self::OperationUndoing,
+        Self::OperationEnded,
+        Self::FailureDetected,
     ];
 
-    /// Returns every kind.
-    pub fn all() -> impl Iterator<Item = Self> {
-        let later =
-            [Self::OperationStarted, Self::OperationUndoing, Self::OperationEnded, Self::FailureDetected];
-        Self::ALL.into_iter().chain(later)
-    }
-
-    /// Returns the stable name, in snake case.
+    /// Returns the name under which the kind is stored and documented.
     pub fn name(self) -> String {
-        let debug = format!("{self:?}");
-        let mut name = String::new();
-        for (i, c) in debug.chars().enumerate() {
-            if c.is_ascii_uppercase() && i > 0 {
-                name.push('_');
-            }
-            name.push(c.to_ascii_lowercase());
+        match serde_json::to_value(self) {
+            Ok(serde_json::Value::String(name)) => name,
+            other => unreachable!("a kind is stored as its name: {other:?}"),
         }
-        name
     }
 }
 
@@ -164,3 +155,13 @@ pub enum EventSubject {
 }
 
 impl AuditEntry {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_keeps_its_documented_name() {
+        assert_eq!([EventKind::Canary.name(), EventKind::TakenOver.name()], ["witness", "taken_over"]);
+    }
+}

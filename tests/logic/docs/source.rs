@@ -37,6 +37,8 @@ pub fn items(source: &str, name: &str) -> Vec<Item> {
             let (description, default) = split_default(&comment.join(" "));
             let optional =
                 whole_has_default || attributes.contains("serde(default") || type_name.starts_with("Option<");
+            let renamed = attributes.split_once("rename = \"").and_then(|(_, rest)| rest.split('"').next());
+            let name = renamed.unwrap_or(name);
             if !attributes.contains("serde(skip)") {
                 found.push(Item {
                     name: name.into(),
