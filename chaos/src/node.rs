@@ -151,7 +151,7 @@ impl Node {
         self.launch(run)
     }
 
-    /// Makes the node hold the feature level from its next start on. Earlier releases do not read the file.
+    /// Makes the node hold the feature level from its next start on.
     pub fn hold_upgrade(&self) -> Result<()> {
         let folder = self.dir.join("conf.d");
         std::fs::create_dir_all(&folder)?;

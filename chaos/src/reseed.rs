@@ -9,9 +9,8 @@ use crate::{
     run_dir::RunDir,
     server::Server,
     sql::{NamedRow, ROOT},
-    test_env::{RECOVER_WITHIN, TestEnv},
+    test_env::TestEnv,
     topology::TopologySpec,
-    wait,
 };
 use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
@@ -22,8 +21,6 @@ pub const CLONE_OPTION: &str = "--plugin-load-add=mysql_clone.so";
 pub const CLONE_REASON: &str = "a reseed needs the CLONE plugin";
 /// The grant that docs/operate/reseed.md asks for on MySQL.
 pub const CLONE_GRANT: &str = "GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.* TO 'quorate'@'%'";
-/// The feature level that reseeds and drills need.
-const FEATURE_LEVEL: u64 = 10;
 const SSH: &str = include_str!("../reseed/ssh");
 const SUPERVISE_INTERVAL: Duration = Duration::from_millis(100);
 /// The lag of a recipient above which the clients wait for it.
@@ -64,15 +61,6 @@ pub fn ids_in_binlog(flavor: Flavor, file: &Path) -> Result<Vec<i64>> {
     let rows = text.split("### INSERT INTO `app`.`writes`").skip(1);
     let id = |row: &str| row.split_once("@1=")?.1.split_whitespace().next()?.parse().ok();
     rows.map(|row| id(row).context("a row without an id")).collect()
-}
-
-/// Waits until the group has reached the feature level of reseeds and drills.
-pub async fn wait_for_feature_level(env: &TestEnv<'_>) -> Result<()> {
-    wait::every(Duration::from_millis(100), "the feature level of reseeds", RECOVER_WITHIN, async || {
-        let status = env.group.json(&["nodes", "status"]).await.ok()?;
-        (status["feature_level"].as_u64()? >= FEATURE_LEVEL).then_some(())
-    })
-    .await
 }
 
 /// The files through which the copy command reaches the servers of one run.
@@ -126,7 +114,7 @@ impl DatabaseHosts {
         if self.flavor == Flavor::Mysql {
             env.primary().admin(&[CLONE_GRANT]).await?;
         }
-        wait_for_feature_level(env).await
+        Ok(())
     }
 
     /// Writes the option file with which MariaDB's programs log in to a server.

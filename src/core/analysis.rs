@@ -126,7 +126,7 @@ pub enum PrimaryEvidence {
         /// Milliseconds since its last response.
         for_ms: u64,
     },
-    /// The primary responds, but its commits do not complete. Only sent from feature level 8 on.
+    /// The primary responds, but its commits do not complete.
     CannotCommit {
         /// Milliseconds since the commits stalled.
         for_ms: u64,

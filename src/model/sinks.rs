@@ -56,7 +56,7 @@ impl Sink {
         }
     }
 
-    /// Returns whether the sink has a hook list or selects by kind or outcome. Both need feature level 8.
+    /// Returns whether the sink has a hook list or selects by kind or outcome.
     pub fn uses_hook_selection(&self) -> bool {
         matches!(self.to, Destination::Hooks(_)) || !self.kinds.is_empty() || self.outcome.is_some()
     }

@@ -339,6 +339,17 @@ fn only_the_migration_searches_sentences() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
+/// Elsewhere a level is compared only with that of the build, of a command, or of the previous release.
+#[test]
+fn only_the_migration_knows_old_feature_levels() {
+    let old =
+        regex::Regex::new(r"feature_level *(<|<=|>|>=|==) *([1-9]|1[0-2])\b|_LEVEL: u32 = ([1-9]|1[0-2]);")
+            .unwrap();
+    for source in sources().iter().filter(|source| !source.path.to_string_lossy().contains("migrate")) {
+        assert!(!old.is_match(&source.code), "{} asks about an old level", source.path.display());
+    }
+}
+
 #[test]
 fn external_crates_stay_in_their_modules() {
     let mut broken = Vec::new();

@@ -2,9 +2,7 @@
 
 use super::{
     Scenario,
-    moving::{
-        check_no_errant_transactions, format_tree, random_tree, twenty_servers, wait_operations_supported,
-    },
+    moving::{check_no_errant_transactions, format_tree, random_tree, twenty_servers},
 };
 use crate::{
     record::Outcome,
@@ -32,7 +30,6 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 type Edges = Vec<(usize, usize)>;
 
 async fn compare_with_sql(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     // Stop the writes: bare SQL does not wait for catch-up, and MariaDB refuses a replica that is ahead of
     // its new source.
     env.client().pause_writes(true).await;

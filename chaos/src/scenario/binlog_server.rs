@@ -1,9 +1,6 @@
 //! A real binlog server, MaxScale's `binlogrouter`, between the primary and its replicas.
 
-use super::{
-    Scenario,
-    moving::{check_no_errant_transactions, wait_operations_supported},
-};
+use super::{Scenario, moving::check_no_errant_transactions};
 use crate::{
     flavor::Flavor,
     process::{Proc, ProcessSpec},
@@ -40,7 +37,6 @@ pub fn maxscale() -> Option<PathBuf> {
 }
 
 async fn with_binlog_server(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let binlog_server = BinlogServer::start(env).await?;
     let (address, primary) = (binlog_server.address(), env.primary());
     env.group.json_with_retry(&["discover", &address]).await?;

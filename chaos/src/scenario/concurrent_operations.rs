@@ -3,7 +3,7 @@
 use super::{
     Scenario,
     harmless_partitions::wait_for_write,
-    moving::{check_no_errant_transactions, wait_operation_finished, wait_operations_supported},
+    moving::{check_no_errant_transactions, wait_operation_finished},
 };
 use crate::{record::Outcome, test_env::TestEnv};
 use anyhow::{Context, Result, ensure};
@@ -20,7 +20,6 @@ pub const ALL: &[Scenario] = &[Scenario::new(
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn side_by_side(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let [waiting, slow, other, other_source] = [2, 3, 4, 5].map(|number| env.topology.server(number));
     // The lock blocks this server's applier, so it never catches up with a server that is to be moved below
     // it.

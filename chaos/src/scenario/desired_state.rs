@@ -1,12 +1,8 @@
 //! Restarts and maintenance after which the cluster must return to its desired state.
 
 use super::{
-    Scenario,
-    ackers::wait_until_failover_is_possible,
-    harmless_partitions::wait_for_write,
-    moving::{check_no_errant_transactions, wait_operations_supported},
-    planned::switch_to,
-    settle::wait_until_settled,
+    Scenario, ackers::wait_until_failover_is_possible, harmless_partitions::wait_for_write,
+    moving::check_no_errant_transactions, planned::switch_to, settle::wait_until_settled,
 };
 use crate::{
     flavor::Flavor,
@@ -84,7 +80,6 @@ pub async fn turn_semi_sync_on(env: &mut TestEnv<'_>) -> Result<()> {
 
 /// Runs [`turn_semi_sync_on`] with further flags for the command.
 pub async fn turn_semi_sync_on_with(env: &mut TestEnv<'_>, flags: &[&str]) -> Result<()> {
-    wait_operations_supported(env).await?;
     let primary = env.primary().address();
     env.group.json_with_retry(&[&["semi-sync", "on", &primary], flags].concat()).await?;
     env.group.wait_durability("semi_sync").await?;
@@ -268,7 +263,6 @@ async fn unrecorded_acker(env: &mut TestEnv<'_>) -> Result<()> {
 async fn refused_repair(env: &mut TestEnv<'_>) -> Result<()> {
     /// One report for each node, and as many again for the dead server itself.
     const WARNINGS_PER_NODE: usize = 2;
-    wait_operations_supported(env).await?;
     env.group.kill_all().await?;
     for node in &env.group.nodes {
         node.launch_with(env.run_dir, &["--observe-only"])?;
@@ -306,7 +300,6 @@ fn warnings(env: &TestEnv<'_>) -> Result<usize> {
 }
 
 async fn pair_switchover(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let (first, second) = (env.topology.server(1), env.topology.server(2));
     env.group.json_with_retry(&["pair", &second.address()]).await?;
     env.mark_fault();

@@ -5,7 +5,6 @@ use crate::{
     group::Group,
     pause,
     record::Outcome,
-    reseed::wait_for_feature_level,
     test_env::{RECOVER_WITHIN, TestEnv},
     topology::TopologySpec,
     wait,
@@ -53,7 +52,6 @@ async fn prepare(env: &mut TestEnv<'_>) -> Result<(String, String)> {
     for server in env.topology.servers.iter().filter(|_| release.is_mariadb && release.number[0] >= 11) {
         server.admin(&["SET GLOBAL slave_net_timeout=3"]).await?;
     }
-    wait_for_feature_level(env).await?;
     turn_semi_sync_on(env).await?;
     Ok((env.primary().address(), env.topology.server(TEMPORARY).address()))
 }

@@ -55,7 +55,7 @@ async fn import(env: &mut TestEnv<'_>) -> Result<()> {
     fs::write(&log, "")?;
     fs::write(&file, configuration(&log, &banned(env)?).to_string())?;
     let args = ["import", "orchestrator", "--config", file.to_str().context("the path is not valid UTF-8")?];
-    // The nodes may not have agreed on their feature level yet.
+    // The group may be electing a leader.
     let printed = wait::every(INTERVAL, "the import to succeed", TIMEOUT, async || {
         let (code, printed) = env.group.run(&env.group.endpoints(), &args, 60).await.ok()?;
         (code == 0).then_some(printed)

@@ -87,7 +87,6 @@ pub fn format_tree(env: &TestEnv<'_>, edges: &[(usize, usize)], source: usize, d
 }
 
 async fn arrange_under_load(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     env.mark_fault();
     env.confirm_fault();
     for round in 0..ARRANGE_ROUNDS {
@@ -128,16 +127,6 @@ async fn arrange_under_load(env: &mut TestEnv<'_>) -> Result<()> {
     env.assert_no_recovery_for(Duration::from_secs(2)).await
 }
 
-/// Waits until the group's feature level supports operations. A new group agrees on its level shortly after
-/// its first election.
-pub async fn wait_operations_supported(env: &TestEnv<'_>) -> Result<()> {
-    wait::until("the group's feature level to support operations", Duration::from_secs(20), async || {
-        let status = env.group.json(&["nodes", "status"]).await.ok()?;
-        (status["feature_level"].as_u64()? >= 4).then_some(())
-    })
-    .await
-}
-
 /// Waits for an operation to finish and returns its record.
 pub async fn wait_operation_finished(env: &TestEnv<'_>, id: u64) -> Result<Value> {
     wait::every(Duration::from_millis(50), &format!("operation {id} to end"), OPERATION_TIMEOUT, async || {
@@ -157,7 +146,6 @@ fn second_tier(env: &TestEnv<'_>, replicas: usize) -> Vec<usize> {
 }
 
 async fn dead_intermediate(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     env.mark_fault();
     env.topology.server(2).kill().await?;
     env.confirm_fault();
@@ -172,7 +160,6 @@ async fn dead_intermediate(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn dead_intermediate_and_primary(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let (since, behind) = (env.mark_fault(), second_tier(env, 3));
     env.topology.server(2).kill().await?;
     env.primary().kill().await?;
@@ -193,7 +180,6 @@ async fn dead_intermediate_and_primary(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn dead_first_tier(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let (since, primary, between) = (env.mark_fault(), env.primary(), env.topology.server(2));
     tokio::try_join!(primary.kill(), between.kill())?;
     env.confirm_fault();
@@ -212,7 +198,6 @@ fn collect_replicating(members: &[Value], found: &mut Vec<String>) {
 
 /// Drains, restarts and returns server 2, which has replicas, and then does the same to the primary.
 async fn drain_and_return(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     toggle_semi_sync(env).await?;
     let (server, below) = (env.topology.server(2), [5, 6].map(|number| env.topology.server(number)));
     drain(env, 2).await?;

@@ -1,6 +1,6 @@
 //! Observe mode next to another failover tool: Quorate records what it would have done, and changes nothing.
 
-use super::{Scenario, moving::wait_operations_supported, sent_statements};
+use super::{Scenario, sent_statements};
 use crate::{record::Outcome, server::Server, test_env::TestEnv, wait};
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -20,7 +20,6 @@ const QUIET_PERIOD: Duration = Duration::from_secs(8);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn only_observed(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     env.group.json(&["recoveries-enabled", "observe", "--why", "a month beside another tool"]).await?;
     // Stop the writes, so that all replicas are equal and the other tool may promote any of them.
     env.client().pause_writes(true).await;

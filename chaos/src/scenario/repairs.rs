@@ -1,9 +1,6 @@
 //! Automatic repairs other than a plain failover, and restrictions on where a primary may run.
 
-use super::{
-    Scenario, datacenters,
-    moving::{check_no_errant_transactions, wait_operations_supported},
-};
+use super::{Scenario, datacenters, moving::check_no_errant_transactions};
 use crate::{
     flavor::Flavor,
     net::firewall,
@@ -83,7 +80,6 @@ async fn one_acker(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn locked_semi_sync(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let since = env.mark_fault();
     env.topology.server(2).kill().await?;
     env.confirm_fault();
@@ -101,7 +97,6 @@ async fn locked_semi_sync(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn dead_co_primary(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let (other, primary) = (env.topology.server(2), env.primary());
     env.group.json_with_retry(&["pair", &other.address()]).await?;
     env.topology.wait_follows(&primary, &other, REPAIR_TIMEOUT).await?;
@@ -146,7 +141,6 @@ pub async fn assign_datacenters(env: &TestEnv<'_>, datacenter: impl Fn(usize) ->
 }
 
 async fn two_steps(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let preferred = env.topology.server(4);
     env.group.json_with_retry(&["promotion-rule", &preferred.address(), "prefer"]).await?;
     preferred.admin(&[env.topology.flavor.stop_receiver()]).await?;
@@ -178,7 +172,6 @@ async fn two_steps(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn other_region(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let is_primary = format!("@@server_id={}", env.primary().server_id());
     set_policy(
         env,
@@ -212,7 +205,6 @@ async fn other_region(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn isolated(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     env.group.json_with_retry(&["policy", "set", "silence_ms=1600", "demote_isolated_ms=1000"]).await?;
     let leader = env.group.leader().await?;
     let node = leader % env.group.nodes.len() as u64 + 1;
@@ -236,7 +228,6 @@ async fn isolated(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn drain_outlives_leader(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let (old, frozen, leader) = (env.primary(), env.topology.server(4), env.group.leader().await?);
     let since = env.mark_fault();
     env.confirm_fault();
@@ -258,7 +249,6 @@ async fn drain_outlives_leader(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn evacuated(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     // dc1 holds the primary and an intermediate source.
     assign_datacenters(env, |number| if number <= 2 { "dc1" } else { "dc2" }).await?;
     let since = env.mark_fault();

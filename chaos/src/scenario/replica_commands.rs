@@ -1,6 +1,6 @@
 //! Operator commands that change a replica without moving it.
 
-use super::{Scenario, moving::wait_operations_supported, planned, repairs::REPAIR_TIMEOUT};
+use super::{Scenario, planned, repairs::REPAIR_TIMEOUT};
 use crate::{flavor::Flavor, record::Outcome, test_env::TestEnv, wait};
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
@@ -35,7 +35,6 @@ pub const ALL: &[Scenario] = &[
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 async fn errant_rebuilt(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let (replica, primary) = (env.topology.server(2), env.primary().address());
     let address = replica.address();
     replica.admin(&["FLUSH PRIVILEGES"]).await?;
@@ -56,7 +55,6 @@ async fn errant_rebuilt(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn account_renewed(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let address = env.topology.server(2).address();
     let renew = ["replica", "renew-account", &address];
     env.primary().admin(&["ALTER USER 'repl'@'%' IDENTIFIED BY 'another one'"]).await?;
@@ -79,7 +77,6 @@ async fn account_renewed(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn binlogs_purged(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     let (primary, source) = (env.primary(), env.topology.server(2));
     let (address, late) = (source.address(), env.topology.server(3).address());
     env.group.json_with_retry(&["replica", "stop", &late]).await?;

@@ -66,7 +66,7 @@ async fn install(env: &mut TestEnv<'_>) -> Result<()> {
     }
     env.group.wait_ready().await?;
     let sinks = r#"sinks={"announcer": {"to": {"command": "announce"}, "timeout_ms": 3000}}"#;
-    // The nodes may not have agreed on their feature level yet.
+    // The group may be electing a leader.
     wait::every(Duration::from_millis(100), "the sink to be set", Duration::from_secs(30), async || {
         env.group.json(&["policy", "set", sinks]).await.ok()
     })

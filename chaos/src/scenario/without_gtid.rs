@@ -5,7 +5,6 @@ mod promotions;
 
 use super::{
     Scenario,
-    moving::wait_operations_supported,
     repairs::{REPAIR_TIMEOUT, set_policy},
 };
 use crate::{
@@ -67,7 +66,6 @@ async fn without_gtid(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn move_without_gtid(env: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(env).await?;
     without_gtid(env).await?;
     env.mark_fault();
     env.confirm_fault();

@@ -45,7 +45,7 @@ pub struct Program {
     pub feature_level: u32,
     /// Whether the node keeps the feature level from rising automatically.
     pub holds_upgrade: bool,
-    /// The hash of the applied state. Older versions do not report it.
+    /// The hash of the applied state.
     pub state: Option<StateHash>,
 }
 

@@ -2,8 +2,7 @@
 //! was refused, a repetition is evaluated again, because the obstacle may be gone. Using the id for a
 //! different request is an error.
 //!
-//! The log stores each outcome under a key. From feature level 2, the key is `ID#FINGERPRINT.ATTEMPT`. Below
-//! that level it is the id alone, because nodes of the first release may have to look it up.
+//! The log stores each outcome under a key. The key is `ID#FINGERPRINT.ATTEMPT`.
 
 use sha2::{Digest as _, Sha256};
 

@@ -123,14 +123,9 @@ pub fn channel_blocking_fence(state: &State, server: &ServerId, facts: &ServerFa
 }
 
 impl WritableReplica {
-    /// Returns the change that creates a rejoin task to fence the server, if the primary is writable too. The
-    /// primary must have been read *after* the server: an operator who changes roles manually makes the old
-    /// primary read-only before making the new one writable.
-    pub fn rejoin_command(&self, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
-        self.task_if(primary.writable(), server, primary)
-    }
-
-    /// Like [`Self::task`], and also if the primary only waits for this fence.
+    /// Returns the change that creates a rejoin task to fence the server, if the primary is writable too or only waits
+    /// for this fence. The primary must have been read *after* the server: an operator who changes roles manually
+    /// makes the old primary read-only before making the new one writable.
     pub fn task_in(
         &self,
         state: &State,
@@ -261,7 +256,7 @@ mod tests {
 
     #[test]
     fn only_the_stopped_channel_of_a_half_fenced_former_primary_is_removed() {
-        let cooldowns = |member_state, offline_mode, receiver| {
+        let blocks = |member_state, offline_mode, receiver| {
             let mut state = state();
             let (server, mut facts) = (samples::id(2), samples::facts(Flavor::MySql, 2));
             state.clusters.values_mut().next().unwrap().members.get_mut(&server).unwrap().state =
@@ -271,10 +266,10 @@ mod tests {
                 (false, Some(offline_mode), receiver);
             channel_blocking_fence(&state, &server, &facts).is_some()
         };
-        assert!(cooldowns(MemberState::Replaced, true, Receiver::Stopped));
-        assert!(!cooldowns(MemberState::Normal, true, Receiver::Stopped));
-        assert!(!cooldowns(MemberState::Replaced, false, Receiver::Stopped));
-        assert!(!cooldowns(MemberState::Replaced, true, Receiver::Running));
+        assert!(blocks(MemberState::Replaced, true, Receiver::Stopped));
+        assert!(!blocks(MemberState::Normal, true, Receiver::Stopped));
+        assert!(!blocks(MemberState::Replaced, false, Receiver::Stopped));
+        assert!(!blocks(MemberState::Replaced, true, Receiver::Running));
     }
 
     #[test]
@@ -284,7 +279,7 @@ mod tests {
             writable_replica(&state, &samples::id(3), &rebooted()).expect("a writable replica is found");
         assert!(!found.detached);
         let primary = samples::facts(Flavor::MySql, 1);
-        let task = found.rejoin_command(&samples::id(3), &primary).expect("both take writes");
+        let task = found.task_in(&state, (&samples::id(3), &rebooted()), &primary).expect("both take writes");
         assert!(matches!(apply(&mut state, 9, task.clone()), Outcome::Done { id: 9, .. }));
         let issued = &state.rejoin_tasks[&9];
         assert_eq!(
@@ -295,7 +290,7 @@ mod tests {
         assert!(matches!(apply(&mut state, 10, task), Outcome::Done { id: 9, .. }), "one order per server");
         // The old primary was made read-only first, so an operator is changing roles.
         let read_only_primary = ServerFacts { read_only: true, super_read_only: Some(true), ..primary };
-        assert_eq!(found.rejoin_command(&samples::id(3), &read_only_primary), None);
+        assert_eq!(found.task_in(&state, (&samples::id(3), &rebooted()), &read_only_primary), None);
     }
 
     #[test]
@@ -372,7 +367,7 @@ mod tests {
         cluster(&mut changed).members.get_mut(&id).unwrap().state = MemberState::Changed { what };
         let found =
             writable_replica(&changed, &id, &rebooted()).expect("an unconfirmed server is fenced too");
-        let task = found.rejoin_command(&id, &samples::facts(Flavor::MySql, 1)).expect("both take writes");
+        let task = found.task_if(true, &id, &samples::facts(Flavor::MySql, 1)).expect("both take writes");
         assert!(matches!(apply(&mut changed, 9, task), Outcome::Done { id: 9, .. }));
         // A detached server that has a replica was promoted by an operator.
         let (mut state, mut facts) = (state(), rebooted());

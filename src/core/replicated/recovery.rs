@@ -101,9 +101,9 @@ pub enum Waiver {
     Verdict,
     /// Accepts known or possible data loss.
     Loss,
-    /// Switches over although the primary has a prepared XA transaction. Logged from feature level 8 on.
+    /// Switches over although the primary has a prepared XA transaction.
     PreparedXa,
-    /// Switches over to a newer major version than other replicas run. Logged from feature level 11 on.
+    /// Switches over to a newer major version than other replicas run.
     OlderReplicas,
 }
 
@@ -177,7 +177,7 @@ pub struct StepRecord {
     /// Milliseconds since the start of the recovery, measured on the node that ran the step.
     pub at_ms: u64,
     pub took_ms: u64,
-    /// Absent in the records of earlier releases. Read it through [`Self::result`].
+    /// Absent in the hash, and in old records until [`crate::migrate`] has read them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<StepResult>,
 }

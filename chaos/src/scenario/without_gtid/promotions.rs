@@ -5,7 +5,6 @@ use crate::{
     flavor::Flavor,
     gather,
     record::Outcome,
-    reseed::wait_for_feature_level,
     server::Server,
     test_env::{RECOVER_WITHIN, TestEnv},
     topology::TopologySpec,
@@ -28,7 +27,6 @@ pub fn shape(shape: &mut TopologySpec) {
 }
 
 pub async fn rounds(env: &mut TestEnv<'_>, count: usize) -> Result<()> {
-    wait_for_feature_level(env).await?;
     let is_mysql = env.topology.flavor == Flavor::Mysql;
     let grants: &[&str] = match is_mysql {
         true => &["GRANT SYSTEM_USER ON *.* TO quorate", "GRANT SESSION_VARIABLES_ADMIN ON *.* TO app, repl"],

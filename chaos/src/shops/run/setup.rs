@@ -81,7 +81,6 @@ pub async fn start<'a>(
     let mut record = Record::begin(NAME, shop.flavor, blueprint.nodes, 1, 0);
     let env = TestEnv::assemble(setup, vec![topology], &mut record).await?;
     env.group.init().await.context("the group did not form")?;
-    reseed::wait_for_feature_level(&env).await?;
     Ok(env)
 }
 

@@ -1,5 +1,5 @@
 //! Work that a promotion needs in addition to its ordinary steps. It is part of the decision, so that the
-//! next leader can finish it or roll it back. It is empty in an ordinary failover and below feature level 8.
+//! next leader can finish it or roll it back. It is empty in an ordinary failover.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Records deliveries from feature level 8 on. Each cluster advances on its own, and every failure is stored
+//! Records deliveries. Each cluster advances on its own, and every failure is stored
 //! in `Cluster::delivery_failures`, from where it is reported as a problem.
 
 use super::{Context, ERROR_CHARS_MAX};
