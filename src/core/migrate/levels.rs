@@ -62,14 +62,19 @@ pub fn obstacle(state: &State, releases: &BTreeMap<u64, Release>) -> Option<Obst
 }
 
 /// Returns the level to which the leader raises a group that is below [`OLDEST_LEVEL`], given the releases of those of
-/// its `voters` that respond. A majority is enough, because the group cannot fail over meanwhile.
+/// its `voters` that respond. An old group needs all of them, because one that is down may hold the upgrade or run an older
+/// release, and a raise cannot be undone.
 pub fn next_level(state: &State, voters: usize, releases: &BTreeMap<u64, Release>) -> Option<u32> {
-    if releases.len() < majority(voters) || obstacle(state, releases).is_some() {
+    if obstacle(state, releases).is_some() {
         return None;
     }
     match is_new_group(state) {
-        true => releases.values().map(|release| release.level).min(),
-        false => Some(OLDEST_LEVEL),
+        true => releases
+            .values()
+            .map(|release| release.level)
+            .min()
+            .filter(|_| releases.len() >= majority(voters)),
+        false => (releases.len() == voters).then_some(OLDEST_LEVEL),
     }
 }
 

@@ -9,7 +9,7 @@ use quorate_core::{
     migrate::{self, Obstacle},
     replicated::{State, state::FEATURE_LEVEL},
 };
-use quorate_model::upgrade::Release;
+use quorate_model::upgrade::{self, Release};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -25,6 +25,7 @@ pub async fn check(config: &Config) -> std::io::Result<Option<Obstacle>> {
 
 /// Returns once the voters show an obstacle, and never if the group reaches a level at which this release works.
 pub(super) async fn found(context: &NodeContext) -> Obstacle {
+    let mut reported = Vec::new();
     while !context.read(State::is_operational) {
         // Before a barrier, the level may be low only because this node is still replaying its log.
         if context.ports.log.read_barrier().await.is_ok() {
@@ -32,6 +33,16 @@ pub(super) async fn found(context: &NodeContext) -> Obstacle {
             if let Some(obstacle) = context.read(|state| migrate::obstacle(state, &releases)) {
                 return obstacle;
             }
+            let voters = context.ports.log.membership().voters;
+            let silent: Vec<u64> = voters.into_iter().filter(|node| !releases.contains_key(node)).collect();
+            if !silent.is_empty() && silent != reported && !context.read(State::is_operational) {
+                tracing::warn!(
+                    "nothing is failed over until the feature level has risen, which waits for {}; start it with this \
+                     release, or run `quorate nodes remove`",
+                    upgrade::name(&silent)
+                );
+            }
+            reported = silent;
         }
         context.sleep(CHECK_INTERVAL).await;
     }

@@ -128,9 +128,9 @@ fn unpack(release: &Path, node: u64, into: &Path) {
     assert!(tar.status().unwrap().success(), "{release:?}");
 }
 
-/// Starts the three nodes of a release on their own files, which fix their ports.
-fn start(release: &Path, holds_upgrade: bool) -> Group {
-    Group::prepared(3, None, |node| {
+/// Starts the first nodes of a release on their own files, which fix their ports.
+fn start(release: &Path, nodes: usize, holds_upgrade: bool) -> Group {
+    Group::prepared(nodes, None, |node| {
         unpack(release, node.id as u64, node.folder.parent().unwrap());
         node.client_port = 7500 + node.id as u16;
         node.environment.push(("QUORATE_HOLD_UPGRADE".into(), holds_upgrade.to_string()));
@@ -146,7 +146,7 @@ fn has_level(group: &Group, level: u32) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_start_on_the_data_of_every_release_without_loss() {
     for release in releases() {
-        let group = start(&release, false);
+        let group = start(&release, 3, false);
         until("the group has the current level", || has_level(&group, FEATURE_LEVEL));
         for node in &group.nodes {
             let mut found = missing(&release, ([127, 0, 0, 1], node.client_port).into()).await;
@@ -164,10 +164,11 @@ async fn nodes_start_on_the_data_of_every_release_without_loss() {
     let release = |name: &str| releases().into_iter().find(|path| path.ends_with(name)).unwrap();
     a_held_group_of_0_5_0_keeps_its_level(&release("77710057"));
     an_older_group_that_is_held_is_told_what_to_do(&release("72005cbd"));
+    an_older_group_waits_for_a_voter_that_is_down(&release("72005cbd"));
 }
 
 fn a_held_group_of_0_5_0_keeps_its_level(release: &Path) {
-    let group = start(release, true);
+    let group = start(release, 3, true);
     until("the group is held", || group.at(1, &["nodes", "status"]).out.contains("held at feature level 13"));
     assert_eq!(check(&group).code, 0);
     group.json(1, &["policy", "set", "lag_s=3"]);
@@ -176,13 +177,21 @@ fn a_held_group_of_0_5_0_keeps_its_level(release: &Path) {
 
 fn an_older_group_that_is_held_is_told_what_to_do(release: &Path) {
     let advice = "finish the upgrade to 0.5.0 first";
-    let mut group = start(release, true);
+    let mut group = start(release, 3, true);
     let checked = check(&group);
     assert!(checked.code != 0 && checked.err.contains(advice), "{}", checked.err);
     until("a node exits", || group.nodes.iter_mut().any(|node| node.exit_code() == Some(1)));
     assert!(group.nodes.iter().any(|node| node.log().contains(advice)));
     group.nodes.iter_mut().for_each(|node| node.kill());
     assert!(check(&group).err.contains("feature level 12"), "the level has not risen");
+}
+
+fn an_older_group_waits_for_a_voter_that_is_down(release: &Path) {
+    let group = start(release, 2, false);
+    until("a node reports it", || group.nodes.iter().any(|node| node.log().contains("waits for node 3")));
+    assert!(has_level(&group, 12));
+    until("the voter is removed", || group.at(1, &["nodes", "remove", "3"]).code == 0);
+    until("the group has the current level", || has_level(&group, FEATURE_LEVEL));
 }
 
 /// Runs `serve --check` for the first node, with `hold_upgrade`.
