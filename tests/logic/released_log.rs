@@ -37,7 +37,7 @@ fn replay(log: &str, seen: &mut BTreeSet<&'static str>) -> State {
 
 #[test]
 fn a_replayed_log_and_its_snapshot_give_the_hash_of_their_release() {
-    for (release, kinds) in [("72005cbd", 79), ("77710057", 82)] {
+    for (release, kinds) in [("72005cbd", 79), ("77710057", 83)] {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release);
         let (mut logs, mut seen) = (String::new(), BTreeSet::new());
         let file = fs::File::open(folder.join("logs.jsonl.gz")).unwrap();
