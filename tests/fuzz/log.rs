@@ -6,6 +6,7 @@ use quorate_core::{
     analysis::Class,
     replicated::{Command, RecoveryKind, State},
 };
+use quorate_raft::SnapshotImage;
 
 use crate::{
     corrupt::{cases, corruptions},
@@ -53,8 +54,9 @@ fn exercise_queries(state: &State) {
         }
     }
     let _ = (state.find_cluster("nosuch"), state.find_server("nosuch"), state.next_expiry());
-    let bytes = rmp_serde::to_vec_named(state).expect("the state serializes");
-    let decoded: State = rmp_serde::from_slice(&bytes).expect("the state deserializes");
+    let bytes =
+        SnapshotImage::from_state(state.clone(), Default::default()).encode().expect("the state serializes");
+    let decoded = SnapshotImage::decode(&bytes).expect("the state deserializes").state;
     assert_eq!(decoded.hash(), state.hash());
 }
 

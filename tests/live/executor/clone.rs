@@ -36,7 +36,8 @@ async fn failed_checks(install: Install) {
     recipient.sql("INSERT INTO app.t (v) VALUES (7); SET GLOBAL super_read_only=ON").await;
     let (executor, target) = (executor(1), recipient.target().await);
     let access = executor.copy_access(&target.address).await.unwrap();
-    for name in ["plugin clone", "collation binary", "innodb_data_file_path", "Ssl_server_not_after"] {
+    assert!(access.plugins.contains("clone") && access.collations.contains("binary"));
+    for name in ["innodb_data_file_path", "Ssl_server_not_after"] {
         assert!(access.setting(name).is_some(), "{name}");
     }
     let of_donor = executor.copy_access(&donor.address()).await.unwrap();
