@@ -161,7 +161,7 @@ pub struct State {
     pub outside_channels: BTreeMap<ClusterId, OutsideChannel>,
     /// The gap in each member's binlogs.
     pub binlog_gaps: BTreeMap<ServerId, BinlogGap>,
-    /// What each replica has last shown.
+    /// The leader's record of each replica's applier and of whether it has caught up.
     pub replica_records: BTreeMap<ServerId, ReplicaRecord>,
     /// The original `max_connections` of each member on which it is raised.
     pub raised_limits: BTreeMap<ServerId, RaisedLimit>,

@@ -49,8 +49,7 @@ pub struct FenceFindings {
     pub has_prepared_xa: bool,
 }
 
-/// A result of a step that is no failure, but stands against what the caller has hoped for. No retry changes it. Each
-/// has its reason for people.
+/// A negative result of a step that has itself succeeded. No retry changes it. Each has a human-readable reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Finding {

@@ -94,7 +94,7 @@ pub enum WriteMode {
     Writable,
     /// It became read-only while it ran, or it was never seen writable.
     SetReadOnly,
-    /// It should be writable, and nobody has asked that it be read-only: a restart or a recovery has left it so.
+    /// A restart or a recovery has left the primary read-only, without an operator's request.
     #[serde(rename = "restarted_read_only")]
     LeftReadOnly,
 }

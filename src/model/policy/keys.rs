@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::Policy;
 
-/// Who may set a key.
+/// The scope of a key: the whole group, or also a single cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     /// The key describes the group of nodes or the whole fleet.

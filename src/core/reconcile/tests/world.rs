@@ -51,7 +51,7 @@ pub struct World {
     pub peer_problems: RepairableProblems,
     /// Servers that can be read and are not members.
     pub non_members: BTreeMap<Address, ServerFacts>,
-    /// What the nodes that respond report.
+    /// The release of each node that responds.
     pub releases: BTreeMap<u64, Release>,
     /// The members that an operation is changing.
     pub moving: BTreeSet<ServerId>,
