@@ -107,6 +107,9 @@ keys::declare! {
         recovery_priority: i32 = 0, any, Cluster;
     }
     "Choosing the new primary" {
+        /// Fail over a cluster that has no semi-sync, or one that can time out, although [confirmed writes can be
+        /// lost](../learn/setups.md#asynchronous-replication).
+        failover_without_semi_sync: bool = false, any, Cluster, since 14;
         /// Fail over an asynchronous cluster even if transactions are known to be lost.
         allow_known_loss: bool = true, any, Cluster;
         /// Allow promoting a server outside the old primary's datacenter.

@@ -30,6 +30,7 @@ export const DESCRIPTIONS = {
   breaker_datacenters: "Number of lost datacenters within `breaker_window_ms` whose failovers the circuit breaker does not count; null: 1 while `breaker_recoveries` is 5, and otherwise 0.",
   recoveries_at_once: "Maximum number of automatic failovers that run at the same time; further clusters wait in a queue.",
   recovery_priority: "Priority of a cluster in the queue of failovers, usually set per cluster; the highest goes first.",
+  failover_without_semi_sync: "Fail over a cluster that has no semi-sync, or one that can time out, although confirmed writes can be lost.",
   allow_known_loss: "Fail over an asynchronous cluster even if transactions are known to be lost.",
   allow_other_datacenter: "Allow promoting a server outside the old primary's datacenter.",
   allow_other_region: "Allow promoting a server outside the old primary's region.",
