@@ -12,6 +12,7 @@ use super::{
     forward::service,
     status::{bad_field, no_leader},
 };
+use quorate_core::plan::proof;
 use quorate_core::replicated::{Change, EventKind};
 use quorate_model::{
     address::Address,
@@ -151,7 +152,8 @@ async fn finish_upgrade(
     dispatcher: Dispatcher,
     input: pb::FinishUpgradeRequest,
 ) -> Result<pb::NodesChanged, Status> {
-    change(dispatcher, GroupChange::FinishUpgrade, &input.by).await
+    let failover_without_semi_sync = input.failover_without_semi_sync;
+    change(dispatcher, GroupChange::FinishUpgrade { failover_without_semi_sync }, &input.by).await
 }
 
 async fn change(dispatcher: Dispatcher, change: GroupChange, by: &str) -> Result<pb::NodesChanged, Status> {
@@ -171,9 +173,10 @@ fn checked_node(node: &pb::NodeAddress) -> Result<(u64, Address), Status> {
 }
 
 fn group_status(dispatcher: &Dispatcher, view: GroupView) -> pb::GroupStatus {
-    let feature_level = dispatcher.read_state(|state| state.feature_level);
+    let (feature_level, undecided) =
+        dispatcher.read_state(|state| (state.feature_level, proof::undecided(state)));
     pb::GroupStatus {
-        upgrade: view.initialised.then(|| upgrade_status(feature_level, &view.nodes)),
+        upgrade: view.initialised.then(|| upgrade_status(feature_level, &view.nodes, undecided)),
         group: view.group,
         leader: view.leader.unwrap_or_default(),
         term: view.term,
@@ -186,7 +189,7 @@ fn group_status(dispatcher: &Dispatcher, view: GroupView) -> pb::GroupStatus {
     }
 }
 
-fn upgrade_status(level: u32, nodes: &[NodeView]) -> pb::UpgradeStatus {
+fn upgrade_status(level: u32, nodes: &[NodeView], undecided: Vec<String>) -> pb::UpgradeStatus {
     let node = |view: &NodeView| NodeRelease {
         id: view.id,
         is_voter: view.voter,
@@ -196,7 +199,7 @@ fn upgrade_status(level: u32, nodes: &[NodeView]) -> pb::UpgradeStatus {
             holds: program.holds_upgrade,
         }),
     };
-    let upgrade = Upgrade { level, nodes: nodes.iter().map(node).collect() };
+    let upgrade = Upgrade { level, nodes: nodes.iter().map(node).collect(), undecided };
     let phase = match upgrade.phase() {
         Phase::Mixed => pb::UpgradePhase::Mixed,
         Phase::Held => pb::UpgradePhase::Held,

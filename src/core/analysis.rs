@@ -7,6 +7,7 @@ pub mod checks;
 mod code;
 pub mod commit_stall;
 pub mod derive;
+pub mod exposure;
 pub mod heartbeats;
 pub mod lag;
 pub mod members;

@@ -28,6 +28,7 @@ pub mod outage;
 pub mod outside_channel;
 pub mod placement;
 pub mod preview;
+pub mod proof;
 pub mod readiness;
 pub mod rejoin;
 pub mod repair;

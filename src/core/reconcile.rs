@@ -14,6 +14,7 @@ mod context;
 mod datacenters;
 mod dead_connections;
 mod duplicates;
+mod exposure;
 mod group;
 mod housekeeping;
 mod intent;

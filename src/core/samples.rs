@@ -26,7 +26,10 @@ use quorate_model::{
 /// Returns an empty state at the feature level that this build ships. `State::default()` is the state before the
 /// first log entry, and has level 1.
 pub fn state() -> State {
-    State { feature_level: FEATURE_LEVEL, ..State::default() }
+    let mut state = State { feature_level: FEATURE_LEVEL, ..State::default() };
+    // The sample clusters are asynchronous.
+    state.policy.failover_without_semi_sync = true;
+    state
 }
 
 /// Returns `level`, for a test that is about a group at a lower feature level than this build's.
@@ -58,7 +61,7 @@ pub fn set(text: &str) -> GtidSet {
 
 /// Returns empty GTID watermarks for servers that a voter has seen caught up since they started.
 pub fn caught_up(servers: impl IntoIterator<Item = u32>) -> Watermarks {
-    let mark = Watermark { held: GtidSet::empty(Flavor::MySql), caught_up: BTreeSet::from([1]) };
+    let mark = Watermark::new(GtidSet::empty(Flavor::MySql), BTreeSet::from([1]));
     servers.into_iter().map(|n| (id(n), mark.clone())).collect()
 }
 

@@ -79,7 +79,7 @@ pub struct ServerFacts {
     /// How often a replica has connected since the server started (MariaDB's `Slave_connections`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica_connections: Option<u64>,
-    /// How many commits have ended without a semi-sync acknowledgement (MariaDB's `Rpl_semi_sync_master_no_tx`).
+    /// How many commits have ended without a semi-sync acknowledgement (`Rpl_semi_sync_source_no_tx`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unacknowledged_commits: Option<u64>,
 }

@@ -1,9 +1,13 @@
 //! The progress of a rolling upgrade of the nodes, and whether it can be finished.
 //!
 //! An upgrade is finished when the group's feature level rises to that of the new release. Until then every
-//! node can be rolled back. A voter with `hold_upgrade = true` keeps the level from rising automatically.
+//! node can be rolled back. A voter with `hold_upgrade = true` keeps the level from rising automatically, and so
+//! does a cluster that would lose its failover.
 
 use std::collections::BTreeMap;
+
+/// The most clusters that a message lists.
+const CLUSTERS_NAMED: usize = 100;
 
 /// What a node reports about its binary and its configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +46,8 @@ pub enum Phase {
 pub struct Upgrade {
     pub level: u32,
     pub nodes: Vec<NodeRelease>,
+    /// The names of the clusters that the next level would leave without a failover.
+    pub undecided: Vec<String>,
 }
 
 impl Upgrade {
@@ -81,7 +87,7 @@ impl Upgrade {
             Phase::Mixed
         } else if self.level >= self.target() {
             Phase::Finished
-        } else if self.is_held() {
+        } else if self.is_held() || !self.undecided.is_empty() {
             Phase::Held
         } else {
             Phase::Finishing
@@ -110,6 +116,9 @@ impl Upgrade {
             }
             Phase::Mixed if self.is_held() => format!("mixed, {held}; rollback is possible"),
             Phase::Mixed => "mixed, not held; rollback is possible until the last voter is upgraded".into(),
+            Phase::Held if !self.is_held() => {
+                format!("waiting at feature level {level} for an operator's choice; rollback is possible")
+            }
             Phase::Held => format!("{held}; rollback is possible"),
             Phase::Finishing => format!("not held; feature level {level} is about to rise"),
             Phase::Finished => format!("finished; the group uses feature level {level}"),
@@ -132,6 +141,7 @@ impl Upgrade {
             Phase::Held | Phase::Finishing if !unreachable.is_empty() => {
                 format!("start or replace {}, which did not respond", name(&unreachable))
             }
+            Phase::Held if !self.undecided.is_empty() => choice(&self.undecided),
             Phase::Held => "run `quorate nodes finish-upgrade`, or roll back one node at a time".to_owned(),
             Phase::Finishing => format!("wait until the leader has raised the level to {}", self.target()),
         })
@@ -178,6 +188,18 @@ pub fn refusal(cause: &str) -> String {
     format!("the upgrade cannot be finished: {cause}")
 }
 
+/// Names the clusters that would lose their failover, and the ways to go on.
+pub fn choice(clusters: &[String]) -> String {
+    let (named, more) = clusters.split_at(clusters.len().min(CLUSTERS_NAMED));
+    let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+    format!(
+        "this release fails over without lossless semi-sync only on request, which concerns {}{more}. Protect each with \
+         `quorate semi-sync on CLUSTER`, or run `quorate nodes finish-upgrade --failover-without-semi-sync=true` to keep \
+         failovers that can lose writes, or `=false` to wait for a failed primary",
+        named.join(", ")
+    )
+}
+
 /// Returns `node 1` or `nodes 1, 2`.
 pub fn name(ids: &[u64]) -> String {
     let each: Vec<String> = ids.iter().map(u64::to_string).collect();
@@ -199,7 +221,7 @@ mod tests {
             };
             NodeRelease { id, is_voter: !letter.is_uppercase(), release }
         };
-        Upgrade { level, nodes: (1..).zip(nodes.chars()).map(node).collect() }
+        Upgrade { level, nodes: (1..).zip(nodes.chars()).map(node).collect(), undecided: Vec::new() }
     }
 
     #[test]
@@ -221,6 +243,14 @@ mod tests {
                 (text, part) => assert_eq!(text.as_deref(), part, "{nodes}"),
             }
         }
+    }
+
+    #[test]
+    fn a_cluster_that_would_lose_its_failover_holds_the_upgrade() {
+        let upgrade = Upgrade { undecided: vec!["orders".into()], ..group(7, "nnn") };
+        assert_eq!(upgrade.phase(), Phase::Held);
+        assert!(upgrade.summary().contains("an operator's choice"));
+        assert!(upgrade.next_step().unwrap().contains("concerns orders. Protect"));
     }
 
     #[test]

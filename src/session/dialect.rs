@@ -304,11 +304,8 @@ impl Profile {
             names.push("Slave_connections".to_owned());
         }
         if let Some(semi) = self.semi_source {
-            for suffix in ["status", "clients", "wait_sessions"] {
+            for suffix in ["status", "clients", "wait_sessions", "no_tx"] {
                 names.push(format!("{}_{suffix}", semi.source()));
-            }
-            if self.flavor == Flavor::MariaDb {
-                names.push(format!("{}_no_tx", semi.source()));
             }
         }
         if let Some(semi) = self.semi_replica {

@@ -106,7 +106,7 @@ pub fn holds(held: GtidCounts, goal: &GtidSet) -> bool {
 /// Returns the nodes' GTID watermarks, which say that no server has restarted since it was last seen caught
 /// up.
 pub fn caught_up(flavor: Flavor) -> Watermarks {
-    let mark = Watermark { held: GtidSet::empty(flavor), caught_up: BTreeSet::from([1]) };
+    let mark = Watermark::new(GtidSet::empty(flavor), BTreeSet::from([1]));
     (0..SERVERS).map(|server| (id(server), mark.clone())).collect()
 }
 

@@ -69,7 +69,7 @@ async fn victim() {
         }
         let change = match number {
             // The next snapshot has the new format.
-            14 => Change::RaiseLevel { level: FEATURE_LEVEL, defaults: Vec::new() },
+            14 => Change::RaiseLevel { level: FEATURE_LEVEL, defaults: Vec::new(), asynchronous: Vec::new() },
             _ => Change::Note { kind: EventKind::Group, cluster: None, server: None, text: "x".repeat(size) },
         };
         let raft = group.raft(group.leader().await);

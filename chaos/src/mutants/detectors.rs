@@ -331,6 +331,23 @@ pub const MUTANTS: &[MutantEntry] = &[
         &[core("plan::binlog_match::tests::a_donor_sends_no_write_of_its_own")],
     ),
     entry(
+        "asynchronous-failed-over",
+        &[core("plan::proof::tests::without_semi_sync_an_operator_must_choose")],
+    ),
+    entry(
+        "unprotected-failed-over",
+        &[core("plan::proof::tests::the_key_does_not_cover_an_unprotected_cluster")],
+    ),
+    entry(
+        "shutdown-ruled-out",
+        &[core("plan::proof::tests::a_primary_that_goes_while_commits_wait_is_awaited")],
+    ),
+    entry(
+        "released-commits-ignored",
+        &[core("plan::proof::tests::a_released_commit_must_be_on_the_candidate")],
+    ),
+    entry("failover-removed-silently", &[core("reconcile::tests::each_rule_acts_as_its_table_says")]),
+    entry(
         "interrupted-session-spared",
         &[Detector::Shop { name: "statement-time-limit", violation: "durability/lost" }],
     ),

@@ -105,7 +105,10 @@ pub enum GroupChange {
         to: Option<u64>,
     },
     /// Raises the feature level to that of the nodes' release.
-    FinishUpgrade,
+    FinishUpgrade {
+        /// Whether the clusters without semi-sync keep their failovers; `None` if the operator has not chosen.
+        failover_without_semi_sync: Option<bool>,
+    },
 }
 
 /// What a node knows about the replication of the log.

@@ -101,6 +101,7 @@ const EXAMPLES: &[&str] = &[
     "nodes replace 2 4=10.0.3.1:7101",
     "nodes transfer-leader 2",
     "nodes finish-upgrade",
+    "nodes finish-upgrade --failover-without-semi-sync=true",
     "nodes backup quorate.backup",
     "nodes restore --config /etc/quorate/quorate.toml quorate.backup",
     "nodes rebuild --config /etc/quorate/quorate.toml --unsafe",

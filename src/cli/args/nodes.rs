@@ -52,7 +52,12 @@ pub enum NodesCommand {
     ///
     /// Raises the feature level, which enables the features of the new release. It is refused while a node
     /// runs an older release or does not respond, and changes nothing if the upgrade is already finished.
-    FinishUpgrade,
+    FinishUpgrade {
+        /// Whether the clusters without lossless semi-sync are still failed over, which can lose confirmed writes. It
+        /// is needed if there are any; without it, the command names them.
+        #[arg(long, value_name = "true|false", hide_possible_values = true)]
+        failover_without_semi_sync: Option<bool>,
+    },
     /// Back up the replicated state, which contains no secrets.
     Backup {
         /// File to write; it must not exist yet.

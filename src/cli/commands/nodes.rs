@@ -42,7 +42,10 @@ pub async fn run(session: &mut Session, out: &Printer, verb: NodesCommand) -> Re
             let request = pb::TransferLeaderRequest { to: to.unwrap_or_default(), by };
             ask!(session, nodes, transfer_leader, request)
         }
-        NodesCommand::FinishUpgrade => ask!(session, nodes, finish_upgrade, pb::FinishUpgradeRequest { by }),
+        NodesCommand::FinishUpgrade { failover_without_semi_sync } => {
+            let request = pb::FinishUpgradeRequest { failover_without_semi_sync, by };
+            ask!(session, nodes, finish_upgrade, request)
+        }
         NodesCommand::Restore { .. } | NodesCommand::Rebuild { .. } => {
             return Err(CliError::usage("not a client command"));
         }

@@ -192,6 +192,8 @@ codes! {
     NoQuorum,
     /// A certificate expires within two weeks, or has expired.
     CertificateExpires,
+    /// An upgrade waits for an operator, because clusters would lose their failover.
+    UpgradeAwaitsChoice,
 }
 
 impl Code {

@@ -21,7 +21,7 @@ pub const CODES: [CodeInfo; 2] = [
 ];
 
 /// The properties of the codes that each node finds when it lists problems. They are never stored.
-pub const LISTED: [CodeInfo; 8] = [
+pub const LISTED: [CodeInfo; 9] = [
     listed(Code::NodeLacksLog, Severity::Critical, "a node responds, but does not hold the Raft log"),
     listed(
         Code::OutsideChannelDown,
@@ -49,6 +49,11 @@ pub const LISTED: [CodeInfo; 8] = [
         Code::CertificateExpires,
         Severity::Warning,
         "a certificate expires within two weeks, or has expired",
+    ),
+    listed(
+        Code::UpgradeAwaitsChoice,
+        Severity::Warning,
+        "an upgrade waits for an operator, because clusters would lose their failover",
     ),
 ];
 

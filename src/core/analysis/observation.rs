@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{commit_stall::PendingCommits, receiver::ReceiverIdle};
+use super::{commit_stall::PendingCommits, exposure::Tracker, receiver::ReceiverIdle};
 use quorate_model::{
     access::Access,
     address::Address,
@@ -90,6 +90,8 @@ pub struct Observation {
     /// Since when every probe has found a commit waiting for a semi-sync acknowledgement, at the same GTID
     /// position.
     pub ack_wait_since_ms: Option<u64>,
+    /// Whether the server, as the primary, may have confirmed commits without an acknowledgement.
+    pub exposure: Tracker,
     /// The period in which the running IO thread has received nothing.
     pub receiver_idle: Option<ReceiverIdle>,
     /// The last time that the server, as the primary, restarted or lost transactions.

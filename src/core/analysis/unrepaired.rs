@@ -59,6 +59,7 @@ pub fn why(code: Code) -> Option<&'static str> {
         Code::NodeOutOfResources => "only an operator can raise the limit",
         Code::OutsideChannelDown => "the message gives the cause",
         Code::OwnWritesSuspended => "the message gives the grant or the setting",
+        Code::UpgradeAwaitsChoice => "only an operator can accept the loss of writes",
         Code::NodeLacksLog
         | Code::NodeDown
         | Code::NoQuorum

@@ -193,6 +193,16 @@ table! {
         "a replica is matched by the number of transactions after a marker, whichever they are";
     DonorsOwnWritesCopied "donors-own-writes-copied" "P15" ["core/plan/binlog_match.rs"]
         "a candidate without GTIDs also fetches what its donor has written itself";
+    AsynchronousFailedOver "asynchronous-failed-over" "P22" ["core/plan/proof.rs"]
+        "a cluster without semi-sync is failed over although no operator has accepted the loss";
+    UnprotectedFailedOver "unprotected-failed-over" "P22" ["core/plan/proof.rs"]
+        "a semi-sync cluster is failed over while it is unprotected";
+    ShutdownRuledOut "shutdown-ruled-out" "P22" ["core/plan/proof.rs"]
+        "a primary that has gone while its commits were waiting is taken to have crashed";
+    ReleasedCommitsIgnored "released-commits-ignored" "P22" ["core/plan/proof.rs"]
+        "a failover drops commits that the primary has confirmed without an acknowledgement";
+    FailoverRemovedSilently "failover-removed-silently" "P16" ["core/reconcile/group.rs"]
+        "an upgrade finishes by itself although clusters lose their failover";
     InterruptedSessionSpared "interrupted-session-spared" "P6" ["executor/actions/sessions.rs"]
         "a fence on MariaDB takes a session whose statement has timed out for disconnected, and confirms its commit";
 }

@@ -45,6 +45,7 @@ use self::{
 use super::{
     applied::{LAGGING_S, is_applied},
     compatibility::Incompatibility,
+    proof::{self, PrimaryState, Successor},
     watermarks::{self, Watermarks},
 };
 use crate::{
@@ -77,6 +78,8 @@ pub struct DecisionInputs {
     /// The old primary's executed set. In a failover this is the last one observed, and so a lower bound. In
     /// a switchover it was read after the old primary became read-only.
     pub old_primary: Option<GtidSet>,
+    /// Whether the old primary can still confirm writes.
+    pub primary: PrimaryState,
     /// The voters' GTID watermarks. They reveal a server that has lost transactions, or that has restarted
     /// and may have lost some (P6).
     pub marks: Watermarks,
@@ -306,7 +309,7 @@ pub(crate) fn decide_after(
         &resumed.complete,
         positions.is_some(),
     )?;
-    let empty = GtidSet::empty(cluster.flavor);
+    let (empty, on_ackers) = (GtidSet::empty(cluster.flavor), &required);
     let (compared, held, required) = match &positions {
         Some(positions) => {
             positions.assign_donors(cluster, (inputs, setbacks), &mut candidates);
@@ -335,8 +338,19 @@ pub(crate) fn decide_after(
         known.merge(&errant::held_by_old_primary(state, recovery, inputs));
     }
     let (must_hold, lost, catch_ups) = outcome_for(recovery, best, known);
+    if recovery.kind != RecoveryKind::Switchover {
+        // By position, the candidate gets as far as the ackers, but its GTIDs are not compared.
+        let held = &if positions.is_some() { on_ackers.clone() } else { best.will_hold() };
+        let lacks_nothing = positions.is_none() && inputs.old_primary.is_some() && lost.is_empty();
+        proof::check(
+            state,
+            cluster,
+            recovery,
+            inputs,
+            &Successor { member: best.member, held, lacks_nothing },
+        )?;
+    }
     loss::check_loss(state, recovery, &lost)?;
-    loss::check_protected_history(state, cluster, recovery, best, &lost)?;
     loss::check_lag(state, recovery, best)?;
     // A failed candidate that is not chosen again is left to its rejoin task.
     let is_set_apart = |server: &ServerId| resumed.candidates.contains_key(server);

@@ -4,7 +4,7 @@
 
 use super::{
     choose::{self, DecisionInputs},
-    revoked,
+    proof, revoked,
 };
 use crate::{
     agreement::{AgreedFailure, DatedVerdict},
@@ -93,6 +93,24 @@ pub fn decide(
     inputs: &DecisionInputs,
 ) -> Result<Decision, Refusal> {
     decide_after(state, cluster, request, inputs, &choose::Setbacks::default())
+}
+
+/// Like [`decide`], for a plan that an operator reads. A failover that the cluster's mode rules out still shows what the
+/// waiver would do, and that refusal is returned beside it.
+pub fn decide_for_plan(
+    state: &State,
+    cluster: &Cluster,
+    request: &PreviewRequest,
+    inputs: &DecisionInputs,
+) -> (Result<Decision, Refusal>, Option<Refusal>) {
+    match decide(state, cluster, request, inputs) {
+        Err(refusal) if proof::refusal(state, cluster).as_ref() == Some(&refusal) => {
+            let mut request = request.clone();
+            request.waived.push(Waiver::Loss);
+            (decide(state, cluster, &request, inputs), Some(refusal))
+        }
+        decision => (decision, None),
+    }
 }
 
 /// Like [`decide`], if steps are expected to fail.

@@ -213,7 +213,7 @@ fn answer(
     probes: &Probes,
     datacenter: Option<&str>,
 ) -> Answer {
-    let aftermath = Aftermath::predict(state, cluster, primary, probes, datacenter);
+    let aftermath = Aftermath::predict(state, cluster, primary, probes, datacenter).of_a_death();
     let finding = aftermath.finding();
     let survivors = Survivors::new(state, probes, datacenter);
     let start = start_after(state, cluster, primary, |node| {

@@ -11,6 +11,7 @@ use super::{
     durability,
     opening::{self, CHOOSE_A_HISTORY, Obstacle},
     preview::{self, PreviewRequest},
+    proof::PrimaryState,
     revoked,
     watermarks::Watermarks,
 };
@@ -235,7 +236,8 @@ impl Readings<'_> {
         facts
             .retain(|server, _| kind == RecoveryKind::Switchover || cluster.primary.as_ref() != Some(server));
         let (old_primary, marks) = (Some(primary.executed.clone()), self.watermarks.clone());
-        let inputs = DecisionInputs { facts, old_primary, marks, ..DecisionInputs::default() };
+        let primary = PrimaryState::of(cluster, Some(primary));
+        let inputs = DecisionInputs { facts, old_primary, primary, marks, ..DecisionInputs::default() };
         let decision = preview::decide(state, cluster, &request, &inputs).map_err(Hindrance::Refused)?;
         let chosen = decision.candidate.server;
         let mut will_have = self.facts[&chosen].clone();

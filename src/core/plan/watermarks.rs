@@ -12,7 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::mutant::{Mutant, is_injected};
+use crate::{
+    analysis::exposure::Exposure,
+    mutant::{Mutant, is_injected},
+};
 use quorate_model::{
     facts::{ServerFacts, is_same_start},
     gtid::GtidSet,
@@ -27,6 +30,15 @@ pub struct Watermark {
     /// The start times (Unix seconds, from its facts) of the server's boots during which it was seen caught
     /// up with the primary.
     pub caught_up: BTreeSet<u64>,
+    /// For the primary of a protected cluster, whether it may have confirmed commits without an acknowledgement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposure: Option<Exposure>,
+}
+
+impl Watermark {
+    pub fn new(held: GtidSet, caught_up: BTreeSet<u64>) -> Self {
+        Self { held, caught_up, exposure: None }
+    }
 }
 
 /// The watermark of each server.
@@ -39,6 +51,11 @@ pub fn merge(watermarks: &mut Watermarks, others: Watermarks) {
             Some(watermark) => {
                 watermark.held.merge(&other.held);
                 watermark.caught_up.extend(other.caught_up);
+                match (&mut watermark.exposure, other.exposure) {
+                    (Some(own), Some(more)) => own.merge(more),
+                    (own @ None, more) => *own = more,
+                    (Some(_), None) => {}
+                }
             }
             None => drop(watermarks.insert(server, other)),
         }

@@ -47,6 +47,8 @@ pub fn probe_affects_rules(before: Option<&ServerFacts>, now: &Observation) -> b
         )
     };
     is_commit_stuck
+        || (facts.semi_sync.source_status == Some(true)
+            && facts.unacknowledged_commits != before.unacknowledged_commits)
         || !facts.executed.contains(&before.executed)
         || facts.uptime_s < before.uptime_s
         || facts.replica_connections != before.replica_connections
@@ -87,6 +89,7 @@ pub(super) fn idle_interval_ms(state: &State, view: &ClusterView<'_>) -> u64 {
         || state.active_operations(&cluster.id).next().is_some()
         || second_step::preceding_failover(state, cluster, view.own_name).is_some();
     let needs_polling = !intermediates.all(responds)
+        || state.recorded_exposure(cluster).is_some()
         || cluster.members.values().any(Member::is_binlog_server)
         || view.observations.values().any(|observation| observation.ack_wait_since_ms.is_some());
     let has_just_started = |observation: &Observation| {

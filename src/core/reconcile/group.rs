@@ -12,7 +12,11 @@ use crate::{
     agreement::majority,
     analysis::Code,
     migrate,
-    plan::outage::{self, Site},
+    mutant::{Mutant, is_injected},
+    plan::{
+        outage::{self, Site},
+        proof,
+    },
     replicated::{Change, EventKind, audit::EventSubject, state::FEATURE_LEVEL},
     structure::Member,
 };
@@ -21,9 +25,14 @@ use quorate_model::server::ClusterId;
 /// The maximum number of clusters about which the other nodes are asked to confirm an outage.
 const ASKED_CLUSTERS_MAX: usize = 32;
 
-/// Finds that this build supports a higher feature level than the group uses.
+/// Returns whether this build supports a higher feature level than the group uses, and no operator has to choose.
+fn may_rise(cx: &GroupContext<'_>) -> bool {
+    cx.state.feature_level < FEATURE_LEVEL
+        && (proof::losing_failover(cx.state).next().is_none() || is_injected(Mutant::FailoverRemovedSilently))
+}
+
 pub(super) fn old_level(cx: &GroupContext<'_>) -> Vec<Finding> {
-    (cx.state.feature_level < FEATURE_LEVEL).then(|| Finding::new(Task::AskReleases)).into_iter().collect()
+    may_rise(cx).then(|| Finding::new(Task::AskReleases)).into_iter().collect()
 }
 
 /// Raises the feature level to the highest that all voters support. Every voter must have responded, so a voter
@@ -36,7 +45,7 @@ pub(super) fn raise_level(cx: &GroupContext<'_>, _subject: &str, response: Respo
         true => cx.view.voters.iter().map(offer).min().flatten(),
         false => migrate::next_level(cx.state, cx.view.voters.len(), &releases),
     };
-    Some(match level.filter(|level| *level > cx.state.feature_level) {
+    Some(match level.filter(|level| *level > cx.state.feature_level && may_rise(cx)) {
         Some(level) => Task::Propose(cx.state.raise_level_to(level)),
         None => Task::Fail("a voter holds the upgrade, runs an older release or is unreachable".into()),
     })

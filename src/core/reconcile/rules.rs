@@ -3,7 +3,7 @@
 use super::{
     ackers_record, aliases, connection_limit,
     context::{Context, FRESH_MS, GroupContext},
-    dead_connections, duplicates, group, housekeeping,
+    dead_connections, duplicates, exposure, group, housekeeping,
     intent::{Response, Task},
     lazy_redo, members, primary, repairs, replica_records, retirement, returned_primary, rewinds, semi_sync,
     starts, stopped, stopping_primary,
@@ -219,6 +219,8 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         duplicates::suspect,
     )
     .then(duplicates::record),
+    Rule::always(Pacing::record("record commits that may lack an acknowledgement"), exposure::record)
+        .also_in_rollback(),
     // Ackers that cannot be reached.
     Rule::always(Pacing::record("retire a semi-sync replica that has stopped"), retirement::stopped)
         .then_with_all(retirement::retire_stopped),

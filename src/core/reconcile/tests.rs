@@ -3,6 +3,7 @@
 
 mod aliases;
 mod duplicates;
+mod exposure;
 mod history;
 mod pacing;
 mod records;
@@ -27,6 +28,7 @@ const NOTHING: &str = "no task";
 fn tables() -> impl Iterator<Item = &'static Table> {
     [
         semi_sync::TABLES,
+        exposure::TABLES,
         retirement::TABLES,
         duplicates::TABLES,
         repairs::TABLES,

@@ -275,11 +275,14 @@ impl State {
             Change::RecordReturnedPrimary { cluster, returned } => {
                 self.record_returned_primary(cluster, returned)
             }
+            Change::RecordExposure { cluster, exposure } => self.record_exposure(cluster, exposure.as_ref()),
             Change::RecordRunEnd { cluster, server, started_at_s, has_crashed } => {
                 self.record_run_end(context, (cluster, server), *started_at_s, *has_crashed)
             }
             Change::Tick => Ok(Applied::default()),
-            Change::RaiseLevel { level, defaults } => self.raise_level(context, *level, defaults),
+            Change::RaiseLevel { level, defaults, asynchronous } => {
+                self.raise_level(context, *level, defaults, asynchronous)
+            }
             Change::SetClusterPolicy { cluster, version, overrides } => {
                 self.set_cluster_policy(context, cluster, *version, overrides)
             }

@@ -28,6 +28,7 @@ use super::{
 use crate::{
     agreement::DatedVerdict,
     analysis::Verdict,
+    analysis::exposure::Exposure,
     migrate,
     refusal::Refusal,
     structure::{
@@ -326,6 +327,9 @@ pub enum Change {
         /// The policy keys that get their default if they are 0.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         defaults: Vec<String>,
+        /// The clusters that get the policy `failover_without_semi_sync`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        asynchronous: Vec<ClusterId>,
     },
     /// Replaces the policy overrides of one cluster.
     SetClusterPolicy {
@@ -488,6 +492,8 @@ pub enum Change {
     RecordRaisedLimit { cluster: ClusterId, server: ServerId, raised: Option<RaisedLimit> },
     /// Records what a returned primary holds, before it is replaced.
     RecordReturnedPrimary { cluster: ClusterId, returned: ReturnedPrimary },
+    /// Records that the primary may have confirmed commits which no acker has, or ends that record.
+    RecordExposure { cluster: ClusterId, exposure: Option<Exposure> },
     /// Records how a member's run with a lazy redo log has ended. A replica that has crashed is quarantined.
     RecordRunEnd { cluster: ClusterId, server: ServerId, started_at_s: u64, has_crashed: bool },
 }

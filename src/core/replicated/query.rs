@@ -262,7 +262,7 @@ impl State {
     }
 
     /// Returns why the policy's filters exclude a cluster from automatic failovers.
-    fn filter_refusal(&self, cluster: &Cluster) -> Option<Refusal> {
+    pub(crate) fn filter_refusal(&self, cluster: &Cluster) -> Option<Refusal> {
         let (policy, capitals) = (self.policy_of(&cluster.id), self.capitals());
         let (primary, alias) =
             (cluster.primary_member().map(|member| &member.address), cluster.alias.as_deref());

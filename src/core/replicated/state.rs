@@ -21,6 +21,7 @@ use super::{
     returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary},
 };
 use crate::{
+    analysis::exposure::Exposure,
     analysis::{Class, Verdict},
     migrate::{self, ApplyRule, Remnants, StateIn},
     refusal::Refusal,
@@ -167,6 +168,8 @@ pub struct State {
     pub raised_limits: BTreeMap<ServerId, RaisedLimit>,
     /// What a returned primary held before it was replaced.
     pub returned_primaries: BTreeMap<ClusterId, ReturnedPrimary>,
+    /// The primaries that may have confirmed commits which no acker has.
+    pub exposures: BTreeMap<ClusterId, Exposure>,
     /// Derived data that speeds up lookups. It is neither stored nor compared.
     #[serde(skip)]
     pub indexes: Indexes,
@@ -223,6 +226,7 @@ impl Default for State {
             replica_records: BTreeMap::new(),
             raised_limits: BTreeMap::new(),
             returned_primaries: BTreeMap::new(),
+            exposures: BTreeMap::new(),
             indexes: Indexes::default(),
             remnants: Remnants::default(),
         }

@@ -108,7 +108,9 @@ pub(super) fn facts(
         }),
         routine: super::inventory::read(&results),
         replica_connections: status.number("slave_connections"),
-        unacknowledged_commits: status.number("rpl_semi_sync_master_no_tx"),
+        unacknowledged_commits: status
+            .semi(["source", "master"], "no_tx")
+            .and_then(|text| text.trim().parse().ok()),
         replication_group: results
             .get(Part::ReplicationGroup)
             .zip(profile.replication_group)

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    analysis::Code,
+    analysis::{
+        Code,
+        exposure::{Exposure, LastReading},
+    },
     replicated::{
         Change, EventKind, Job, JobKind, State,
         audit::EventSubject,
@@ -154,6 +157,8 @@ generators! {
         i.flag().then_some(RaisedLimit { started_at_s: 1, original: 151 }) },
     RecordReturnedPrimary => Change::RecordReturnedPrimary { cluster: i.id(), returned: ReturnedPrimary { epoch:
         i.cluster.epoch, started_at_s: 1, executed: i.gtids() } },
+    RecordExposure => Change::RecordExposure { cluster: i.id(), exposure: i.flag().then(|| Exposure { epoch:
+        i.cluster.epoch, last: LastReading::Waiting, written: i.gtids(), released: i.gtids() }) },
     RecordRunEnd => Change::RecordRunEnd { cluster: i.id(), server: i.server(), started_at_s: 1, has_crashed:
         i.flag() },
 }

@@ -90,7 +90,7 @@ fn a_server_with_several_sources_is_never_promoted() {
 /// Makes another voter report a GTID watermark while the receivers are being stopped.
 fn report_watermark(world: &mut World, server: u32, held: &str) {
     world.late_watermarks =
-        Some(Watermarks::from([(id(server), Watermark { held: set(held), caught_up: BTreeSet::from([1]) })]));
+        Some(Watermarks::from([(id(server), Watermark::new(set(held), BTreeSet::from([1])))]));
 }
 
 #[test]

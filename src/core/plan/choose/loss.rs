@@ -9,11 +9,11 @@ use crate::{
     plan::watermarks,
     refusal::Refusal,
     replicated::{
-        recovery::{Ending, Recovery, RecoveryKind, Waiver},
+        recovery::{Recovery, RecoveryKind, Waiver},
         state::State,
     },
     step::{Coordinates, position::order},
-    structure::{Cluster, Durability, Member, MemberState},
+    structure::{Cluster, Member, MemberState},
 };
 use quorate_model::{
     facts::{Receiver, ServerFacts},
@@ -216,40 +216,6 @@ pub(super) fn check_loss(state: &State, recovery: &Recovery, lost: &GtidSet) -> 
     })
 }
 
-/// Refuses a failover of an unprotected cluster that would lose transactions which an earlier recovery kept under
-/// semi-sync. Promoting without semi-sync puts only new writes at risk, and a replica that has just rejoined may
-/// still lack older ones.
-pub(super) fn check_protected_history(
-    state: &State,
-    cluster: &Cluster,
-    recovery: &Recovery,
-    best: &Candidate<'_>,
-    lost: &GtidSet,
-) -> Result<(), Refusal> {
-    if lost.is_empty()
-        || recovery.waived.contains(&Waiver::Loss)
-        || !matches!(cluster.durability, Durability::Unprotected { .. })
-    {
-        return Ok(());
-    }
-    let is_protected =
-        |earlier: &&Recovery| earlier.ending == Some(Ending::Succeeded) && earlier.semi_sync.is_some();
-    let earlier = state.recoveries_of(&cluster.id).rev().find(is_protected);
-    let Some(kept) = earlier.and_then(|earlier| earlier.decision.as_ref()) else { return Ok(()) };
-    let held = best.will_hold();
-    // A MariaDB replica that was restored without binlogs does not list what lies before its position.
-    let protected = kept.must_hold.subtract(&held).subtract(&kept.must_hold.at_or_before(&held));
-    // Transactions that are not in `lost` were given up by an operator since then.
-    match protected.is_empty() || !lost.contains(&protected) {
-        true => Ok(()),
-        false => Err(Refusal::PossibleDataLoss {
-            why: format!(
-                "the candidate lacks {protected}, which committed before the cluster became unprotected"
-            ),
-        }),
-    }
-}
-
 /// Refuses the failover if the best candidate lags more than policy allows. No other candidate is tried,
 /// because all others have fewer transactions.
 pub(super) fn check_lag(state: &State, recovery: &Recovery, best: &Candidate<'_>) -> Result<(), Refusal> {
@@ -272,67 +238,7 @@ pub(super) fn check_lag(state: &State, recovery: &Recovery, best: &Candidate<'_>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{plan::choose::decide, replicated::Decision, samples};
-
-    fn kept_under_semi_sync(flavor: Flavor, decision: Decision) -> Recovery {
-        Recovery {
-            ending: Some(Ending::Succeeded),
-            semi_sync: Some((1, Vec::new())),
-            decision: Some(decision),
-            ..samples::recovery(flavor)
-        }
-    }
-
-    #[test]
-    fn an_unprotected_cluster_keeps_what_semi_sync_had_protected() {
-        let own = |last: u32| samples::set(&format!("00000000-0000-0000-0000-000000000003:1-{last}"));
-        let unprotected = || Durability::Unprotected { why: String::new() };
-        for (durability, replica_has, waived, promoted) in [
-            (unprotected(), 4, vec![], false),
-            (unprotected(), 4, vec![Waiver::Loss], true),
-            (unprotected(), 5, vec![], true),
-            (Durability::Async, 4, vec![], true),
-        ] {
-            let cluster = Cluster { durability, ..samples::cluster(Flavor::MySql, 2) };
-            let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() };
-            let mut replica = samples::facts(Flavor::MySql, 2);
-            let mut primary = replica.executed.clone();
-            replica.executed.merge(&own(replica_has));
-            primary.merge(&own(9));
-            let facts = [(samples::id(2), replica)].into();
-            let inputs = DecisionInputs { facts, old_primary: Some(primary), ..DecisionInputs::default() };
-            let recovery = Recovery { waived, ..samples::recovery(Flavor::MySql) };
-            let decision = Decision { must_hold: own(5), ..decide(&state, &recovery, &inputs).unwrap() };
-            state.recoveries.insert(recovery.id, kept_under_semi_sync(Flavor::MySql, decision));
-            assert_eq!(decide(&state, &recovery, &inputs).is_ok(), promoted, "{replica_has}");
-        }
-    }
-
-    #[test]
-    fn protected_history_is_compared_by_position_on_mariadb() {
-        for (replica_has, primary_has, promoted) in [
-            ("0-2-900", "0-1-500,0-2-900", true),
-            ("0-1-300", "0-1-900", false),
-            ("0-1-700", "0-1-900", true),
-        ] {
-            let mut replica = samples::facts(Flavor::MariaDb, 2);
-            let set = |text| GtidSet::parse(Flavor::MariaDb, text).unwrap();
-            (replica.executed, replica.channels[0].received) = (set(replica_has), set(replica_has));
-            let cluster = Cluster {
-                durability: Durability::Unprotected { why: String::new() },
-                ..samples::cluster(Flavor::MariaDb, 2)
-            };
-            let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..samples::state() };
-            let facts = [(samples::id(2), replica)].into();
-            let inputs =
-                DecisionInputs { facts, old_primary: Some(set(primary_has)), ..DecisionInputs::default() };
-            let recovery = samples::recovery(Flavor::MariaDb);
-            let decision =
-                Decision { must_hold: set("0-1-500"), ..decide(&state, &recovery, &inputs).unwrap() };
-            state.recoveries.insert(recovery.id, kept_under_semi_sync(Flavor::MariaDb, decision));
-            assert_eq!(decide(&state, &recovery, &inputs).is_ok(), promoted, "{replica_has}");
-        }
-    }
+    use crate::{plan::choose::decide, samples};
 
     #[test]
     fn a_failover_by_gtid_waits_for_a_backlog_that_only_an_acker_by_position_has() {
@@ -353,7 +259,7 @@ mod tests {
                 (channel.by_gtid, channel.receiver) = (by_gtid, Receiver::Stopped);
                 channel.read_position = ("b.1".into(), read);
                 channel.executed_position = ("b.1".into(), read.min(applied));
-                let watermark = watermarks::Watermark { held: facts.executed.clone(), caught_up: [1].into() };
+                let watermark = watermarks::Watermark::new(facts.executed.clone(), [1].into());
                 inputs.marks.insert(samples::id(n), watermark);
                 inputs.facts.insert(samples::id(n), facts);
             }

@@ -17,7 +17,7 @@ use crate::{
         problem::{self, NO_SERVERS, View},
         receiver,
     },
-    plan::choose::DecisionInputs,
+    plan::{choose::DecisionInputs, proof::PrimaryState},
     replicated::{State, recovery::Revoked},
     structure::{Cluster, Member},
 };
@@ -47,6 +47,7 @@ pub(super) struct Aftermath<'a> {
     at_ms: u64,
     /// The transactions of the primary, if it responds now.
     written: Option<GtidSet>,
+    primary: PrimaryState,
 }
 
 impl<'a> Aftermath<'a> {
@@ -94,7 +95,12 @@ impl<'a> Aftermath<'a> {
             after
         };
         let observations = cluster.members.values().map(|m| (m.server.clone(), predict(m))).collect();
-        Self { state, cluster, probes, observations, at_ms, written }
+        Self { state, cluster, probes, observations, at_ms, written, primary: probes.known.primary }
+    }
+
+    /// Rules out that the primary is replaced while it still responds.
+    pub(super) fn of_a_death(self) -> Self {
+        Self { primary: PrimaryState::Unreachable, ..self }
     }
 
     /// Returns the verdict that this node would reach.
@@ -137,7 +143,7 @@ impl<'a> Aftermath<'a> {
 
     /// Returns the inputs that a failover would have after it has read the replicas `read`.
     pub(super) fn into_inputs(mut self, read: &[Revoked]) -> DecisionInputs {
-        let mut inputs = self.probes.known.clone();
+        let mut inputs = DecisionInputs { primary: self.primary, ..self.probes.known.clone() };
         let has_failed = self.written.is_none();
         inputs.old_primary = self.written.or(inputs.old_primary);
         for server in read.iter().map(|replica| &replica.target.server) {

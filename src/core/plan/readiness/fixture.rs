@@ -92,7 +92,7 @@ impl Fixture {
         if n == 1 {
             self.probes.known.old_primary = Some(held.clone());
         }
-        self.probes.known.marks.insert(id(n), Watermark { held, caught_up: [1].into() });
+        self.probes.known.marks.insert(id(n), Watermark::new(held, [1].into()));
     }
 
     pub fn kill(&mut self, n: u32) {

@@ -3,7 +3,7 @@
 use super::{Probes, aftermath::Present};
 use crate::{
     agreement::majority,
-    plan::applied::how_to_keep_relay_log,
+    plan::{applied::how_to_keep_relay_log, proof},
     refusal::{Considered, Refusal},
     replicated::State,
     structure::{Cluster, Durability, Member},
@@ -212,7 +212,7 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
         Cause::MissingGrant { .. } | Cause::StaysReadOnly { .. } => return String::new(),
     };
     match refusal {
-        Refusal::PossibleDataLoss { .. } => loss_fix(present),
+        Refusal::PossibleDataLoss { .. } => loss_fix(state, present),
         Refusal::NoSafeCandidate { .. } => {
             format!("Make one replica eligible; `quorate plan {name}` shows what rules each one out")
         }
@@ -243,7 +243,7 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
 }
 
 /// Returns the fix for a failover that could lose transactions.
-fn loss_fix(present: &Present<'_>) -> String {
+fn loss_fix(state: &State, present: &Present<'_>) -> String {
     let (cluster, name) = (present.cluster, present.cluster.name());
     let ackers = cluster.durability.ackers();
     let members = || ackers.iter().filter_map(|acker| cluster.members.get(acker));
@@ -254,6 +254,20 @@ fn loss_fix(present: &Present<'_>) -> String {
         max_lag_s > 0 && present.probes.known.lags.get(&member.server).copied().or(reported) > Some(max_lag_s)
     };
     let accept = format!("accept the risk with `quorate failover {name} --waive loss`");
+    let is_unproven =
+        proof::refusal(state, cluster).is_some() || proof::is_in_doubt(state, cluster, &present.probes.known);
+    if is_unproven && !is_primary_up {
+        return format!("Bring the primary back, or {accept}");
+    }
+    if proof::needs_choice(state, cluster) {
+        let [protect, accept] = proof::choices(name);
+        return format!("Protect its writes with `{protect}`, or accept their loss with `{accept}`");
+    }
+    if is_unproven {
+        return format!(
+            "Let a replica acknowledge the commits; `quorate problems {name}` says what prevents that"
+        );
+    }
     match members().find(|acker| present.facts(acker).is_none()).map(|acker| &acker.address) {
         Some(down) if is_primary_up && members().all(|acker| present.facts(acker).is_none()) => {
             format!("Bring {down} back. `quorate retire {down}` works only once another replica acknowledges")

@@ -19,7 +19,7 @@ fn empty_set() -> GtidSet {
 }
 
 fn watermark(to: u32, caught_up: &[u64]) -> Watermark {
-    Watermark { held: upto(to), caught_up: caught_up.iter().copied().collect() }
+    Watermark::new(upto(to), caught_up.iter().copied().collect())
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn promoted_by_hand(w: &mut World) {
     w.set_read_only(2, false);
     w.facts(2).channels.clear();
     w.follow(3, 2);
-    w.watermarks.insert(id(1), Watermark { held: primary_gtids(10), caught_up: [1].into() });
+    w.watermarks.insert(id(1), Watermark::new(primary_gtids(10), [1].into()));
     let (cluster, verdicts) =
         (w.cluster().id.clone(), [1, 2].map(|node| (node, samples::dead(node).verdict)));
     w.state.verdicts.insert(cluster, verdicts.into());

@@ -15,6 +15,10 @@ fn at_level(w: &mut World, level: u32) {
     w.state.feature_level = samples::older_level(level);
 }
 
+fn asynchronous(w: &mut World) {
+    (w.cluster().durability, w.cluster().desired) = Default::default();
+}
+
 fn release(w: &mut World, node: u64) -> &mut Release {
     w.releases.get_mut(&node).unwrap()
 }
@@ -98,6 +102,9 @@ pub const TABLES: &[Table] = &[
     ]),
     ("raise the feature level", &[
         ("every voter supports the new level", |w| at_level(w, 13), "RaiseLevel { level: 14"),
+        ("a cluster would lose its failover", |w| { at_level(w, 13); asynchronous(w); }, NOTHING),
+        ("that cluster is never failed over", |w| { at_level(w, 13); asynchronous(w); w.state.policy.failover_clusters.clear(); }, "level: 14"),
+        ("an older group with such a cluster", |w| { at_level(w, 7); asynchronous(w); }, "level: 13"),
         ("one voter runs 0.5.0", |w| { at_level(w, 13); release(w, 2).level = 13; }, "Fail"),
         ("a follower holds the upgrade", |w| { at_level(w, 13); release(w, 2).holds = true; }, "Fail"),
         ("the leader holds the upgrade", |w| { at_level(w, 13); release(w, 1).holds = true; }, "Fail"),

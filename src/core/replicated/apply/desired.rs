@@ -283,7 +283,11 @@ mod tests {
             run(&mut state, 1, ServerCommand::WaitForAcks { acks: 1 }, false);
             assert!(cluster(&state).desired.is_default(), "level 7 nodes must compute the same state");
             state.clusters.values_mut().for_each(|cluster| cluster.durability = durability.clone());
-            apply(&mut state, 0, Change::RaiseLevel { level: 8, defaults: Vec::new() });
+            apply(
+                &mut state,
+                0,
+                Change::RaiseLevel { level: 8, defaults: Vec::new(), asynchronous: Vec::new() },
+            );
             let desired = &cluster(&state).desired;
             assert_eq!((desired.semi_sync, desired.ackers.len()), (goal, ackers), "{durability}");
         }
@@ -293,7 +297,7 @@ mod tests {
     fn an_old_read_only_command_does_not_bind_a_primary_that_is_writable_after_the_upgrade() {
         let mut state = state(7, Durability::Async);
         run(&mut state, 1, ServerCommand::ReadOnly { on: true }, false);
-        apply(&mut state, 0, Change::RaiseLevel { level: 8, defaults: Vec::new() });
+        apply(&mut state, 0, Change::RaiseLevel { level: 8, defaults: Vec::new(), asynchronous: Vec::new() });
         let run = PrimaryRun { epoch: 1, started_at_s: 1, mode: WriteMode::Writable };
         state.record_primary_run(&cluster(&state).id.clone(), run).unwrap();
         assert_eq!(cluster(&state).desired.read_only_in_epoch, None);
@@ -303,7 +307,7 @@ mod tests {
     fn an_upgraded_group_gets_its_id_without_a_change_of_a_cluster() {
         let mut state = state(1, Durability::Async);
         let generation = cluster(&state).generation;
-        apply(&mut state, 0, Change::RaiseLevel { level: 8, defaults: Vec::new() });
+        apply(&mut state, 0, Change::RaiseLevel { level: 8, defaults: Vec::new(), asynchronous: Vec::new() });
         assert!(state.group_id.is_some());
         assert_eq!(cluster(&state).generation, generation);
     }
@@ -323,7 +327,11 @@ mod tests {
             let first =
                 Change::Note { kind: EventKind::Group, cluster: None, server: None, text: "t".into() };
             apply(&mut state, 1_000, first);
-            apply(&mut state, 1_000 + age_ms, Change::RaiseLevel { level: 8, defaults: Vec::new() });
+            apply(
+                &mut state,
+                1_000 + age_ms,
+                Change::RaiseLevel { level: 8, defaults: Vec::new(), asynchronous: Vec::new() },
+            );
             assert_eq!(
                 state.policy.failover_stalled_commits_ms > 0,
                 enabled,

@@ -3,25 +3,37 @@
 use super::{Applied, Context};
 use crate::{
     migrate,
+    plan::proof,
     refusal::Refusal,
     replicated::{Change, EventKind, State},
 };
-use quorate_model::policy::Policy;
+use quorate_model::{policy::Policy, server::ClusterId};
 
 impl State {
     /// Returns the change that raises this group's feature level to `level`.
     pub fn raise_level_to(&self, level: u32) -> Change {
         let leaves_oldest = self.feature_level == migrate::OLDEST_LEVEL && level > self.feature_level;
         let defaults = if leaves_oldest { migrate::inherited_zeros(self) } else { Vec::new() };
-        Change::RaiseLevel { level, defaults }
+        Change::RaiseLevel { level, defaults, asynchronous: Vec::new() }
     }
 
-    /// Raises the feature level, and gives each key of `defaults` its default if it is still 0.
+    /// Returns the same change for an operator who wants the clusters without semi-sync to be failed over as before.
+    pub fn raise_level_keeping_failovers(&self, level: u32) -> Change {
+        let mut change = self.raise_level_to(level);
+        if let Change::RaiseLevel { asynchronous, .. } = &mut change {
+            asynchronous.extend(proof::losing_failover(self).map(|cluster| cluster.id.clone()));
+        }
+        change
+    }
+
+    /// Raises the feature level, and gives each key of `defaults` its default if it is still 0. The clusters in
+    /// `asynchronous` keep their failovers.
     pub(super) fn raise_level(
         &mut self,
         context: &mut Context<'_>,
         level: u32,
         defaults: &[String],
+        asynchronous: &[ClusterId],
     ) -> Result<Applied, Refusal> {
         let before = self.feature_level;
         if level <= before {
@@ -41,6 +53,13 @@ impl State {
             self.audit(context, EventKind::Policy, None, None, None, text);
         }
         self.feature_level = level;
+        for id in asynchronous {
+            let mut overrides =
+                self.cluster_policies.get(id).map(|own| own.overrides.clone()).unwrap_or_default();
+            overrides.insert("failover_without_semi_sync".into(), true.to_string());
+            // This fails only for a cluster that has been forgotten since.
+            let _ = self.set_cluster_policy(context, id, self.policy_version, &overrides);
+        }
         migrate::convert_at_raise(self, before, context.index, context.command.wall_ms);
         Ok(Applied::default())
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Applied, Context, members::unknown};
 use crate::{
+    analysis::exposure::Exposure,
     refusal::{EPOCH, Refusal},
     replicated::{
         EventKind, State,
@@ -109,6 +110,22 @@ impl State {
             (record.lazy_redo_in, record.lazy_binlog) = (None, None);
             std::mem::take(&mut record.has_crashed)
         })
+    }
+
+    pub(super) fn record_exposure(
+        &mut self,
+        id: &ClusterId,
+        exposure: Option<&Exposure>,
+    ) -> Result<Applied, Refusal> {
+        let now = self.cluster_mut(id)?.epoch;
+        match exposure {
+            Some(it) if it.epoch != now => {
+                return Err(Refusal::Outdated { what: EPOCH.into(), then: it.epoch, now });
+            }
+            Some(exposure) => self.exposures.insert(id.clone(), exposure.clone()),
+            None => self.exposures.remove(id),
+        };
+        Ok(Applied::default())
     }
 
     pub(super) fn record_returned_primary(

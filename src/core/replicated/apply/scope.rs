@@ -41,6 +41,7 @@ impl State {
             | Change::RecordReplicas { cluster, .. }
             | Change::RecordRaisedLimit { cluster, .. }
             | Change::RecordReturnedPrimary { cluster, .. }
+            | Change::RecordExposure { cluster, .. }
             | Change::RecordRunEnd { cluster, .. }
             | Change::RecordPrimaryRun { cluster, .. } => Some(cluster),
             Change::RecordTold { cluster, .. } => cluster.as_ref(),

@@ -141,6 +141,7 @@ impl Change {
             Self::RecordReplicas { .. } => ("record_replicas", OLDEST_LEVEL),
             Self::RecordRaisedLimit { .. } => ("record_raised_limit", OLDEST_LEVEL),
             Self::RecordReturnedPrimary { .. } => ("record_returned_primary", OLDEST_LEVEL),
+            Self::RecordExposure { .. } => ("record_exposure", 14),
             Self::RecordRunEnd { .. } => ("record_run_end", OLDEST_LEVEL),
             Self::Tick => ("tick", OLDEST_LEVEL),
             // The proposer has asked the voters whether they support the new level.

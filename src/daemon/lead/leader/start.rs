@@ -13,7 +13,7 @@ use quorate_core::{
     analysis::{Code, Finding, PrimaryEvidence, Repair, Verdict, observation::ProbeResult, rows},
     plan::{
         admission::Demand,
-        external_change, live_primary,
+        external_change, live_primary, proof,
         readiness::{Probes, promotion_refusal, would_strand_a_replica},
     },
     refusal::Refusal,
@@ -199,7 +199,9 @@ impl Leader {
         let is_repetition = self.was_just_refused(cluster);
         let is_futile = |probes: &Probes| {
             self.context.read(|state| {
-                (is_repetition || would_strand_a_replica(state, cluster, probes))
+                (is_repetition
+                    || proof::is_in_doubt(state, cluster, &probes.known)
+                    || would_strand_a_replica(state, cluster, probes))
                     && promotion_refusal(state, cluster, probes).is_some()
             })
         };
@@ -233,8 +235,8 @@ impl Leader {
         })
     }
 
-    /// Returns the cluster, the failure on which a majority agrees if a failover is due for it, and the
-    /// suspension or rate limit that refuses the failover, if any.
+    /// Returns the cluster, the failure on which a majority agrees if a failover is due for it, and what
+    /// in the log refuses the failover, if any.
     fn agreed(
         &self,
         id: &ClusterId,
@@ -250,6 +252,7 @@ impl Leader {
             }
             let refusal = state
                 .suspension_refusal(cluster)
+                .or_else(|| proof::refusal(state, cluster))
                 .or_else(|| state.automatic_rate_refusal(cluster, agreed.class));
             Some((cluster.clone(), agreed, refusal))
         })

@@ -18,6 +18,7 @@ use quorate_core::{
         channels::Channels,
         choose::DecisionInputs,
         live_primary, manual, outside_channel, preview,
+        proof::PrimaryState,
         readiness::{blocked_applier, describe_return},
         revoked, switchover,
     },
@@ -90,12 +91,16 @@ impl RoleChanges {
         let preview_request = self.preview_request(&cluster, request, &inputs);
         let (decision, mut refused_by, stages) = self.node.read(|state| {
             let state = assumed.unwrap_or(state);
-            let decision = preview::decide(state, &cluster, &preview_request, &inputs);
+            let (decision, unproven) = preview::decide_for_plan(state, &cluster, &preview_request, &inputs);
             let stages = decision
                 .as_ref()
                 .map(|d| preview::stages(state, &cluster, &preview_request, d))
                 .unwrap_or_default();
-            (decision, self.precondition_refusals(state, &cluster, request), stages)
+            (
+                decision,
+                [self.precondition_refusals(state, &cluster, request), Vec::from_iter(unproven)].concat(),
+                stages,
+            )
         });
         refused_by.extend(replication_group_refusal(&cluster, &snapshot.seen));
         if request.kind == RecoveryKind::Switchover {
@@ -210,6 +215,7 @@ impl RoleChanges {
             inputs.facts.insert(server, facts);
         }
         let is_primary_writable = primary.as_ref().is_some_and(ServerFacts::writable);
+        inputs.primary = PrimaryState::of(cluster, primary.as_ref());
         inputs.old_primary = primary.map(|facts| facts.executed).or(inputs.old_primary);
         (inputs, is_primary_writable, warnings)
     }

@@ -24,6 +24,7 @@ use quorate_core::{
         receiver,
     },
     plan::choose::DecisionInputs,
+    plan::proof::PrimaryState,
     structure::{Cluster, Target},
 };
 use quorate_model::{
@@ -405,13 +406,21 @@ impl ClusterWatch {
 
     /// Returns a snapshot of all observations at `now_ms`.
     pub fn snapshot(&self, now_ms: u64) -> ProbeSnapshot {
+        let cluster = &self.record.cluster;
         let watermarks = self.servers.iter().filter_map(|(server, watched)| {
             let mut watermark = watched.watch.watermark()?;
             // The record may be older than this node's watermark, which then cannot show a discarded relay log.
             let access = self.observations.get(server).and_then(|seen| seen.access.as_ref());
             let has_kept_relay_log = access.is_some_and(|access| !access.has_unused_relay_log);
             watermark.caught_up.extend(self.record.caught_up.get(server).filter(|_| has_kept_relay_log));
+            if self.primary.as_ref() == Some(server) {
+                watermark.exposure = self.primary_observation().and_then(|seen| seen.exposure(cluster));
+            }
             Some((server.clone(), watermark))
+        });
+        let responding = self.primary_observation().filter(|seen| {
+            matches!(seen.last_attempt, Some((_, ProbeResult::Answered)))
+                && seen.waiting_since_ms.is_none_or(|at_ms| now_ms < at_ms + self.record.policy.silence_ms)
         });
         let primary_facts = self.primary_observation().and_then(|observation| observation.facts.as_ref());
         let unlogged = self.observations.iter().filter_map(|(server, observation)| {
@@ -440,6 +449,7 @@ impl ClusterWatch {
                 held_off: BTreeMap::new(),
                 facts: BTreeMap::new(),
                 old_primary: primary_facts.map(|facts| facts.executed.clone()),
+                primary: PrimaryState::of(cluster, responding.and_then(|seen| seen.facts.as_deref())),
                 marks: watermarks.collect(),
                 unlogged: unlogged.collect(),
                 lags: lags.collect(),

@@ -12,6 +12,7 @@ use super::{
     watch,
 };
 use quorate_core::{
+    analysis::exposure,
     analysis::observation::{Observation, ProbeResult},
     mutant::{Mutant, is_injected},
     plan::events,
@@ -255,6 +256,9 @@ impl Observer {
             {
                 observation.note_unseen_restart(run.started_at_s, (cluster.epoch, watched.confirmed));
             }
+            if is_primary {
+                observation.track_exposure(cluster, last_facts.as_deref());
+            }
             if let Some(epoch) = watched.watch.primary_in.or(was_primary_in)
                 && let Some(last) = last_facts.filter(|last| last.identity.matches(&facts.identity))
             {
@@ -273,6 +277,7 @@ impl Observer {
         } else if is_primary && matches!(observation.last_attempt, Some((_, ProbeResult::Refused))) {
             watch.note_sent_transactions(server);
         }
+        exposure::note_crash(cluster, &mut watch.observations);
     }
 
     /// Notifies the fencer of a response from a server that has a pending fence, or that is writable and not

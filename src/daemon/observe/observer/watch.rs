@@ -328,7 +328,7 @@ impl Watch {
     /// server never responded.
     pub fn watermark(&self) -> Option<Watermark> {
         let since = self.life.as_ref().and_then(ServerRun::caught_up_since);
-        Some(Watermark { held: self.high_water.clone()?, caught_up: since.into_iter().collect() })
+        Some(Watermark::new(self.high_water.clone()?, since.into_iter().collect()))
     }
 
     /// Shifts all timestamps forward after a short stall of this node that ended at `now_ms`, so that the

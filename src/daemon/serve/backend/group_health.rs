@@ -12,10 +12,11 @@ use super::NodeBackend;
 use crate::base::group::SYSTEM_USER;
 use quorate_core::{
     analysis::{Code, members::server::format_duration},
+    plan::proof,
     refusal::format_seconds,
     replicated::{Change, EventKind},
 };
-use quorate_model::datetime::format_utc;
+use quorate_model::{datetime::format_utc, upgrade};
 use quorate_raft::NodeInfo;
 use quorate_wire::server_certificates;
 
@@ -40,6 +41,13 @@ impl NodeBackend {
             down.map(|node| (Code::NodeDown, format!("node {node} does not respond"))).collect();
         if self.raft.heard_leader().is_none() && !self.raft.membership().nodes.is_empty() {
             all.push((Code::NoQuorum, format!("node {me} hears no leader that has a quorum")));
+        }
+        let undecided = self.raft.read(proof::undecided);
+        if !undecided.is_empty() {
+            all.push((
+                Code::UpgradeAwaitsChoice,
+                format!("the upgrade waits: {}", upgrade::choice(&undecided)),
+            ));
         }
         let now_s = self.context.ports.host.wall_ms() / 1_000;
         let expiring =

@@ -101,7 +101,9 @@ impl NodeBackend {
                 raft.transfer_leader(target).await.map_err(change_failure)?;
                 Ok(format!("node {target} is now the leader"))
             }
-            GroupChange::FinishUpgrade => self.finish_upgrade(by).await,
+            GroupChange::FinishUpgrade { failover_without_semi_sync } => {
+                self.finish_upgrade(failover_without_semi_sync, by).await
+            }
         }
     }
 }
@@ -117,7 +119,7 @@ fn describe(change: &GroupChange) -> String {
         GroupChange::Replace { old, id, address } => format!("replace node {old} by node {id} at {address}"),
         GroupChange::TransferLeader { to: Some(to) } => format!("transfer the leadership to node {to}"),
         GroupChange::TransferLeader { to: None } => "transfer the leadership to another voter".to_owned(),
-        GroupChange::FinishUpgrade => "finish the upgrade".to_owned(),
+        GroupChange::FinishUpgrade { .. } => "finish the upgrade".to_owned(),
     }
 }
 

@@ -84,7 +84,7 @@ fn a_rollback_leaves_a_restarted_primary_to_the_reconciler() {
 fn old_primary_must_reach_its_watermark_to_be_unfenced() {
     let mut world = rollback_with_frozen_primary();
     world.ends.remove(&("kill_predecessors", id(1)));
-    let held = Watermark { held: set(&format!("{OLD}:1-12")), caught_up: BTreeSet::new() };
+    let held = Watermark::new(set(&format!("{OLD}:1-12")), BTreeSet::new());
     world.known.marks.insert(id(1), held);
     world.wait(60_000);
     assert_eq!(world.machine.stage(), Stage::Undo);
@@ -98,7 +98,7 @@ fn old_primary_must_reach_its_watermark_to_be_unfenced() {
 fn watermark_of_an_out_of_service_member_does_not_prevent_the_unfence() {
     let mut world = rollback_with_frozen_primary();
     world.ends.remove(&("kill_predecessors", id(1)));
-    let held = Watermark { held: set(&format!("{OLD}:1-12")), caught_up: BTreeSet::new() };
+    let held = Watermark::new(set(&format!("{OLD}:1-12")), BTreeSet::new());
     world.known.marks.insert(id(4), held);
     world.wait(5_000);
     assert_eq!(world.machine.stage(), Stage::Undo, "db4 is still in service");

@@ -264,9 +264,7 @@ fn wait_for(acks: u32, recovery: &mut Recovery, inputs: &mut DecisionInputs) {
     recovery.semi_sync = Some((acks, inputs.facts.keys().cloned().collect()));
     for (server, facts) in &mut inputs.facts {
         facts.started_at_s = Some(1);
-        inputs
-            .marks
-            .insert(server.clone(), Watermark { held: facts.executed.clone(), caught_up: [1].into() });
+        inputs.marks.insert(server.clone(), Watermark::new(facts.executed.clone(), [1].into()));
     }
 }
 

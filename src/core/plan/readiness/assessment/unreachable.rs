@@ -7,7 +7,10 @@ use crate::{
         derive::PrimaryView,
         problem::{self, View},
     },
-    plan::readiness::{Cause, Voter, predicted_decision},
+    plan::{
+        proof,
+        readiness::{Cause, Voter, predicted_decision},
+    },
     refusal::Refusal,
     replicated::RecoveryKind,
     structure::Member,
@@ -114,8 +117,9 @@ impl Assessor<'_> {
             .filter(|refusal| !is_running && !matches!(refusal, Refusal::BackOff { .. }));
         // Until every replica has been probed since the failure, a prediction may be wrong.
         let is_settled = primary.unseen.is_empty() && primary.silent_ms >= Some(HANGS_AFTER_MS);
-        let of_promotion =
-            predicted_decision(state, cluster, self.probes).and_then(Result::err).filter(|_| is_settled);
+        let of_promotion = proof::refusal(state, cluster).or_else(|| {
+            predicted_decision(state, cluster, self.probes).and_then(Result::err).filter(|_| is_settled)
+        });
         let all: Vec<String> =
             of_promotion.into_iter().chain(of_start).map(|it| Cause::Refused(it).to_string()).collect();
         if !all.is_empty() {
@@ -139,7 +143,8 @@ impl Assessor<'_> {
                  confirmed writes, so save that first. It may not end the refusal either"
             }
         };
-        let start = (refusal.is_some() && !names.is_empty()).then(|| WayOut {
+        let would_help = refusal.is_some() && proof::refusal(self.state, self.cluster).is_none();
+        let start = (would_help && !names.is_empty()).then(|| WayOut {
             action: format!("Make {} reachable, so that the failover can read it", names.join(" or ")),
             command: None,
             cost: cost.into(),
@@ -176,7 +181,9 @@ impl Assessor<'_> {
         ];
         let flags: String =
             needed.into_iter().filter(|(_, is_needed)| *is_needed).map(|(flag, _)| flag).collect();
-        let cost = if waives_loss {
+        let cost = if waives_loss && cluster.durability.ackers().is_empty() {
+            "confirmed writes that the promoted replica lacks are lost, as are any that the primary takes until it is fenced"
+        } else if waives_loss {
             "confirmed writes that the promoted replica lacks are lost, and semi-sync is off while it has no replica"
         } else if cluster.durability.ackers().is_empty() {
             "writes that no replica has received are lost"
