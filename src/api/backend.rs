@@ -32,7 +32,7 @@ use quorate_core::{
     refusal::{Considered, Refusal},
     replicated::{Change, Outcome, RecoveryKind, State, recovery::Waiver},
     step::Step,
-    structure::Member,
+    structure::{Durability, Member},
 };
 use quorate_model::{
     address::Address,
@@ -224,6 +224,8 @@ pub struct DiscoveryResult {
     /// The primary, if exactly one was found.
     pub primary: Option<ServerId>,
     pub members: Vec<Member>,
+    /// The semi-sync that the servers have.
+    pub durability: Durability,
     /// Findings that an operator should check.
     pub warnings: Vec<String>,
     /// The log index of the adoption or change, or 0 if nothing was committed.

@@ -1,6 +1,7 @@
 //! The `Topology` service: clusters, their members and their problems.
 
 mod assessments;
+mod choices;
 mod problems;
 mod reads;
 mod stalled;
@@ -20,8 +21,8 @@ use super::{
     status::bad_field,
 };
 use quorate_core::{
-    replicated::{Change, Outcome},
-    structure::Cluster,
+    replicated::{Change, Outcome, State},
+    structure::{Cluster, desired::Desired},
 };
 use quorate_model::{
     address::Address,
@@ -58,8 +59,13 @@ async fn check(dispatcher: Dispatcher, input: pb::CheckRequest) -> Result<pb::Ch
                 .map(|(cluster, member)| (cluster.id.clone(), member.map(|member| member.server.clone())))
         })?,
     };
-    let CheckReport { findings, servers, nodes } =
+    let CheckReport { mut findings, servers, nodes } =
         dispatcher.backend.check(&cluster, server.as_ref(), own).await?;
+    let choice =
+        dispatcher.read_state(|state| choices::finding(state, state.clusters.get(&cluster)?, &nodes));
+    if let Some(choice) = choice.filter(|_| !own) {
+        findings.insert(findings.iter().position(|it| it.server == choice.server).unwrap_or(0), choice);
+    }
     let mut warnings = match own {
         true => Vec::new(),
         false => dispatcher.backend.check_warnings(&cluster, server.as_ref()).await,
@@ -112,7 +118,7 @@ pub(super) async fn discover_as(
         && let Some(Outcome::Done { id, .. }) = dispatcher.replayed(&input.request_id)
         && let Some(response) = dispatcher.read_state(|state| {
             let (cluster, _) = state.member_at(&address)?;
-            Some(pb::DiscoverResponse { adopted: true, log_index: id, ..recorded_cluster(cluster) })
+            Some(pb::DiscoverResponse { adopted: true, log_index: id, ..describe(state, cluster) })
         })
     {
         return Ok(response);
@@ -120,7 +126,7 @@ pub(super) async fn discover_as(
     if input.skip_known
         && !input.take_over
         && let Some(response) =
-            dispatcher.read_state(|state| Some(recorded_cluster(state.member_by_short_address(&address)?.0)))
+            dispatcher.read_state(|state| Some(describe(state, state.member_by_short_address(&address)?.0)))
     {
         return Ok(response);
     }
@@ -134,23 +140,29 @@ pub(super) async fn discover_as(
     };
     let found = dispatcher.backend.discover(request, credentials).await?;
     let cluster = dispatcher.read_state(|state| state.clusters.get(&found.cluster).cloned());
-    let cluster = cluster.filter(|_| found.index > 0).unwrap_or_else(|| as_cluster(&found));
+    let cluster = cluster.unwrap_or_else(|| as_cluster(&found));
     Ok(pb::DiscoverResponse {
-        cluster: found.cluster.0,
-        alias: cluster.alias.clone().unwrap_or_default(),
         adopted: found.adopted,
-        members: discovered_members(&cluster),
         warnings: found.warnings,
         log_index: found.index,
+        ..dispatcher.read_state(|state| describe(state, &cluster))
     })
 }
 
-/// Returns the response for a cluster that is on record and was not scanned.
-fn recorded_cluster(cluster: &Cluster) -> pb::DiscoverResponse {
+/// Returns the part of a discovery's response that depends only on the cluster.
+fn describe(state: &State, cluster: &Cluster) -> pb::DiscoverResponse {
+    // The id in a dry run is not the one that the cluster will get.
+    let is_named = cluster.alias.is_some() || state.clusters.contains_key(&cluster.id);
+    let address = cluster.primary_member().filter(|_| !is_named).map(|primary| primary.address.to_string());
+    let choices = choices::open(state, cluster, address.as_deref().unwrap_or(cluster.name()));
     pb::DiscoverResponse {
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
         members: discovered_members(cluster),
+        automatic_failover: choices.is_empty()
+            && cluster.primary.is_some()
+            && state.recovers_primary(cluster),
+        choices,
         ..Default::default()
     }
 }
@@ -161,6 +173,8 @@ fn as_cluster(found: &DiscoveryResult) -> Cluster {
         alias: found.alias.clone(),
         primary: found.primary.clone(),
         members: found.members.iter().map(|m| (m.server.clone(), m.clone())).collect(),
+        durability: found.durability.clone(),
+        desired: Desired::from_recorded(&found.durability),
         ..Cluster::new(
             found.cluster.clone(),
             found.members.first().map_or(Flavor::MySql, |m| m.identity.flavor),

@@ -53,9 +53,12 @@ Exit codes:
 
 First steps:
   quorate init                                        # set up the nodes
+  quorate recoveries-enabled observe --why set-up     # no failovers yet
   quorate discover db1.example:3306 --alias orders    # add a cluster
-  quorate status                                      # see how it is doing
+  quorate semi-sync on orders                         # failovers need it
+  quorate check orders                                # find what is missing
   quorate plan orders                                 # preview a failover
+  quorate recoveries-enabled on                       # turn failovers on
 
 Run `quorate help COMMAND` for a command's options and examples.";
 

@@ -65,6 +65,9 @@ const CLUSTER_FILTERS: [(&str, &str, &str); 2] = [
     ),
 ];
 
+/// The usual spellings of a filter that selects every cluster.
+const MATCH_ALL: [&str; 7] = ["*", ".", ".*", ".+", "^.*$", "^.+$", "alias~=.*"];
+
 /// Options that are always on in Quorate, each with a description of that behavior.
 const ALWAYS_ON: [(&str, &str); 3] = [
     (
@@ -183,6 +186,11 @@ impl Config {
             .iter()
             .flatten()
             .any(|filter| Filter::from(filter.as_str()).matches_cluster(primary.as_ref(), alias))
+    }
+
+    /// Returns whether orchestrator failed every cluster over, whatever its name.
+    pub fn recovered_all(&self) -> bool {
+        self.recovers.iter().flatten().any(|filter| MATCH_ALL.contains(&filter.as_str()))
     }
 
     fn take_key(&mut self, key: &str, value: &Value, keys: &Keys) -> Result<(Migration, String), String> {
@@ -341,6 +349,12 @@ impl Config {
         self.policy.insert(policy_key, json!(texts));
         let note = match texts.is_empty() {
             true => format!("missing or empty, so {if_empty}, as in orchestrator: policy {policy_key}=[]"),
+            false if policy_key == "failover_clusters" => {
+                format!(
+                    "policy {policy_key}={}, and failover_without_semi_sync for those clusters",
+                    json!(texts)
+                )
+            }
             false => format!("policy {policy_key}={}", json!(texts)),
         };
         if policy_key == "failover_clusters" && !value.is_null() {

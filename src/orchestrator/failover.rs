@@ -162,7 +162,9 @@ async fn failover(
 ) -> ApiResult {
     let (cluster, to) = resolved(group, cluster, to).await?;
     let waive = waived.iter().map(|rule| i32::from(*rule)).collect();
-    let started = rpc(group, pb::FailoverRequest { cluster, to, waive, ..Default::default() }).await?;
+    let request =
+        pb::FailoverRequest { cluster: cluster.clone(), to: to.clone(), waive, ..Default::default() };
+    let started = rpc(group, request).await.map_err(|error| with_way_past(error, (&cluster, &to), waived))?;
     let record = wait_for_recovery(group, started).await?;
     match recover {
         true => ApiResponse::done(
@@ -171,6 +173,21 @@ async fn failover(
         ),
         false => ApiResponse::done("Master failed over", history::recovery(&record)),
     }
+}
+
+/// Adds to a refusal for possible data loss the command that accepts the loss. No endpoint of orchestrator does.
+fn with_way_past(error: ApiError, (cluster, to): (&str, &str), waived: &[Waiver]) -> ApiError {
+    if error.reason != "POSSIBLE_DATA_LOSS" {
+        return error;
+    }
+    let name = |rule: &Waiver| rule.as_str_name().trim_start_matches("WAIVER_").to_lowercase();
+    let waivers: String = waived.iter().map(|rule| format!(" --waive {}", name(rule))).collect();
+    let to = if to.is_empty() { String::new() } else { format!(" --to {to}") };
+    let text = format!(
+        "{}. This endpoint never accepts a loss; `quorate failover {cluster}{to}{waivers} --waive loss` does",
+        error.text.trim_end_matches('.')
+    );
+    ApiError { text, ..error }
 }
 
 /// Handles `take-master` for a direct replica of the primary, which is a switchover.
@@ -184,4 +201,20 @@ pub(crate) async fn take_over_from(group: &dyn Group, server: &Server) -> ApiRes
 /// Returns the address for an error message, or a placeholder if no candidate was chosen.
 pub(crate) fn candidate_name(address: &str) -> &str {
     if address.is_empty() { "a new primary" } else { address }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_for_data_loss_names_the_waiver() {
+        let text =
+            |reason| with_way_past(ApiError::new(reason, "no"), ("c-1", "db2:3306"), &[Waiver::Verdict]).text;
+        assert!(
+            text("POSSIBLE_DATA_LOSS")
+                .contains("`quorate failover c-1 --to db2:3306 --waive verdict --waive loss`")
+        );
+        assert_eq!(text("NO_SAFE_CANDIDATE"), "no");
+    }
 }

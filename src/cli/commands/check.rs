@@ -39,7 +39,8 @@ fn as_text(response: &pb::CheckResponse, paint: Style) -> String {
             false => paint.dim(&format!(" (seen by node {} only)", nodes.join(", "))),
         };
         let check = paint.warn(&finding.check);
-        text.push_str(&format!("  {check}: {}{by}\n    {}\n", finding.text, finding.mend));
+        let mend = finding.mend.replace('\n', "\n    ");
+        text.push_str(&format!("  {check}: {}{by}\n    {mend}\n", finding.text));
     }
     let nodes: Vec<String> = response.nodes.iter().map(u64::to_string).collect();
     let summary = format!("servers checked: {}, from nodes {}", response.servers.len(), nodes.join(", "));

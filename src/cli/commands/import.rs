@@ -12,7 +12,7 @@ use crate::{
     args::ImportArgs,
     connect::Session,
     error::{CliError, EXIT_FAILED},
-    show::{layout::render, style::sanitize, table},
+    show::{cluster_name, layout::render, style::sanitize, table},
     write_out,
 };
 use quorate_import::{self as import, Cluster, Migration, Source, State, config::Config};
@@ -22,6 +22,9 @@ use quorate_proto::v1::{self as pb, operations_client::OperationsClient, policy_
 /// The reason that is recorded when the import switches to observe mode.
 const OBSERVE_REASON: &str =
     "orchestrator is still in charge; run `quorate recoveries-enabled on` once its recoveries are disabled";
+
+/// The policy key with which a cluster is failed over as orchestrator did it, even if that loses writes.
+const WITHOUT_SEMI_SYNC: &str = "failover_without_semi_sync";
 
 fn operations(channel: Channel) -> OperationsClient<Channel> {
     OperationsClient::new(channel)
@@ -155,6 +158,13 @@ impl Importer<'_> {
                 cluster.servers.len()
             );
             self.record(what, Ok(()));
+            let title = title(name, cluster, config);
+            if !config.recovered_all() && config.recovered(name, &title) {
+                self.record(format!("would set policy {WITHOUT_SEMI_SYNC} for cluster {title}"), Ok(()));
+            }
+        }
+        if config.recovered_all() {
+            self.record(format!("would set policy {WITHOUT_SEMI_SYNC} for all clusters"), Ok(()));
         }
         let (rules, downtimes, tags, pools) =
             (state.rules.len(), state.downtimes.len(), state.tags.len(), state.pools.len());
@@ -183,7 +193,39 @@ impl Importer<'_> {
         for (name, cluster) in &state.clusters {
             self.cluster(name, cluster, config).await;
         }
+        self.keep_failovers(config).await;
         self.servers(state).await;
+    }
+
+    /// Allows failovers without semi-sync for the clusters that orchestrator failed over, and for no others.
+    async fn keep_failovers(&mut self, config: &Config) {
+        let setting =
+            pb::Setting { key: WITHOUT_SEMI_SYNC.into(), value: "true".into(), default_value: String::new() };
+        let (settings, by) = (vec![setting], self.session.by.clone());
+        if config.recovered_all() {
+            let request = pb::SetPolicyRequest { settings, by, ..Default::default() };
+            let set = ask!(self.session, policy, set_policy, request).map(drop);
+            return self.record(format!("policy {WITHOUT_SEMI_SYNC} for all clusters"), set);
+        }
+        if config.recovers.as_ref().is_none_or(Vec::is_empty) {
+            return;
+        }
+        // The list includes the clusters that were discovered before the import.
+        let known = match ask!(self.session, topology, list_clusters, pb::ListClustersRequest::default()) {
+            Ok(list) => list.clusters,
+            Err(error) => return self.record(format!("policy {WITHOUT_SEMI_SYNC}"), Err(error)),
+        };
+        for found in known.iter().filter(|found| config.recovered(&found.primary, &found.alias)) {
+            let (cluster, settings, by) = (found.cluster.clone(), settings.clone(), by.clone());
+            let request = pb::SetClusterPolicyRequest { cluster, settings, by, ..Default::default() };
+            let set = ask!(self.session, policy, set_cluster_policy, request).map(drop);
+            let name = cluster_name(&found.alias, &found.cluster);
+            self.record(format!("policy {WITHOUT_SEMI_SYNC} for cluster {name}"), set);
+        }
+        let later = format!(
+            "note: a cluster that is added or named later gets {WITHOUT_SEMI_SYNC} only if you import again"
+        );
+        self.record(later, Ok(()));
     }
 
     /// Sets the policy keys, and returns whether all of them were set.

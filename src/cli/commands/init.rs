@@ -158,7 +158,7 @@ fn next_steps(setup: &Setup) -> String {
          quorate nodes status\n     quorate recoveries-enabled observe --why 'first set-up'\n     \
          quorate discover HOST:3306 --alias NAME\n     \
          quorate switchover NAME   # once applications can follow a new primary\n     \
-         quorate semi-sync on NAME # so that a failover loses no confirmed write\n     \
+         quorate semi-sync on NAME # by default, no failover without it\n     \
          quorate check NAME        # after you have restarted the old primary\n     \
          quorate drill NAME\n     \
          quorate recoveries-enabled on"

@@ -120,7 +120,19 @@ pub fn discovered(discovery: &pb::DiscoverResponse, dry_run: bool, paint: Style)
     for warning in &discovery.warnings {
         text.push_str(&format!("{} {warning}\n", paint.warn("warning:")));
     }
-    text
+    let failover = match (&discovery.choices[..], discovery.automatic_failover) {
+        ([], true) => "automatic; `quorate recoveries-enabled observe` prevents that\n".to_owned(),
+        ([], false) => "not automatic; `quorate status` says why\n".to_owned(),
+        (open, _) => format!("none without semi-sync, until you run one of these:\n{}", choices(open, paint)),
+    };
+    format!("{text}failover: {failover}")
+}
+
+/// Formats each choice as a command that can be copied, with its cost below it.
+pub fn choices(choices: &[pb::WayOut], paint: Style) -> String {
+    let line =
+        |it: &pb::WayOut| format!("  {}\n    {}\n", it.command, paint.dim(&format!("cost: {}", it.cost)));
+    choices.iter().map(line).collect()
 }
 
 /// Formats the policy, and shows the default beside each value that differs from it.

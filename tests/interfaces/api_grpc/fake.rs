@@ -292,6 +292,7 @@ impl Backend for Fake {
             adopted: true,
             primary: members.first().map(|m| m.server.clone()),
             members,
+            durability: Default::default(),
             warnings: vec!["cdc@10.0.0.9 reads the binary log of db1:3306 and is no member".into()],
             index,
         })

@@ -87,3 +87,23 @@ async fn an_invalid_line_is_refused_before_anything_is_changed() {
         assert_eq!(run(node, args).await.code, 2, "{args:?}");
     }
 }
+
+#[tokio::test]
+async fn discover_and_check_ask_for_the_choice_until_it_is_made() {
+    let (_, node) = serve(Log::new()).await;
+    let asks = |output: Output| {
+        output.out.contains("quorate semi-sync on orders")
+            && output.out.contains("failover_without_semi_sync=true")
+    };
+    assert!(asks(run(node, &["discover", "db1", "--alias", "orders", "--dry-run"]).await));
+    assert!(asks(discover(node, "db1 orders\n", &[]).await));
+    assert!(asks(discover(node, "db1 orders\n", &["--json"]).await));
+    let check = run(node, &["check", "orders"]).await;
+    assert!(check.code == 5 && asks(check));
+
+    run(node, &["policy", "set", "--cluster", "orders", "failover_without_semi_sync=true"]).await;
+    assert!(!asks(run(node, &["check", "orders"]).await));
+    assert!(discover(node, "db1\n", &[]).await.out.contains("failover: automatic for 1 cluster"));
+    run(node, &["recoveries-enabled", "observe", "--why", "test"]).await;
+    assert!(run(node, &["discover", "db1"]).await.out.contains("failover: not automatic"));
+}

@@ -47,3 +47,24 @@ async fn the_report_says_what_consul_needs_and_where_a_pattern_goes() {
         assert!(output.out.contains(note), "{}", output.out);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failovers_without_semi_sync_are_allowed_only_where_orchestrator_failed_over() {
+    const KEY: &str = "failover_without_semi_sync";
+    for (filters, for_group, for_orders) in [
+        (r#"["*"]"#, true, true),
+        (r#"[".*"]"#, true, true),
+        (r#"["alias~=^ord"]"#, false, true),
+        (r#"["db1"]"#, false, true),
+        (r#"["alias=billing"]"#, false, false),
+        ("[]", false, false),
+    ] {
+        let node = Fake::leading(Log::new()).serve().await;
+        assert_eq!(run(node, &["discover", "db1", "--alias", "orders"]).await.code, 0);
+        let output = import(node, &format!(r#"{{"RecoverMasterClusterFilters": {filters}}}"#)).await;
+        assert_eq!(output.code, 0, "{}", output.out);
+        let group = run(node, &["policy", "get", "--changed"]).await.out.contains(KEY);
+        let orders = !run(node, &["discover", "db1"]).await.out.contains(KEY);
+        assert_eq!((group, orders), (for_group, for_orders), "{filters}");
+    }
+}

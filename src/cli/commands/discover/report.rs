@@ -8,10 +8,13 @@ use super::file::ListedServer;
 use crate::{
     duration::format_duration,
     error::CliError,
-    show::{cluster_name, style::Style},
+    show::{cluster_name, lists, style::Style},
 };
 use quorate_model::text::count;
 use quorate_proto::v1 as pb;
+
+/// The most clusters whose choices the text shows.
+const CHOICES_MAX: usize = 5;
 
 /// The results so far.
 #[derive(Default)]
@@ -28,6 +31,10 @@ pub struct Report {
     done: usize,
     /// The cluster of every server that a response has named, by address.
     clusters: BTreeMap<String, Membership>,
+    /// The number of clusters that are failed over automatically.
+    automatic: usize,
+    /// The choices of each cluster that needs one before it is failed over, by name.
+    choices: BTreeMap<String, Vec<pb::WayOut>>,
     /// The servers that failed, by line.
     failures: BTreeMap<usize, (ListedServer, CliError)>,
     /// The warnings, by line.
@@ -57,6 +64,12 @@ impl Report {
     pub fn record(&mut self, server: &ListedServer, found: pb::DiscoverResponse) {
         // Two servers of one cluster may be discovered at once. In a dry run, both report it as new.
         let earlier = found.members.iter().find_map(|member| self.clusters.get(&member.address));
+        if earlier.is_none() {
+            self.automatic += usize::from(found.automatic_failover);
+            if !found.choices.is_empty() {
+                self.choices.insert(cluster_name(&found.alias, &found.cluster).to_owned(), found.choices);
+            }
+        }
         let membership = match earlier.filter(|earlier| earlier.is_new || !found.adopted) {
             Some(earlier) => earlier.clone(),
             None => {
@@ -120,11 +133,15 @@ impl Report {
             json!({"line": server.line, "address": address, "reason": error.reason, "text": error.text})
         };
         let warning = |(line, text): (usize, &String)| json!({"line": line, "text": text});
+        let choice = |it: &pb::WayOut| json!({"action": it.action, "command": it.command, "cost": it.cost});
+        let undecided = |(name, choices): (&String, &Vec<pb::WayOut>)| json!({"cluster": name, "choices": choices.iter().map(choice).collect::<Value>()});
         json!({
             "listed": self.listed,
             "adopted_clusters": self.adopted_clusters,
             "adopted_servers": self.adopted_servers,
             "known": self.known,
+            "automatic_failovers": self.automatic,
+            "undecided": self.choices.iter().map(undecided).collect::<Value>(),
             "not_tried": self.listed - self.done,
             "failed": self.failures.values().map(failure).collect::<Value>(),
             "warnings": self.all_warnings().map(warning).collect::<Value>(),
@@ -163,6 +180,31 @@ impl Report {
         if !others.is_empty() {
             lines.push(format!("of {}: {}", count(self.listed, "listed server"), others.join(", ")));
         }
-        lines.join("\n") + "\n"
+        lines.join("\n") + "\n" + &self.failovers(paint)
+    }
+
+    /// Says which clusters are failed over, and how to choose for those that lack semi-sync.
+    fn failovers(&self, paint: Style) -> String {
+        let mut text = String::new();
+        if self.automatic > 0 {
+            let clusters = count(self.automatic, "cluster");
+            text += &format!(
+                "failover: automatic for {clusters}; `quorate recoveries-enabled observe` prevents that\n"
+            );
+        }
+        if !self.choices.is_empty() {
+            let clusters = count(self.choices.len(), "cluster");
+            text += &format!(
+                "failover: none for {clusters} without semi-sync, until you run one command for each:\n"
+            );
+        }
+        text.extend(self.choices.values().take(CHOICES_MAX).map(|choices| lists::choices(choices, paint)));
+        if self.choices.len() > CHOICES_MAX {
+            text += &format!(
+                "  ... and {} more, which --json lists. Without --cluster, `policy set` chooses for all.\n",
+                self.choices.len() - CHOICES_MAX
+            );
+        }
+        text
     }
 }

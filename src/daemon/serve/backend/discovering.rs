@@ -329,7 +329,8 @@ impl NodeBackend {
             Some(c) => (c.alias.clone(), c.primary.clone(), c.members.values().cloned().collect()),
             None => (request.alias.clone(), found.primary, found.members),
         };
-        Ok(DiscoveryResult { cluster, alias, adopted, primary, members, warnings, index })
+        let durability = found.durability;
+        Ok(DiscoveryResult { cluster, alias, adopted, primary, members, durability, warnings, index })
     }
 }
 
