@@ -46,7 +46,9 @@ impl Demo {
     ) -> Result<TestEnv<'a>> {
         let mut record = Record::begin(NAME, self.flavor, self.nodes, 1, 1);
         let mut shape = self.shape.clone();
+        // The demo has the recommended setup, whereas `up` has what its options say.
         if database_hosts.is_some() {
+            shape.enable_semi_sync();
             reseed::add_server_options(self.flavor, &mut shape);
         }
         let setup = Setup {
@@ -77,7 +79,7 @@ impl Demo {
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
         let hosts = DatabaseHosts::create(run_dir, NAME, self.flavor)?;
         print_heading(&format!(
-            "Starting {} Quorate nodes and a {} {} cluster: one primary, {} replicas.",
+            "Starting {} Quorate nodes and a {} {} cluster with semi-sync: one primary, {} replicas.",
             self.nodes,
             self.flavor,
             install.release,
@@ -169,7 +171,9 @@ impl Demo {
         env.old_primary_returns(old.number, async |env| old.boot(env.run_dir).await.map(|()| None)).await?;
         let (address, primary) = (old.address(), env.primary());
         if env.is_quarantined(old).await {
-            println!("  It is quarantined: it died with writes that no replica had received yet.");
+            println!(
+                "  It is quarantined: it died with commits that no replica had, and no client saw succeed."
+            );
             print_heading("One command saves those writes, and rebuilds the server from a replica.");
         } else {
             println!("  It has no write that the new primary lacks, and has rejoined as a replica.");

@@ -6,3 +6,10 @@
   serial: 1
   roles:
     - quorate
+
+- name: Deploy the proxies
+  hosts: quorate_proxies
+  become: true
+  gather_facts: false
+  roles:
+    - quorate_proxy

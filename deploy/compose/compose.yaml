@@ -1,4 +1,5 @@
-# A trial on one machine: three Quorate nodes, three MariaDB servers and the proxy. See docs/deploy/deployment.md.
+# A trial on one machine: three Quorate nodes, three MariaDB servers with semi-sync, and the proxy.
+# See docs/deploy/deployment.md.
 # It has fixed passwords, no TLS and no login, so it publishes its ports on loopback only.
 name: quorate
 
@@ -82,6 +83,9 @@ services:
       - --listen=0.0.0.0:3307=demo:replicas,or-primary
     environment:
       QUORATE_ENDPOINTS: node1:7201,node2:7201,node3:7201
+      QUORATE_PROXY_USER: quorate_proxy
+      QUORATE_PROXY_PASSWORD_FILE: /etc/quorate/proxy.password
+    volumes: [./proxy.password:/etc/quorate/proxy.password:ro]
     ports: ["127.0.0.1:13306:3306", "127.0.0.1:13307:3307"]
     depends_on: [node1, node2, node3]
 

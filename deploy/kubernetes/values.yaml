@@ -22,6 +22,7 @@ holdUpgrade: false
 secret: ""
 
 # One server of each cluster, such as {server: "db1.example:3306", alias: orders}.
+# A cluster is failed over only once it has semi-sync: run `quorate semi-sync on orders` after the installation.
 discover: []
 
 servers:
@@ -71,8 +72,10 @@ proxy:
   #   - {name: orders, port: 3306, route: orders}
   #   - {name: orders-read, port: 3307, route: "orders:replicas,max-lag=5s,or-primary"}
   listeners: []
-  # The secret with ca.pem, cert.pem and key.pem. Default: RELEASE-proxy.
+  # The secret with ca.pem, cert.pem, key.pem and proxy.password. Default: RELEASE-proxy.
   secret: ""
+  # The account through which the proxy verifies commits. Leave it empty only if every listener has verify=off.
+  user: quorate_proxy
   replicas: 2
   resources:
     requests: {cpu: 100m, memory: 64Mi}

@@ -1,4 +1,4 @@
-"""Checks deploy/ansible: runs the example playbook against three hosts that are overlays of this machine."""
+"""Checks deploy/ansible: runs the example playbook against four hosts that are overlays of this machine."""
 
 import json
 import os
@@ -7,9 +7,9 @@ import shlex
 import shutil
 from pathlib import Path
 
-from compose import start_servers
+from compose import is_protected, start_servers
 from manual import enter_workstation, follow
-from sandbox import HERE, LOGS, PACKAGES, WORK, Network, Sandbox, expect, failure_of, run, wait_for
+from sandbox import HERE, LOGS, MARIADB, PACKAGES, WORK, Network, Sandbox, expect, failure_of, run, wait_for
 
 NAMES = ["quorate1.example", "quorate2.example", "quorate3.example"]
 SHARED = WORK / "shared"
@@ -51,7 +51,7 @@ def create_host(network: Network, name: str) -> Sandbox:
 
 
 def play(*options: str, **variables: object) -> list[int]:
-    """Runs the playbook, and returns the number of changes on each host."""
+    """Runs the playbook, and returns the number of changes on each host, starting with the application's."""
     EVENTS.write_text("")
     output = run("ansible-playbook", "-i", "inventory.yml", "site.yml", "-e", json.dumps(variables), *options)
     with (LOGS / "ansible.log").open("a") as log:
@@ -70,10 +70,17 @@ def check_installation(hosts: list[Sandbox]) -> None:
         [node["datacenter"] for node in nodes] == ["dc1", "dc2", "dc3"], "one group spans three datacenters"
     )
     expect("db2.example" in run("quorate", "policy", "get", "--changed"), "the policy is applied")
-    wait_for("the cluster is discovered", lambda: run("quorate", "plan", "orders"))
+    wait_for("semi-sync protects the cluster", lambda: is_protected(run("quorate", "status", "--json")))
     private = [host.path("/etc/quorate/tls/node.key").stat().st_mode & 0o007 == 0 for host in hosts]
     expect(all(private), "other users cannot read the keys")
-    expect(play() == [0, 0, 0] and not events(), "the second run changes nothing")
+    expect(play() == [0, 0, 0, 0] and not events(), "the second run changes nothing")
+
+
+def check_proxy(host: Sandbox) -> None:
+    client = ["nsenter", f"--net=/run/netns/{host.link}", MARIADB / "bin/mariadb", "--no-defaults"]
+    login = ["--user=app", "--password=app-trial", "--host=127.0.0.1", "app"]
+    write = "CREATE TABLE IF NOT EXISTS t (id SERIAL); INSERT INTO t () VALUES (); SELECT @@report_host"
+    wait_for("a write through the proxy reaches db1", lambda: "db1" in run(*client, *login, "-e", write))
 
 
 def check_refusals(hosts: list[Sandbox]) -> None:
@@ -89,7 +96,9 @@ def check_refusals(hosts: list[Sandbox]) -> None:
 
 
 def check_rolling_restart() -> None:
-    expect(all(play("--check", quorate_hold_upgrade=True)) and not events(), "check mode restarts nothing")
+    expect(
+        all(play("--check", quorate_hold_upgrade=True)[1:]) and not events(), "check mode restarts nothing"
+    )
     play(quorate_hold_upgrade=True)
     in_turn = [f"{event} {name}" for name in NAMES for event in ("stop", "start")]
     expect(events() == in_turn, "the next run restarts each node after the previous one is ready")
@@ -107,6 +116,7 @@ def main() -> None:
         shutil.copy(package, ".")
     Path("host_vars").mkdir()
     hosts = [create_host(network, name) for name in NAMES]
+    application = create_host(network, "app1.example")
     os.environ.update(
         ANSIBLE_PIPELINING="true",
         ANSIBLE_REMOTE_TMP=str(SHARED),
@@ -116,6 +126,7 @@ def main() -> None:
         QUORATE_TLS_KEY="pki/admin/key.pem",
     )
     check_installation(hosts)
+    check_proxy(application)
     check_refusals(hosts)
     check_rolling_restart()
 

@@ -4,7 +4,7 @@ import json
 import signal
 import urllib.request
 
-from compose import SERVERS, Project, has_replicated, query, write
+from compose import SERVERS, Project, has_replicated, is_protected, query, write
 from sandbox import LOGS, Network, expect, failure_of, wait_for
 
 NODES = ["node1", "node2", "node3"]
@@ -39,7 +39,9 @@ def check_first_start(project: Project) -> None:
 
 
 def check_failover(project: Project) -> str:
-    wait_for("a failover is possible", lambda: project.containers["node1"].execute("quorate", "plan", "demo"))
+    node = project.containers["node1"]
+    wait_for("semi-sync protects it", lambda: is_protected(node.execute("quorate", "status", "--json")))
+    wait_for("`check` passes", lambda: node.execute("quorate", "check", "demo"))
     wait_for("the replicas have the row", lambda: has_replicated("db1", SERVERS))
     project.stop("db1", signal.SIGKILL)
     primary = wait_for("writes resume after db1 is killed", lambda: write("proxy"))

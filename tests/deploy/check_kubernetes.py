@@ -7,7 +7,7 @@ import signal
 from pathlib import Path
 from typing import Any
 
-from compose import SERVERS, Project, has_replicated, start_servers, write
+from compose import SERVERS, Project, has_replicated, is_protected, start_servers, write
 from control_plane import ControlPlane
 from kubelet import Kubelet
 from manual import enter_workstation, follow
@@ -44,6 +44,9 @@ def check_installation(kubelet: Kubelet) -> None:
     expect(sorted(zones) == ["a", "b", "c"], "each node is in another zone")
     wait_for("the nodes have formed one group", lambda: voters().keys() == {1, 2, 3})
     wait_for("a write through the proxy reaches db1", lambda: write(PROXY) == "db1")
+    wait_for("`semi-sync on` succeeds", lambda: follow("quorate semi-sync on"))
+    wait_for("semi-sync protects the cluster", lambda: is_protected(run("quorate", "status", "--json")))
+    expect(write(PROXY) == "db1", "the proxy verifies a write with its account")
     proxy = ["--tls-cert=pki/proxy/cert.pem", "--tls-key=pki/proxy/key.pem"]
     refusal = failure_of(lambda: run("quorate", "policy", "set", "lag_s=20", *proxy))
     expect("viewer" in refusal, "the proxy's certificate cannot change the policy")

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import signal
 from pathlib import Path
 from typing import Any
@@ -63,7 +64,7 @@ class Project:
 
 
 def start_servers(network: Network, init_directory: Path) -> Project:
-    """Starts the trial's servers with TLS, and gives their passwords to the nodes of `quorate init`."""
+    """Starts the trial's servers with TLS and without semi-sync, and gives `quorate init` their passwords."""
     project = Project(network)
     options = HERE / "server-tls.cnf"
     for server in SERVERS:
@@ -83,6 +84,10 @@ def start_servers(network: Network, init_directory: Path) -> Project:
             volume = {"type": "bind", "source": source, "target": target, "read_only": True}
             project.services[server]["volumes"].append(volume)
     project.up("setup")
+    project.wait_for_success("setup")
+    root = ["/opt/mariadb/bin/mariadb", "--user=root", "--password=root-trial", "--host=db1", "-e"]
+    project.containers["db1"].execute(*root, "SET GLOBAL rpl_semi_sync_master_enabled = OFF")
+    shutil.copyfile(DEPLOY / "compose/proxy.password", init_directory / "proxy/proxy.password")
     passwords = project.services["node1"]["environment"]
     for node in init_directory.glob("node-*"):
         (node / "servers.password").write_text(passwords["SERVERS_PASSWORD"])
@@ -101,6 +106,12 @@ def write(host: str, port: int = 3306) -> str:
     """Inserts a row, and returns the name of the server that committed it."""
     create = "CREATE TABLE IF NOT EXISTS t (id SERIAL)"
     return query(host, f"{create}; INSERT INTO t () VALUES (); SELECT @@report_host", port)
+
+
+def is_protected(status: str) -> bool:
+    """Returns whether the output of `quorate status --json` shows a cluster that is ready, with semi-sync."""
+    cluster = json.loads(status)["clusters"][0]
+    return bool(cluster["durability"]["mode"] == "semi_sync" and cluster["readiness"]["ready"])
 
 
 def has_replicated(primary: str, replicas: list[str]) -> bool:

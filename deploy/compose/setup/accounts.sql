@@ -6,6 +6,9 @@ GRANT ALL ON quorate.* TO 'quorate'@'%';
 CREATE USER IF NOT EXISTS 'repl'@'%' IDENTIFIED BY 'repl-trial';
 GRANT REPLICATION SLAVE ON *.* TO 'repl'@'%';
 
+-- The proxy verifies commits through this account, which needs no privileges.
+CREATE USER IF NOT EXISTS 'quorate_proxy'@'%' IDENTIFIED BY 'proxy-trial';
+
 -- An application's account. Unlike root, it cannot write to a read-only server.
 CREATE USER IF NOT EXISTS 'app'@'%' IDENTIFIED BY 'app-trial';
 GRANT ALL ON app.* TO 'app'@'%';

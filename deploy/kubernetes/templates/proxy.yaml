@@ -39,6 +39,10 @@ spec:
             - {name: QUORATE_TLS_CA, value: /etc/quorate-secret/ca.pem}
             - {name: QUORATE_TLS_CERT, value: /etc/quorate-secret/cert.pem}
             - {name: QUORATE_TLS_KEY, value: /etc/quorate-secret/key.pem}
+            {{- with .Values.proxy.user }}
+            - {name: QUORATE_PROXY_USER, value: {{ quote . }}}
+            - {name: QUORATE_PROXY_PASSWORD_FILE, value: /etc/quorate-secret/proxy.password}
+            {{- end }}
           ports:
             - {name: metrics, containerPort: 7301}
             {{- range .Values.proxy.listeners }}

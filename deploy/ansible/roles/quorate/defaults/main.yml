@@ -3,7 +3,8 @@
 #   quorate_package   the .deb or .rpm file on the control machine
 #   quorate_init_dir  the output of `quorate init` on the control machine
 
-# One server of each cluster, such as {server: "db1.example:3306", alias: orders}.
+# One server of each cluster, such as {server: "db1.example:3306", alias: orders, semi_sync: true}.
+# `semi_sync: true` turns semi-sync on unless the cluster has it. By default, no other cluster is failed over.
 quorate_discover: []
 # Keeps the feature level during an upgrade, so that you can roll back (docs/operate/upgrading.md).
 quorate_hold_upgrade: false

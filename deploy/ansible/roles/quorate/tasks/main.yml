@@ -19,3 +19,10 @@
 - name: Apply the policy after the last node
   ansible.builtin.import_tasks: policy.yml
   when: quorate_policy_file | length > 0 and inventory_hostname == ansible_play_hosts_all | last
+
+- name: Turn semi-sync on after the last node
+  ansible.builtin.include_tasks: semi_sync.yml
+  loop: "{{ quorate_discover | selectattr('semi_sync', 'defined') | selectattr('semi_sync') | map(attribute='server') }}"
+  loop_control:
+    loop_var: quorate_server
+  when: inventory_hostname == ansible_play_hosts_all | last
