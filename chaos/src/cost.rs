@@ -41,6 +41,7 @@ impl Cost {
         }
         let group = Group::start(run_dir, &net, NodeSpec::plain(&self.product), self.nodes, "cost").await?;
         group.init().await?;
+        group.allow_failovers_without_semi_sync().await?;
         for topology in &topologies {
             group.discover(topology, &topology.server(1).address()).await?;
         }

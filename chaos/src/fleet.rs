@@ -227,6 +227,7 @@ struct Fleet<'a> {
 impl Fleet<'_> {
     async fn run(&mut self, phases: &[Phase], floor: Option<Duration>) -> Result<()> {
         self.group.init().await?;
+        self.group.allow_failovers_without_semi_sync().await?;
         let datacenters = r#"datacenters={"127.1.*": "dc1", "127.2.*": "dc2", "127.3.*": "dc3"}"#;
         for setting in [datacenters].into_iter().chain(self.args.policy.iter().map(String::as_str)) {
             self.group.json_with_retry(&["policy", "set", setting]).await?;

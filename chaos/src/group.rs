@@ -33,6 +33,9 @@ pub struct Group {
 /// The subcommands that may switch the primary over, which Quorate refuses during a long transaction.
 pub const PLANNED_CHANGES: [&str; 4] = ["switchover", "drain", "evacuate", "drill"];
 
+/// The policy key without which a cluster that lacks semi-sync is not failed over.
+pub const WITHOUT_SEMI_SYNC: &str = "failover_without_semi_sync";
+
 /// How often a switchover is tried. On a busy machine a slow commit of the client can cause a refusal.
 pub const SWITCHOVER_ATTEMPTS: u32 = 3;
 
@@ -186,6 +189,14 @@ impl Group {
     /// Returns the current Raft term.
     pub async fn term(&self) -> Result<u64> {
         self.json(&["nodes", "status"]).await?["term"].as_u64().context("`nodes status` names no term")
+    }
+
+    /// Lets the group fail over clusters without semi-sync. An earlier release lacks the key, and always does.
+    pub async fn allow_failovers_without_semi_sync(&self) -> Result<()> {
+        if self.json_with_retry(&["policy", "get"]).await?["settings"].get(WITHOUT_SEMI_SYNC).is_some() {
+            self.json_with_retry(&["policy", "set", &format!("{WITHOUT_SEMI_SYNC}=true")]).await?;
+        }
+        Ok(())
     }
 
     /// Adopts the topology through one of its servers and waits until the group sees all of it, without

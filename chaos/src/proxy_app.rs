@@ -102,11 +102,16 @@ impl Proxy {
     }
 
     fn start_with(env: &TestEnv<'_>, name: &str, options: &str) -> Result<Proxy> {
+        Self::start_for(env, name, &format!("{}{options}", env.topology.server(1).address()))
+    }
+
+    /// Starts a proxy with one listener for a route, without waiting for it to listen.
+    pub fn start_for(env: &TestEnv<'_>, name: &str, route: &str) -> Result<Proxy> {
         // The proxy runs in the harness's own network namespace, wherever the servers run.
         let net = Net::loopback();
         let (port, http_port) = (net.port(0), net.port(0));
         let (program, mut args) = env.group.client();
-        let listen = format!("127.0.0.1:{port}={}{options}", env.topology.server(1).address());
+        let listen = format!("127.0.0.1:{port}={route}");
         let http = format!("127.0.0.1:{http_port}");
         args.extend(["proxy", "--listen", &listen, "--http", &http].map(Into::into));
         let log = run_file(env, &format!("{name}.log"));

@@ -30,6 +30,7 @@ mod maintenance;
 mod members;
 mod moving;
 mod no_failover;
+mod no_proof;
 mod node_faults;
 mod observed;
 mod operator_actions;
@@ -90,6 +91,7 @@ const MODULES: &[&[Scenario]] = &[
     node_faults::ALL,
     operator_actions::ALL,
     no_failover::ALL,
+    no_proof::ALL,
     observed::ALL,
     harmless_partitions::ALL,
     partitions::ALL,

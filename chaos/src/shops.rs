@@ -10,6 +10,7 @@ mod blueprint;
 mod check;
 mod draw;
 mod inheritance;
+mod proxy_clients;
 mod reduce;
 mod result;
 mod rows;

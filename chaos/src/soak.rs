@@ -42,6 +42,7 @@ impl Soak {
         let spec = NodeSpec { http: true, ..NodeSpec::plain(&self.product) };
         let group = Group::start(run_dir, &net, spec, 3, "soak").await?;
         group.init().await?;
+        group.allow_failovers_without_semi_sync().await?;
         group.discover(&topology, &topology.server(1).address()).await?;
         // Both histories must reach their limits in the first quarter.
         group.json(&["policy", "set", "audit_keep=1000", "recoveries_keep=20"]).await?;

@@ -198,6 +198,9 @@ impl<'a> TestEnv<'a> {
 
     async fn get_ready(&mut self, test_case: Option<TestCase>) -> Result<()> {
         self.group.init().await.context("the group did not form")?;
+        if !self.semi_sync {
+            self.group.allow_failovers_without_semi_sync().await?;
+        }
         if let Some(test_case) = test_case {
             test_case.prepare(self).await.context("preparing the servers before discovery")?;
         }

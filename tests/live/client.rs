@@ -47,6 +47,7 @@ impl TestEnv {
         let group = Group::with_passwords(3, PASSWORD, REPL_PASSWORD);
         group.init();
         group.wait_for_leader();
+        allow_failovers_without_semi_sync(&group);
         Some(Self { group, servers })
     }
 
@@ -62,6 +63,13 @@ impl TestEnv {
         flatten(&cluster["tree"], &mut members);
         members.len() == 3 && members.iter().all(|m| m["status"] == "ok")
     }
+}
+
+/// Most of these tests use asynchronous clusters, which the default policy does not fail over.
+pub(crate) fn allow_failovers_without_semi_sync(group: &Group) {
+    until("the policy is set", || {
+        group.at(1, &["policy", "set", "failover_without_semi_sync=true"]).code == 0
+    });
 }
 
 fn flatten(tree: &Value, into: &mut Vec<Value>) {

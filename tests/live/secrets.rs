@@ -81,6 +81,7 @@ impl TestEnv {
         group.client_args = client_tls_args(&folder, "anna");
         group.init();
         group.wait_for_leader();
+        crate::client::allow_failovers_without_semi_sync(&group);
         Self { group, servers, command_output: RefCell::default() }
     }
 

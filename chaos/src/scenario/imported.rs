@@ -2,7 +2,7 @@
 //! hooks that run are compared with those that orchestrator would run.
 
 use super::Scenario;
-use crate::{test_env::TestEnv, wait};
+use crate::{group::WITHOUT_SEMI_SYNC, test_env::TestEnv, wait};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{
@@ -53,6 +53,8 @@ fn configuration(log: &Path, banned: &str) -> Value {
 async fn import(env: &mut TestEnv<'_>) -> Result<()> {
     let (log, file) = (log_file(env), env.run_dir.path().join("orchestrator.conf.json"));
     fs::write(&log, "")?;
+    // The import must allow the failover of this asynchronous cluster.
+    env.group.json_with_retry(&["policy", "unset", WITHOUT_SEMI_SYNC]).await?;
     fs::write(&file, configuration(&log, &banned(env)?).to_string())?;
     let args = ["import", "orchestrator", "--config", file.to_str().context("the path is not valid UTF-8")?];
     // The group may be electing a leader.

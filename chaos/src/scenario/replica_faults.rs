@@ -1,7 +1,10 @@
 //! The primary dies while its replicas have problems. These scenarios check which replica is promoted, and
 //! which must not be.
 
-use super::Scenario;
+use super::{
+    Scenario,
+    no_proof::{assert_failover_waits, wait_until_unproven},
+};
 use crate::{
     flavor::Flavor, harness_error::harness_failure, record::Outcome, server::Server, test_env::TestEnv,
     topology::TopologySpec, wait,
@@ -36,7 +39,8 @@ pub const ALL: &[Scenario] = &[
     }),
     Scenario::new(
         "degraded-semi-sync",
-        "D5: semi-sync times out and falls back to asynchronous replication just before the primary dies",
+        "D5: semi-sync times out and falls back to asynchronous replication just before the primary dies: \
+         it is replaced only when an operator accepts the loss",
         |env| Box::pin(degraded_semi_sync(env)),
     )
     .with_topology(TopologySpec::enable_semi_sync),
@@ -185,9 +189,12 @@ pub async fn degraded_semi_sync(env: &mut TestEnv<'_>) -> Result<()> {
     })
     .await?;
     env.log_action(format!("unprotected for {} ms", now.elapsed().as_millis()));
+    wait_until_unproven(env).await?;
+    let since = kill_primary(env).await?;
+    assert_failover_waits(env).await?;
     // From here on, only the guarantees of asynchronous replication are checked.
     env.semi_sync = false;
-    let since = kill_primary(env).await?;
+    env.group.json_with_retry(&["failover", &primary.address(), "--waive", "loss"]).await?;
     env.await_recovery(&[1], since).await
 }
 

@@ -164,6 +164,8 @@ async fn choose_appliers(env: &mut TestEnv<'_>) -> Result<()> {
 
 async fn incomplete_transaction(env: &mut TestEnv<'_>) -> Result<()> {
     let (primary, replicas) = (env.primary(), env.topology.others(1));
+    // A probe write that has waited a second for the frozen replicas would rule the failover out.
+    set_policy(env, "write_probe_interval_ms=0").await?;
     prepare_table(env).await?;
     let delayed = env.record.variant.ends_with("delayed").then(|| env.topology.server(3).address());
     let mut frozen = replicas.clone();

@@ -39,7 +39,7 @@ enum Release {
 }
 
 /// Upgrades the nodes. While releases are mixed the group must use only features that both support, and it
-/// raises its feature level after the last node is upgraded.
+/// raises its feature level after the last node is upgraded and the operator has chosen to keep the failover.
 async fn upgrade(env: &mut TestEnv<'_>) -> Result<()> {
     let settings = server_settings(env).await?;
     let last = env.group.nodes.len() as u64;
@@ -56,6 +56,10 @@ async fn upgrade(env: &mut TestEnv<'_>) -> Result<()> {
     }
     fail_over(env, &mut gone, "while releases are mixed").await?;
     replace_all(env, 2..=last, Release::New).await?;
+    // The cluster is asynchronous, and must not lose its failover unasked.
+    await_phase(env, "held").await?;
+    expect_refused_finish(env, "--failover-without-semi-sync").await?;
+    env.group.json_with_retry(&["nodes", "finish-upgrade", "--failover-without-semi-sync=true"]).await?;
     await_phase(env, "finished").await?;
     drain_and_return(env, &gone).await?;
     fail_over(env, &mut gone, "under the new release").await

@@ -24,6 +24,7 @@ pub const SCHEMA: &[&str] = &[
     "CREATE TABLE app.orders (id INT PRIMARY KEY, n INT)",
     "CREATE TABLE app.heartbeat (id INT PRIMARY KEY, n BIGINT)",
     "CREATE TABLE app.notes (id BIGINT PRIMARY KEY, server INT)",
+    "CREATE TABLE app.proxied (id BIGINT PRIMARY KEY)",
     "CREATE TABLE app.control (id INT PRIMARY KEY, is_open BOOL)",
     "INSERT INTO app.cache VALUES (1, 0)",
     "INSERT INTO app.accounts VALUES (1, 0)",

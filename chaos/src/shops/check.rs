@@ -10,6 +10,7 @@ pub mod hosts_back;
 pub mod liveness;
 pub mod predictions;
 pub mod problems;
+pub mod proof;
 pub mod settings;
 
 use super::snapshot::{Ledger, ServerState, Snapshot};
@@ -49,6 +50,8 @@ pub const AFTER_EACH_STEP: &[Check] = &[
     liveness::replicas_follow,
     durability::nothing_confirmed_is_lost,
     durability::stays_protected,
+    proof::proxy_clients_lose_nothing,
+    proof::no_failover_without_it,
     predictions::readiness,
     claims::nothing_lost,
     claims::writes,

@@ -118,6 +118,10 @@ const REPLICATION: &[Row] = &[
     .only_on(Mysql)
     .with_servers(4)
     .without(&["semi-sync", "remote-semi-sync"]),
+    row(Cluster, "lossy-failover", "the policy allows a failover without semi-sync", |shop, _| {
+        shop.policy.push("failover_without_semi_sync=true");
+    })
+    .in_percent(55),
     row(Cluster, "no-known-loss", "the policy forbids a known loss", |shop, _| {
         shop.policy.push("allow_known_loss=false");
     }),

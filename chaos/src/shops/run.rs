@@ -11,6 +11,7 @@ use super::{
     applications::{Applications, DRIFT_TABLE},
     blueprint::Blueprint,
     check::{AFTER_EACH_STEP, AT_REST, Check, Violation, hosts_back::NO_WRITES},
+    proxy_clients::ProxyClients,
     result::{Finding, ShopResult},
     shop::Shop,
     snapshot::{Ledger, Prediction, ServerState, Snapshot},
@@ -83,6 +84,7 @@ pub async fn run(
 struct Run<'a> {
     env: TestEnv<'a>,
     applications: Option<Applications>,
+    proxy_clients: Option<ProxyClients>,
     second_source: Option<Arc<Server>>,
     /// A root session on each server.
     sessions: Vec<Db>,
@@ -110,6 +112,7 @@ impl<'a> Run<'a> {
             sessions: env.topology.servers.iter().map(|server| server.root(READ_TIMEOUT)).collect(),
             env,
             applications: None,
+            proxy_clients: None,
             second_source: None,
             injected: RefCell::default(),
             releases: Vec::new(),
@@ -128,6 +131,7 @@ impl<'a> Run<'a> {
     async fn execute(&mut self, shop: &Shop, blueprint: &Blueprint) -> Result<()> {
         let has = |name| shop.settings.iter().any(|setting| setting.row.name == name);
         self.ledger.has_slow_heartbeats = has("stock-heartbeats");
+        self.ledger.allows_lossy_failover = has("lossy-failover");
         self.ledger.forbids_known_loss = has("no-known-loss");
         self.ledger.has_forgotten_position = has("forgotten-position");
         self.ledger.trims_confirmed_writes = has("init-rpl-role");
@@ -169,6 +173,9 @@ impl<'a> Run<'a> {
         }
         if !self.has_found_enough() {
             self.inspect_at_rest().await;
+        }
+        if self.ledger.proxy_writes == 0 && !self.has_found_enough() {
+            self.result.unchecked.push("durability: no client of the proxy has seen a commit".into());
         }
         if !self.has_found_enough() {
             let (violations, unchecked) = self.apply_scenario_checks().await?;
@@ -217,6 +224,7 @@ impl<'a> Run<'a> {
             self.note(format!("readiness: {readiness:?}"));
             self.ledger.prediction =
                 readiness.map(|it| Prediction { primary: self.env.primary, readiness: it });
+            self.ledger.is_clean_stop = matches!(last, Action::Fault(Fault::Shutdown, _));
         }
         self.act(last, step.second_fault.as_ref()).await?;
         self.settle(AFTER_EACH_STEP, Depth::UnderLoad).await;
@@ -336,6 +344,11 @@ impl<'a> Run<'a> {
         {
             let mut injected = self.injected.borrow_mut();
             (ledger.outages, ledger.lagging) = (injected.outages.clone(), injected.lagging.clone());
+            let acks = self.env.client.as_ref().map(|client| client.acks()).unwrap_or_default();
+            for outage in &ledger.outages {
+                let mut ages = acks.iter().map(|ack| outage.from_ms - wall::unix_ms(ack.at));
+                ledger.without_commits_ms.insert(outage.server, ages.rfind(|ms| *ms >= 0.0).unwrap_or(0.0));
+            }
             // The link stays cut when a promotion reverses its direction.
             let reversed = injected
                 .cut_links
@@ -364,7 +377,9 @@ impl<'a> Run<'a> {
         if let Some(applications) = &self.applications {
             ledger.protection = applications.protection();
         }
+        ledger.has_been_asynchronous |= self.proxy_clients.is_some() && ledger.semi_sync.is_none();
         self.count_losses().await;
+        self.count_proxy_losses().await;
         if let Some(violation) = self.unprompted_exit().filter(|it| !self.result.has(it)) {
             self.report(violation);
         }

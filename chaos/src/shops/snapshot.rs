@@ -231,6 +231,15 @@ pub struct Ledger {
     pub is_mariadb: bool,
     /// Whether a replica may notice a silent source only when its connection times out.
     pub has_slow_heartbeats: bool,
+    /// Whether the policy has `failover_without_semi_sync=true`.
+    pub allows_lossy_failover: bool,
+    /// Whether the cluster has been without the operator's semi-sync since the proxy's clients began.
+    pub has_been_asynchronous: bool,
+    /// Whether the operator has run `quorate failover --waive loss`.
+    pub has_waived_loss: bool,
+    /// The number of rows that clients of the proxy saw commit, and of those that the primary lacks.
+    pub proxy_writes: usize,
+    pub proxy_losses: usize,
     /// Whether the policy has `allow_known_loss=false`.
     pub forbids_known_loss: bool,
     /// Whether the servers have `init_rpl_role=SLAVE`.
@@ -284,7 +293,11 @@ pub struct Ledger {
     pub step_began_ms: f64,
     pub before_step: Snapshot,
     pub prediction: Option<Prediction>,
+    /// Whether the failure that `prediction` is about is a shutdown, during which the primary can still be fenced.
+    pub is_clean_stop: bool,
     pub outages: Vec<Outage>,
+    /// For the last outage of each server, how long the clients had seen no commit when it began.
+    pub without_commits_ms: BTreeMap<usize, f64>,
     /// The servers that have been the primary, in that order.
     pub primaries: Vec<usize>,
     /// Each replica with each source that it has had.
@@ -347,6 +360,11 @@ impl Ledger {
     pub fn is_too_close(&self, replica: usize, primary: usize) -> bool {
         self.semi_sync.is_some_and(|it| it.across_datacenters)
             && self.datacenters.get(replica - 1) == self.datacenters.get(primary - 1)
+    }
+
+    /// Returns whether the operator has accepted the loss of confirmed writes, by the policy or by a waiver.
+    pub fn accepts_loss(&self) -> bool {
+        self.has_waived_loss || self.allows_lossy_failover && self.has_been_asynchronous
     }
 
     /// Returns whether the shop meets the conditions under which semi-sync loses no confirmed write.

@@ -60,6 +60,7 @@ async fn own_accounts(flavor: Flavor) {
     let group =
         Group::prepared(3, None, |node| node.environment.push(("QUORATE_LOG_FORMAT".into(), "json".into())));
     group.init();
+    super::allow_failovers_without_semi_sync(&group);
     let late = group.wait_for_leader() % 3;
     let [first, second] = [0, 1].map(|n| servers[n].address().to_string());
     let discover = ["discover", &first, "--alias", "bills", "--credentials", "billing"];

@@ -1,13 +1,14 @@
 //! Checks that the cluster comes back without an operator wherever that is safe.
 
-use super::Violation;
+use super::{Violation, proof};
 use crate::shops::snapshot::{Channel, Ledger, ServerState, Snapshot};
 
 /// How long after its restart an acker cannot vouch for what it acknowledged before. The manual says 5 s and a
 /// probe.
 pub(super) const RESTART_DOUBT_MS: f64 = 8_000.0;
 
-/// Requires writes if a reachable server may be the primary and has every acknowledged write.
+/// Requires writes if a reachable server may be the primary and has every acknowledged write, and Quorate can
+/// prove that or need not.
 pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let is_wanted = now.has_quorum && !now.is_suspended() && ledger.read_only_since_ms.is_none();
     if now.writes_flow || !is_wanted || has_unreachable_writer(now) {
@@ -18,8 +19,8 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let text = "every server responds, but Quorate names no primary";
         return is_whole.then(|| Violation::new("liveness/no-primary", text)).into_iter().collect();
     };
-    let has_no_successor =
-        || has_unread_ackers(now, ledger, primary) || complete_candidate(now, ledger).is_none();
+    let must_wait = || proof::may_be_missing(now, ledger, primary) || has_unread_ackers(now, ledger, primary);
+    let has_no_successor = || must_wait() || complete_candidate(now, ledger).is_none();
     // A primary that may have lost commits from its tables must be replaced like one that is down.
     let is_held = ledger.is_held_for_lost_redo(primary);
     let violation = match primary.facts.as_ref().filter(|_| !is_held) {
@@ -33,7 +34,7 @@ pub fn writes_resume(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
             Some(Violation::of(primary, "liveness/stays-read-only", "has every write, but stays read-only"))
         }
         None if (primary.is_down || is_held) && now.is_in_cooldown() => None,
-        None if has_unread_ackers(now, ledger, primary) || waits_for_locked_replica(now, ledger) => None,
+        None if must_wait() || waits_for_locked_replica(now, ledger) => None,
         None if has_no_donor(now, ledger, primary) || has_lost_its_ackers(now) => None,
         None => complete_candidate(now, ledger).map(|replica| {
             let text = format!("has every write, but does not replace {primary}");

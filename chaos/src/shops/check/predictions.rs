@@ -3,6 +3,7 @@
 use super::{
     Violation,
     liveness::{RESTART_DOUBT_MS, complete_candidate, waits_for_locked_replica},
+    proof::had_waiting_commits,
 };
 use crate::shops::snapshot::{Ledger, Outage, Prediction, Snapshot};
 use serde_json::Value;
@@ -31,12 +32,15 @@ pub fn readiness(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         ledger.outages.iter().any(has_just_restarted) || rejoins.any(|it| just_before.contains(&it.time_ms));
     let mut earlier = ledger.before_step.status.iter().flat_map(|status| &status.problems);
     let is_rejoining = earlier.any(|it| it.code == "LeftBehindReplica");
+    // Whether such a primary is replaced depends on how long they waited, and on how it fails.
+    let had_waiting = had_waiting_commits(ledger, primary);
     let fault = faults.find(|obstacle| match obstacle.reason.as_str() {
-        "POSSIBLE_DATA_LOSS" => !is_doubt_ending,
+        "POSSIBLE_DATA_LOSS" => !is_doubt_ending && !had_waiting,
         "NO_REPLICA" | "NO_SAFE_CANDIDATE" => !is_rejoining,
         _ => true,
     });
-    let may_lack_writes = ledger.forbids_known_loss && complete_candidate(now, ledger).is_none();
+    let may_lack_writes =
+        had_waiting || ledger.forbids_known_loss && complete_candidate(now, ledger).is_none();
     if readiness.ready && !is_replaced && !may_lack_writes && !waits_for_locked_replica(now, ledger) {
         let text = "was not replaced, although the cluster was ready just before it failed";
         violations.push(Violation::of(primary, "predictions/ready-but-not-replaced", text));

@@ -62,14 +62,15 @@ fn healthy() -> (Snapshot, Ledger) {
         is_everything_back: true,
         ..Snapshot::default()
     };
-    (now.clone(), Ledger { before_step: now, primaries: vec![1], given, ..Ledger::default() })
+    let ledger = Ledger { primaries: vec![1], given, allows_lossy_failover: true, ..Ledger::default() };
+    (now.clone(), Ledger { before_step: now, ..ledger })
 }
 
 fn facts(now: &mut Snapshot, number: usize) -> &mut Facts {
     now.servers[number - 1].facts.as_mut().unwrap()
 }
 
-fn status(now: &mut Snapshot) -> &mut Status {
+pub(super) fn status(now: &mut Snapshot) -> &mut Status {
     now.status.as_mut().unwrap()
 }
 
@@ -93,7 +94,7 @@ fn event(now: &mut Snapshot, time_ms: f64, kind: &str, server: usize, text: &str
 }
 
 /// Kills a server, which Quorate notices.
-fn kill(now: &mut Snapshot, ledger: &mut Ledger, number: usize, at_ms: f64) {
+pub(super) fn kill(now: &mut Snapshot, ledger: &mut Ledger, number: usize, at_ms: f64) {
     (now.servers[number - 1].is_down, now.servers[number - 1].facts) = (true, None);
     now.writes_flow &= number != 1;
     (now.has_recent_write, now.is_everything_back) = (now.writes_flow, false);
@@ -115,7 +116,7 @@ fn semi_sync(now: &mut Snapshot) {
 }
 
 /// Gives the shop the recommended setup, with semi-sync on since before the step.
-fn recommended(ledger: &mut Ledger) {
+pub(super) fn recommended(ledger: &mut Ledger) {
     ledger.is_recommended = true;
     ledger.semi_sync = Some(SemiSync { acks: 1, across_datacenters: false });
     ledger.protection = vec![Protection { server: 1, from_ms: -1.0, is_on: true }];
@@ -131,7 +132,7 @@ fn cooldown(now: &mut Snapshot) {
 }
 
 #[track_caller]
-fn finds(expected: &[&str], change: impl FnOnce(&mut Snapshot, &mut Ledger)) {
+pub(super) fn finds(expected: &[&str], change: impl FnOnce(&mut Snapshot, &mut Ledger)) {
     let (mut now, mut ledger) = healthy();
     change(&mut now, &mut ledger);
     let found = AFTER_EACH_STEP.iter().chain(AT_REST).flat_map(|check| check(&now, &ledger));

@@ -180,7 +180,11 @@ impl Run<'_> {
             }
             ["maintenance", _, "--for", ..] => requests.has_maintenance = true,
             ["recoveries-enabled", "off", ..] => requests.has_disabled_recoveries = true,
-            ["failover", ..] => self.ledger.has_forced_failover = true,
+            ["failover", ..] => {
+                self.ledger.has_forced_failover = true;
+                self.ledger.has_waived_loss |= args.contains(&"loss");
+            }
+            ["semi-sync", "off", ..] => self.ledger.has_been_asynchronous = true,
             _ => {}
         }
     }

@@ -5,7 +5,10 @@ use crate::{
     check,
     client::Ack,
     gather,
-    shops::{check::Violation, snapshot::ServerState},
+    shops::{
+        check::Violation,
+        snapshot::{Ledger, ServerState},
+    },
     wall,
 };
 use anyhow::Result;
@@ -42,10 +45,22 @@ impl Run<'_> {
         }
     }
 
+    /// Looks for the rows that the proxy's clients saw commit on the server that takes the writes.
+    pub(super) async fn count_proxy_losses(&mut self) {
+        let Some(clients) = self.proxy_clients.as_ref().filter(|_| self.latest.writes_flow) else { return };
+        if let Ok(counts) = clients.count(&mut self.sessions[self.env.primary - 1]).await {
+            (self.ledger.proxy_writes, self.ledger.proxy_losses) = counts;
+        }
+    }
+
     /// Stops the clients, and runs the checks of the scenarios. Returns their violations, and the checks that
     /// could not run.
     pub(super) async fn apply_scenario_checks(&mut self) -> Result<(Vec<Violation>, Vec<String>)> {
-        self.applications = None;
+        (self.applications, self.proxy_clients) = (None, None);
+        let Ledger { proxy_writes, proxy_losses, .. } = self.ledger;
+        self.note(format!(
+            "the proxy's clients saw {proxy_writes} commits, of which {proxy_losses} are lost"
+        ));
         let (acks, transactions) = self.env.take_client()?.stop().await;
         let mut evidence = gather::evidence(&self.env, &acks, &transactions).await?;
         let (injected, now) = (self.injected.borrow(), &self.latest);
@@ -62,7 +77,8 @@ impl Run<'_> {
                 && it["loss_doubt"].is_null()
                 && it["unread_retired"] == serde_json::json!([])
         };
-        let lossless = failed.is_empty() || failovers().count() == 0;
+        let is_promised = self.ledger.is_guaranteed() && !self.ledger.accepts_loss();
+        let lossless = is_promised || failed.is_empty() || failovers().count() == 0;
         let semi_sync = was_protected || failovers().count() > 0 && failovers().all(claims_protection);
         (evidence.lossless, evidence.semi_sync) = (lossless, semi_sync);
         evidence.may_overlap =

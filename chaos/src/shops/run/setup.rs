@@ -18,6 +18,7 @@ use crate::{
     shops::{
         applications::{self, Application, Applications},
         blueprint::{Blueprint, ServerPlan},
+        proxy_clients::ProxyClients,
         rows::{LAZY_REDO, RELAY_LOG_RECOVERY},
         shop::Shop,
         snapshot::GivenOptions,
@@ -219,6 +220,7 @@ impl Run<'_> {
         if let Some(command) = blueprint.semi_sync {
             self.set_up_with(command).await?;
         }
+        self.proxy_clients = Some(ProxyClients::start(&self.env).await?);
         for plan in late {
             start_replica(&self.env.topology, blueprint, plan).await?;
             self.set_up_with(&format!("discover server-{}", plan.number)).await?;
