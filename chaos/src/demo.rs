@@ -200,7 +200,13 @@ impl Demo {
                 clusters
                     .as_array()?
                     .iter()
-                    .all(|c| c["problems"].as_array().into_iter().flatten().all(concerns_old_primary))
+                    .all(|c| {
+                        c["problems"]
+                            .as_array()
+                            .into_iter()
+                            .flatten()
+                            .all(|code| concerns_old_primary(code) || code == crate::group::CONDITIONAL)
+                    })
                     .then_some(())
             },
         )

@@ -36,6 +36,9 @@ pub const PLANNED_CHANGES: [&str; 4] = ["switchover", "drain", "evacuate", "dril
 /// The policy key without which a cluster that lacks semi-sync is not failed over.
 pub const WITHOUT_SEMI_SYNC: &str = "failover_without_semi_sync";
 
+/// The problem of a semi-sync cluster whose servers do not sync, for speed, or that the harness's root can write to.
+pub const CONDITIONAL: &str = "ConditionalProtection";
+
 /// How often a switchover is tried. On a busy machine a slow commit of the client can cause a refusal.
 pub const SWITCHOVER_ATTEMPTS: u32 = 3;
 
@@ -206,7 +209,7 @@ impl Group {
         self.wait_settled(&topology.server(1).address(), topology.servers.len()).await
     }
 
-    /// Waits until the cluster has that primary, that many members and no problem.
+    /// Waits until the cluster has that primary, that many members and no problem but [`CONDITIONAL`].
     pub async fn wait_settled(&self, primary: &str, members: usize) -> Result<()> {
         let mut last = String::new();
         let what = format!("a cluster of {members} under {primary} without problems");
@@ -215,7 +218,8 @@ impl Group {
             last = clusters.to_string();
             let cluster = clusters.as_array()?.iter().find(|c| c["primary"] == primary)?;
             let whole = cluster["members"].as_u64() == Some(members as u64);
-            (whole && cluster["problems"].as_array().is_none_or(Vec::is_empty)).then_some(())
+            (whole && cluster["problems"].as_array().into_iter().flatten().all(|code| code == CONDITIONAL))
+                .then_some(())
         });
         settled.await.with_context(|| format!("last response: {last}"))
     }

@@ -2,6 +2,7 @@
 
 pub mod arrange;
 pub mod cluster;
+pub mod conditions;
 pub mod drill;
 pub mod explain;
 pub mod health;

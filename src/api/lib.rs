@@ -35,6 +35,7 @@ mod worker_thread;
 pub use self::{
     bounded_listener::{BoundedListener, Connections, StreamPermit},
     call::authentication::AuthenticationRequired,
+    convert::conditions::unmet_conditions,
     listener::{ExtraServer, Limits, ListenError, bind, log_bound_address, serve, serve_reloadable},
     status::{DOMAIN, ErrorInfo, error_info},
 };

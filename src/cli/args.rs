@@ -518,7 +518,7 @@ const STATUS_HELP: &str = "\
 DURABILITY
   async          a failover can lose the latest commits
   semi-sync K/N  each commit waits for K of N replicas; `conditional` means
-                 that a server could restart writable (see `quorate check`)
+                 that a setting or an account is unsafe, or not known to be safe
   unprotected    semi-sync is configured, but does not protect commits now
 AUTO-RECOVERY is `on` if a dead primary would be replaced now, `not ready` if
 its failover would be refused, or the reason why none would start:

@@ -6,6 +6,7 @@ pub mod applier;
 pub mod checks;
 mod code;
 pub mod commit_stall;
+pub mod conditions;
 pub mod derive;
 pub mod exposure;
 pub mod heartbeats;

@@ -191,6 +191,7 @@ pub fn channel(flavor: Flavor, source: u32) -> Channel {
         delay_s: 0,
         heartbeat_period_ms: Some(500),
         heartbeats: Some(1),
+        has_non_transactional: false,
         has_until_condition: false,
         heartbeat_age_ms: None,
         filtered: false,

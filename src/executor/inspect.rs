@@ -82,6 +82,7 @@ impl Executor {
         let replication = tried.then_some(&replication);
         let mut found =
             access::check_access(address, &credentials.account, replication, options.node, within).await?;
+        found.privileged.remove_own(&credentials.account.user, &credentials.replication.user);
         found.has_marker = options.checkpoints.has_marker(address);
         let found = known.record(address, found, tried);
         if let Some(grants) = &found.grants {

@@ -1,6 +1,8 @@
 //! The result of the access check on a server: Quorate's privileges, and the logins and settings that a
 //! failover will depend on. The check runs while the cluster is healthy.
 
+use std::collections::BTreeSet;
+
 use super::{
     channel_setup::ChannelSetup,
     grants::Grants,
@@ -10,6 +12,9 @@ use super::{
 
 /// MySQL's error number for a replication password that a channel cannot store.
 pub const PASSWORD_TOO_LONG: u16 = 3056;
+
+/// The default name of the account with which `quorate proxy` verifies commits.
+pub const PROXY_USER: &str = "quorate_proxy";
 
 /// The name of the credentials that consist of the top-level `[servers]` and `[replication]`.
 pub const DEFAULT_SET: &str = "default";
@@ -45,6 +50,10 @@ pub struct Access {
     /// Whether MariaDB reports that `read_only=ON` comes from its configuration. It reports that only until the
     /// variable is changed with `SET GLOBAL`.
     pub is_configured_read_only: bool,
+    /// Whether the server reports that its configuration turns the replica side of semi-sync on. It too reports that
+    /// only until the variable is changed.
+    pub is_configured_to_acknowledge: bool,
+    pub privileged: Privileged,
     /// Whether the semi-sync variables say `master` and `slave`.
     pub has_old_semi_sync_names: bool,
     /// Whether this node has found a Pseudo-GTID marker on the replica.
@@ -54,6 +63,35 @@ pub struct Access {
     /// Present if this node has seen the replica write heartbeats of its own: the last other transaction that it wrote,
     /// or the empty set.
     pub writes_beside_heartbeats: Option<GtidSet>,
+}
+
+/// Who can write although `read_only` is on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Privileged {
+    Known {
+        /// The user and host of each account. The administrators of the server's own host count only while one of that
+        /// name is connected over TCP.
+        accounts: BTreeSet<(String, String)>,
+        /// The stored routines that seem to write, and that run with such privileges (MariaDB).
+        routines: BTreeSet<String>,
+    },
+    /// Quorate's account may not read the grants of others.
+    Hidden {
+        /// The users that this node has seen connected over TCP.
+        connected: BTreeSet<String>,
+    },
+}
+
+impl Privileged {
+    /// Leaves out the users with which the nodes, the replicas and the proxy log in.
+    pub fn remove_own(&mut self, node_user: &str, replication_user: &str) {
+        match self {
+            Self::Known { accounts, .. } => accounts.retain(|(user, _)| user != node_user),
+            Self::Hidden { connected } => {
+                connected.retain(|user| ![node_user, replication_user, PROXY_USER].contains(&user.as_str()));
+            }
+        }
+    }
 }
 
 /// A mechanism outside Quorate that re-points replicas automatically.
@@ -117,6 +155,8 @@ impl Access {
             settings: Vec::new(),
             persisted: Vec::new(),
             is_configured_read_only: false,
+            is_configured_to_acknowledge: false,
+            privileged: Privileged::Known { accounts: BTreeSet::new(), routines: BTreeSet::new() },
             has_old_semi_sync_names: false,
             has_marker: false,
             has_unused_relay_log: false,
@@ -164,6 +204,7 @@ impl Access {
         flags(self) == flags(other)
             && (&self.settings, &self.persisted) == (&other.settings, &other.persisted)
             && self.channel_setups() == other.channel_setups()
+            && self.privileged == other.privileged
             && self.writes_beside_heartbeats == other.writes_beside_heartbeats
     }
 

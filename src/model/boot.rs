@@ -14,6 +14,9 @@ pub struct BootObservation {
     pub uptime_s: u64,
     /// Whether `read_only` was on.
     pub read_only: bool,
+    /// Whether `super_read_only` was on (MySQL).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub super_read_only: Option<bool>,
     /// Whether the source side of semi-sync was enabled.
     pub semi_sync_source: bool,
     /// Whether the replica side of semi-sync was enabled.
@@ -30,6 +33,7 @@ impl BootObservation {
             started_at_s,
             uptime_s,
             read_only: facts.read_only,
+            super_read_only: facts.super_read_only,
             semi_sync_source: facts.semi_sync.source_enabled == Some(true),
             semi_sync_replica: facts.semi_sync.replica_enabled == Some(true),
         }))

@@ -211,6 +211,9 @@ pub struct Channel {
     /// Whether the applier was started with an `UNTIL` condition.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_until_condition: bool,
+    /// Whether the applier has begun a change of a non-transactional table since the server's start (MariaDB).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_non_transactional: bool,
     /// Number and text of the applier's last error; `None` when it has none.
     pub applier_error: Option<(u32, String)>,
     /// Received transactions. MySQL: `Retrieved_Gtid_Set`. MariaDB: from `Gtid_IO_Pos`.

@@ -13,10 +13,11 @@ use tokio::time::Instant;
 use super::{
     Account, Purpose, ResultSet, Row, Session, SessionError, SessionOptions, Tls, channel_setups,
     dial::LOGIN_TIMEOUT,
+    privileged,
     rows::{literal, normalize_name},
 };
 use quorate_model::{
-    access::{Access, ExternalFailover, Login, PASSWORD_TOO_LONG},
+    access::{Access, ExternalFailover, Login, PASSWORD_TOO_LONG, Privileged},
     address::Address,
     grants::Grants,
     replication_tls::TlsOptions,
@@ -92,6 +93,8 @@ async fn read_access(
         settings,
         persisted: boot.persisted,
         is_configured_read_only: boot.is_configured_read_only,
+        is_configured_to_acknowledge: boot.is_configured_to_acknowledge,
+        privileged: privileged::read(&mut session, remaining()).await?,
         has_old_semi_sync_names: sets.get(1).is_some_and(|set| set.rows().any(is_old_name)),
         has_unused_relay_log,
         // These two come from the binlogs, which the executor reads.
@@ -169,6 +172,7 @@ pub fn settings(set: &ResultSet) -> Vec<(String, String)> {
 struct BootSettings {
     persisted: Vec<(String, String)>,
     is_configured_read_only: bool,
+    is_configured_to_acknowledge: bool,
     /// MariaDB's `Rpl_status`, which shows `init_rpl_role`.
     status: Vec<(String, String)>,
 }
@@ -179,11 +183,17 @@ async fn boot_settings(session: &mut Session, timeout: Duration) -> Result<BootS
         Flavor::MySql if flavor.is_before_mysql_8(session.version()) => return Ok(BootSettings::default()),
         Flavor::MySql => {
             "SELECT VARIABLE_NAME AS variable_name, VARIABLE_VALUE AS value FROM performance_schema.persisted_variables \
-             WHERE VARIABLE_NAME LIKE '%read_only' OR VARIABLE_NAME LIKE 'rpl_semi_sync%'"
+             WHERE VARIABLE_NAME LIKE '%read_only' OR VARIABLE_NAME LIKE 'rpl_semi_sync%'; \
+             SELECT g.VARIABLE_VALUE AS value FROM performance_schema.variables_info i \
+             JOIN performance_schema.global_variables g USING (VARIABLE_NAME) \
+             WHERE VARIABLE_NAME IN ('rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled') \
+             AND i.VARIABLE_SOURCE NOT IN ('COMPILED','DYNAMIC','PERSISTED')"
         }
         Flavor::MariaDb => {
             "SELECT GLOBAL_VALUE AS value FROM information_schema.SYSTEM_VARIABLES \
              WHERE VARIABLE_NAME='READ_ONLY' AND GLOBAL_VALUE_ORIGIN IN ('CONFIG','COMMAND-LINE'); \
+             SELECT GLOBAL_VALUE AS value FROM information_schema.SYSTEM_VARIABLES \
+             WHERE VARIABLE_NAME='RPL_SEMI_SYNC_SLAVE_ENABLED' AND GLOBAL_VALUE_ORIGIN IN ('CONFIG','COMMAND-LINE'); \
              SHOW GLOBAL STATUS WHERE Variable_name='Rpl_status'"
         }
     };
@@ -193,13 +203,17 @@ async fn boot_settings(session: &mut Session, timeout: Duration) -> Result<BootS
         Err(error) => return Err(error),
     };
     let variables = |at: usize| sets.get(at).map(settings).unwrap_or_default();
+    let is_configured_to_acknowledge = sets.get(1).and_then(|set| set.first()?.switch("value")) == Some(true);
     Ok(match flavor {
-        Flavor::MySql => BootSettings { persisted: variables(0), ..BootSettings::default() },
+        Flavor::MySql => {
+            BootSettings { persisted: variables(0), is_configured_to_acknowledge, ..BootSettings::default() }
+        }
         Flavor::MariaDb => {
             let read_only = sets.first().and_then(|set| set.first()?.get("value"));
             BootSettings {
                 is_configured_read_only: matches!(read_only, Some("ON" | "NO_LOCK" | "NO_LOCK_NO_ADMIN")),
-                status: variables(1),
+                is_configured_to_acknowledge,
+                status: variables(2),
                 ..BootSettings::default()
             }
         }
@@ -352,6 +366,9 @@ const REFUSED_BACKOFF: Duration = Duration::from_secs(50);
 const ROTATION_BACKOFF: Duration = Duration::from_secs(4);
 const REFUSED_BACKOFF_MAX: Duration = Duration::from_secs(1_600);
 
+/// The most users that are remembered from earlier checks of a server.
+const USERS_KEPT: usize = 100;
+
 /// The latest access check result of each server, shared between the tasks that check and those that change
 /// servers.
 #[derive(Debug, Clone, Default)]
@@ -389,6 +406,12 @@ impl AccessCache {
             // A demoted primary no longer runs its events, and without the grant nothing shows that they run elsewhere.
             let is_blind = access.grants.as_ref().is_some_and(|grants| !grants.has("EVENT"));
             access.has_events |= before.access.has_events && is_blind && !access.channels.is_empty();
+            // A client may connect only now and then.
+            if let (Privileged::Hidden { connected }, Privileged::Hidden { connected: earlier }) =
+                (&mut access.privileged, &before.access.privileged)
+            {
+                connected.extend(earlier.iter().take(USERS_KEPT).cloned());
+            }
             if access.channels.is_empty() {
                 access.channels = before.access.channels.clone();
             }

@@ -93,8 +93,6 @@ pub(crate) enum Part {
     MayProcess,
     /// Dump threads.
     DumpThreads,
-    /// Durability settings.
-    Durability,
     /// Binlog filters.
     BinlogFilters,
     /// The GTID position at the start of the oldest binlog (MariaDB).
@@ -142,6 +140,8 @@ const MYSQL_VARIABLES: &[&str] = &[
     "log_bin",
     "binlog_format",
     "max_connections",
+    "sync_binlog",
+    "innodb_flush_log_at_trx_commit",
 ];
 const MARIADB_VARIABLES: &[&str] = &[
     "server_id",
@@ -156,6 +156,8 @@ const MARIADB_VARIABLES: &[&str] = &[
     "log_bin",
     "binlog_format",
     "max_connections",
+    "sync_binlog",
+    "innodb_flush_log_at_trx_commit",
 ];
 
 impl Profile {
@@ -227,7 +229,6 @@ impl Profile {
         }
         if inventory {
             all.push((Part::Replicas, self.replicas().to_owned()));
-            all.push((Part::Durability, DURABILITY.to_owned()));
             all.push((Part::BinlogFilters, self.binlog_status().to_owned()));
             all.push((Part::Events, super::facts::inventory::EVENTS.to_owned()));
             all.push((Part::MayProcess, MAY_PROCESS.to_owned()));
@@ -404,9 +405,6 @@ const DUMP_THREADS: &str = "SELECT ID AS id, USER AS user, HOST AS host FROM inf
     WHERE COMMAND LIKE 'Binlog Dump%'";
 
 const MAY_PROCESS: &str = "SELECT COUNT(*) AS transactions FROM information_schema.INNODB_TRX";
-
-const DURABILITY: &str =
-    "SELECT @@sync_binlog AS sync_binlog, @@innodb_flush_log_at_trx_commit AS innodb_flush_log_at_trx_commit";
 
 #[cfg(test)]
 mod tests {

@@ -38,7 +38,7 @@ pub struct Reading {
 /// The optional parts of a reading.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Scope {
-    /// The replicas, dump threads, durability settings and the rest of an inventory.
+    /// The replicas, dump threads and the rest of an inventory.
     pub inventory: bool,
     /// The sessions that are committing.
     pub commits: bool,

@@ -24,6 +24,7 @@ pub mod keyring;
 mod link;
 mod old_tls;
 mod pacing;
+mod privileged;
 mod relay;
 mod resources;
 mod response;

@@ -18,7 +18,10 @@ use tokio::time::Instant;
 
 pub use self::phases::{Phases, follow};
 use super::HttpState;
-use quorate_api::backend::{Backend, LiveServer, ProblemView, read_state};
+use quorate_api::{
+    backend::{Backend, LiveServer, ProblemView, read_state},
+    unmet_conditions,
+};
 use quorate_core::{
     analysis::{Code, Severity, observation::ProbeResult},
     plan::readiness::{Readiness, assessment::Writes},
@@ -258,6 +261,8 @@ fn write_cluster_metrics(
     }
     let help = "Whether the cooldown after a recovery blocks the next automatic recovery.";
     gauge("quorate_cluster_blocked", help, flag(state.blocked(&cluster.id)));
+    let help = "Whether the cluster has semi-sync, but does not meet a condition of the guarantee.";
+    gauge("quorate_cluster_conditional", help, flag(!unmet_conditions(state, cluster, live).is_empty()));
     let help = "Whether a recovery or switchover is running.";
     gauge("quorate_cluster_recovery_running", help, flag(cluster.active_recovery.is_some()));
     let help = "Whether automatic recoveries of this cluster are on.";

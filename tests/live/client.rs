@@ -1,6 +1,7 @@
 //! Runs the CLI, a Python client and the examples against a real group that manages real servers.
 
 mod bad_input;
+mod conditions;
 mod configuration;
 mod copy_command;
 mod credentials;
@@ -247,6 +248,11 @@ mod mysql {
         super::former_primary::only_the_applications_sessions_are_ended(super::Flavor::MySql).await;
     }
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_changed_setting_or_account_is_named_until_it_is_undone() {
+        super::conditions::a_changed_setting_or_account_is_named_until_it_is_undone(super::Flavor::MySql)
+            .await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_temporary_table_leaves_no_errant_transaction() {
         super::former_primary::a_temporary_table_leaves_no_errant_transaction(super::Flavor::MySql).await;
     }
@@ -316,6 +322,11 @@ mod mariadb {
     #[tokio::test(flavor = "multi_thread")]
     async fn only_the_applications_sessions_are_ended() {
         super::former_primary::only_the_applications_sessions_are_ended(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_changed_setting_or_account_is_named_until_it_is_undone() {
+        super::conditions::a_changed_setting_or_account_is_named_until_it_is_undone(super::Flavor::MariaDb)
+            .await;
     }
     #[tokio::test(flavor = "multi_thread")]
     async fn a_temporary_table_leaves_no_errant_transaction() {

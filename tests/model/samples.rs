@@ -162,6 +162,7 @@ fn channel(now: &Server) -> Channel {
         delay_s: 0,
         heartbeat_period_ms: None,
         heartbeats: None,
+        has_non_transactional: false,
         has_until_condition: false,
         heartbeat_age_ms: None,
         filtered: false,

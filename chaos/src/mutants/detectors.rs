@@ -176,6 +176,11 @@ pub const MUTANTS: &[MutantEntry] = &[
         &[core("plan::choose::tests::a_restarted_acker_counts_as_unreachable_until_it_was_seen_caught_up")],
     ),
     entry(
+        "starting-acker-ignored",
+        &[core("plan::choose::tests::ackers::a_silent_replica_that_starts_acknowledging_counts_as_an_acker")],
+    ),
+    entry("partial-change-repeated", &[core("reconcile::tests::each_rule_acts_as_its_table_says")]),
+    entry(
         "rejoining-acker-not-listed",
         &[core("replicated::apply::rejoin_tasks::tests::a_rejoining_server_is_recorded_as_an_acker_first")],
     ),

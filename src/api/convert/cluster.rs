@@ -5,7 +5,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::{Addresses, alias_of, counted_down, health::MemberHealth, severity_name};
+use super::{
+    Addresses, alias_of,
+    conditions::{condition, unmet_conditions},
+    counted_down,
+    health::MemberHealth,
+    severity_name,
+};
 use crate::{
     backend::{LiveServer, ProblemView},
     status::as_message,
@@ -97,7 +103,12 @@ pub(super) fn shown_durability(state: &State, cluster: &Cluster) -> Durability {
     }
 }
 
-fn durability(state: &State, cluster: &Cluster, addresses: &Addresses) -> pb::Durability {
+fn durability(
+    state: &State,
+    cluster: &Cluster,
+    live: &BTreeMap<ServerId, LiveServer>,
+    addresses: &Addresses,
+) -> pb::Durability {
     let durability = &shown_durability(state, cluster);
     let mode = durability_mode(durability).to_owned();
     let common =
@@ -110,6 +121,10 @@ fn durability(state: &State, cluster: &Cluster, addresses: &Addresses) -> pb::Du
             may_start_writable: cluster
                 .may_start_writable()
                 .map(|member| member.address.to_string())
+                .collect(),
+            conditions: unmet_conditions(state, cluster, live)
+                .into_iter()
+                .map(|it| condition(cluster, it))
                 .collect(),
             retired: cluster.silent_retired().map(|member| member.address.to_string()).collect(),
             ..common
@@ -184,7 +199,7 @@ pub(crate) fn cluster_details(
         primary_epoch: cluster.epoch,
         primary_doubt: state.primary_in_doubt(cluster),
         generation: cluster.generation,
-        durability: Some(durability(state, cluster, &addresses)),
+        durability: Some(durability(state, cluster, live, &addresses)),
         members: view.all(),
         problems: Vec::new(),
         blocks: active_blocks(state, cluster, now_ms),

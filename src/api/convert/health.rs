@@ -6,7 +6,7 @@ use crate::backend::LiveServer;
 use quorate_core::{
     analysis::observation::ProbeResult,
     replicated::State,
-    structure::{Cluster, Durability, Member},
+    structure::{Cluster, Member},
 };
 use quorate_model::{
     facts::{Channel, Receiver},
@@ -75,10 +75,7 @@ pub(crate) fn cluster_figures(
         worst_lag_s,
         datacenters: datacenters.into_iter().filter(|name| !name.is_empty()).collect(),
         unhealthy_members,
-        conditionally_protected: matches!(
-            super::cluster::shown_durability(state, cluster),
-            Durability::SemiSync { .. }
-        ) && cluster.may_start_writable().next().is_some(),
+        conditionally_protected: !super::conditions::unmet_conditions(state, cluster, live).is_empty(),
     }
 }
 

@@ -9,6 +9,7 @@ use crate::{
     backend::CheckFinding,
     convert::{
         cluster::{node_problem, problem},
+        conditions::unmet_conditions,
         severity_name,
     },
     dispatcher::Dispatcher,
@@ -86,6 +87,7 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
         joined.retain(|problem| node::LISTED.iter().all(|listed| listed.code.to_string() != problem.code));
         joined.extend(dispatcher.read_state(|state| channel_problems(state, id)).unwrap_or_default());
         joined.extend(unmeasured_lag(dispatcher, id));
+        joined.extend(conditional_protection(dispatcher, id).unwrap_or_default());
         if !joined.iter().any(|problem| rank(&problem.severity) == 0) {
             joined.extend(writes_down(dispatcher, id));
         }
@@ -176,6 +178,27 @@ fn unmeasured_lag(dispatcher: &Dispatcher, id: &ClusterId) -> Option<pb::Problem
     let why = failures.collect::<Option<Vec<_>>>()?.first().copied()?;
     let text = format!("policy `lag_by` works on no replica, so each one's own figure is used: {why}");
     of_primary(dispatcher, id, Code::LagNotMeasured, text)
+}
+
+/// Returns one problem for each unmet condition of a semi-sync cluster.
+fn conditional_protection(dispatcher: &Dispatcher, id: &ClusterId) -> Option<Vec<pb::Problem>> {
+    dispatcher.read_state(|state| state.clusters.get(id)?.durability.ackers().first().map(drop))?;
+    let (live, node) = (dispatcher.backend.live(id), dispatcher.backend.node_id());
+    dispatcher.read_state(|state| {
+        let cluster = state.clusters.get(id)?;
+        let unmet = unmet_conditions(state, cluster, &live).into_iter().filter(|it| it.cause.is_problem());
+        let problems = unmet.map(|condition| {
+            let ((what, fix), servers) =
+                (condition.cause.describe(cluster.flavor), condition.servers.join(", "));
+            pb::Problem {
+                cluster: id.0.clone(),
+                alias: cluster.alias.clone().unwrap_or_default(),
+                nodes: vec![node],
+                ..listed_problem(Code::ConditionalProtection, format!("on {servers}, {what}. Fix: {fix}"))
+            }
+        });
+        Some(problems.collect())
+    })
 }
 
 fn lacks_log((node, evidence): (u64, String)) -> pb::Problem {

@@ -150,7 +150,7 @@ fn durability(cluster: &pb::Cluster, paint: Style) -> String {
     let durability = cluster.durability.clone().unwrap_or_default();
     let semi_sync = format!("semi-sync {}/{}", durability.acks, durability.ackers.len());
     match durability.mode.as_str() {
-        "semi_sync" if durability.may_start_writable.is_empty() => semi_sync,
+        "semi_sync" if durability.conditions.is_empty() => semi_sync,
         "semi_sync" => paint.warn(&format!("{semi_sync}, conditional")),
         "unprotected" => paint.warn("unprotected"),
         _ => "async".to_owned(),

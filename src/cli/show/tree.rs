@@ -47,7 +47,7 @@ pub fn cluster(cluster: &pb::Cluster, has_markers: bool, as_table: bool, paint: 
 fn summary_line(cluster: &pb::Cluster, paint: Style) -> String {
     let durability = cluster.durability.clone().unwrap_or_default();
     let durable = match durability.mode.as_str() {
-        "semi_sync" if !durability.may_start_writable.is_empty() => format!(
+        "semi_sync" if !durability.conditions.is_empty() => format!(
             "semi-sync, waits for {} of {} replicas, {}",
             durability.acks,
             durability.ackers.len(),

@@ -187,6 +187,7 @@ pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
         limits::stalled_commits,
         limits::stalled_acker,
         limits::statement_time_limit,
+        limits::unmet_conditions,
         restarts::start_unseen,
         restarts::starts_acknowledging,
         restarts::binlog_trimming,

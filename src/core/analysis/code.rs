@@ -182,6 +182,8 @@ codes! {
     OutsideChannelDown,
     /// Quorate writes nothing to the cluster, because a replica might fail to apply it.
     OwnWritesSuspended,
+    /// A setting, an account or a version makes the protection of semi-sync conditional.
+    ConditionalProtection,
     /// The cluster takes no writes, and no other critical problem says so.
     WritesDown,
     /// The lag query or heartbeat of policy `lag_by` works on no replica.

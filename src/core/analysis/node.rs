@@ -21,7 +21,7 @@ pub const CODES: [CodeInfo; 2] = [
 ];
 
 /// The properties of the codes that each node finds when it lists problems. They are never stored.
-pub const LISTED: [CodeInfo; 9] = [
+pub const LISTED: [CodeInfo; 10] = [
     listed(Code::NodeLacksLog, Severity::Critical, "a node responds, but does not hold the Raft log"),
     listed(
         Code::OutsideChannelDown,
@@ -32,6 +32,11 @@ pub const LISTED: [CodeInfo; 9] = [
         Code::OwnWritesSuspended,
         Severity::Warning,
         "Quorate writes nothing to the cluster, because a replica might fail to apply it",
+    ),
+    listed(
+        Code::ConditionalProtection,
+        Severity::Info,
+        "a setting, an account or a version makes the protection of semi-sync conditional",
     ),
     listed(
         Code::WritesDown,

@@ -58,7 +58,9 @@ pub fn why(code: Code) -> Option<&'static str> {
         Code::NodeOverloaded => "only an operator can add capacity",
         Code::NodeOutOfResources => "only an operator can raise the limit",
         Code::OutsideChannelDown => "the message gives the cause",
-        Code::OwnWritesSuspended => "the message gives the grant or the setting",
+        Code::OwnWritesSuspended | Code::ConditionalProtection => {
+            "the message gives the grant or the setting"
+        }
         Code::UpgradeAwaitsChoice => "only an operator can accept the loss of writes",
         Code::NodeLacksLog
         | Code::NodeDown

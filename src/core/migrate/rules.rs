@@ -80,6 +80,8 @@ rules! {
     TypedNotes = 14,
     /// The state is stored in format 6, with the policy in one part.
     OnePolicy = 14,
+    /// A replica that starts with the replica side on can be retired although it is no recorded acker.
+    StartingAckerRetired = 14,
 }
 
 impl ApplyRule {

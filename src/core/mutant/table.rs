@@ -90,6 +90,10 @@ table! {
         "a semi-sync replica that lost received transactions still counts as reached";
     RestartedAckerTrusted "restarted-acker-trusted" "P6" ["core/plan/watermarks.rs"]
         "a restarted semi-sync replica is trusted to have everything that it acknowledged before";
+    StartingAckerIgnored "starting-acker-ignored" "P6" ["core/plan/choose/loss.rs"]
+        "a silent replica that starts with the replica side on does not count, because it is not a recorded acker";
+    PartialChangeRepeated "partial-change-repeated" "P6" ["core/plan/applied.rs"]
+        "an IO thread is restarted inside a change of a non-transactional table, which is then applied twice";
     RejoiningAckerNotListed "rejoining-acker-not-listed" "P6" ["core/replicated/apply/rejoin_tasks.rs"]
         "a rejoining primary starts acknowledging commits before it is recorded as a semi-sync replica";
     ShortenedPrimaryOpened "shortened-primary-opened" "P6" ["core/plan/watermarks.rs"]

@@ -31,11 +31,25 @@ pub fn has_nothing_to_lose(channel: &Channel) -> bool {
     channel.replicates() && !channel.has_until_condition && (is_applied || !channel.by_gtid)
 }
 
+/// Returns whether a new start of the receiver could change a non-transactional table twice. MariaDB's own retry continues
+/// inside a partly received transaction, but a start fetches it again, and only InnoDB rolls the first part back.
+pub fn restart_may_repeat(channel: &Channel) -> bool {
+    channel.by_gtid
+        && channel.has_non_transactional
+        && order(&channel.read_position) > order(&channel.executed_position)
+        && !is_injected(Mutant::PartialChangeRepeated)
+}
+
 /// Returns whether a receiver with a dead connection may be restarted. If the primary needs it as an acker, a partly
-/// received transaction is fetched again, because the rest would not arrive until the network timeout.
+/// received transaction is fetched again where that is harmless, because the rest would not arrive until the network
+/// timeout.
 pub fn may_reconnect(facts: &ServerFacts, channel: &Channel, is_needed: bool) -> bool {
     has_nothing_to_lose(channel)
-        || is_needed && channel.replicates() && !channel.has_until_condition && is_applied(facts, channel)
+        || is_needed
+            && !restart_may_repeat(channel)
+            && channel.replicates()
+            && !channel.has_until_condition
+            && is_applied(facts, channel)
 }
 
 /// The lag, in seconds, from which a replica has a backlog. Less is in flight on any busy cluster.

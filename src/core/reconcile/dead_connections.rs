@@ -16,7 +16,7 @@ use crate::{
     analysis::{observation::Observation, receiver, replica_evidence::is_source_unavailable},
     operation::{authorization::Authorization, sequence::canary::RESTART_TIMEOUT_MS},
     plan::{
-        applied::may_reconnect,
+        applied::{may_reconnect, restart_may_repeat},
         durability::has_replica_side,
         guard::{self, Chosen, Use},
         placement::was_moved,
@@ -161,14 +161,14 @@ pub(super) fn sleeping(cx: &Context<'_>) -> Vec<Finding> {
             cx.state.channel_setup(&member.server).and_then(|it| it.option(CONNECT_RETRY)?.parse().ok());
         let is_quick =
             retry_s.is_some_and(|retry_s: u64| retry_s <= SHORT_RETRY_S) && !was_turned_away(channel);
-        // Unlike MariaDB's own retry, a restart fetches a partly received transaction again, which would change a
-        // non-transactional table twice.
-        let may_repeat = cx.cluster.flavor == Flavor::MariaDb
+        // Unlike MariaDB's own retry, a restart fetches a partly received transaction again.
+        let may_refetch = cx.cluster.flavor == Flavor::MariaDb
             && channel.by_gtid
             && order(&channel.read_position) > order(&channel.executed_position);
         let is_due = !is_quick
             && channel.applier_running
-            && (is_needed || !may_repeat && !cx.state.downtimes.contains_key(&member.server))
+            && !restart_may_repeat(channel)
+            && (is_needed || !may_refetch && !cx.state.downtimes.contains_key(&member.server))
             && is_free_to_attach(cx, (member, facts), source);
         let task = restart(cx, member, Action::RetryNow { channel: channel.name.clone() });
         let version = (cx.reachability_version(), of_source.connections.map(|(_, limit)| limit));
@@ -185,6 +185,7 @@ pub(super) fn hanging(cx: &Context<'_>) -> Vec<Finding> {
         let [channel] = &facts.channels[..] else { return None };
         let is_due = channel.receiver == Receiver::Connecting
             && channel.receiver_error.is_none()
+            && !restart_may_repeat(channel)
             && channel.applier_running
             && channel.is_from(&primary.0.identity, &primary.0.address)
             && is_free_to_attach(cx, (member, facts), primary.0);
@@ -197,7 +198,10 @@ pub(super) fn hanging(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds receivers that have stopped trying to reach a source which is back.
 pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts): (&Member, &ServerFacts)| {
-        let channel = facts.channels.first().filter(|it| facts.channels.len() == 1 && has_given_up(it))?;
+        let channel = facts
+            .channels
+            .first()
+            .filter(|it| facts.channels.len() == 1 && has_given_up(it) && !restart_may_repeat(it))?;
         start(cx, (member, facts), Action::Reconnect { channel: channel.name.clone(), only_start: true })
     };
     cx.members().filter_map(finding).collect()

@@ -111,16 +111,29 @@ pub(super) fn retire_silent(cx: &Context<'_>, subject: &str, responses: &[Respon
     agreed.iter().any(|agreed| agreed.subject == member.server).then(|| read_primary_and_ackers(cx))
 }
 
+/// How long a primary can count the connection of a host that is off. Linux gives up on it after a quarter of an hour.
+pub(super) const DEAD_CONNECTION_MS: u64 = 20 * 60_000;
+
+/// Finds forgotten replicas that the primary still counts. One that outlasts [`DEAD_CONNECTION_MS`] is alive and
+/// acknowledges, so it must count as an unknown acker.
+pub(super) fn forgotten(cx: &Context<'_>) -> Vec<Finding> {
+    cx.cluster.forgotten_retired().map(|server| end(cx, server)).collect()
+}
+
 /// Finds retired replicas that respond again, which the other rules then treat like any replica, and forgotten ones
 /// that the primary no longer counts.
 pub(super) fn returned(cx: &Context<'_>) -> Vec<Finding> {
-    let finding = |server: &ServerId| {
-        let change = Change::EndRetirement { cluster: cx.cluster.id.clone(), server: server.clone() };
-        Finding::new(Task::Propose(change)).about(server)
-    };
     let is_uncounted = |_: &&ServerId| {
         cx.primary().is_some_and(|primary| ackers_record::unconfirmed_clients(cx, primary) == 0)
     };
     let responding = cx.cluster.retired.keys().filter(|server| cx.fresh.contains_key(*server));
-    responding.chain(cx.cluster.forgotten_retired().filter(is_uncounted)).map(finding).collect()
+    responding
+        .chain(cx.cluster.forgotten_retired().filter(is_uncounted))
+        .map(|server| end(cx, server))
+        .collect()
+}
+
+fn end(cx: &Context<'_>, server: &ServerId) -> Finding {
+    let change = Change::EndRetirement { cluster: cx.cluster.id.clone(), server: server.clone() };
+    Finding::new(Task::Propose(change)).about(server)
 }

@@ -230,6 +230,11 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     )
     .then_with_all(retirement::retire_silent),
     Rule::always(Pacing::record("end the retirement of a replica"), retirement::returned),
+    Rule::always(
+        Pacing::record("count a forgotten replica that stays connected")
+            .after(retirement::DEAD_CONNECTION_MS),
+        retirement::forgotten,
+    ),
     // Transactions that the primary has lost. Their loss holds up a rollback, and a second crash would erase the evidence.
     Rule::always(Pacing::record("record the primary's lost transactions"), rewinds::shrunk)
         .also_in_rollback(),

@@ -25,6 +25,9 @@ use quorate_model::{
 /// leader did not see the server down.
 const EARLY_READING_S: u64 = 5;
 
+/// The feature level from which every node stores `ServerStart::lacks_super_read_only`.
+const SUPER_READ_ONLY_LEVEL: u32 = 14;
+
 /// Finds members that restarted, or whose persisted settings changed.
 pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     let changed = |(member, facts): (&Member, &ServerFacts)| {
@@ -57,6 +60,15 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Se
         start.started_at_s = boot.started_at_s;
         if let Some(read_only) = started_read_only(cx, member, facts, boot) {
             (start.read_only, start.ignores_persisted) = (Some(read_only), start.persisted && !read_only);
+            start.lacks_super_read_only = false;
+        }
+        // A fence sets both variables, so it cannot have caused this.
+        if boot.read_only
+            && boot.super_read_only == Some(false)
+            && is_early(cx, member, boot)
+            && cx.state.feature_level >= SUPER_READ_ONLY_LEVEL
+        {
+            (start.lacks_super_read_only, start.ignores_persisted) = (true, start.persisted);
         }
     }
     // The replica side proves something only while Quorate cannot have changed it in this run.
@@ -83,6 +95,9 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Se
             |name| access.persisted(name).filter(|_| access.setting("persisted_globals_load") != Some("OFF"));
         start.persisted = persisted("read_only") == Some("ON");
         start.read_only = start.read_only.or(access.is_configured_read_only.then_some(true));
+        // The inspection may be from before a restart.
+        let is_configured = access.is_configured_to_acknowledge && boot.semi_sync_replica;
+        start.replica_side = start.replica_side.or(is_configured.then_some(true));
         let replica_side = persisted("rpl_semi_sync_replica_enabled");
         start.persisted_replica_side = replica_side.map(|value| value != "OFF");
     }

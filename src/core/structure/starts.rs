@@ -52,12 +52,20 @@ pub struct ServerStart {
     /// they do not show that afterwards.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub wrote_unsynced: bool,
+    /// Whether MySQL has started with `read_only` but without `super_read_only`. Always false below feature level 14.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_super_read_only: bool,
 }
 
 impl ServerStart {
     /// Returns whether the server can be expected to start read-only.
     pub fn starts_read_only(&self) -> bool {
         self.read_only == Some(true) || self.persisted && !self.ignores_persisted
+    }
+
+    /// Returns whether privileged accounts can be expected to get past `read_only` after MySQL's next start.
+    pub(crate) fn starts_without_super_read_only(&self) -> bool {
+        self.lacks_super_read_only && (!self.persisted || self.ignores_persisted)
     }
 
     /// Returns whether the replica side of semi-sync will be on at the next start; `None` if that is not known.
@@ -120,6 +128,11 @@ impl Cluster {
     /// Returns whether a member is known to acknowledge nothing after a start, until Quorate enables it.
     pub(crate) fn starts_without_acknowledging(&self, server: &ServerId) -> bool {
         self.starts.servers.get(server).and_then(ServerStart::next_replica_side) == Some(false)
+    }
+
+    /// Returns whether a member is known to acknowledge as soon as it has started and connected.
+    pub(crate) fn starts_acknowledging(&self, server: &ServerId) -> bool {
+        self.starts.servers.get(server).and_then(ServerStart::next_replica_side) == Some(true)
     }
 
     /// Returns whether a member has been writable for as long as it has been on record as a replica.

@@ -82,13 +82,23 @@ pub(crate) async fn end(
 /// A session on the Unix socket has no port in its host, and no address that moves would take it along.
 async fn list(run: &mut StepRun<'_>, spared: &[String]) -> Result<Vec<(u64, bool)>, StepEnd> {
     let (own, replication) = (run.own_users()?, literal(&run.credentials()?.replication.user));
+    let has = |privileges: &str| {
+        format!(
+            "EXISTS (SELECT 1 FROM information_schema.USER_PRIVILEGES u \
+             WHERE LOCATE(CONCAT('''',p.USER,'''@'),u.GRANTEE)=1 AND u.PRIVILEGE_TYPE IN ({privileges}))"
+        )
+    };
+    let is_application = match run.flavor() {
+        Flavor::MySql => format!("NOT {}", has(PRIVILEGES)),
+        // A pool that ignores `read_only` would go on writing to the former primary.
+        Flavor::MariaDb => format!("(NOT {} OR {})", has(PRIVILEGES), has("'READ_ONLY ADMIN','SUPER'")),
+    };
     let mut sql = format!(
         "SELECT p.ID AS id, p.COMMAND='Sleep' AS is_idle FROM information_schema.PROCESSLIST p \
          WHERE p.HOST LIKE '%:%' AND p.USER NOT IN ('system user','event_scheduler','unauthenticated user',{own},{replication}) \
          AND p.COMMAND NOT IN ('Daemon','Connect','Killed','Binlog Dump','Binlog Dump GTID','Register Slave','Register Replica') \
          AND COALESCE(p.INFO,'') NOT LIKE 'SELECT /*!40001 SQL_NO_CACHE */%' \
-         AND NOT EXISTS (SELECT 1 FROM information_schema.USER_PRIVILEGES u \
-         WHERE LOCATE(CONCAT('''',p.USER,'''@'),u.GRANTEE)=1 AND u.PRIVILEGE_TYPE IN ({PRIVILEGES}))"
+         AND {is_application}"
     );
     for pattern in spared {
         sql += &format!(" AND p.USER NOT LIKE {}", literal(pattern));

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::batch::{BatchError, StepRun, done};
 use quorate_core::{
-    plan::applied::{is_applied, start_would_lose},
+    plan::applied::{is_applied, restart_may_repeat, start_would_lose},
     step::StepEnd,
 };
 use quorate_model::{
@@ -209,6 +209,9 @@ pub(super) async fn retry_now(run: &mut StepRun<'_>, name: &str) -> Result<StepE
     if !channel(&facts, name).is_some_and(|it| it.receiver == Receiver::Connecting && it.applier_running) {
         run.note("the IO thread is no longer waiting");
         return Ok(done(facts));
+    }
+    if channel(&facts, name).is_some_and(restart_may_repeat) {
+        return Err(run.refuse("it may have received part of a change of a non-transactional table"));
     }
     stop_and_start(run, &facts, name).await
 }

@@ -96,6 +96,7 @@ fn channel(
             true => row.number("replica_received_heartbeats"),
             false => heartbeat.and_then(|row| row.number("heartbeats")),
         },
+        has_non_transactional: row.number::<u64>("replica_non_transactional_groups") > Some(0),
         has_until_condition: row.non_empty("until_condition").is_some_and(|until| until != "None"),
         heartbeat_age_ms: age_us.map(|us| u64::try_from(us / 1000).unwrap_or(0)),
         filtered: FILTERS.iter().any(|name| row.non_empty(name).is_some()),

@@ -101,7 +101,7 @@ pub(super) fn facts(
         dump_clients: results
             .get(Part::DumpThreads)
             .map(|set| set.rows().filter_map(|row| dump_client(&row)).collect()),
-        durability: results.get(Part::Durability).and_then(|set| durability(profile, &set.first()?)),
+        durability: durability(profile, &variables),
         claims: results.get(Part::Claims).map(|set| {
             let by_sessions = results.get(Part::Keepers).and_then(marker_from_sessions);
             ownership_markers(set).into_iter().chain(by_sessions).collect()

@@ -110,13 +110,13 @@ const clusterLevel = (info, last, assessment) => assess({ ...info, blocked: info
 
 /** @param {{ info: ClusterInfo, branches: Branch[] }} props */
 function Summary({ info, branches }) {
-  const { mode = '', acks = 0, may_start_writable = [] } = info.durability ?? {}
+  const { mode = '', acks = 0, conditions = [] } = info.durability ?? {}
   const healthy = branches.filter(({ health }) => health.level === 'good').length
   const durability = mode === 'semi_sync' ? `Semi-sync, waits for ${pluralize(acks, 'replica')}${info.durability?.across_datacenters ? ' in other datacenters' : ''}` : mode === 'unprotected' ? 'Semi-sync degraded' : 'Asynchronous'
   return html`<dl class="cluster-summary">
     <div><dt>Primary</dt><dd class=${info.primary ? 'name' : 'bad'}>${info.primary || 'None'}</dd></div>
     <div><dt>${info.flavor === 'mariadb' ? 'MariaDB' : 'MySQL'} servers</dt><dd>${healthy} of ${branches.length} healthy</dd></div>
-    <div><dt>Durability</dt><dd class=${mode === 'unprotected' ? 'warn' : ''}>${durability}${may_start_writable.length > 0 && ' (conditionally protected)'}</dd></div>
+    <div><dt>Durability</dt><dd class=${mode === 'unprotected' ? 'warn' : ''}>${durability}${conditions.length > 0 && html` <span title=${conditions.map(({ servers, text }) => `On ${servers.join(', ')}, ${text}.`).join('\n')}>(conditionally protected)</span>`}</dd></div>
     ${info.readiness && html`<div><dt>Failover</dt><dd class=${info.readiness.ready ? '' : hasFault(info.readiness) ? 'bad' : 'warn'}>${info.readiness.ready ? 'Ready' : isUnknown(info.readiness) ? 'Unknown' : 'Not ready'}</dd></div>`}
     <div><dt>Worst lag</dt><dd><${ClusterLag} info=${info} /></dd></div>
   </dl>`

@@ -30,7 +30,7 @@ const searchText = ({ name, cluster, level, text }, figures) =>
 function Durability({ mode, figures }) {
   if (mode === 'async') return html`<span title="A failover loses the writes that no replica had received.">asynchronous</span>`
   if (mode !== 'semi_sync') return html`<span class="toned warn" title="Semi-sync is configured but gives no guarantee at the moment.">unprotected</span>`
-  return html`<span>semi-sync</span> ${figures?.conditionally_protected && html`<small title="Some servers are not known to start read-only.">conditional</small>`}`
+  return html`<span>semi-sync</span> ${figures?.conditionally_protected && html`<small title="A condition of the guarantee is not met, or not known to be.">conditional</small>`}`
 }
 
 /** Shows whether the primary would be replaced now. @param {{ cluster: ClusterSummary }} props */

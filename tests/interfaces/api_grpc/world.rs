@@ -327,6 +327,7 @@ fn facts(n: u32, source: Option<u32>) -> ServerFacts {
         delay_s: 0,
         heartbeat_period_ms: Some(500),
         heartbeats: None,
+        has_non_transactional: false,
         has_until_condition: false,
         heartbeat_age_ms: None,
         filtered: false,

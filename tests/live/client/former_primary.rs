@@ -30,6 +30,10 @@ pub async fn only_the_applications_sessions_are_ended(flavor: Flavor) {
     let old = &env.servers[0];
     old.sql("CREATE USER nightly_backup IDENTIFIED BY 'b'").await;
     let mut pool = [old.app().await, old.app().await];
+    if flavor == Flavor::MariaDb {
+        old.sql("CREATE USER shop IDENTIFIED BY 'shop'; GRANT ALL ON *.* TO shop; GRANT SELECT ON mysql.* TO quorate").await;
+        pool[0] = old.connect("shop", "shop").await;
+    }
     let mut spared =
         [old.connect("admin", "admin").await, old.connect("nightly_backup", "b").await, old.root().await];
     env.switch_over(2);

@@ -185,6 +185,7 @@ fn channel(source: Address, name: &str) -> Channel {
         delay_s: 0,
         heartbeat_period_ms: None,
         heartbeats: None,
+        has_non_transactional: false,
         has_until_condition: false,
         heartbeat_age_ms: None,
         filtered: false,

@@ -48,7 +48,6 @@ impl SimServer {
             let full = Arc::make_mut(&mut facts);
             full.replicas = Some(self.listed_replicas());
             full.dump_clients = Some(self.dump_clients());
-            full.durability = Some((self.spec.sync_binlog, self.spec.flush_log));
         }
         facts
     }
@@ -86,7 +85,7 @@ impl SimServer {
             channels: self.channels.iter().map(|channel| channel_facts(&self.spec, channel)).collect(),
             replicas: None,
             dump_clients: None,
-            durability: None,
+            durability: Some((self.spec.sync_binlog, self.spec.flush_log)),
             claims: None,
             replication_group: None,
             routine: None,
@@ -176,6 +175,7 @@ fn channel_facts(spec: &ServerSpec, channel: &Channel) -> facts::Channel {
         delay_s: channel.delay_ms / 1000,
         heartbeat_period_ms: Some(channel.options.heartbeat_ms),
         heartbeats: None,
+        has_non_transactional: false,
         has_until_condition: channel.positions.as_ref().is_some_and(|positions| positions.until.is_some()),
         heartbeat_age_ms: None,
         filtered: false,

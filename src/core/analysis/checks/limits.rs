@@ -1,7 +1,11 @@
 //! The limits of a failover that the servers impose and that apply to this cluster. They are warnings:
 //! nothing is misconfigured, but an operator should know of them before a failure.
 
-use crate::analysis::{checks::Issues, members::server::ServerView};
+use crate::analysis::{
+    checks::Issues,
+    conditions::{self, Cause},
+    members::server::ServerView,
+};
 use quorate_model::server::Flavor;
 
 /// Finds the limits of detecting stalled commits on the primary, and of failing over because of them.
@@ -48,6 +52,20 @@ pub(super) fn statement_time_limit(server: &ServerView<'_>) -> Issues {
         what,
         "let no job, driver or operator kill sessions that write; the limit itself can stay".to_owned(),
     )]
+}
+
+/// Finds the unmet conditions of the guarantee that no other check reports. Accounts are the same on every server.
+pub(super) fn unmet_conditions(server: &ServerView<'_>) -> Issues {
+    let is_shown = |cause: &Cause| match cause {
+        Cause::PrivilegedAccounts(_) | Cause::PrivilegedRoutines(_) | Cause::HiddenPrivileges { .. } => {
+            server.is_primary
+        }
+        Cause::NoSuperReadOnly => true,
+        Cause::KilledWaitsCountAsAcknowledged => !server.cluster.durability.ackers().is_empty(),
+        _ => false,
+    };
+    let causes = conditions::of_member(server.cluster, server.member, (server.facts, server.access));
+    causes.into_iter().filter(is_shown).map(|cause| cause.describe(server.cluster.flavor)).collect()
 }
 
 /// Finds a semi-sync replica whose IO thread may be impossible to stop. A failover could then not determine

@@ -91,7 +91,11 @@ pub(super) fn check_semi_sync(
                 .iter()
                 .any(|it| it.received.contains(&held.written_by(&old.identity).position()))
     };
+    let unrecorded: Vec<&ServerId> = silent_unrecorded(cluster, recovery, inputs, ackers).collect();
     let doubt = |acker: &ServerId| {
+        if unrecorded.contains(&acker) {
+            return Some("unreachable, and it starts with the replica side of semi-sync on".into());
+        }
         let Some(facts) = inputs.facts.get(acker) else {
             return Some(match cluster.members.get(acker).map(|member| &member.state) {
                 Some(MemberState::Quarantined { .. }) => {
@@ -115,6 +119,7 @@ pub(super) fn check_semi_sync(
     };
     let (doubted, doubts): (Vec<&ServerId>, Vec<String>) = ackers
         .iter()
+        .chain(unrecorded.iter().copied())
         .filter(|acker| !complete.contains(*acker))
         .filter_map(|acker| Some((acker, format!("{}: {}", address(cluster, acker), doubt(acker)?))))
         .unzip();
@@ -130,12 +135,31 @@ pub(super) fn check_semi_sync(
             why: format!(
                 "a commit waits for {acks} of {} semi-sync replicas, and {} of them may have acknowledged \
                  commits that the new primary would lack ({})",
-                ackers.len(),
+                ackers.len() + unrecorded.len(),
                 doubts.len(),
                 doubts.join("; ")
             ),
         }),
     }
+}
+
+/// Returns the direct replicas that could not be read, and that would acknowledge after a restart without being on record.
+/// Cut off together with the old primary, such a replica lets it confirm writes. An operator can retire or forget it.
+fn silent_unrecorded<'a>(
+    cluster: &'a Cluster,
+    recovery: &'a Recovery,
+    inputs: &'a DecisionInputs,
+    recorded: &'a [ServerId],
+) -> impl Iterator<Item = &'a ServerId> {
+    recovery.revoked.iter().map(|replica| &replica.target.server).filter(move |server| {
+        let source = cluster.members.get(*server).and_then(|member| member.source.as_ref());
+        source == Some(&recovery.old_primary.server)
+            && cluster.starts_acknowledging(server)
+            && !inputs.facts.contains_key(*server)
+            && !recorded.contains(server)
+            && !cluster.retired.contains_key(*server)
+            && !is_injected(Mutant::StartingAckerIgnored)
+    })
 }
 
 /// Refuses a failover under semi-sync whose candidate lacks a part of `required` that a client may have seen commit.

@@ -187,6 +187,7 @@ fn removed_channel(member: &Member, failed: &Decision, recovery: &Recovery) -> C
         receiver: Receiver::Stopped,
         receiver_error: None,
         applier_running: true,
+        has_non_transactional: false,
         has_until_condition: false,
         applier_error: None,
         received: GtidSet::empty(member.identity.flavor),

@@ -85,6 +85,10 @@ pub const TABLES: &[Table] = &[
         ("it was forgotten, and the primary still counts it", forgotten, NOTHING),
         ("the primary has dropped its connection", |w| { forgotten(w); w.semi_sync_of(1).source_clients = Some(1) }, "EndRetirement"),
     ]),
+    ("count a forgotten replica that stays connected", &[
+        ("the primary still counts it", forgotten, "EndRetirement"),
+        ("it is still a member", |w| { frozen(w); retired(w, RetirementCause::Silent); }, NOTHING),
+    ]),
     ("record the semi-sync replicas", &[
         ("a retired replica's host has gone off", |w| { stopped(w); frozen(w); retired(w, RetirementCause::Stopped); }, NOTHING),
         ("the primary still counts a forgotten one", forgotten, NOTHING),

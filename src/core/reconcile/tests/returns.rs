@@ -24,6 +24,11 @@ fn half_a_transaction_on_mariadb(w: &mut World) {
     w.facts(3).channels[0].read_position.1 += 100;
 }
 
+fn half_a_non_transactional_change(w: &mut World) {
+    half_a_transaction_on_mariadb(w);
+    w.facts(3).channels[0].has_non_transactional = true;
+}
+
 fn commits_wait(w: &mut World) {
     (w.semi_sync_of(1).source_clients, w.semi_sync_of(1).source_waiting) = (Some(0), Some(1));
     w.observation(1).ack_wait_since_ms = Some(NOW_MS - 5_000);
@@ -93,6 +98,8 @@ pub(super) const TABLES: &[Table] = &[
         ("it is in downtime", |w| { sleeping(w, 2003); w.downtime(3) }, NOTHING),
         ("commits need it nevertheless", |w| { sleeping(w, 2003); w.downtime(3); commits_wait(w) }, "RetryNow"),
         ("MariaDB would fetch part of a transaction again", half_a_transaction_on_mariadb, NOTHING),
+        ("commits need it, and InnoDB rolls that part back", |w| { half_a_transaction_on_mariadb(w); commits_wait(w); }, "RetryNow"),
+        ("commits need it, but a non-transactional table would change twice", |w| { half_a_non_transactional_change(w); commits_wait(w); }, NOTHING),
     ]),
     ("reconnect a replica", &[
         ("the primary has lost power, and waits for it", |w| { without_ackers(w); half_open(w) }, "Reconnect"),

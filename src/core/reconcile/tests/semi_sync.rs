@@ -330,6 +330,12 @@ pub const TABLES: &[Table] = &[
         ("it started with the replica side on", |w| w.restart(2), "replica_side: Some(true)"),
         ("it started with the replica side off", |w| { w.start(2).replica_side = Some(true); w.disable_acks(2); w.restart(2); }, "replica_side: Some(false)"),
         ("a late reading leaves the replica side open", |w| { w.restart(2); w.observation(2).boot.as_mut().unwrap().uptime_s = 600; }, " replica_side: None"),
+        ("it reports that its configuration has the replica side on", |w| {
+            w.restart(2); w.observation(2).boot.as_mut().unwrap().uptime_s = 600; w.inspect(2, "USAGE", &[]);
+            std::sync::Arc::make_mut(w.observation(2).access.as_mut().unwrap()).is_configured_to_acknowledge = true;
+        }, " replica_side: Some(true)"),
+        ("it started without super_read_only", |w| { w.facts(2).super_read_only = Some(false); w.restart(2); }, "lacks_super_read_only: true"),
+        ("level 13 cannot store that", |w| { w.state.feature_level = 13; w.facts(2).super_read_only = Some(false); w.restart(2); }, "lacks_super_read_only: false"),
         ("Quorate may have switched the replica side off", |w| w.start(1).replica_side = None, NOTHING),
         ("the replica side was persisted", |w| w.inspect_persisted(2, "USAGE", "rpl_semi_sync_replica_enabled"), "persisted_replica_side: Some(true)"),
         ("the persisted replica side is ignored", |w| { w.start(2).persisted_replica_side = Some(false); w.restart(2); }, "ignores_persisted: true"),

@@ -3,6 +3,7 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
+    migrate::ApplyRule,
     refusal::{EPOCH, Refusal},
     replicated::{EventKind, State},
     structure::{Cluster, Durability, Member, duplicates::Duplicate, retirement::RetirementCause},
@@ -16,7 +17,11 @@ impl State {
         if let Some(id) = cluster.active_recovery {
             return Some(Refusal::RecoveryLockHeld { what: "recovery".into(), id });
         }
-        if !cluster.durability.ackers().contains(server) {
+        let blocks_after_restart = ApplyRule::StartingAckerRetired.holds_at(self.feature_level)
+            && cluster.starts_acknowledging(server)
+            && member.source == cluster.primary
+            && !cluster.retired.contains_key(server);
+        if !cluster.durability.ackers().contains(server) && !blocks_after_restart {
             let why =
                 format!("{address} is not a recorded semi-sync replica, so it does not block a failover");
             return Some(Refusal::Invalid(why));

@@ -215,7 +215,7 @@ impl Observer {
             watched.watch.note_confirmation(watched.confirmed, facts);
         }
         watched.watch.attempt(observation, at_ms, result, facts.clone(), expected, channel);
-        // A restart may change the sync settings, which only an inventory reads. The accepted facts are compared, because
+        // A restart may change the binlog filters, which only an inventory reads. The accepted facts are compared, because
         // another server at this address would look restarted at every probe.
         let readings = last_facts.as_ref().zip(observation.facts.as_ref());
         let has_restarted = readings.is_some_and(|(before, now)| is_new_run(before, now));

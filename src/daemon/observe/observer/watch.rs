@@ -383,10 +383,7 @@ impl Watch {
 /// much cheaper than copying them. Returns `false`, and changes nothing, if the previous facts are shared or the
 /// probe has read a list itself.
 pub(super) fn move_last_inventory(observation: &mut Observation, facts: &mut ServerFacts) -> bool {
-    let has_no_lists = facts.durability.is_none()
-        && facts.replicas.is_none()
-        && facts.dump_clients.is_none()
-        && facts.routine.is_none();
+    let has_no_lists = facts.replicas.is_none() && facts.dump_clients.is_none() && facts.routine.is_none();
     let before = observation.facts.as_mut().and_then(Arc::get_mut);
     let Some(before) = before.filter(|_| has_no_lists) else { return false };
     facts.replicas = before.replicas.take();
@@ -398,15 +395,14 @@ pub(super) fn move_last_inventory(observation: &mut Observation, facts: &mut Ser
 /// Fills in the facts that only an inventory reads from the previous observation.
 pub fn fill_from_last_inventory(observation: &Observation, mut facts: ServerFacts) -> ServerFacts {
     if let Some(before) = &observation.facts {
-        // Only an inventory reads `durability`. An inventory without a replication group (`replication_group`) means
+        // Only an inventory lists the replicas. An inventory without a replication group (`replication_group`) means
         // that the server has left the group, so the old value is kept only after a regular probe.
-        if facts.durability.is_none() {
+        if facts.replicas.is_none() {
             facts.replication_group = facts.replication_group.or_else(|| before.replication_group.clone());
         }
         facts.purged = facts.purged.or_else(|| before.purged.clone());
         facts.replicas = facts.replicas.or_else(|| before.replicas.clone());
         facts.dump_clients = facts.dump_clients.or_else(|| before.dump_clients.clone());
-        facts.durability = facts.durability.or(before.durability);
         let previous = before.claims.as_deref().unwrap_or_default();
         match &mut facts.claims {
             None => facts.claims.clone_from(&before.claims),

@@ -309,7 +309,7 @@ impl NodeBackend {
             let snapshot = self.observer.snapshot(cluster.id.clone()).await.unwrap_or_default();
             let is_pending = |member: &&Member| {
                 let Some(observation) = snapshot.observations.get(&member.server) else { return true };
-                let has_settings = observation.facts.as_ref().is_some_and(|facts| facts.durability.is_some());
+                let has_settings = observation.facts.as_ref().is_some_and(|facts| facts.routine.is_some());
                 let has_failed =
                     observation.last_attempt.as_ref().is_some_and(|(_, end)| *end != ProbeResult::Answered);
                 !has_settings && !has_failed && !member.is_binlog_server()

@@ -25,15 +25,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const TABLES_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest list of account names that is shown.
 const NAMES_MAX: usize = 300;
-/// Lists the connected clients that ignore `read_only`, and all connected clients. The third column is NULL unless
-/// other accounts' privileges are visible, which takes SELECT on the schema `mysql`.
-const PRIVILEGED_CLIENTS: &str = "SELECT GROUP_CONCAT(DISTINCT IF(u.GRANTEE IS NULL,NULL,p.USER) SEPARATOR ', '), \
-    GROUP_CONCAT(DISTINCT p.USER SEPARATOR ', '), \
-    (SELECT NULLIF(COUNT(DISTINCT GRANTEE),1) FROM information_schema.USER_PRIVILEGES) \
-    FROM information_schema.PROCESSLIST p LEFT JOIN information_schema.USER_PRIVILEGES u \
-    ON LOCATE(CONCAT('''',p.USER,'''@'),u.GRANTEE)=1 AND u.PRIVILEGE_TYPE IN ('READ_ONLY ADMIN','SUPER') \
-    WHERE p.COMMAND NOT IN ('Binlog Dump','Daemon','Connect') AND p.USER NOT IN \
-    ('system user','event_scheduler','unauthenticated user',SUBSTRING_INDEX(CURRENT_USER(),'@',1))";
 /// Lists the scheduled events that kill sessions. Quorate sees only the events for which it has the EVENT privilege.
 const KILLING_EVENTS: &str = "SELECT GROUP_CONCAT(EVENT_SCHEMA,'.',EVENT_NAME SEPARATOR ', ') FROM information_schema.EVENTS \
     WHERE STATUS='ENABLED' AND EVENT_DEFINITION REGEXP '(?i)(^|[^a-z])kill([^a-z]|$)'";
@@ -69,7 +60,6 @@ impl NodeBackend {
         let Ok(cluster) = self.cluster(id) else { return Vec::new() };
         let snapshot = self.observer.snapshot(id.clone()).await.unwrap_or_default();
         let node = self.raft.node_id();
-        let privileged = self.privileged_clients(&cluster, only).await;
         let killers = self.killing_events(&cluster).await;
         let mut warnings = self.unavailable_features(&cluster, only).await;
         warnings.extend(self.risky_tables(&cluster, only).await);
@@ -101,7 +91,7 @@ impl NodeBackend {
                 let server = ServerView::new(&view, None, member);
                 let mut limits = checks::limits(&server);
                 let advice = server.is_primary.then(|| acker_placement::standing_advice(state, &cluster));
-                limits.extend(privileged.iter().chain(&killers).filter(|_| server.is_primary).cloned());
+                limits.extend(killers.iter().filter(|_| server.is_primary).cloned());
                 limits.extend(advice.flatten().map(|(what, mend)| Finding {
                     check: Check::Durability,
                     what,
@@ -240,35 +230,6 @@ impl NodeBackend {
             ),
             mend: "let them kill only SELECT statements".to_owned(),
         })
-    }
-
-    /// Returns a warning if accounts that ignore `read_only` are connected to a MariaDB primary.
-    async fn privileged_clients(&self, cluster: &Cluster, only: Option<&ServerId>) -> Option<Finding> {
-        let primary =
-            cluster.primary_member().filter(|primary| only.is_none_or(|only| *only == primary.server))?;
-        if cluster.flavor != Flavor::MariaDb {
-            return None;
-        }
-        let query = self.context.ports.servers.query(&primary.address, PRIVILEGED_CLIENTS);
-        let row = self.context.within(QUERY_TIMEOUT, query).await?.ok()?;
-        let (what, mend) = match &row[..] {
-            [Some(accounts), ..] => (
-                format!(
-                    "connected accounts can write through read_only: {}",
-                    sanitize_text(accounts, NAMES_MAX)
-                ),
-                "revoke READ ONLY ADMIN (before MariaDB 10.11, also SUPER) from accounts that applications use",
-            ),
-            [None, Some(clients), None] => (
-                format!(
-                    "Quorate cannot see whether these connected accounts can write through read_only: {}",
-                    sanitize_text(clients, NAMES_MAX)
-                ),
-                "check that none of them has READ ONLY ADMIN or ALL PRIVILEGES ON *.*",
-            ),
-            _ => return None,
-        };
-        Some(Finding { check: Check::Durability, what, mend: mend.to_owned() })
     }
 }
 

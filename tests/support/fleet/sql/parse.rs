@@ -203,7 +203,6 @@ fn query(sql: &str) -> Parsed {
         _ if has("@@server_id AS server_id") => facts(Shape::Variables),
         _ if has("VARIABLE_NAME IN ('Uptime'") => facts(Shape::Status),
         _ if has("COUNT_RECEIVED_HEARTBEATS") => facts(Shape::Heartbeats),
-        _ if has("@@sync_binlog") => (Statement::ReadFacts(true), Shape::Durability),
         _ if has("COMMAND LIKE 'Binlog Dump%'") => (Statement::ReadFacts(true), Shape::DumpThreads),
         _ if has("Variable_name IN ('rpl_semi_sync") => (Statement::AskProfile, Shape::Profile),
         _ if has("AS quorate_owned") => (Statement::AskOpenTransaction, Shape::OpenTransaction),

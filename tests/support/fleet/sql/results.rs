@@ -24,7 +24,6 @@ pub(super) enum Shape {
     Heartbeats,
     Replicas,
     DumpThreads,
-    Durability,
     Profile,
     OpenTransaction,
     Lock,
@@ -131,9 +130,6 @@ impl Shape {
             Self::DumpThreads => (facts.dump_clients.iter().flatten())
                 .map(|dump| row!["id": (dump.id), "user": (dump.user), "host": (dump.host)])
                 .collect(),
-            Self::Durability => (facts.durability.iter())
-                .map(|(binlog, engine)| row!["sync_binlog": binlog, "innodb_flush_log_at_trx_commit": engine])
-                .collect(),
             Self::Settings => (facts.durability.iter())
                 .flat_map(|(binlog, engine)| [("sync_binlog", binlog), ("innodb_flush_log_at_trx_commit", engine)])
                 .map(|(name, value)| row!["Variable_name": name, "Value": value])
@@ -178,6 +174,7 @@ fn variables(facts: &ServerFacts) -> Row {
         "gtid_executed": (facts.executed), "gtid_binlog_state": (facts.executed),
         "gtid_purged": [facts.purged], "log_bin": (facts.log_bin), "log_replica_updates": (facts.log_replica_updates),
         "binlog_format": [facts.binlog_format], "max_connections": [facts.connections.map(|(_, max)| max)],
+        "sync_binlog": [facts.durability.map(|it| it.0)], "innodb_flush_log_at_trx_commit": [facts.durability.map(|it| it.1)],
         "semi_source_enabled": [semi.source_enabled], "semi_source_timeout": [semi.source_timeout_ms],
         "semi_source_wait_no_replica": [semi.source_wait_no_replica], "semi_source_wait_for": [semi.source_wait_for],
         "semi_source_wait_point": [semi.source_after_sync.map(|_| "AFTER_SYNC")],

@@ -146,3 +146,23 @@ fn a_failover_enables_a_replica_that_was_added_later_unless_an_operator_has_swit
         assert_eq!(acknowledging_after(&mut case, 2), expected);
     }
 }
+
+#[test]
+fn a_silent_replica_that_starts_acknowledging_counts_as_an_acker() {
+    for (replica_side, is_read, is_retired, is_promoted) in [
+        (Some(true), false, false, false),
+        (Some(true), true, false, true),
+        (Some(true), false, true, true),
+        (Some(false), false, false, true),
+    ] {
+        let mut case = Case::new();
+        case.read(2..=4);
+        case.semi_sync(1, &[2, 3]);
+        case.inputs.facts.retain(|server, _| is_read || *server != id(4));
+        let cluster = cluster_of(&mut case);
+        cluster.starts.servers.entry(id(4)).or_default().replica_side = replica_side;
+        cluster.retired.extend(is_retired.then(|| (id(4), RetirementCause::Silent)));
+        let decided = case.decide();
+        assert_eq!(decided.is_ok(), is_promoted, "{replica_side:?} {is_read} {is_retired}: {decided:?}");
+    }
+}

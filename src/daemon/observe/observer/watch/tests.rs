@@ -25,15 +25,9 @@ fn an_own_pause_is_no_silence_of_the_server() {
 
 #[test]
 fn moving_the_last_inventory_gives_the_same_facts_as_copying_it() {
-    let probed = ServerFacts {
-        durability: None,
-        replicas: None,
-        dump_clients: None,
-        routine: None,
-        ..samples::facts(Flavor::MySql, 1)
-    };
+    let probed =
+        ServerFacts { replicas: None, dump_clients: None, routine: None, ..samples::facts(Flavor::MySql, 1) };
     let inventory = ServerFacts {
-        durability: Some((1, 1)),
         replicas: Some(vec![]),
         dump_clients: Some(vec![]),
         routine: Some(FiltersAndEvents::default()),
