@@ -34,6 +34,7 @@ mod p19_automatic_reseed;
 mod p1_permitted;
 mod p20_exact;
 mod p21_returns;
+mod p22_proof;
 mod p2_majority;
 mod p3_one_recovery;
 mod p4_begins_fresh;
@@ -107,6 +108,7 @@ pub fn all(kind: Kind) -> Vec<Box<dyn Check>> {
         Box::new(converges::Converges),
         Box::new(desired_state::DesiredState),
         Box::<p6_acknowledged::Acknowledged>::default(),
+        Box::<p22_proof::Proof>::default(),
         Box::<p7_undone::Undone>::default(),
         Box::<p8_fail_static::FailStatic>::default(),
         Box::<i11_one_writable::OneWritable>::default(),

@@ -34,7 +34,6 @@ pub fn scenario(seed: u64, mut base: Scenario) -> Scenario {
         breaker_window_ms: *rng.pick(&[8_000, 20_000]),
         breaker_datacenters: Some(rng.range(0, 2) as u32),
         allow_known_loss: true,
-        failover_without_semi_sync: true,
         rejoin: true,
         ..base.policy.clone()
     };

@@ -200,7 +200,10 @@ impl World {
                 for_ms: Some(for_ms).filter(|ms| *ms > 0),
                 why,
             },
-            Operation::FinishUpgrade => self.group.state.raise_level_to(FEATURE_LEVEL),
+            Operation::FinishUpgrade => match self.seed % 5 {
+                3 => self.group.state.raise_level_to(FEATURE_LEVEL),
+                _ => self.group.state.raise_level_keeping_failovers(FEATURE_LEVEL),
+            },
             Operation::Switchover | Operation::Force | Operation::Arrange(_) | Operation::Procedure(_) => {
                 return None;
             }

@@ -266,6 +266,10 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
         true => scenario.policy.clone(),
         false => Policy { unprotected_silence_ms: 0, end_sessions_after_ms: 0, ..scenario.policy.clone() },
     };
+    // One seed in five leaves that choice open. A held group cannot record it.
+    let is_chosen = scenario.kind == Kind::Fleet
+        || sim.with(|world| world.seed % 5 != 3 || super::regressions::needs_current_level(world.seed));
+    let policy = Policy { failover_without_semi_sync: is_chosen && !scenario.holds_upgrade, ..policy };
     let policy = Change::SetPolicy { version: 1, policy: Box::new(policy) };
     // A discovery records the run of the primary that it has found writable.
     let primary = sim.with(|world| {

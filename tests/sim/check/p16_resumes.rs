@@ -9,7 +9,7 @@ use quorate_core::{
 };
 use quorate_model::policy::{Policy, TooFewAckers};
 
-use super::{Violation, p15_diverged::has_diverged};
+use super::{Violation, p15_diverged::has_diverged, p22_proof::accepts_loss};
 use crate::{
     fleet::{Kill, ServerNo},
     run,
@@ -125,6 +125,7 @@ impl World {
         let needed = match (&cluster.durability, self.semi_sync_acks) {
             (Durability::SemiSync { acks, .. }, _) => *acks as usize + 1,
             (_, Some(_)) => return None,
+            (_, None) if !accepts_loss(state, cluster) => return None,
             (_, None) => 1,
         };
         (!is_forbidden && replicas.len() >= needed).then(|| (primary, replicas[0]))
