@@ -10,7 +10,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quorate_core::replicated::{State, state::FEATURE_LEVEL};
+use quorate_core::{
+    migrate::OLDEST_LEVEL,
+    replicated::{State, state::FEATURE_LEVEL},
+};
 use quorate_model::policy::Policy;
 use quorate_raft::{Options, rebuild_unsafe, restore_into};
 use serde_json::Value;
@@ -147,6 +150,12 @@ fn has_level(group: &Group, level: u32) -> bool {
 async fn nodes_start_on_the_data_of_every_release_without_loss() {
     for release in releases() {
         let group = start(&release, 3, false);
+        // Each release has the asynchronous cluster `orders`.
+        until("the upgrade waits", || group.at(1, &["problems"]).out.contains("UpgradeAwaitsChoice"));
+        let finish = |choice: &[&str]| group.at(1, &[&["nodes", "finish-upgrade"], choice].concat());
+        until("the choice is asked for", || finish(&[]).err.contains("orders"));
+        assert!(has_level(&group, OLDEST_LEVEL));
+        assert_eq!(finish(&["--failover-without-semi-sync=false"]).code, 0);
         until("the group has the current level", || has_level(&group, FEATURE_LEVEL));
         for node in &group.nodes {
             let mut found = missing(&release, ([127, 0, 0, 1], node.client_port).into()).await;
@@ -173,6 +182,13 @@ fn a_held_group_of_0_5_0_keeps_its_level(release: &Path) {
     assert_eq!(check(&group).code, 0);
     group.json(1, &["policy", "set", "lag_s=3"]);
     assert!(has_level(&group, 13));
+    let finish = ["nodes", "finish-upgrade", "--failover-without-semi-sync=true"];
+    until("the upgrade is finished", || group.at(1, &finish).code == 0);
+    until("the group has the current level", || has_level(&group, FEATURE_LEVEL));
+    for (cluster, is_set) in [("orders", true), ("billing", false)] {
+        let policy = group.json(1, &["policy", "get", "--cluster", cluster]);
+        assert_eq!(policy["settings"]["failover_without_semi_sync"], is_set, "{cluster}");
+    }
 }
 
 fn an_older_group_that_is_held_is_told_what_to_do(release: &Path) {
@@ -191,7 +207,7 @@ fn an_older_group_waits_for_a_voter_that_is_down(release: &Path) {
     until("a node reports it", || group.nodes.iter().any(|node| node.log().contains("waits for node 3")));
     assert!(has_level(&group, 12));
     until("the voter is removed", || group.at(1, &["nodes", "remove", "3"]).code == 0);
-    until("the group has the current level", || has_level(&group, FEATURE_LEVEL));
+    until("the level has risen", || has_level(&group, OLDEST_LEVEL));
 }
 
 /// Runs `serve --check` for the first node, with `hold_upgrade`.
