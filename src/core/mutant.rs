@@ -173,7 +173,7 @@ mod tests {
             }
             assert_eq!(row.name, name);
             let promise = row.promise.strip_prefix('P').and_then(|number| number.parse().ok());
-            assert!(promise.is_some_and(|number: u32| (1..=19).contains(&number)), "{name}: {}", row.promise);
+            assert!(promise.is_some_and(|number: u32| (1..=22).contains(&number)), "{name}: {}", row.promise);
             assert_eq!(Mutant::named(&name), Ok(row.mutant));
         }
     }

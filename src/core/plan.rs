@@ -18,6 +18,7 @@ pub mod drain;
 pub mod drill;
 pub mod durability;
 pub mod events;
+pub mod exposure;
 pub mod external_change;
 pub(crate) mod guard;
 pub mod live_primary;

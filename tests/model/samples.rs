@@ -221,6 +221,7 @@ pub fn policy() -> Policy {
         breaker_recoveries: 1_000,
         block_for_ms: 1_000_000_000,
         audit_keep: 100,
+        failover_without_semi_sync: true,
         ..Policy::default()
     }
 }

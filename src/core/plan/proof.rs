@@ -17,7 +17,7 @@ use crate::{
     migrate::OLDEST_LEVEL,
     mutant::{Mutant, is_injected},
     refusal::Refusal,
-    replicated::{Recovery, State, recovery::Waiver},
+    replicated::{Change, Recovery, State, recovery::Waiver},
     structure::{Cluster, Durability, Member, desired::SemiSyncGoal},
 };
 use quorate_model::{facts::ServerFacts, gtid::GtidSet};
@@ -80,25 +80,34 @@ pub fn undecided(state: &State) -> Vec<String> {
     losing_failover(state).map(|cluster| cluster.name().to_owned()).collect()
 }
 
+impl State {
+    /// Returns the change that raises the feature level, and lets the clusters of [`losing_failover`] keep theirs.
+    pub fn raise_level_keeping_failovers(&self, level: u32) -> Change {
+        let mut change = self.raise_level_to(level);
+        if let Change::RaiseLevel { asynchronous, .. } = &mut change {
+            asynchronous.extend(losing_failover(self).map(|cluster| cluster.id.clone()));
+        }
+        change
+    }
+}
+
 /// Returns why the record alone rules out the failover of a primary that is not fenced.
 pub fn refusal(state: &State, cluster: &Cluster) -> Option<Refusal> {
     let cause = match (&cluster.durability, cluster.desired.semi_sync) {
         (Durability::SemiSync { .. }, _) => return None,
         (_, SemiSyncGoal::On { .. }) if is_injected(Mutant::UnprotectedFailedOver) => return None,
-        (Durability::Unprotected { why }, SemiSyncGoal::On { .. }) => {
-            format!("the cluster is unprotected ({why})")
-        }
-        (Durability::Async, SemiSyncGoal::On { .. }) => "semi-sync is not in effect yet".to_owned(),
+        (_, SemiSyncGoal::On { .. }) => "the cluster is unprotected at the moment",
         _ if !needs_choice(state, cluster) || is_injected(Mutant::AsynchronousFailedOver) => return None,
-        (_, SemiSyncGoal::BestEffort { .. }) => "the cluster's semi-sync can time out".to_owned(),
-        (_, SemiSyncGoal::Unset | SemiSyncGoal::Off) => "the cluster has no semi-sync".to_owned(),
+        (_, SemiSyncGoal::BestEffort { .. }) => "the cluster's semi-sync can time out",
+        (_, SemiSyncGoal::Unset | SemiSyncGoal::Off) => "the cluster has no semi-sync",
     };
-    Some(unproven(&cause))
+    Some(unproven(cause))
 }
 
 /// Returns whether the primary's readings may rule out its failover, which is then better predicted than tried.
 pub fn is_in_doubt(state: &State, cluster: &Cluster, inputs: &DecisionInputs) -> bool {
-    state.exposure(cluster, &inputs.marks).is_some_and(|it| it.last == LastReading::Waiting)
+    state.recorded_exposure(cluster).is_some()
+        || state.exposure(cluster, &inputs.marks).is_some_and(|it| it.last == LastReading::Waiting)
 }
 
 fn unproven(cause: &str) -> Refusal {

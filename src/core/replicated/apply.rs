@@ -85,7 +85,7 @@ impl State {
         self.expire(&mut context);
         let subject = self.touch_subject(&command.change);
         let before = self.cluster_before(subject, &command.change);
-        let outcome = match self.apply_change(&mut context) {
+        let outcome = match self.check_level(&command.change).and_then(|()| self.apply_change(&mut context)) {
             Ok(done) => Outcome::Done { id: done.id.unwrap_or(index), acknowledged: done.acknowledged },
             Err(refusal) => Outcome::Refused(refusal),
         };

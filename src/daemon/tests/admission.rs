@@ -25,7 +25,12 @@ fn cluster_id(n: u32) -> ClusterId {
 fn leader_of_three(breaker_recoveries: u32) -> TestLeader {
     let leader = TestLeader::new();
     let commit = |change| assert!(matches!(leader.fakes.commit(change), Outcome::Done { .. }));
-    let policy = Box::new(Policy { recoveries_at_once: 1, breaker_recoveries, ..Policy::default() });
+    let policy = Box::new(Policy {
+        recoveries_at_once: 1,
+        breaker_recoveries,
+        failover_without_semi_sync: true,
+        ..Policy::default()
+    });
     commit(Change::SetPolicy { version: 1, policy });
     for (version, (n, priority)) in (2..).zip(CLUSTERS) {
         commit(Change::AdoptCluster {

@@ -119,7 +119,7 @@ async fn the_ask_first_hook_can_veto_and_a_timeout_follows_the_policy() {
         let mut fixture = Fixture::new();
         let first = serde_json::json!({"command": "may-i", "timeout_ms": 500, "unanswered": unanswered});
         let ask_first = Some(serde_json::from_value(first).unwrap());
-        let policy = Box::new(Policy { ask_first, ..Policy::default() });
+        let policy = Box::new(Policy { ask_first, failover_without_semi_sync: true, ..Policy::default() });
         let version = 1;
         let done = fixture.leader.fakes.commit(Change::SetPolicy { version, policy });
         assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
@@ -141,8 +141,11 @@ impl Fixture {
             {"command": "fence"},
             {"command": "detected", "kinds": ["detection"], "timeout_ms": 50},
         ]);
-        let policy =
-            Box::new(Policy { pre_hooks: serde_json::from_value(hooks).unwrap(), ..Policy::default() });
+        let policy = Box::new(Policy {
+            pre_hooks: serde_json::from_value(hooks).unwrap(),
+            failover_without_semi_sync: true,
+            ..Policy::default()
+        });
         fixture.leader.fakes.commit(Change::SetPolicy { version: 1, policy });
         *fixture.leader.fakes.hook_result.lock().unwrap() = hook_result;
         fixture

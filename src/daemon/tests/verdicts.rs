@@ -83,7 +83,12 @@ async fn a_voter_without_a_verdict_gets_one_round_to_contradict_soft_evidence() 
 #[tokio::test(start_paused = true)]
 async fn an_isolated_node_gets_the_time_to_fence_the_primary() {
     let leader = TestLeader::new();
-    let policy = Box::new(Policy { demote_isolated_ms: 1_000, silence_ms: 1_600, ..Policy::default() });
+    let policy = Box::new(Policy {
+        demote_isolated_ms: 1_000,
+        silence_ms: 1_600,
+        failover_without_semi_sync: true,
+        ..Policy::default()
+    });
     leader.fakes.commit(Change::SetPolicy { version: 1, policy });
     for (sequence, for_ms) in (1..).zip([1_600, 2_000, 2_400, 2_800, 3_200]) {
         assert!(for_ms > 2_800 || leader.fakes.active_recovery().is_none());

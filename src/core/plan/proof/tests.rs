@@ -1,12 +1,15 @@
+//! Tests of the proofs that a failover needs.
+
 use super::*;
 use crate::{
-    analysis::{exposure, observation::ProbeResult},
+    analysis::observation::ProbeResult,
     plan::{
+        exposure,
         preview::{self, PreviewRequest},
         readiness::fixture::{Fixture, NOW_MS},
         revoked,
     },
-    replicated::{Change, Command, RecoveryKind, state::FEATURE_LEVEL},
+    replicated::{Command, RecoveryKind, state::FEATURE_LEVEL},
     samples::{self, id},
     structure::desired::FOREVER_MS,
 };
@@ -112,7 +115,7 @@ fn the_key_does_not_cover_an_unprotected_cluster() {
     let mut fixture = asynchronous(SemiSyncGoal::On { acks: 1 });
     fixture.state.policy.failover_without_semi_sync = true;
     fixture.cluster_mut().durability = Durability::Unprotected { why: "too few".into() };
-    assert_refused(&fixture, "unprotected (too few)");
+    assert_refused(&fixture, "unprotected at the moment");
     assert!(!needs_choice(&fixture.state, fixture.cluster()));
 }
 

@@ -3,7 +3,6 @@
 use super::{Applied, Context};
 use crate::{
     migrate,
-    plan::proof,
     refusal::Refusal,
     replicated::{Change, EventKind, State},
 };
@@ -17,13 +16,15 @@ impl State {
         Change::RaiseLevel { level, defaults, asynchronous: Vec::new() }
     }
 
-    /// Returns the same change for an operator who wants the clusters without semi-sync to be failed over as before.
-    pub fn raise_level_keeping_failovers(&self, level: u32) -> Change {
-        let mut change = self.raise_level_to(level);
-        if let Change::RaiseLevel { asynchronous, .. } = &mut change {
-            asynchronous.extend(proof::losing_failover(self).map(|cluster| cluster.id.clone()));
+    /// Refuses a command of a later level than the group's, whose effect the stored format could not keep. The logs of
+    /// earlier releases were not checked.
+    pub(super) fn check_level(&self, change: &Change) -> Result<(), Refusal> {
+        let (needs, has) = (change.level(), self.feature_level);
+        if needs > has.max(migrate::OLDEST_LEVEL) {
+            Err(Refusal::FeatureLevel { needs, has })
+        } else {
+            Ok(())
         }
-        change
     }
 
     /// Raises the feature level, and gives each key of `defaults` its default if it is still 0. The clusters in

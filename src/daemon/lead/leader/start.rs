@@ -13,7 +13,8 @@ use quorate_core::{
     analysis::{Code, Finding, PrimaryEvidence, Repair, Verdict, observation::ProbeResult, rows},
     plan::{
         admission::Demand,
-        external_change, live_primary, proof,
+        external_change, live_primary,
+        proof::{self, PrimaryState},
         readiness::{Probes, promotion_refusal, would_strand_a_replica},
     },
     refusal::Refusal,
@@ -185,7 +186,11 @@ impl Leader {
     /// Returns why this node's probes show that the failover would make things worse, or would be refused again. The outer `None` means that
     /// this cannot be decided yet.
     fn refusal_from_probes(&mut self, cluster: &Cluster, code: Code) -> Option<Option<Refusal>> {
-        let probes = self.observer.latest(&cluster.id).map(readiness::probes);
+        let is_alive = code == Code::PrimaryCannotCommit;
+        let mut probes = self.observer.latest(&cluster.id).map(readiness::probes);
+        if let Some(probes) = probes.as_mut().filter(|_| !is_alive) {
+            probes.known.primary = PrimaryState::Unreachable;
+        }
         if let Some(promoted) = probes.as_ref().and_then(|probes| promoted_by_hand(cluster, probes))
             && self.context.read(|state| state.policy_of(&cluster.id).on_writable_replica)
                 != OnWritableReplica::Tell
@@ -195,7 +200,6 @@ impl Leader {
                  {promoted}`; otherwise make it read-only"
             ))));
         }
-        let is_alive = code == Code::PrimaryCannotCommit;
         let is_repetition = self.was_just_refused(cluster);
         let is_futile = |probes: &Probes| {
             self.context.read(|state| {

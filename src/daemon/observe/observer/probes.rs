@@ -12,10 +12,10 @@ use super::{
     watch,
 };
 use quorate_core::{
-    analysis::exposure,
     analysis::observation::{Observation, ProbeResult},
     mutant::{Mutant, is_injected},
     plan::events,
+    plan::exposure,
     reconcile::{affects_rules, probe_affects_rules},
     structure::Cluster,
 };
