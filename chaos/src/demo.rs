@@ -49,6 +49,7 @@ impl Demo {
         // The demo has the recommended setup, whereas `up` has what its options say.
         if database_hosts.is_some() {
             shape.enable_semi_sync();
+            shape.add_option_per_server("`quorate init` sets it", |_| "--binlog-format=ROW".into());
             reseed::add_server_options(self.flavor, &mut shape);
         }
         let setup = Setup {

@@ -3,6 +3,7 @@
 
 use super::{
     Scenario, desired_state::turn_semi_sync_on, harmless_partitions::wait_for_write, primary_faults,
+    settle::wait_until_settled,
 };
 use crate::{
     client::Workload,
@@ -42,7 +43,8 @@ pub const ALL: &[Scenario] = &[
          writes again after its restart",
         |env| Box::pin(restart_while_commits_wait(env)),
     )
-    .with_outcomes(&[Outcome::Nothing])
+    // Verdicts from just before the primary's return can still start a failover, which must then be cancelled.
+    .with_outcomes(&[Outcome::Nothing, Outcome::Cancelled])
     .losing_nothing()
     .with_topology(|shape| shape.replicas = 2)
     .in_namespaces(),
@@ -144,5 +146,5 @@ async fn restart_while_commits_wait(env: &mut TestEnv<'_>) -> Result<()> {
     primary.boot(env.run_dir).await?;
     wait_for_write(env).await?;
     env.log_action(format!("writes are back {} ms after the start", returned.elapsed().as_millis()));
-    Ok(())
+    wait_until_settled(env).await
 }
