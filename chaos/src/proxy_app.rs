@@ -7,7 +7,7 @@ use crate::{
     net::Net,
     process::{Proc, ProcessSpec},
     server::options::Tls,
-    sql::{Account, Db},
+    sql::{Account, Db, PROXY},
     template,
     test_env::{TestEnv, millis},
     wait,
@@ -101,6 +101,11 @@ impl Proxy {
         if primary.flavor() == Flavor::Mysql { primary.admin(&[&grant]).await } else { Ok(()) }
     }
 
+    /// Returns the file with the password of the proxies' own account.
+    pub fn password_file(env: &TestEnv<'_>) -> PathBuf {
+        run_file(env, "proxy.password")
+    }
+
     fn start_with(env: &TestEnv<'_>, name: &str, options: &str) -> Result<Proxy> {
         Self::start_for(env, name, &format!("{}{options}", env.topology.server(1).address()))
     }
@@ -115,11 +120,15 @@ impl Proxy {
         let http = format!("127.0.0.1:{http_port}");
         args.extend(["proxy", "--listen", &listen, "--http", &http].map(Into::into));
         let log = run_file(env, &format!("{name}.log"));
+        let password_file = Self::password_file(env);
+        if !password_file.exists() {
+            std::fs::write(&password_file, PROXY.password)?;
+        }
         let spec = ProcessSpec {
             name: name.into(),
             program,
             args,
-            env: Vec::new(),
+            env: vec![("QUORATE_PROXY_PASSWORD_FILE".into(), password_file.display().to_string())],
             log: log.clone(),
             namespace: None,
         };
@@ -148,6 +157,13 @@ impl Proxy {
             }
         }
         Ok(counts)
+    }
+
+    /// Returns the value of a metric without labels.
+    pub async fn metric(&self, name: &str) -> Result<f64> {
+        let metrics = self.get("/metrics").await?;
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(value.with_context(|| format!("the proxy has no metric {name}"))?.parse()?)
     }
 
     /// Returns the whole HTTP response, if its status is 200.

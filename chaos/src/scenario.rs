@@ -43,6 +43,7 @@ mod proxy_differential;
 mod proxy_drivers;
 mod proxy_idle;
 mod proxy_sessions;
+mod proxy_verification;
 mod races;
 mod random_fault;
 mod readiness;
@@ -114,6 +115,7 @@ const MODULES: &[&[Scenario]] = &[
     proxy_sessions::ALL,
     proxy_differential::ALL,
     proxy_idle::ALL,
+    proxy_verification::ALL,
     haproxy::ALL,
     sinks::ALL,
     imported::ALL,

@@ -21,6 +21,8 @@ pub const ROOT: Account = Account { user: "root", password: "rig-root-4711" };
 pub const QUORATE: Account = Account { user: "quorate", password: "canary-servers-2e7c91" };
 /// The replication account.
 pub const REPL: Account = Account { user: "repl", password: "canary-replication-b804d3" };
+/// The account with which `quorate proxy` verifies commits.
+pub const PROXY: Account = Account { user: "quorate_proxy", password: "canary-proxy-5c21e7" };
 /// An ordinary application.
 pub const APP: Account = Account { user: "app", password: "app-writes-1138" };
 

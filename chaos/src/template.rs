@@ -8,7 +8,7 @@ use crate::{
     process::{Proc, ProcessSpec},
     run_dir::RunDir,
     server::options,
-    sql::{APP, Address, Db, QUORATE, REPL, ROOT},
+    sql::{APP, Address, Db, PROXY, QUORATE, REPL, ROOT},
     wait,
 };
 use anyhow::{Context, Result, bail};
@@ -22,7 +22,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// Version of the template's contents. Increase it when they change.
-const TEMPLATE_VERSION: u32 = 2;
+const TEMPLATE_VERSION: u32 = 3;
 /// The documented grants on MySQL 5.7.
 const GRANTS_5_7: &str = include_str!("../grants/mysql57.sql");
 
@@ -158,7 +158,7 @@ fn mariadb_system_tables(install: &Install) -> Result<Vec<Vec<u8>>> {
 
 fn statements(install: &Install) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
-    for account in [QUORATE, REPL, APP] {
+    for account in [QUORATE, REPL, APP, PROXY] {
         all.push(format!("CREATE USER '{}'@'%' IDENTIFIED BY '{}'", account.user, account.password));
     }
     all.extend(split_statements(grants_file(install)));

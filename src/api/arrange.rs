@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use tonic::{Request, Response, Status, codegen::BoxStream};
+use tonic::{Code, Request, Response, Status, codegen::BoxStream};
 
 use super::{
     convert::arrange::{operation, planned},
@@ -16,7 +16,7 @@ use super::{
     readiness,
     retirement::retire_replica,
     set_primary::set_primary,
-    status::{bad_field, check_free_text, refused},
+    status::{bad_field, check_free_text, refused, status},
 };
 use quorate_core::{
     analysis::Severity,
@@ -82,6 +82,9 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
     }
     let requested = input.wish.ok_or_else(|| bad_field("wish", "is required"))?;
     let (cluster, request) = dispatcher.read_state(|state| NameResolver::new(state).resolve(requested))?;
+    if let Resolved::SemiSync(1..) | Resolved::SemiSyncAcrossDatacenters(_) = request {
+        check_proxies(&dispatcher, &cluster)?;
+    }
     let reading = read_servers(&dispatcher, &cluster).await?;
     let _planning = dispatcher.requests.planning.lock().await;
     let (start, mut notes) = dispatcher
@@ -107,6 +110,18 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
             })
         }
     }
+}
+
+/// Refuses to switch semi-sync on if a connected proxy would then refuse its clients.
+fn check_proxies(dispatcher: &Dispatcher, id: &ClusterId) -> Result<(), Status> {
+    let faults = dispatcher.backend.proxy_faults();
+    let fault = dispatcher.read_state(|state| {
+        let cluster = state.clusters.get(id)?;
+        faults.iter().find(|fault| fault.concerns(cluster) && fault.is_on_primary(cluster))
+    });
+    let Some(fault) = fault else { return Ok(()) };
+    let text = format!("{}. With semi-sync, it would refuse its clients. {}", fault.text(), fault.fix());
+    Err(status(Code::FailedPrecondition, "PROXY_CANNOT_VERIFY", text, Vec::new(), None))
 }
 
 /// Reads the servers of a cluster. A running automatic repair is waited for briefly, so that it does not

@@ -26,6 +26,7 @@ use quorate_core::{
         observation::{Observation, ProbeResult},
     },
     plan::{
+        proxies::ProxyFault,
         readiness::{Probes, Readiness, assessment::Writes},
         reseed::Readings,
     },
@@ -398,8 +399,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns a sentence for each replica that receives nothing, or on which a lock blocks writes.
     async fn unready_replicas(&self, cluster: &ClusterId) -> Result<Vec<String>, Failure>;
 
-    /// Registers a proxy of these clusters until the stream is dropped.
-    fn watch_holds(&self, clusters: Vec<String>) -> BoxStream<'static, pb::Hold>;
+    /// Registers a proxy of these clusters, and its faults, until the stream is dropped.
+    fn watch_holds(&self, clusters: Vec<String>, faults: Vec<ProxyFault>) -> BoxStream<'static, pb::Hold>;
+
+    /// Returns the faults that the proxies of all nodes report.
+    fn proxy_faults(&self) -> Vec<ProxyFault>;
 
     /// Records that a proxy holds its clients.
     fn confirm_hold(&self, ticket: u64);

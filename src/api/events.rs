@@ -16,6 +16,7 @@ use super::{
     forward::service,
     status::{bad_field, status},
 };
+use quorate_core::plan::proxies::ProxyFault;
 use quorate_core::replicated::{AuditEntry, EventKind, State};
 use quorate_core::replicated::{
     SYSTEM_USER,
@@ -37,6 +38,7 @@ const KINDS_MAX: usize = 64;
 const KIND_MAX: usize = 64;
 /// The maximum total size of the cluster names that one proxy may register.
 const HOLD_NAMES_BYTES_MAX: usize = 64 << 10;
+const FAULT_TEXT_MAX: usize = 300;
 
 pub struct Events {
     pub dispatcher: Dispatcher,
@@ -80,7 +82,13 @@ service!(Events: events_server::Events, EventsClient<crate::backend::LeaderChann
         if input.encoded_len() > HOLD_NAMES_BYTES_MAX {
             return Err(bad_field("clusters", format!("at most {HOLD_NAMES_BYTES_MAX} bytes")));
         }
-        Ok(Response::new(self.dispatcher.backend.watch_holds(input.clusters).map(Ok).boxed()))
+        let faults = input.faults.into_iter().map(|fault| ProxyFault {
+            proxy: sanitize_text(&fault.proxy, FAULT_TEXT_MAX),
+            cluster: fault.cluster,
+            server: fault.server.parse().ok(),
+            why: sanitize_text(&fault.why, FAULT_TEXT_MAX),
+        });
+        Ok(Response::new(self.dispatcher.backend.watch_holds(input.clusters, faults.collect()).map(Ok).boxed()))
     }
 );
 

@@ -29,6 +29,7 @@ use quorate_core::{
     analysis::Code,
     plan::{
         declared_primary::LastSeen,
+        proxies::ProxyFault,
         readiness::{Probes, Readiness, assessment::Writes},
         reseed::Readings,
     },
@@ -105,8 +106,12 @@ impl Backend for NodeClient {
         self.node.leader()
     }
 
-    fn watch_holds(&self, clusters: Vec<String>) -> BoxStream<'static, pb::Hold> {
-        self.node.watch_holds(clusters)
+    fn watch_holds(&self, clusters: Vec<String>, faults: Vec<ProxyFault>) -> BoxStream<'static, pb::Hold> {
+        self.node.watch_holds(clusters, faults)
+    }
+
+    fn proxy_faults(&self) -> Vec<ProxyFault> {
+        self.node.proxy_faults()
     }
 
     fn confirm_hold(&self, ticket: u64) {

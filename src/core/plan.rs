@@ -30,6 +30,7 @@ pub mod outside_channel;
 pub mod placement;
 pub mod preview;
 pub mod proof;
+pub mod proxies;
 pub mod readiness;
 pub mod rejoin;
 pub mod repair;

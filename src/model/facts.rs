@@ -152,6 +152,10 @@ impl Channel {
     }
 }
 
+/// A semi-sync timeout of at least this length never expires in practice. MySQL's maximum is 4294967295 ms
+/// (about 50 days).
+pub const SEMI_SYNC_FOREVER_MS: u64 = 4_000_000_000;
+
 /// Semi-sync settings and status for both roles. A field is `None` if the plug-in is not loaded or the value
 /// was not read.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -36,7 +36,7 @@ use super::{
         settings::{Sessions, Settings},
     },
     socket_activation,
-    spec::{ListenAddress, ListenerSpec},
+    spec::{ListenAddress, ListenerSpec, Verify},
     state::ProxyState,
     workers::Workers,
 };
@@ -116,6 +116,7 @@ impl ListenerSet {
         {
             remove_file(&removed.spec.address);
         }
+        self.state.set_verified(self.open.iter().map(|bound| &bound.spec));
         Ok(())
     }
 
@@ -129,7 +130,8 @@ impl ListenerSet {
         let sessions = settings.map(|settings| {
             Arc::new(Sessions::new(settings, self.ids.entry(spec.cluster.clone()).or_default().clone()))
         });
-        let listener = Arc::new(Listener::new(spec.clone(), self.shared.clone(), sessions.clone()));
+        let gates = (spec.verify != Verify::Off).then(|| self.state.gates_for(&spec));
+        let listener = Arc::new(Listener::new(spec.clone(), self.shared.clone(), sessions.clone(), gates));
         self.state.register(&listener);
         let accept_task = tokio::spawn(accept(socket.clone(), listener, self.workers.clone()));
         BoundListener { spec, sessions, socket, accept_task }

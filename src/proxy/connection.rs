@@ -40,6 +40,8 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a connection to the candidate is kept ready. A server closes it after `connect_timeout`, which is
 /// at least 2 s.
 const STANDBY_MAX: Duration = Duration::from_millis(1_500);
+/// How long one attempt waits for the proxy's own session on the primary.
+const ADMISSION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A client's connection.
 pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
@@ -108,8 +110,8 @@ pub(crate) async fn serve_client<C: ClientStream + 'static>(
             if let Some(sessions) = listener.sessions.clone() {
                 return Box::pin(session::serve(client, routed, listener, sessions, permit)).await;
             }
-            let Routed { mut server, guard, registration, .. } = routed;
-            let forwarding = forward(&mut client, &mut server, &guard.traffic);
+            let Routed { address, mut server, guard, registration } = routed;
+            let forwarding = forward(&mut client, &mut server, &guard.traffic, listener.checkpoint(&address));
             if matches!(Abortable::new(forwarding, registration).await, Err(_) | Ok(Ok(End::Drained))) {
                 listener.counts.ended.fetch_add(1, Relaxed);
             }
@@ -201,7 +203,10 @@ async fn find_server(
             let dialled = tokio::select! {
                 biased;
                 () = wait_until_unrouted(&mut route, &server) => continue,
-                dialled = wait_for_greeting(listener, &server, dial(&server)) => dialled,
+                dialled = async {
+                    admit(listener, &server).await?;
+                    wait_for_greeting(listener, &server, dial(&server)).await
+                } => dialled,
             };
             match dialled {
                 Ok(stream) => {
@@ -221,7 +226,10 @@ async fn find_server(
         let candidate = route.borrow().candidate.clone();
         if let Some(candidate) = candidate.filter(|candidate| last_candidate.as_ref() != Some(candidate)) {
             last_candidate = Some(candidate.clone());
-            let stream = stand_by(&mut route, &candidate, dial(&candidate)).await;
+            let mut stream = stand_by(&mut route, &candidate, dial(&candidate)).await;
+            if stream.is_some() && admit(listener, &candidate).await.is_err() {
+                drop(stream.take().map(|stream| tokio::spawn(handshake::finish(stream))));
+            }
             match stream.and_then(|stream| register(listener, candidate, stream)) {
                 Some(routed) => return routed,
                 None => continue,
@@ -231,6 +239,15 @@ async fn find_server(
             _ = route.changed() => backoff = RETRY_INTERVAL,
             () = sleep(backoff) => backoff = (backoff * 2).min(RETRY_INTERVAL_MAX),
         }
+    }
+}
+
+/// Fails unless the server's answers could be verified. Waiting clients thus leave a free connection to the proxy.
+async fn admit(listener: &Listener, server: &Address) -> io::Result<()> {
+    let _ = timeout(ADMISSION_TIMEOUT, listener.admit(server)).await;
+    match listener.gate(server).and_then(|gate| gate.obstacle()) {
+        Some(why) => Err(io::Error::other(format!("cannot verify commits: {why}"))),
+        None => Ok(()),
     }
 }
 

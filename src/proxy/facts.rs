@@ -7,6 +7,26 @@ use std::collections::BTreeSet;
 
 use quorate_model::address::Address;
 
+/// Whether the nodes rely on the proxy to verify the commits of a primary.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Duty {
+    /// No node has described this primary yet. Its commits are verified.
+    #[default]
+    Unknown,
+    Required,
+    /// The primary is unprotected for the moment, and the nodes may switch semi-sync on at any time.
+    Suspended,
+    /// The cluster is asynchronous, or its semi-sync can time out.
+    NotNeeded,
+}
+
+impl Duty {
+    /// Returns whether the nodes expect commits that no replica has acknowledged.
+    pub fn is_exemption(self) -> bool {
+        matches!(self, Self::Suspended | Self::NotNeeded)
+    }
+}
+
 /// A cluster's state as reported by one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSnapshot {
@@ -18,6 +38,7 @@ pub struct ClusterSnapshot {
     pub epoch: u64,
     /// `None` if the cluster has no primary or more than one.
     pub primary: Option<Address>,
+    pub duty: Duty,
     /// No recovery or switchover is running.
     pub idle: bool,
     /// The node can reach the primary. Otherwise the replication state and lag that it reports for the
@@ -87,6 +108,8 @@ pub struct ClusterView {
     pub epoch: u64,
     /// The last known primary.
     pub primary: Option<Address>,
+    /// The duty towards that primary in this epoch.
+    pub duty: Duty,
     /// All members other than the primary.
     pub replicas: Vec<Replica>,
     /// The log index of the newest snapshot or promotion.
@@ -162,6 +185,7 @@ impl ClusterView {
             cluster,
             epoch,
             mut primary,
+            duty,
             idle,
             reaches_primary: hears_primary,
             mut replicas,
@@ -176,7 +200,7 @@ impl ClusterView {
         if !hears_primary {
             replicas.iter_mut().for_each(|replica| replica.keep_replication_state(&self.replicas));
         }
-        *self = Self { cluster, epoch, primary, replicas, index, ..std::mem::take(self) };
+        *self = Self { cluster, epoch, primary, duty, replicas, index, ..std::mem::take(self) };
         true
     }
 
@@ -203,7 +227,7 @@ impl ClusterView {
                     self.index = index;
                     self.epoch += 1;
                     self.replicas.retain(|replica| replica.address != primary);
-                    self.primary = Some(primary);
+                    (self.primary, self.duty) = (Some(primary), Duty::Unknown);
                 }
             }
         }
@@ -267,6 +291,15 @@ mod tests {
         view.apply_event(13, PrimaryEvent::Promoted(db(2)));
         assert!(!view.is_promoting());
         assert_eq!(view.epoch, 2);
+    }
+
+    #[test]
+    fn an_exemption_does_not_pass_to_the_next_primary() {
+        let mut view = view_with(Vec::new());
+        view.apply_snapshot(ClusterSnapshot { duty: Duty::NotNeeded, ..snapshot(11, 1, 1) }, None);
+        view.apply_event(13, PrimaryEvent::Promoted(db(2)));
+        view.apply_snapshot(ClusterSnapshot { duty: Duty::NotNeeded, ..snapshot(12, 1, 1) }, None);
+        assert_eq!(view.duty, Duty::Unknown);
     }
 
     #[test]

@@ -24,8 +24,8 @@ impl FileBudget {
         let limit = limit.unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
         let open = fs::read_dir("/proc/self/fd").map_or(RESERVE, Iterator::count);
         // A listener also holds the client that waits for a permit, and a reload connects to each node a
-        // second time.
-        let reserved = open + RESERVE + limit / 100 + 2 * (listeners + nodes);
+        // second time. The verification of commits has a session on the primary, and tries a login on other servers.
+        let reserved = open + RESERVE + limit / 100 + 4 * listeners + 2 * nodes;
         let clients = (limit.saturating_sub(reserved) / 2).max(1);
         tracing::info!(limit, clients, "maximum number of clients, derived from the limit of open files");
         Self(Arc::new(Semaphore::new(clients)))

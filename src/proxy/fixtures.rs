@@ -1,6 +1,6 @@
 //! Cluster states for the unit tests of `facts` and `route`.
 
-use super::facts::{ClusterSnapshot, ClusterView, Replica};
+use super::facts::{ClusterSnapshot, ClusterView, Duty, Replica};
 use quorate_model::address::Address;
 
 pub fn db(port: u16) -> Address {
@@ -28,6 +28,7 @@ pub fn snapshot(index: u64, epoch: u64, primary_port: u16) -> ClusterSnapshot {
         cluster: "c".to_owned(),
         epoch,
         primary: Some(db(primary_port)),
+        duty: Duty::Required,
         idle: true,
         reaches_primary: true,
         replicas: Vec::new(),

@@ -2,7 +2,7 @@
 //!
 //! All connections of a thread share one buffer. Data is written as soon as it is read, and only what the
 //! receiver cannot take yet is copied aside. An idle connection therefore costs only its two sockets, and the
-//! buffer stays in the CPU cache.
+//! buffer stays in the CPU cache. An answer that waits for its verification is copied aside too.
 
 use std::{
     cell::RefCell,
@@ -16,10 +16,14 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::connection_table::Traffic;
+use super::{connection_table::Traffic, verify::Checkpoint};
 
 /// The maximum size of one read.
 const BUFFER_SIZE: usize = 64 << 10;
+/// How much of a long result is collected for one verification.
+const HELD_MAX: usize = 512 << 10;
+/// A connection keeps a buffer of up to this size for its next answer.
+const KEPT_MAX: usize = 1 << 10;
 /// The time within which a server starts to run a request. Setting `read_only` waits for statements that are
 /// running.
 pub(crate) const REQUEST_STARTS_WITHIN: Duration = Duration::from_millis(100);
@@ -58,7 +62,12 @@ pub enum End {
 /// A draining connection forwards no new request, and ends once the last request is answered. It is not just
 /// paused, because the locks of its open transaction could block another client's statement, for which the
 /// fence would then wait.
-pub async fn forward<C, S>(client: &mut C, server: &mut S, traffic: &Traffic) -> io::Result<End>
+pub async fn forward<C, S>(
+    client: &mut C,
+    server: &mut S,
+    traffic: &Traffic,
+    mut checkpoint: Checkpoint,
+) -> io::Result<End>
 where
     C: AsyncRead + AsyncWrite + Unpin,
     S: AsyncRead + AsyncWrite + Unpin,
@@ -73,9 +82,9 @@ where
         let upstream = if draining || is_unfit {
             up.poll_pending(context, server)
         } else {
-            up.poll(context, client, server)
+            up.poll_requests(context, client, server, &mut checkpoint)
         };
-        let downstream = down.poll(context, server, client);
+        let downstream = down.poll_answers(context, server, client, &mut checkpoint);
         traffic.up.store(up.bytes, Relaxed);
         traffic.down.store(down.bytes, Relaxed);
         if down.bytes > down_before {
@@ -99,10 +108,11 @@ where
             let is_answered = unanswered_since.is_none() && down.pending.is_empty();
             // Some requests have no response, such as closing a prepared statement. A further request from
             // the client shows that the last one is complete.
-            if is_answered || !up.ended && has_input(context, client) {
+            let is_held = checkpoint.poll(context).is_pending();
+            if is_answered || !is_held && !up.ended && has_input(context, client) {
                 return Poll::Ready(Ok(End::Drained));
             }
-            if unanswered_since.is_none_or(|since| since.elapsed() >= REQUEST_STARTS_WITHIN) {
+            if !is_held && unanswered_since.is_none_or(|since| since.elapsed() >= REQUEST_STARTS_WITHIN) {
                 traffic.drain.set_quiet();
             }
         }
@@ -117,23 +127,67 @@ fn has_input(context: &mut Context<'_>, client: &mut (impl AsyncRead + Unpin)) -
 }
 
 impl Flow {
-    /// Copies data until the sender closes, then shuts down the receiver's side unless nothing was ever sent.
-    fn poll(
+    /// Copies a client's data until it closes.
+    fn poll_requests(
         &mut self,
         context: &mut Context<'_>,
         from: &mut (impl AsyncRead + Unpin),
         to: &mut (impl AsyncWrite + Unpin),
+        checkpoint: &mut Checkpoint,
     ) -> Poll<io::Result<()>> {
         loop {
             ready!(self.poll_pending(context, to))?;
-            if self.ended && self.bytes == 0 {
-                return Poll::Ready(Ok(()));
-            }
             if self.ended {
-                return Pin::new(to).poll_shutdown(context);
+                return self.poll_end(context, to);
             }
-            ready!(BUFFER_OF_THREAD.with_borrow_mut(|buffer| self.poll_copy(context, buffer, from, to)))?;
+            ready!(BUFFER_OF_THREAD.with_borrow_mut(|buffer| {
+                let bytes = ready!(self.poll_read(context, buffer, from))?;
+                checkpoint.on_request();
+                self.poll_write(context, bytes, to)
+            }))?;
         }
+    }
+
+    /// Copies a server's data until it closes. Each part is sent once the checkpoint has cleared it.
+    fn poll_answers(
+        &mut self,
+        context: &mut Context<'_>,
+        from: &mut (impl AsyncRead + Unpin),
+        to: &mut (impl AsyncWrite + Unpin),
+        checkpoint: &mut Checkpoint,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            ready!(checkpoint.poll(context)).map_err(io::Error::other)?;
+            ready!(self.poll_pending(context, to))?;
+            if self.ended {
+                return self.poll_end(context, to);
+            }
+            ready!(BUFFER_OF_THREAD.with_borrow_mut(|buffer| {
+                let bytes = ready!(self.poll_read(context, buffer, from))?;
+                if bytes.is_empty() || checkpoint.on_answer() {
+                    return self.poll_write(context, bytes, to);
+                }
+                self.pending.extend_from_slice(bytes);
+                if bytes.len() == BUFFER_SIZE {
+                    while self.pending.len() < HELD_MAX
+                        && let Poll::Ready(Ok(more @ [_, ..])) = self.poll_read(context, buffer, from)
+                    {
+                        self.pending.extend_from_slice(more);
+                    }
+                    checkpoint.on_answer();
+                }
+                Poll::Ready(Ok(()))
+            }))?;
+        }
+    }
+
+    /// Shuts down the receiver's side, unless nothing was ever sent.
+    fn poll_end(
+        &self,
+        context: &mut Context<'_>,
+        to: &mut (impl AsyncWrite + Unpin),
+    ) -> Poll<io::Result<()>> {
+        if self.bytes == 0 { Poll::Ready(Ok(())) } else { Pin::new(to).poll_shutdown(context) }
     }
 
     fn poll_pending(
@@ -144,23 +198,35 @@ impl Flow {
         while self.written < self.pending.len() {
             self.written += ready!(write(context, to, &self.pending[self.written..]))?;
         }
-        (self.pending, self.written) = (Vec::new(), 0);
+        self.written = 0;
+        self.pending.clear();
+        if self.pending.capacity() > KEPT_MAX {
+            self.pending = Vec::new();
+        }
         Poll::Ready(Ok(()))
     }
 
-    /// Reads once and writes the data, keeping whatever the receiver cannot take yet.
-    fn poll_copy(
+    fn poll_read<'a>(
         &mut self,
         context: &mut Context<'_>,
-        buffer: &mut [u8],
+        buffer: &'a mut [u8],
         from: &mut (impl AsyncRead + Unpin),
-        to: &mut (impl AsyncWrite + Unpin),
-    ) -> Poll<io::Result<()>> {
+    ) -> Poll<io::Result<&'a [u8]>> {
         let mut read = ReadBuf::new(buffer);
         ready!(Pin::new(from).poll_read(context, &mut read))?;
-        let mut rest = read.filled();
-        self.ended = rest.is_empty();
-        self.bytes += rest.len() as u64;
+        let length = read.filled().len();
+        self.ended = length == 0;
+        self.bytes += length as u64;
+        Poll::Ready(Ok(&buffer[..length]))
+    }
+
+    /// Writes the data, and keeps whatever the receiver cannot take yet.
+    fn poll_write(
+        &mut self,
+        context: &mut Context<'_>,
+        mut rest: &[u8],
+        to: &mut (impl AsyncWrite + Unpin),
+    ) -> Poll<io::Result<()>> {
         while !rest.is_empty() {
             match write(context, to, rest) {
                 Poll::Ready(written) => rest = &rest[written?..],
@@ -206,7 +272,8 @@ mod tests {
             }
             client.write_all(b"2").await.unwrap();
         };
-        let (end, ()) = tokio::join!(forward(&mut client_side, &mut server_side, &traffic), talk);
+        let (end, ()) =
+            tokio::join!(forward(&mut client_side, &mut server_side, &traffic, Checkpoint::default()), talk);
         assert!(matches!(end, Ok(End::Drained)));
         assert_eq!(traffic.read(), (1, 2));
     }
@@ -219,7 +286,7 @@ mod tests {
         let request: Vec<u8> = (0..300_000u32).map(|n| (n % 251) as u8).collect();
         let response: Vec<u8> = request.iter().rev().copied().collect();
         let traffic = Traffic::default();
-        let forwarding = forward(&mut client_side, &mut server_side, &traffic);
+        let forwarding = forward(&mut client_side, &mut server_side, &traffic, Checkpoint::default());
         let (request_copy, response_copy) = (request.clone(), response.clone());
         let run_client = async {
             let (mut read, mut write) = tokio::io::split(&mut client);

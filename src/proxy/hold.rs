@@ -1,7 +1,7 @@
 //! Holds the clients of a primary before a switchover makes it read-only, and confirms that to the node that
 //! asked.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
@@ -23,17 +23,19 @@ const ABANDON_AFTER: Duration = Duration::from_secs(10);
 /// Serves a node's requests to hold clients. Never returns.
 pub async fn serve(node: &Node, state: &Arc<ProxyState>) {
     loop {
-        if let Err(status) = subscribe(node, state).await {
-            tracing::debug!(node = node.name, "the stream of holds ended: {}", status.message());
-            sleep(RETRY_INTERVAL).await;
-        }
+        let Err(status) = subscribe(node, state).await;
+        tracing::debug!(node = node.name, "the stream of holds ended: {}", status.message());
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Serves requests until the subscription must be renewed, because the id of a cluster has become known.
-async fn subscribe(node: &Node, state: &Arc<ProxyState>) -> Result<(), Status> {
-    let clusters = state.primary_names_and_ids();
-    let mut holds = node.watch_holds(clusters.clone()).await?;
+/// Serves requests. The subscription is renewed when the id of a cluster becomes known, or the faults that it reports
+/// change.
+async fn subscribe(node: &Node, state: &Arc<ProxyState>) -> Result<Infallible, Status> {
+    let current =
+        || pb::WatchHoldsRequest { clusters: state.primary_names_and_ids(), faults: state.faults() };
+    let mut request = current();
+    let mut holds = node.watch_holds(request.clone()).await?;
     loop {
         tokio::select! {
             biased;
@@ -45,8 +47,10 @@ async fn subscribe(node: &Node, state: &Arc<ProxyState>) -> Result<(), Status> {
                 tokio::spawn(confirm(hold, node.clone(), state.clone()));
             }
             () = sleep(RETRY_INTERVAL) => {
-                if state.primary_names_and_ids() != clusters {
-                    return Ok(());
+                if current() != request {
+                    // The old subscription ends only now, so that the node never loses sight of a fault.
+                    request = current();
+                    holds = node.watch_holds(request.clone()).await?;
                 }
             }
         }

@@ -33,12 +33,18 @@ pub async fn serve(address: &Address, state: Arc<ProxyState>) -> anyhow::Result<
     }))
 }
 
-/// Reports ready if every listener currently has a server to route to.
+/// Reports ready if every listener currently has a server to route to, on which the proxy's account does not fail.
 async fn ready(State(state): State<Arc<ProxyState>>) -> (StatusCode, String) {
-    let unavailable =
-        state.listeners().into_iter().filter(|listener| listener.route().borrow().groups.is_empty());
-    let unavailable: Vec<String> =
-        unavailable.map(|listener| format!("{} has no server available\n", listener.spec.address)).collect();
+    let problem = |listener: Arc<Listener>| {
+        let (at, first) =
+            (&listener.spec.address, listener.route().borrow().groups.concat().into_iter().next());
+        let Some(server) = first else { return Some(format!("{at} has no server available\n")) };
+        // While a primary is merely down, the proxy must go on taking clients, to hold them for the next one.
+        let gate = listener.gate(&server).filter(|_| state.is_verified(&listener.spec.cluster))?;
+        let why = gate.obstacle().filter(|why| why.is_about_account)?;
+        Some(format!("{at} cannot verify commits on {server}: {why}\n"))
+    };
+    let unavailable: Vec<String> = state.listeners().into_iter().filter_map(problem).collect();
     match unavailable.is_empty() {
         true => (StatusCode::OK, "ready\n".to_owned()),
         false => (StatusCode::SERVICE_UNAVAILABLE, unavailable.concat()),
@@ -56,6 +62,7 @@ struct Totals {
     routed: u64,
     refused: u64,
     ended: u64,
+    unverified: u64,
     received: u64,
     sent: u64,
     waiting: usize,
@@ -70,6 +77,7 @@ impl Totals {
         self.routed += listener.counts.routed.load(Relaxed);
         self.refused += listener.counts.refused.load(Relaxed);
         self.ended += listener.counts.ended.load(Relaxed);
+        self.unverified += listener.counts.unverified.load(Relaxed);
         let (received, sent) = listener.connections.total_bytes();
         self.received += received;
         self.sent += sent;
@@ -105,6 +113,9 @@ fn scrape(state: &ProxyState) -> Scrape {
         counter("quorate_proxy_refused_connections_total", help, totals.refused);
         let help = "Connections closed because their server was replaced or is dead.";
         counter("quorate_proxy_ended_connections_total", help, totals.ended);
+        let help =
+            "Connections closed because an answer may have confirmed a commit that no replica acknowledged.";
+        counter("quorate_proxy_unverified_connections_total", help, totals.unverified);
         counter("quorate_proxy_received_bytes_total", "Bytes from clients.", totals.received);
         counter("quorate_proxy_sent_bytes_total", "Bytes to clients.", totals.sent);
         if let Some(moved) = totals.moved {
@@ -138,6 +149,19 @@ fn scrape(state: &ProxyState) -> Scrape {
             &[("certificate", &certificate)],
             unix_seconds(expiry),
         );
+    }
+    let help = "Readings of a primary's semi-sync counters.";
+    scrape.counter("quorate_proxy_readings_total", help, &[], state.verifier.readings.load(Relaxed));
+    for (cluster, gates) in state.gates() {
+        let (labels, all) = ([("cluster", cluster.as_str())], gates.all());
+        let help = "Whether the primary's answers are verified; 0 while the nodes have it on record as not protected.";
+        let is_verifying = u8::from(all.iter().any(|gate| gate.is_verifying()));
+        scrape.gauge("quorate_proxy_verifying", help, &labels, is_verifying.into());
+        let help = "Answers that wait for their verification.";
+        let held: usize = all.iter().map(|gate| gate.held_answers()).sum();
+        scrape.gauge("quorate_proxy_held_answers", help, &labels, held as f64);
+        let help = "Servers that deny the proxy's account, or 1 if it has none.";
+        scrape.gauge("quorate_proxy_account_faults", help, &labels, gates.faults().len() as f64);
     }
     for (cluster, epoch) in state.epochs() {
         let help = "Primary epoch of the cluster; increases with each change of primary.";

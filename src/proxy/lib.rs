@@ -4,7 +4,8 @@
 //! so it keeps routing to the last known primary when all nodes are down. A connection is routed once
 //! (`connection`), and its bytes are then forwarded unchanged (`forward`). The proxy closes a connection only
 //! when its server is replaced, taken out of service or dead. A listener with the option `move-sessions` follows
-//! the MySQL protocol instead (`protocol`), and continues its sessions on the next primary (`session`).
+//! the MySQL protocol instead (`protocol`), and continues its sessions on the next primary (`session`). Either kind holds back
+//! a primary's answers until its counters show that a replica has acknowledged the commits (`verify`).
 
 mod accept;
 mod connection;
@@ -31,6 +32,7 @@ mod snapshot;
 mod socket_activation;
 mod spec;
 mod state;
+mod verify;
 mod watch;
 mod workers;
 
@@ -44,7 +46,13 @@ use tonic::{
 };
 
 use self::{
-    accept::ListenerSet, files::FileBudget, listener::SharedResources, state::ProxyState, workers::Workers,
+    accept::ListenerSet,
+    files::FileBudget,
+    listener::SharedResources,
+    spec::{ListenerSpec, Verify},
+    state::ProxyState,
+    verify::{Account, NO_ACCOUNT, Verifier},
+    workers::Workers,
 };
 use quorate_model::address::Address;
 
@@ -66,6 +74,10 @@ pub struct Options {
     pub threads: Option<NonZeroUsize>,
     /// The address of the HTTP port for health checks and metrics.
     pub http: Option<Address>,
+    /// The database account that verifies commits.
+    pub user: String,
+    /// The file with its password. `None` means that the proxy has no account.
+    pub password_file: Option<PathBuf>,
 }
 
 /// A node's name and its gRPC channel.
@@ -80,6 +92,24 @@ pub struct Nodes {
     pub login: Option<MetadataValue<Ascii>>,
     /// The longest wait for one response.
     pub timeout: Duration,
+}
+
+/// Returns the proxy's account. Fails if it has none, and a node says that a listener needs one.
+async fn load_account(
+    options: &Options,
+    specs: &[ListenerSpec],
+    nodes: &Nodes,
+) -> anyhow::Result<Option<Account>> {
+    if let Some(file) = &options.password_file {
+        return Account::new(options.user.clone(), file.clone()).map(Some);
+    }
+    let verifying = specs.iter().filter(|spec| spec.verify != Verify::Off).map(|spec| spec.cluster.as_str());
+    match watch::find_verified(nodes.clone(), verifying.collect()).await {
+        Some(cluster) => {
+            anyhow::bail!("{cluster} uses semi-sync, so its commits must be verified, but {NO_ACCOUNT}")
+        }
+        None => Ok(None),
+    }
 }
 
 /// Runs the proxy until SIGTERM or SIGINT. `nodes` is called again on SIGHUP, because certificates and
@@ -103,7 +133,8 @@ async fn run(
     files::raise_limit();
     let (first_nodes, workers) = (nodes()?, Workers::start(options.threads)?);
     let files = FileBudget::new(specs.len(), first_nodes.ways.len());
-    let state = Arc::new(ProxyState::default());
+    let account = load_account(&options, &specs, &first_nodes).await?;
+    let state = Arc::new(ProxyState::new(Verifier::new(account, options.hold)));
     let shared = Arc::new(SharedResources::new(options.hold, options.held_max, files));
     let mut listeners = ListenerSet::new(state.clone(), workers, shared.clone());
     listeners.configure(specs).await?;
@@ -113,6 +144,7 @@ async fn run(
     };
     let mut watchers = watch(first_nodes);
     tokio::spawn(health::supervise(state.clone(), shared));
+    tokio::spawn(verify::supervise(state.clone()));
     if let Some(address) = &options.http {
         http::serve(address, state.clone()).await?;
     }
@@ -123,6 +155,7 @@ async fn run(
             _ = reload.recv() => {
                 let reloaded = async {
                     let (specs, nodes) = (spec::load(&options.listen, options.config.as_deref())?, nodes()?);
+                    load_account(&options, &specs, &nodes).await?;
                     listeners.configure(specs).await?;
                     anyhow::Ok(nodes)
                 };

@@ -18,6 +18,7 @@ use super::{
     route::Route,
     session::{pacing, settings::Sessions},
     spec::{ListenerSpec, Target},
+    verify::{Checkpoint, Gate, Gates},
 };
 use quorate_model::address::Address;
 
@@ -59,6 +60,8 @@ pub struct Counts {
     pub refused: AtomicU64,
     /// Connections that the proxy closed because their server was replaced or is dead.
     pub ended: AtomicU64,
+    /// Connections that were closed because an answer could not be verified.
+    pub unverified: AtomicU64,
 }
 
 /// A configured listener and its connections.
@@ -72,13 +75,20 @@ pub struct Listener {
     pub counts: Counts,
     /// `None` if the listener only forwards bytes.
     pub sessions: Option<Arc<Sessions>>,
+    /// `None` with `verify=off`.
+    pub gates: Option<Arc<Gates>>,
     route: watch::Sender<Route>,
     waiting: AtomicUsize,
 }
 
 impl Listener {
     /// Creates a listener with an empty route.
-    pub fn new(spec: ListenerSpec, shared: Arc<SharedResources>, sessions: Option<Arc<Sessions>>) -> Self {
+    pub fn new(
+        spec: ListenerSpec,
+        shared: Arc<SharedResources>,
+        sessions: Option<Arc<Sessions>>,
+        gates: Option<Arc<Gates>>,
+    ) -> Self {
         let (connections, counts) = (ConnectionTable::default(), Counts::default());
         Self {
             spec,
@@ -86,6 +96,7 @@ impl Listener {
             connections,
             counts,
             sessions,
+            gates,
             route: watch::Sender::default(),
             waiting: AtomicUsize::new(0),
         }
@@ -127,6 +138,22 @@ impl Listener {
             Target::Replicas { .. } => {
                 choose(&[failed, &self.shared.failing.list()].concat()).or_else(|| choose(failed))
             }
+        }
+    }
+
+    pub fn gate(&self, server: &Address) -> Option<Arc<Gate>> {
+        self.gates.as_ref().map(|gates| gates.of(server))
+    }
+
+    /// Returns the checkpoint for a new connection to the server.
+    pub fn checkpoint(self: &Arc<Self>, server: &Address) -> Checkpoint {
+        Checkpoint::new(self, self.gate(server))
+    }
+
+    /// Waits until the server's answers for a new client could be verified.
+    pub async fn admit(&self, server: &Address) {
+        if let Some(gate) = self.gate(server) {
+            gate.admit().await;
         }
     }
 

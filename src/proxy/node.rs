@@ -36,8 +36,8 @@ impl Node {
         self.response(EventsClient::new(self.channel.clone()).watch_events(request)).await
     }
 
-    pub async fn watch_holds(&self, clusters: Vec<String>) -> Result<Streaming<pb::Hold>, Status> {
-        let request = self.request(pb::WatchHoldsRequest { clusters });
+    pub async fn watch_holds(&self, request: pb::WatchHoldsRequest) -> Result<Streaming<pb::Hold>, Status> {
+        let request = self.request(request);
         self.response(EventsClient::new(self.channel.clone()).watch_holds(request)).await
     }
 

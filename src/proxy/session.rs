@@ -5,11 +5,11 @@
 
 mod findings;
 pub mod ids;
-mod link;
-mod login;
+pub mod link;
+pub mod login;
 pub mod pacing;
 mod pump;
-mod queries;
+pub mod queries;
 mod relocate;
 mod restore;
 pub mod settings;
@@ -37,6 +37,7 @@ use super::{
     files::FilePermit,
     listener::{ConnectionGuard, Listener},
     protocol::{Reason, relay::Relay},
+    verify::Checkpoint,
 };
 use quorate_model::address::Address;
 
@@ -76,6 +77,7 @@ impl Registration {
 struct Server {
     link: Link,
     registration: Registration,
+    checkpoint: Checkpoint,
 }
 
 struct Session {
@@ -131,6 +133,7 @@ pub async fn serve(
             Err(error) => return tracing::debug!(server = %address, "a client's login ended: {error}"),
         };
     id.attach(&address, greeting.connection_id);
+    let checkpoint = listener.checkpoint(&address);
     let session = Session {
         listener,
         sessions,
@@ -143,13 +146,16 @@ pub async fn serve(
         logged_in_at: Instant::now(),
         held_command: None,
     };
-    session.run(Server { link, registration }).await;
+    session.run(Server { link, registration, checkpoint }).await;
 }
 
 impl Session {
     async fn run(mut self, mut server: Server) {
         loop {
             let Err(departure) = self.use_server(&mut server).await;
+            if !matches!(departure, Departure::ClientLeft) && !self.is_cleared(&mut server).await {
+                return server.link.quit(self.relay.is_busy());
+            }
             let examination = match departure {
                 Departure::ClientLeft => return server.link.quit(self.relay.is_busy()),
                 Departure::Close(reason) => {
@@ -168,6 +174,18 @@ impl Session {
                 None => return,
             }
         }
+    }
+
+    /// Waits until the client may get the rest of its last response. Returns `false` if it never may.
+    async fn is_cleared(&mut self, server: &mut Server) -> bool {
+        if std::mem::take(&mut self.relay.may_confirm_commit) {
+            server.checkpoint.on_answer();
+        }
+        poll_fn(|context| match server.checkpoint.poll(context) {
+            Poll::Pending if server.registration.is_replaced(context) => Poll::Ready(false),
+            verdict => verdict.map(|verdict| verdict.is_ok()),
+        })
+        .await
     }
 
     /// Relays commands until the session must leave the server.
@@ -192,16 +210,30 @@ impl Session {
     /// Forwards bytes for a client whose commands the proxy cannot follow, until the next hold.
     async fn forward_opaque(&mut self, server: &mut Server) -> Departure {
         self.relay.state.obstruct(Reason::Protocol);
+        server.checkpoint.on_command();
         poll_fn(|context| {
             let registration = &mut server.registration;
             if registration.guard.traffic.drain.is_requested(context) || registration.is_replaced(context) {
                 return Poll::Ready(Departure::Close(Reason::Protocol));
             }
             let traffic = &registration.guard.traffic;
-            if server.link.poll_forward(context, &mut self.client, &traffic.down).is_ready() {
+            let (link, checkpoint) = (&mut server.link, &mut server.checkpoint);
+            let may_answer = |context: &Context<'_>, is_new| {
+                if is_new {
+                    checkpoint.on_answer();
+                }
+                checkpoint.poll(context).map(|verdict| verdict.is_ok())
+            };
+            if link.poll_forward(context, &mut self.client, &traffic.down, may_answer).is_ready() {
                 return Poll::Ready(Departure::Move);
             }
-            self.client.poll_forward(context, &mut server.link, &traffic.up).map(|_| Departure::ClientLeft)
+            let may_ask = |_: &Context<'_>, is_new| {
+                if is_new {
+                    checkpoint.on_request();
+                }
+                Poll::Ready(true)
+            };
+            self.client.poll_forward(context, link, &traffic.up, may_ask).map(|_| Departure::ClientLeft)
         })
         .await
     }

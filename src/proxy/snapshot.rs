@@ -1,6 +1,6 @@
 //! Converts a node's `Cluster` response into the snapshot that routing is based on.
 
-use super::facts::{ClusterSnapshot, Replica};
+use super::facts::{ClusterSnapshot, Duty, Replica};
 use quorate_model::server::PRIMARY_IN_DOUBT;
 use quorate_proto::v1 as pb;
 
@@ -16,9 +16,19 @@ pub fn from_cluster(cluster: &pb::Cluster) -> ClusterSnapshot {
         cluster: cluster.cluster.clone(),
         epoch: if is_in_doubt { NO_EPOCH } else { cluster.primary_epoch },
         primary: cluster.primary.parse().ok().filter(|_| !is_in_doubt),
+        duty: cluster.durability.as_ref().map_or(Duty::Unknown, duty),
         idle: cluster.recovery.is_none(),
         reaches_primary: primary.into_iter().any(answers),
         replicas: others.iter().filter_map(|member| replica(member, &others)).collect(),
+    }
+}
+
+fn duty(durability: &pb::Durability) -> Duty {
+    match (durability.verification.as_str(), durability.mode.as_str()) {
+        ("suspended", _) => Duty::Suspended,
+        // Nodes of 0.5.0 send only the mode.
+        ("not_needed", _) | ("", "async" | "unprotected") => Duty::NotNeeded,
+        _ => Duty::Required,
     }
 }
 

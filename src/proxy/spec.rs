@@ -37,6 +37,16 @@ pub enum Target {
     },
 }
 
+/// How a listener makes sure that a replica has acknowledged a commit before its client sees it succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verify {
+    /// Each answer waits for a reading of the primary's counters.
+    Each,
+    /// A good reading also covers the answers of the next moment.
+    Lease,
+    Off,
+}
+
 /// The configuration of one listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerSpec {
@@ -46,6 +56,7 @@ pub struct ListenerSpec {
     pub target: Target,
     /// Whether to send servers a PROXY protocol header with the client's address.
     pub proxy_protocol: bool,
+    pub verify: Verify,
     /// The options of `move-sessions`. `None` means that bytes are forwarded unchanged.
     pub sessions: Option<SessionSpec>,
 }
@@ -148,6 +159,7 @@ impl FromStr for ListenerSpec {
         }
         let (mut max_lag_s, mut datacenter, mut or_primary, mut proxy_protocol) = (None, None, false, false);
         let (mut moves_sessions, mut session_options) = (false, BTreeMap::new());
+        let mut verify = None;
         for option in items {
             match option.split_once('=').unwrap_or((option, "")) {
                 ("proxy-protocol", "") => proxy_protocol = true,
@@ -155,6 +167,10 @@ impl FromStr for ListenerSpec {
                     return Err(invalid("`move-sessions` is only for a primary"));
                 }
                 ("move-sessions", "") => moves_sessions = true,
+                ("verify", "each") if verify.is_none() => verify = Some(Verify::Each),
+                ("verify", "lease") if verify.is_none() => verify = Some(Verify::Lease),
+                ("verify", "off") if verify.is_none() => verify = Some(Verify::Off),
+                ("verify", _) => return Err(invalid("`verify` needs exactly one value: each, lease or off")),
                 ("any-version", "") => _ = session_options.insert(option, ""),
                 (name, value) if SESSION_OPTIONS.contains(&name) => {
                     if value.is_empty() || session_options.insert(name, value).is_some() {
@@ -176,7 +192,7 @@ impl FromStr for ListenerSpec {
                 _ => {
                     return Err(invalid(&format!(
                         "unknown option `{option}`; valid options are max-lag=TIME, datacenter=NAME, \
-                         or-primary, proxy-protocol, move-sessions, passwords=FILE, tls-cert=FILE, \
+                         or-primary, proxy-protocol, verify=MODE, move-sessions, passwords=FILE, tls-cert=FILE, \
                          tls-key=FILE, server-ca=FILE, server-verify=MODE and any-version"
                     )));
                 }
@@ -187,6 +203,11 @@ impl FromStr for ListenerSpec {
             (false, Some(name)) => return Err(invalid(&format!("`{name}` requires move-sessions"))),
             (false, None) => None,
         };
+        let verify = match (verify, !replicas || or_primary) {
+            (verify, true) => verify.unwrap_or(Verify::Each),
+            (None | Some(Verify::Off), false) => Verify::Off,
+            (Some(_), false) => return Err(invalid("`verify` is only for a primary, or with or-primary")),
+        };
         let to = match replicas {
             true => Target::Replicas { max_lag_s, datacenter, or_primary },
             false => Target::Primary,
@@ -196,6 +217,7 @@ impl FromStr for ListenerSpec {
             cluster: cluster.to_owned(),
             target: to,
             proxy_protocol,
+            verify,
             sessions,
         })
     }
@@ -254,6 +276,9 @@ mod tests {
         let rich = read("127.0.0.1:3307=orders:replicas,max-lag=5s,datacenter=dc1,or-primary,proxy-protocol");
         let to = Target::Replicas { max_lag_s: Some(5), datacenter: Some("dc1".into()), or_primary: true };
         assert_eq!((rich.target, rich.proxy_protocol), (to, true));
+        let modes = ["", ",verify=lease", ",verify=off", ":replicas", ":replicas,or-primary"]
+            .map(|options| read(&format!("127.0.0.1:1=orders{options}")).verify);
+        assert_eq!(modes, [Verify::Each, Verify::Lease, Verify::Off, Verify::Off, Verify::Each]);
     }
 
     #[test]
@@ -266,6 +291,8 @@ mod tests {
             ("systemd:=orders", "needs a name"),
             ("127.0.0.1:1=orders,max-lag=5s", "requires :replicas"),
             ("127.0.0.1:1=orders:replicas,max-lag=5", "whole seconds"),
+            ("127.0.0.1:1=orders,verify=on", "each, lease or off"),
+            ("127.0.0.1:1=orders:replicas,verify=each", "only for a primary"),
             ("127.0.0.1:1=orders,fast", "unknown option `fast`"),
             ("127.0.0.1:1=orders,move-sessions", "requires passwords=FILE"),
             ("127.0.0.1:1=orders,passwords=p", "requires move-sessions"),

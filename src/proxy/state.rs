@@ -11,9 +11,14 @@ use super::{
     facts::{ClusterSnapshot, ClusterView, PrimaryEvent},
     listener::Listener,
     route::Route,
-    spec::Target,
+    spec::{ListenerSpec, Target, Verify},
+    verify::{Gates, Verifier},
 };
 use quorate_model::address::Address;
+use quorate_proto::v1 as pb;
+
+/// The most faults that the nodes are told, who limit the size of the request.
+const FAULTS_MAX: usize = 50;
 
 /// The quality of a node's reports, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,21 +36,73 @@ pub enum NodeHealth {
 
 /// The state shared by watchers and listeners. Clusters are keyed by the name used in the listener's
 /// configuration.
-#[derive(Debug, Default)]
-pub struct ProxyState(Mutex<Inner>);
+#[derive(Debug)]
+pub struct ProxyState {
+    pub verifier: Arc<Verifier>,
+    inner: Mutex<Inner>,
+}
 
 #[derive(Debug, Default)]
 struct Inner {
     clusters: BTreeMap<String, ClusterView>,
     listeners: Vec<Arc<Listener>>,
+    /// The gates of the clusters that have, or have had, a verifying listener.
+    gates: BTreeMap<String, Arc<Gates>>,
+    /// The clusters that have one in the current configuration.
+    verified: BTreeSet<String>,
     nodes: BTreeMap<String, NodeHealth>,
     /// When the certificate expires that the proxy presents to the nodes.
     client_expiry: Option<SystemTime>,
 }
 
 impl ProxyState {
+    pub fn new(verifier: Verifier) -> Self {
+        Self { verifier: Arc::new(verifier), inner: Mutex::default() }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the gates for a new verifying listener.
+    pub(crate) fn gates_for(&self, spec: &ListenerSpec) -> Arc<Gates> {
+        let create = || Arc::new(Gates::new(self.verifier.clone()));
+        let gates = self.lock().gates.entry(spec.cluster.clone()).or_insert_with(create).clone();
+        if spec.proxy_protocol {
+            gates.use_proxy_protocol();
+        }
+        gates
+    }
+
+    pub(crate) fn gates(&self) -> BTreeMap<String, Arc<Gates>> {
+        self.lock().gates.clone()
+    }
+
+    /// Records which of the configured listeners verify commits.
+    pub(crate) fn set_verified<'a>(&self, specs: impl Iterator<Item = &'a ListenerSpec>) {
+        self.lock().verified =
+            specs.filter(|spec| spec.verify != Verify::Off).map(|spec| spec.cluster.clone()).collect();
+    }
+
+    pub(crate) fn is_verified(&self, name: &str) -> bool {
+        self.lock().verified.contains(name)
+    }
+
+    /// Returns what the nodes must know about the servers on which this proxy could not verify commits.
+    pub(crate) fn faults(&self) -> Vec<pb::ProxyFault> {
+        let (inner, mut faults) = (self.lock(), Vec::new());
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        for (name, gates) in inner.gates.iter().filter(|(name, _)| inner.verified.contains(*name)) {
+            let id = inner.clusters.get(name).map(|view| &view.cluster).filter(|id| !id.is_empty());
+            faults.extend(gates.faults().into_iter().map(|(server, why)| pb::ProxyFault {
+                proxy: host.clone(),
+                cluster: id.unwrap_or(name).clone(),
+                server: server.map(|server| server.to_string()).unwrap_or_default(),
+                why,
+            }));
+        }
+        faults.truncate(FAULTS_MAX);
+        faults
     }
 
     pub(crate) fn set_client_expiry(&self, expiry: Option<SystemTime>) {
@@ -62,6 +119,7 @@ impl ProxyState {
         inner.listeners.retain(|other| Arc::strong_count(other) > 1 || !other.connections.is_empty());
         inner.listeners.push(listener.clone());
         let cluster = inner.clusters.entry(listener.spec.cluster.clone()).or_default();
+        listener.gates.iter().for_each(|gates| gates.follow(cluster));
         listener.set_route(Route::compute(cluster, &listener.spec.target));
     }
 
@@ -232,13 +290,16 @@ impl ProxyState {
         mut update: impl FnMut(&mut ClusterView),
     ) {
         let mut inner = self.lock();
-        let Inner { clusters, listeners, .. } = &mut *inner;
+        let Inner { clusters, listeners, gates, .. } = &mut *inner;
         for (name, view) in clusters.iter_mut().filter(|(name, view)| selects(name, view)) {
             let before = (view.epoch, view.primary.clone());
             update(view);
             if before != (view.epoch, view.primary.clone()) {
                 let primary = view.primary.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
                 tracing::info!(cluster = name, epoch = view.epoch, %primary, "primary changed");
+            }
+            if let Some(gates) = gates.get(name) {
+                gates.follow(view);
             }
             for listener in listeners.iter().filter(|listener| listener.spec.cluster == *name) {
                 listener.set_route(Route::compute(view, &listener.spec.target));

@@ -1,8 +1,14 @@
 //! Watches all nodes in parallel, each through its own event stream and polls. The first node to report a new
 //! primary updates the routes, so a partitioned or dead node causes no delay.
 
-use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    pin::pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
+use futures::future::{join_all, select_ok};
 use tokio::{
     sync::mpsc,
     task::JoinSet,
@@ -12,7 +18,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::{
     Nodes, dial,
-    facts::{ClusterSnapshot, PrimaryEvent},
+    facts::{ClusterSnapshot, Duty, PrimaryEvent},
     hold,
     node::Node,
     snapshot,
@@ -32,8 +38,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// All clusters are polled once in this many intervals. In between, events report their changes.
 const FULL_POLL_EVERY: u32 = 10;
 
+/// How long a start or a reload waits to learn whether a cluster needs verification.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The minimum interval between two requests for the leader's confirmation.
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The kinds of events that may change a cluster's routes.
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 15] = [
     DECIDED,
     PUBLISHED,
     UNDOING,
@@ -46,6 +57,9 @@ const KINDS: [&str; 12] = [
     "quarantined",
     "rejoined",
     "ordered",
+    "durability",
+    "operation_started",
+    "operation_ended",
 ];
 /// A new primary is chosen. The old one is fenced: always in a switchover, and in a failover if it is
 /// reachable.
@@ -61,10 +75,25 @@ struct Watcher {
 
 /// Starts one watcher per node. Dropping the returned set stops them.
 pub fn start(state: &Arc<ProxyState>, nodes: Nodes) -> JoinSet<()> {
-    let Nodes { ways, login, timeout } = nodes;
-    state.set_nodes(ways.iter().map(|(name, _)| name.clone()));
-    let nodes = ways.into_iter().map(|(name, channel)| Node { name, channel, login: login.clone(), timeout });
-    nodes.map(|node| Watcher { node, state: state.clone() }.watch()).collect()
+    state.set_nodes(nodes.ways.iter().map(|(name, _)| name.clone()));
+    clients(nodes).into_iter().map(|node| Watcher { node, state: state.clone() }.watch()).collect()
+}
+
+fn clients(Nodes { ways, login, timeout }: Nodes) -> Vec<Node> {
+    ways.into_iter().map(|(name, channel)| Node { name, channel, login: login.clone(), timeout }).collect()
+}
+
+/// Returns one of these clusters whose commits must be verified, according to the first node that responds.
+pub async fn find_verified(nodes: Nodes, clusters: Vec<&str>) -> Option<&str> {
+    let nodes = clients(nodes);
+    let is_verified = async |name: &str| {
+        let asked = nodes.iter().map(|node| Box::pin(node.get_cluster(name.to_owned(), true)));
+        let answer =
+            if nodes.is_empty() { None } else { timeout(FIRST_ANSWER_TIMEOUT, select_ok(asked)).await.ok() };
+        matches!(answer, Some(Ok((cluster, _))) if snapshot::from_cluster(&cluster).duty != Duty::NotNeeded)
+    };
+    let answers = join_all(clusters.iter().map(|name| is_verified(name))).await;
+    clusters.into_iter().zip(answers).find_map(|(name, is_verified)| is_verified.then_some(name))
 }
 
 impl Watcher {
@@ -92,12 +121,33 @@ impl Watcher {
         // slow poll never delays an event.
         let (poll_sender, poll_requests) = mpsc::unbounded_channel();
         let holds = async {
-            hold::serve(&self.node, &self.state).await;
+            tokio::join!(hold::serve(&self.node, &self.state), self.confirm_exemptions());
             Ok(())
         };
         let (never, ..) =
             tokio::try_join!(self.receive_events(events, poll_sender), self.poll_loop(poll_requests), holds)?;
         match never {}
+    }
+
+    /// Asks the leader whether it knows that a primary's semi-sync has been switched off. Never returns.
+    async fn confirm_exemptions(&self) {
+        let mut wanted = self.state.verifier.confirmations.subscribe();
+        while wanted.changed().await.is_ok() {
+            for (name, gates) in self.state.gates() {
+                if !gates.needs_confirmation() {
+                    continue;
+                }
+                let (asked, (newest, _)) = (Instant::now(), self.state.index_and_id(&name));
+                if let Ok(Some(mut snapshot)) = self.fetch(&name, false).await {
+                    if !self.state.is_best(&self.node.name) {
+                        self.state.fill_gaps(&name, &mut snapshot);
+                    }
+                    self.state.apply_snapshot(&name, &snapshot, Some(newest));
+                    gates.confirm(&snapshot, asked);
+                }
+            }
+            sleep(CONFIRMATION_INTERVAL).await;
+        }
     }
 
     /// Applies each event immediately, and requests a poll of the cluster that it concerns.

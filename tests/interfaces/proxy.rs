@@ -298,12 +298,40 @@ async fn socket_activation_serves_clients_that_connected_before_the_start() {
     assert_eq!(early.read_line().await, "primary");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_proxy_without_an_account_serves_no_protected_primary() {
+    let (primary, node) = (Server::start("primary").await, Node::start().await);
+    node.set_cluster(10, 1, primary.at, vec![]);
+    let (at, unverified, http) = (free_address(), free_address(), free_address());
+    let (listen, http_address) = (format!("{at}=orders"), http.to_string());
+    let _proxy = Proxy::start(&[&node], &["--listen", &listen, "--http", &http_address, "--hold", "1s"]);
+    let mut client = routed_to(at, "primary").await;
+    node.protect();
+    node.emit_event(11, "durability", None);
+    wait_for_metric(http, "quorate_proxy_verifying", "1").await;
+    assert_eq!(client.query("commit").await, "", "an answer was passed on without a reading");
+    let refusal = connect(at).await.read_line().await;
+    assert!(refusal.contains("cannot verify commits: the proxy has no database account"), "{refusal}");
+    assert!(get(http, "/health/ready").await.starts_with("HTTP/1.1 503"));
+
+    let mut second = command(&[&node], &["--listen", &format!("{unverified}=orders")]);
+    let run = tokio::task::spawn_blocking(move || second.output()).await.unwrap().unwrap();
+    let stderr = String::from_utf8_lossy(&run.stderr);
+    assert!(
+        !run.status.success() && stderr.contains("--password-file") && stderr.contains("verify=off"),
+        "{stderr}"
+    );
+    let _second = Proxy::start(&[&node], &["--listen", &format!("{unverified}=orders,verify=off")]);
+    assert_eq!(routed_to(unverified, "primary").await.query("commit").await, "primary heard commit");
+}
+
 #[test]
 fn invalid_arguments_are_rejected_at_startup() {
     for (args, expected) in [
         (&["--listen", "nonsense"][..], "invalid listener `nonsense`: `=` is missing"),
         (&[], "no listeners are configured"),
         (&["--config", "/nonexistent"], "cannot read /nonexistent"),
+        (&["--listen", "127.0.0.1:1=orders", "--password-file", "/nonexistent"], "cannot read /nonexistent"),
         (&["--listen", "systemd:x=orders"], "systemd passed no socket"),
         (&["--listen", "127.0.0.1:1=orders", "--hold", "10"], "has no unit"),
         (&["--listen", "127.0.0.1:1=orders", "--hold", "10ms"], "at least 1s"),

@@ -18,6 +18,7 @@ use crate::{
 };
 use quorate_core::{
     analysis::{Class, heartbeats, observation::ProbeResult},
+    plan::proxies::Verification,
     replicated::{State, state::Cooldown},
     structure::{
         Cluster, Durability, Member, MemberState, Suspension, Switch,
@@ -111,8 +112,13 @@ fn durability(
 ) -> pb::Durability {
     let durability = &shown_durability(state, cluster);
     let mode = durability_mode(durability).to_owned();
-    let common =
-        pb::Durability { mode, across_datacenters: cluster.desired.across_datacenters, ..Default::default() };
+    let verification = Verification::of(cluster).name().to_owned();
+    let common = pb::Durability {
+        mode,
+        verification,
+        across_datacenters: cluster.desired.across_datacenters,
+        ..Default::default()
+    };
     match durability {
         Durability::Async => common,
         Durability::SemiSync { acks, ackers } => pb::Durability {

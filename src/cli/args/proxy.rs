@@ -5,7 +5,7 @@ use std::{num::NonZeroUsize, path::PathBuf};
 use clap::Args;
 
 use crate::duration::{DurationArg, parse_duration};
-use quorate_model::address::Address;
+use quorate_model::{access::PROXY_USER, address::Address};
 
 const LISTENER_HELP: &str = "\
 A listener is written ADDRESS=CLUSTER[:replicas][,OPTION...]
@@ -16,6 +16,10 @@ A listener is written ADDRESS=CLUSTER[:replicas][,OPTION...]
   datacenter=NAME  prefer usable replicas in this datacenter
   or-primary       fall back to the primary if no replica is usable
   proxy-protocol   send the client's address to the server (PROXY protocol)
+  verify=MODE      how to make sure that a replica has acknowledged a commit
+                   before its client sees it succeed: each (default) reads
+                   the primary's counters for every answer, lease trusts a
+                   reading for 0.1 s, off reads nothing
   move-sessions    keep sessions open when the primary changes, by moving
                    them between transactions; takes these options:
     passwords=FILE      USER:PASSWORD lines for the accounts that may move
@@ -35,7 +39,13 @@ pub struct ProxyArgs {
     /// File with more listeners, one per line; SIGHUP reloads it without closing connections.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// How long a new connection waits for a server before it gets an error.
+    /// Database account that verifies commits; it needs no privileges.
+    #[arg(long, value_name = "NAME", default_value = PROXY_USER, env = "QUORATE_PROXY_USER", hide_env_values = true)]
+    pub user: String,
+    /// File with that account's password; required for a cluster with semi-sync.
+    #[arg(long, value_name = "FILE", env = "QUORATE_PROXY_PASSWORD_FILE", hide_env_values = true)]
+    pub password_file: Option<PathBuf>,
+    /// How long a new connection waits for a server, and an answer for its verification.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     pub hold: DurationArg,
     /// Maximum number of connections that wait for a server.

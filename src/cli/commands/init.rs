@@ -17,7 +17,7 @@ use std::{
 use serde_json::json;
 
 use self::{
-    accounts::Accounts,
+    accounts::{Accounts, PROXY_PASSWORD_FILE},
     ca::{Ca, Issued, Subject},
     files::NewFiles,
     setup::{ServerTrust, Setup},
@@ -75,6 +75,7 @@ fn generate(setup: &Setup) -> Result<NewFiles, CliError> {
         let issued = ca.issue(&Subject::Client(name)).map_err(CliError::local)?;
         add_certificate(&mut files, Path::new(name), CLIENT_FILES, &ca, &issued);
     }
+    files.secret(PROXY_PASSWORD_FILE, &format!("{}\n", accounts.proxy_password));
     for node in &setup.nodes {
         let dir = PathBuf::from(format!("node-{}", node.id));
         let issued = ca.issue(&Subject::Node(node.id, &setup.hosts_of(node))).map_err(CliError::local)?;

@@ -127,7 +127,15 @@ impl Readiness {
     pub fn note_unresolved(&mut self, cluster: &Cluster, is_unresolved: impl Fn(&Address) -> bool) {
         let Some(refusal) = unresolved_refusal(cluster, is_unresolved) else { return };
         let fix = "Repair the name servers, which the replicas need to change their source".into();
-        let obstacle = Obstacle { cause: Cause::Refused(refusal), fix };
+        self.note(Obstacle { cause: Cause::Refused(refusal), fix });
+    }
+
+    /// Records that a proxy could not verify the commits of a server that may become the primary.
+    pub fn note_proxy_fault(&mut self, fault: super::proxies::ProxyFault) {
+        self.note(Obstacle { fix: fault.fix().into(), cause: Cause::ProxyCannotVerify(fault) });
+    }
+
+    fn note(&mut self, obstacle: Obstacle) {
         let of_datacenter = self.datacenter_loss.iter_mut().map(|(_, answer)| answer);
         for answer in of_datacenter.chain([&mut self.primary_loss]) {
             answer.obstacles.push(obstacle.clone());

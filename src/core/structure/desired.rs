@@ -13,9 +13,7 @@ use quorate_model::{
     server::ServerId,
 };
 
-/// A semi-sync timeout of at least this length never expires in practice. MySQL's maximum is 4294967295 ms
-/// (about 50 days).
-pub const FOREVER_MS: u64 = 4_000_000_000;
+pub use quorate_model::facts::SEMI_SYNC_FOREVER_MS as FOREVER_MS;
 
 /// The desired state of one cluster. That its primary is writable and every other member read-only is implied.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ use std::{
 
 use tokio::sync::{mpsc, oneshot};
 
+use quorate_core::plan::proxies::ProxyFault;
 use quorate_model::server::ClusterId;
 
 /// Maximum number of requests queued for one proxy.
@@ -33,12 +34,15 @@ struct Registry {
     subscribers: Vec<Subscriber>,
     /// Requests that are not confirmed yet, by ticket.
     unconfirmed: BTreeMap<u64, oneshot::Sender<()>>,
+    /// What the proxies of each other node report.
+    faults_elsewhere: BTreeMap<u64, Vec<ProxyFault>>,
 }
 
 #[derive(Debug)]
 struct Subscriber {
     /// Ids, aliases or member addresses.
     clusters: Vec<String>,
+    faults: Vec<ProxyFault>,
     requests: mpsc::Sender<(u64, Hold)>,
 }
 
@@ -48,12 +52,34 @@ impl Proxies {
     }
 
     /// Registers a proxy until the receiver is dropped. Each request comes with the ticket that confirms it.
-    pub fn subscribe(&self, clusters: Vec<String>) -> mpsc::Receiver<(u64, Hold)> {
+    pub fn subscribe(&self, clusters: Vec<String>, faults: Vec<ProxyFault>) -> mpsc::Receiver<(u64, Hold)> {
         let (requests, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let mut registry = self.lock();
         registry.subscribers.retain(|subscriber| !subscriber.requests.is_closed());
-        registry.subscribers.push(Subscriber { clusters, requests });
+        registry.subscribers.push(Subscriber { clusters, faults, requests });
         receiver
+    }
+
+    /// Returns what the proxies that are connected to this node report.
+    pub(crate) fn local_faults(&self) -> Vec<ProxyFault> {
+        let registry = self.lock();
+        let connected = registry.subscribers.iter().filter(|subscriber| !subscriber.requests.is_closed());
+        connected.flat_map(|subscriber| subscriber.faults.clone()).collect()
+    }
+
+    pub(crate) fn set_faults_elsewhere(&self, node: u64, faults: Vec<ProxyFault>) {
+        self.lock().faults_elsewhere.insert(node, faults);
+    }
+
+    /// Forgets the reports of the nodes that are not among these.
+    pub(crate) fn retain_nodes(&self, is_kept: impl Fn(u64) -> bool) {
+        self.lock().faults_elsewhere.retain(|node, _| is_kept(*node));
+    }
+
+    /// Returns what the proxies of all nodes report, without repetitions.
+    pub(crate) fn faults(&self) -> BTreeSet<ProxyFault> {
+        let local = self.local_faults();
+        self.lock().faults_elsewhere.values().flatten().cloned().chain(local).collect()
     }
 
     /// Records that a proxy holds its clients. An unknown ticket is ignored, because its switchover has
@@ -81,7 +107,7 @@ impl Proxies {
         unique_id: impl Fn() -> String,
     ) -> Vec<oneshot::Receiver<()>> {
         let mut registry = self.lock();
-        let Registry { subscribers, unconfirmed } = &mut *registry;
+        let Registry { subscribers, unconfirmed, .. } = &mut *registry;
         unconfirmed.retain(|_, confirmed| !confirmed.is_closed());
         let mut confirmations = Vec::new();
         for subscriber in
@@ -115,8 +141,8 @@ mod tests {
     #[test]
     fn a_hold_is_confirmed_only_by_its_own_ticket() {
         let proxies = Proxies::default();
-        let mut first = proxies.subscribe(vec!["shop".into()]);
-        let mut second = proxies.subscribe(vec!["shop".into()]);
+        let mut first = proxies.subscribe(vec!["shop".into()], Vec::new());
+        let mut second = proxies.subscribe(vec!["shop".into()], Vec::new());
         let hold = Hold { cluster: ClusterId("c".into()), recovery: 7, expires_in_ms: 1_000 };
         let ids = Cell::new(0);
         let unique_id = || format!("id {}", ids.replace(ids.get() + 1));

@@ -45,6 +45,7 @@ use quorate_core::{
     analysis::Code,
     plan::{
         declared_primary::LastSeen,
+        proxies::ProxyFault,
         readiness::{Probes, Readiness, assessment::Writes, outlook::Outlook},
         reseed::Readings,
         watermarks,
@@ -343,14 +344,18 @@ impl Backend for NodeBackend {
         Some(format!("{}:{}", row.first()?.as_ref()?, row.get(1)?.as_ref()?))
     }
 
-    fn watch_holds(&self, clusters: Vec<String>) -> BoxStream<'static, pb::Hold> {
+    fn watch_holds(&self, clusters: Vec<String>, faults: Vec<ProxyFault>) -> BoxStream<'static, pb::Hold> {
         let message = |(ticket, hold): (u64, Hold)| pb::Hold {
             cluster: hold.cluster.0,
             recovery: hold.recovery,
             expires_in_ms: hold.expires_in_ms,
             ticket,
         };
-        ReceiverStream::new(self.context.proxies.subscribe(clusters)).map(message).boxed()
+        ReceiverStream::new(self.context.proxies.subscribe(clusters, faults)).map(message).boxed()
+    }
+
+    fn proxy_faults(&self) -> Vec<ProxyFault> {
+        self.context.proxies.faults().into_iter().collect()
     }
 
     fn confirm_hold(&self, ticket: u64) {
@@ -466,7 +471,9 @@ impl Backend for NodeBackend {
         server: Option<&ServerId>,
         is_local_only: bool,
     ) -> Result<CheckReport, Failure> {
-        self.check_now(cluster, server, is_local_only).await
+        let mut report = self.check_now(cluster, server, is_local_only).await?;
+        report.findings.extend(self.proxy_findings(cluster, server).into_iter().filter(|_| !is_local_only));
+        Ok(report)
     }
 
     async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<CheckFinding> {

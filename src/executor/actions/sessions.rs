@@ -16,7 +16,7 @@ use quorate_core::{
     mutant::{Mutant, is_injected},
     step::{Blocker, BlockerKind, SESSIONLESS_TRANSACTIONS, StepEnd, StepReport},
 };
-use quorate_model::{facts::ServerFacts, server::Flavor};
+use quorate_model::{access::PROXY_USER, facts::ServerFacts, server::Flavor};
 use quorate_session::{ResultSet, Row};
 
 /// Polling interval for sessions that are being killed.
@@ -104,7 +104,7 @@ impl Client {
 
     /// Returns whether the session is running a statement or has an open transaction.
     pub(super) fn is_writer(&self) -> bool {
-        !self.is_disconnected && (self.transaction.is_some() || !self.is_idle())
+        self.current_work().is_some()
     }
 }
 
@@ -334,7 +334,8 @@ impl Client {
         match &self.transaction {
             _ if self.is_disconnected => None,
             Some((_, age)) => Some((BlockerKind::Transaction, *age)),
-            None if self.is_idle() => None,
+            // A proxy reads the semi-sync counters all the time, and its clients wait while it cannot.
+            None if self.is_idle() || self.user == PROXY_USER => None,
             None => Some((BlockerKind::Statement, self.in_state)),
         }
     }

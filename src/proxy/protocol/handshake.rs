@@ -168,6 +168,18 @@ impl Login {
         })
     }
 
+    /// Returns the login for a session of the proxy's own.
+    pub(crate) fn own(user: &str, greeting: &Greeting, uses_tls: bool) -> Result<Self, Malformed> {
+        const UTF8MB4: u8 = 45;
+        let flags = Flags::CLIENT_LONG_PASSWORD | Flags::CLIENT_PROTOCOL_41 | Flags::CLIENT_SECURE_CONNECTION;
+        let (flags, packet_max) = (flags.bits().to_le_bytes(), (1_u32 << 24).to_le_bytes());
+        Self::parse(
+            &[&flags[..], &packet_max, &[UTF8MB4], &[0; 23], user.as_bytes(), &[0; 2]].concat(),
+            greeting,
+            uses_tls,
+        )
+    }
+
     pub fn uses_tls(&self) -> bool {
         self.flags.contains(Flags::CLIENT_SSL)
     }

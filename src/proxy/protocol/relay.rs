@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, BytesMut};
 use mysql_common::constants::StatusFlags;
 
-use self::exchange::{Exchange, Kind, Text, Upload};
+use self::exchange::{Exchange, Impact, Kind, Text, Upload};
 use super::{
     HEADER, PAYLOAD_MAX, Reason, command,
     effects::{Access, Analyzer, Effects, Kill, Results},
@@ -85,6 +85,10 @@ pub struct Relay {
     pub needs_tracker: bool,
     /// The number of commands that have begun.
     pub commands: u64,
+    /// The client's outbox has got bytes that may report a commit. The caller resets this.
+    pub may_confirm_commit: bool,
+    /// The open transaction may have changed data.
+    has_written: bool,
     exchange: Option<Exchange>,
 }
 
@@ -98,6 +102,8 @@ impl Relay {
             statements: Statements::default(),
             needs_tracker: false,
             commands: 0,
+            may_confirm_commit: false,
+            has_written: false,
             exchange: None,
         }
     }
@@ -331,8 +337,14 @@ impl Relay {
     pub fn advance(&mut self, client: &mut Buffers, server: &mut Buffers) -> Result<(), Reason> {
         let Some(exchange) = &mut self.exchange else { return Ok(()) };
         let relayed = client.outbox.len();
-        let used = exchange.response.scan(&server.inbox, &mut client.outbox).map_err(|_| Reason::Protocol)?;
-        server.inbox.advance(used);
+        let scanned = exchange.response.scan(&server.inbox, &mut client.outbox);
+        if client.outbox.len() > relayed {
+            let impact = exchange.impact();
+            self.has_written |= impact == Impact::Writes;
+            self.may_confirm_commit |=
+                self.has_written && impact != Impact::None && !exchange.stays_in_transaction();
+        }
+        server.inbox.advance(scanned.map_err(|_| Reason::Protocol)?);
         // A lost connection tells the client the truth: the outcome is unknown.
         if exchange.confirms_interrupted_commit() {
             client.outbox.truncate(relayed);
@@ -368,6 +380,8 @@ impl Relay {
     fn record(&mut self, kind: Kind, text: Text, response: &Response) {
         let summary = &response.summary;
         let has_failed = summary.error.is_some();
+        let is_open = |status: StatusFlags| status.contains(StatusFlags::SERVER_STATUS_IN_TRANS);
+        self.has_written &= has_failed || summary.status.is_none_or(is_open);
         let has_open_cursor = summary.status.is_some_and(|status| response.is_open_cursor(status));
         if let Kind::Execute(id) | Kind::Fetch(id) | Kind::ResetStatement(id) = kind
             && let Some(statement) = self.statements.get(id)

@@ -160,17 +160,21 @@ impl Link {
         if has_failed || self.has_ended { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Copies this link's input to another link, and counts it. Returns when either link fails or ends.
+    /// Copies this link's input to another link, and counts it. Returns when either link fails or ends, or
+    /// `may_send` says no. Its argument tells whether there are new bytes.
     pub(crate) fn poll_forward(
         &mut self,
         context: &mut Context<'_>,
         to: &mut Self,
         bytes: &AtomicU64,
+        mut may_send: impl FnMut(&Context<'_>, bool) -> Poll<bool>,
     ) -> Poll<()> {
         loop {
+            let is_new = !self.buffers.inbox.is_empty();
             to.buffers.outbox.extend_from_slice(&self.buffers.inbox);
             self.buffers.inbox.clear();
-            if ready!(to.poll_send(context)).is_err() || self.has_ended {
+            if !ready!(may_send(context, is_new)) || ready!(to.poll_send(context)).is_err() || self.has_ended
+            {
                 return Poll::Ready(());
             }
             bytes.fetch_add(ready!(self.poll_receive(context)) as u64, Relaxed);

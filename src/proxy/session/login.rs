@@ -9,7 +9,7 @@ use tokio::{task::spawn_blocking, time::timeout};
 use super::{
     Departure, Server, Session,
     link::{Link, Packet},
-    settings::Settings,
+    settings::{ServerTls, Settings},
 };
 use crate::{
     dial::{Dial, ServerConnection},
@@ -31,6 +31,8 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 const ROUNDS_MAX: usize = 8;
 const ER_HANDSHAKE_ERROR: u16 = 1043;
 const ER_ACCESS_DENIED: u16 = 1045;
+/// The errors of a server that is full, shutting down or in `offline_mode`.
+const PASSING_DENIALS: [u16; 3] = [1040, 1053, 3032];
 const OK: u8 = 0;
 const MORE_DATA: u8 = 1;
 const SWITCH_PLUGIN: u8 = 0xfe;
@@ -48,6 +50,15 @@ impl From<WrongPassword> for io::Error {
     fn from(error: WrongPassword) -> Self {
         Self::new(io::ErrorKind::PermissionDenied, error)
     }
+}
+
+/// The server's error for a login that says nothing about the account.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct PassingDenial(String);
+
+pub fn is_passing_denial(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<PassingDenial>())
 }
 
 pub struct LoggedIn {
@@ -85,22 +96,29 @@ pub(crate) async fn relay_first(
             return Err(error);
         }
     };
-    let mut server =
-        match send_response(server, &login, &login.first(&response.payload), address, settings).await {
-            Ok(server) => server,
-            Err(error) => {
-                tracing::warn!(server = %address, "cannot pass a client's login to the server: {error}");
-                let text = format!("cannot connect to {address}: {error}");
-                put_error(
-                    &mut client.buffers.outbox,
-                    response.sequence.wrapping_add(1),
-                    ER_HANDSHAKE_ERROR,
-                    &text,
-                );
-                client.flush().await?;
-                return Err(error);
-            }
-        };
+    let mut server = match send_response(
+        server,
+        &login,
+        &login.first(&response.payload),
+        address,
+        &settings.tls.for_servers,
+    )
+    .await
+    {
+        Ok(server) => server,
+        Err(error) => {
+            tracing::warn!(server = %address, "cannot pass a client's login to the server: {error}");
+            let text = format!("cannot connect to {address}: {error}");
+            put_error(
+                &mut client.buffers.outbox,
+                response.sequence.wrapping_add(1),
+                ER_HANDSHAKE_ERROR,
+                &text,
+            );
+            client.flush().await?;
+            return Err(error);
+        }
+    };
     let authenticating = relay_authentication(&mut client, &mut server, response.sequence);
     let status = timeout(LOGIN_TIMEOUT, authenticating).await??;
     let status = status.ok_or_else(|| io::Error::other("the server denied the login"))?;
@@ -145,13 +163,12 @@ async fn send_response(
     login: &Login,
     response: &[u8],
     address: &Address,
-    settings: &Settings,
+    tls: &ServerTls,
 ) -> io::Result<Link> {
     if login.uses_tls() {
-        let tls = &settings.tls;
         let name = tls.server_name(address)?;
         server.send_packet(1, tls_request(response)).await?;
-        server = Link::new(tls.for_servers.connect(name, server.into_stream()).await?);
+        server = Link::new(tls.connector.connect(name, server.into_stream()).await?);
     }
     server.send_packet(1 + u8::from(login.uses_tls()), response).await?;
     Ok(server)
@@ -269,16 +286,17 @@ pub async fn repeat(
             "the server lacks a capability of the session",
         ));
     }
-    Ok((authenticate(link, &greeting, login, &password, address, settings).await?, greeting))
+    Ok((authenticate(link, &greeting, login, &password, address, &settings.tls.for_servers).await?, greeting))
 }
 
-async fn authenticate(
+/// Logs in with a password.
+pub async fn authenticate(
     server: Link,
     greeting: &Greeting,
     login: &Login,
     password: &str,
     address: &Address,
-    settings: &Settings,
+    tls: &ServerTls,
 ) -> io::Result<Link> {
     let denied = |text: String| io::Error::new(io::ErrorKind::PermissionDenied, text);
     let mut nonce = greeting.nonce.clone();
@@ -287,13 +305,19 @@ async fn authenticate(
         _ => AuthPlugin::MysqlNativePassword,
     };
     let response = login.repeated(plugin.as_bytes(), &prove(&plugin, password, &nonce).unwrap_or_default());
-    let mut server = send_response(server, login, &response, address, settings).await?;
+    let mut server = send_response(server, login, &response, address, tls).await?;
     for _ in 0..ROUNDS_MAX {
         let Packet { sequence, payload } = server.read_packet().await?;
         let answer = match &payload[..] {
             [OK, ..] => return Ok(server),
             [ERROR, rest @ ..] if rest.starts_with(&ER_ACCESS_DENIED.to_le_bytes()) => {
                 return Err(WrongPassword(error_text(&payload)).into());
+            }
+            [ERROR, low, high, ..] if PASSING_DENIALS.contains(&u16::from_le_bytes([*low, *high])) => {
+                return Err(io::Error::new(
+                    io::ErrorKind::PermissionDenied,
+                    PassingDenial(error_text(&payload)),
+                ));
             }
             [ERROR, ..] => return Err(denied(error_text(&payload))),
             [SWITCH_PLUGIN, request @ ..] => {

@@ -152,7 +152,12 @@ impl Session {
             self.relay.on_interruption();
         }
         self.relay.advance(&mut client.buffers, &mut link.buffers).map_err(Departure::Close)?;
-        if !client.buffers.outbox.is_empty() {
+        if std::mem::take(&mut self.relay.may_confirm_commit) {
+            server.checkpoint.on_answer();
+        }
+        if !client.buffers.outbox.is_empty()
+            && server.checkpoint.poll(context).map_err(|_| Departure::ClientLeft)?.is_ready()
+        {
             has_progressed |= client.poll_send(context).map_err(|_| Departure::ClientLeft)?.is_ready();
         }
         if !link.buffers.outbox.is_empty() {
@@ -218,6 +223,7 @@ impl Session {
             Step::Close(reason) => return Err(Departure::Close(reason)),
         };
         self.client.begin_response();
+        server.checkpoint.on_command();
         (timers.follow_up, timers.is_at_boundary) = (None, false);
         Ok(idle)
     }

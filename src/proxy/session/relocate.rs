@@ -102,7 +102,7 @@ impl Session {
         server: Server,
         examination: Option<Examination>,
     ) -> Result<Option<Server>, Failure> {
-        let Server { mut link, mut registration } = server;
+        let Server { mut link, mut registration, .. } = server;
         let is_expected = poll_fn(|context| {
             let is_held = registration.guard.traffic.drain.is_requested(context);
             Poll::Ready(

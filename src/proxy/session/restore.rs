@@ -90,7 +90,8 @@ impl Session {
             link.quit(false);
             return Err(failure);
         }
-        let mut server = Server { link, registration: self.register_when_primary(address).await };
+        let registration = self.register_when_primary(address).await;
+        let mut server = Server { link, registration, checkpoint: self.listener.checkpoint(address) };
         // This also shows that the connection has outlived the promotion.
         self.restore_diagnostics(&mut server).await?;
         self.id.attach(address, greeting.connection_id);
@@ -104,6 +105,7 @@ impl Session {
         let mut route = self.listener.route();
         loop {
             drop(route.wait_for(|route| route.routes_to(address)).await);
+            self.listener.admit(address).await;
             if let Some((guard, abort)) = self.listener.register(address.clone()) {
                 return Registration::new(address.clone(), guard, abort);
             }

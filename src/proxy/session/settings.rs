@@ -44,13 +44,37 @@ pub struct Settings {
 /// The TLS configuration of both sides of a session.
 pub struct Tls {
     pub for_clients: TlsAcceptor,
-    pub for_servers: TlsConnector,
+    pub for_servers: ServerTls,
     /// When the configured certificate expires.
     pub expiry: Option<std::time::SystemTime>,
+}
+
+/// The TLS configuration towards servers.
+pub struct ServerTls {
+    pub connector: TlsConnector,
     verification: Verification,
 }
 
-impl Tls {
+impl ServerTls {
+    pub fn load(spec: &ServerVerification) -> anyhow::Result<Self> {
+        let (verification, ca) = match spec {
+            ServerVerification::None => (Verification::Nothing, None),
+            ServerVerification::Ca { file, check_name } => {
+                let text = pem::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+                let chain =
+                    certificates::chain(&text).map_err(|error| anyhow!("{}: {error}", file.display()))?;
+                ensure!(!chain.is_empty(), "{} has no PEM certificate", file.display());
+                (
+                    if *check_name { Verification::AuthorityAndName } else { Verification::Authority },
+                    Some(text),
+                )
+            }
+        };
+        let config =
+            Material { verification, ca, identity: None }.config().context("cannot use `server-ca`")?;
+        Ok(Self { connector: Arc::new(config).into(), verification })
+    }
+
     /// Returns the name that the server's certificate must have.
     pub fn server_name(&self, server: &Address) -> io::Result<ServerName<'static>> {
         let name = if self.verification == Verification::AuthorityAndName { &server.host } else { ANY_NAME };
@@ -104,24 +128,8 @@ fn load_tls(spec: &TlsSpec) -> anyhow::Result<Tls> {
     };
     let mut config = Arc::unwrap_or_clone(config);
     config.alpn_protocols.clear();
-    let (verification, ca) = match &spec.server {
-        ServerVerification::None => (Verification::Nothing, None),
-        ServerVerification::Ca { file, check_name } => {
-            let text = pem::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-            let chain = certificates::chain(&text).map_err(|error| anyhow!("{}: {error}", file.display()))?;
-            ensure!(!chain.is_empty(), "{} has no PEM certificate", file.display());
-            (if *check_name { Verification::AuthorityAndName } else { Verification::Authority }, Some(text))
-        }
-    };
-    let for_servers =
-        Material { verification, ca, identity: None }.config().context("cannot use `server-ca`")?;
     let expiry = spec.certificate.as_ref().and_then(|(cert, _)| certificates::expiry_of_file(cert));
-    Ok(Tls {
-        expiry,
-        for_clients: Arc::new(config).into(),
-        for_servers: Arc::new(for_servers).into(),
-        verification,
-    })
+    Ok(Tls { expiry, for_clients: Arc::new(config).into(), for_servers: ServerTls::load(&spec.server)? })
 }
 
 fn load_passwords(file: &Path) -> anyhow::Result<HashMap<Vec<u8>, Arc<str>>> {

@@ -20,6 +20,7 @@ use quorate_core::{
     analysis::Code,
     plan::{
         declared_primary::LastSeen,
+        proxies::ProxyFault,
         readiness::{Probes, Readiness, assessment},
         reseed::Readings,
     },
@@ -400,7 +401,11 @@ impl Backend for Fake {
         Ok(Vec::new())
     }
 
-    fn watch_holds(&self, _: Vec<String>) -> BoxStream<'static, pb::Hold> {
+    fn proxy_faults(&self) -> Vec<ProxyFault> {
+        Vec::new()
+    }
+
+    fn watch_holds(&self, _: Vec<String>, _: Vec<ProxyFault>) -> BoxStream<'static, pb::Hold> {
         Box::pin(futures::stream::empty())
     }
 

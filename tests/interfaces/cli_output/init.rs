@@ -62,7 +62,11 @@ async fn every_node_gets_a_valid_configuration_and_certificate() {
     {
         assert_eq!(fs::metadata(dir.join(secret)).unwrap().permissions().mode() & 0o777, 0o600, "{secret}");
     }
-    for (user, file) in [("quorate", "node-1/servers.password"), ("repl", "node-2/replication.password")] {
+    for (user, file) in [
+        ("quorate", "node-1/servers.password"),
+        ("repl", "node-2/replication.password"),
+        ("quorate_proxy", "proxy/proxy.password"),
+    ] {
         let password = read(dir, file).trim().to_owned();
         assert!(
             read(dir, "accounts-mariadb.sql").contains(&format!("'{user}'@'%' IDENTIFIED BY '{password}'"))

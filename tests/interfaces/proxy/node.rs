@@ -81,8 +81,23 @@ impl Node {
         members.push(pb::Member { role: pb::Role::Primary.into(), ..replica(primary, 0) });
         let (cluster, alias) = ("c-1".to_owned(), "orders".to_owned());
         let (primary, primary_epoch, log_index) = (primary.to_string(), epoch, index);
-        *self.script.cluster.lock().unwrap() =
-            pb::Cluster { cluster, alias, primary, primary_epoch, log_index, members, ..Default::default() };
+        let durability = Some(pb::Durability { verification: "not_needed".into(), ..Default::default() });
+        *self.script.cluster.lock().unwrap() = pb::Cluster {
+            cluster,
+            alias,
+            primary,
+            primary_epoch,
+            log_index,
+            members,
+            durability,
+            ..Default::default()
+        };
+    }
+
+    /// Puts the primary on record as protected by semi-sync.
+    pub fn protect(&self) {
+        self.script.cluster.lock().unwrap().durability.get_or_insert_default().verification =
+            "required".into();
     }
 
     /// Partitions the node from its group, so that it can only serve stale reads.

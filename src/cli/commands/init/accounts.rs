@@ -2,6 +2,11 @@
 
 use rand::distr::{Alphanumeric, SampleString as _};
 
+use quorate_model::access::PROXY_USER;
+
+/// The file with the password of the proxies' account, below the directory of `init`.
+pub const PROXY_PASSWORD_FILE: &str = "proxy/proxy.password";
+
 /// The file for each kind of server, its title, the grants that a failover needs, and the statements for
 /// scheduled events and for reseeds, in which `{user}` stands for Quorate's account.
 const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
@@ -44,23 +49,30 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
     ),
 ];
 
-/// Quorate's own account and the replication account.
+/// Quorate's own account, the replication account and the proxies' account.
 pub struct Accounts<'a> {
     /// The names of the accounts, which need no escaping in SQL.
     user: &'a str,
     pub replication_user: &'a str,
     pub quorate_password: String,
     pub replication_password: String,
+    pub proxy_password: String,
 }
 
 impl<'a> Accounts<'a> {
     pub fn generate(user: &'a str, replication_user: &'a str) -> Self {
-        Self { user, replication_user, quorate_password: password(), replication_password: password() }
+        Self {
+            user,
+            replication_user,
+            quorate_password: password(),
+            replication_password: password(),
+            proxy_password: password(),
+        }
     }
 
     /// Returns the name and the content of each SQL file. `replication_file` holds the replication password on the nodes.
     pub fn scripts(&self, replication_file: &str) -> [(&'static str, String); 3] {
-        let Self { user, replication_user, quorate_password, replication_password } = self;
+        let Self { user, replication_user, quorate_password, replication_password, proxy_password } = self;
         SCRIPTS.map(|(file, title, grants, optional)| {
             let [events, reseeds] = optional.map(|sql| sql.replace("{user}", user));
             let grants = grants.iter().chain(&["ALL ON quorate.*"]);
@@ -73,6 +85,8 @@ impl<'a> Accounts<'a> {
                  CREATE USER '{replication_user}'@'%' IDENTIFIED BY '{replication_password}';\n\
                  GRANT REPLICATION SLAVE ON *.* TO '{replication_user}'@'%';\n\n\
                  CREATE USER '{user}'@'%' IDENTIFIED BY '{quorate_password}';\n{grants}\n\
+                 -- `quorate proxy` verifies commits with this account. It needs no privileges.\n\
+                 CREATE USER IF NOT EXISTS '{PROXY_USER}'@'%' IDENTIFIED BY '{proxy_password}';\n\n\
                  -- Optional: moves scheduled events to a new primary. With these grants, the\n\
                  -- account can run code as any other account.\n{events}\n\n\
                  -- Optional: `quorate reseed`, which copies and erases whole servers.\n{reseeds}\n"

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use super::{
-    accounts::Accounts,
+    accounts::{Accounts, PROXY_PASSWORD_FILE},
     files::NewFiles,
     node_config, read_servers_ca,
     setup::{DEFAULT_DIR, ServerTrust, USER, USER_MAX, check_replication_user},
@@ -22,7 +22,13 @@ pub fn run(out: &Printer, args: &InitArgs, name: &str) -> Result<(), CliError> {
     check_name(name).map_err(CliError::usage)?;
     check_replication_user(&args.replication_user, &user).map_err(CliError::usage)?;
     let trust = ServerTrust::new(args).map_err(CliError::usage)?;
-    let accounts = Accounts::generate(&user, &args.replication_user);
+    let mut accounts = Accounts::generate(&user, &args.replication_user);
+    let group_dir = args.dir.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_DIR));
+    // A proxy has one account for all of its clusters.
+    let known = std::fs::read_to_string(group_dir.join(PROXY_PASSWORD_FILE)).unwrap_or_default();
+    if let Some(password) = known.lines().next().filter(|it| !it.is_empty() && !it.contains(['\'', '\\'])) {
+        password.clone_into(&mut accounts.proxy_password);
+    }
     // The directory keeps a set's files from replacing those of another set, whatever their names are.
     let [servers_file, replication_file, ca_file] = ["servers.password", "replication.password", "ca.pem"]
         .map(|file| format!("credentials/{name}/{file}"));
@@ -42,8 +48,7 @@ password_file = "{replication_file}"
 "#
     );
 
-    let dir =
-        args.dir.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_DIR)).join(format!("credentials-{name}"));
+    let dir = group_dir.join(format!("credentials-{name}"));
     let mut files = NewFiles::new(&dir);
     for (file, sql) in accounts.scripts(&replication_file) {
         files.secret(file, &sql);
@@ -51,6 +56,7 @@ password_file = "{replication_file}"
     files.public(format!("node/conf.d/credentials-{name}.toml"), &config);
     files.secret(format!("node/{servers_file}"), &format!("{}\n", accounts.quorate_password));
     files.secret(format!("node/{replication_file}"), &format!("{}\n", accounts.replication_password));
+    files.secret(PROXY_PASSWORD_FILE, &format!("{}\n", accounts.proxy_password));
     if let ServerTrust::CaFile(file) = &trust {
         files.public(format!("node/{ca_file}"), &read_servers_ca(file).map_err(CliError::usage)?);
     }

@@ -3,7 +3,7 @@
 use super::{Probes, aftermath::Present};
 use crate::{
     agreement::majority,
-    plan::{applied::how_to_keep_relay_log, proof},
+    plan::{applied::how_to_keep_relay_log, proof, proxies::ProxyFault},
     refusal::{Considered, Refusal},
     replicated::State,
     structure::{Cluster, Durability, Member},
@@ -50,6 +50,9 @@ pub enum Cause {
     AppliersBlocked { candidate: Address },
     #[error("{primary} is back but stays read-only: {why}")]
     StaysReadOnly { primary: Address, why: String },
+    /// The primary would be replaced, but this proxy might refuse its clients.
+    #[error("{}", .0.text())]
+    ProxyCannotVerify(ProxyFault),
     #[error("the quorum may be lost too, because no datacenter is known for {}", node_list(nodes))]
     NodesNotPlaced { nodes: Vec<u64> },
 }
@@ -82,6 +85,7 @@ impl Cause {
             Self::NoElectableNode { .. } => "NO_ELECTABLE_NODE",
             Self::AppliersBlocked { .. } => "APPLIERS_BLOCKED",
             Self::StaysReadOnly { .. } => "STAYS_READ_ONLY",
+            Self::ProxyCannotVerify(_) => "PROXY_CANNOT_VERIFY",
             Self::NoReplica => "NO_REPLICA",
             Self::NoReachableReplica => "NO_REACHABLE_REPLICA",
             Self::FailureNotProven => "FAILURE_NOT_PROVEN",
@@ -208,6 +212,7 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
                 .into();
         }
         Cause::NoElectableNode { .. } => return "Free space in their `data_dir`, or repair the disks".into(),
+        Cause::ProxyCannotVerify(fault) => return fault.fix().into(),
         Cause::NodesNotPlaced { .. } => return PLACE_FIX.into(),
         Cause::MissingGrant { .. } | Cause::StaysReadOnly { .. } => return String::new(),
     };

@@ -151,7 +151,15 @@ impl PeerService for PeerApi {
         let unread = self.peer_handler.observer.views().reaches().unread_by(self.raft.node_id());
         let is_starting = unread.is_none();
         let unread_servers = unread.into_iter().flatten().map(|ServerId(server)| server).collect();
+        let faults =
+            self.peer_handler.context.proxies.local_faults().into_iter().map(|fault| v1::ProxyFault {
+                proxy: fault.proxy,
+                cluster: fault.cluster,
+                server: fault.server.map(|server| server.to_string()).unwrap_or_default(),
+                why: fault.why,
+            });
         Ok(Response::new(v1::ReachResponse {
+            proxy_faults: faults.collect(),
             unread_servers,
             can_lead: self.raft.can_lead(),
             is_fit_to_lead: self.raft.is_fit_to_lead(),

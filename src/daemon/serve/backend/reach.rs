@@ -11,7 +11,7 @@ use tokio::{task::coop::consume_budget, time};
 
 use super::NodeBackend;
 use crate::observe::observer::reach::{Reach, Reply};
-use quorate_core::plan::readiness::Voter;
+use quorate_core::plan::{proxies::ProxyFault, readiness::Voter};
 use quorate_model::server::{ClusterId, ServerId};
 use quorate_proto::node::v1::{ReachRequest, ReachResponse, peer_client::PeerClient};
 
@@ -74,6 +74,7 @@ impl NodeBackend {
             };
             let (replied, fit): (BTreeMap<u64, bool>, Vec<Option<u64>>) =
                 join_all(others.map(ask)).await.into_iter().unzip();
+            self.context.proxies.retain_nodes(|node| replied.get(&node) == Some(&true));
             let now_ms = self.context.now_ms();
             // A node that does not stand for election goes on naming a dead leader.
             if self.leader_id.borrow().is_some_and(|leader| replied.get(&leader) != Some(&false)) {
@@ -89,7 +90,16 @@ impl NodeBackend {
     async fn ask_for_reach(&self, node: u64) -> (Reply, bool) {
         let Ok(channel) = self.raft.peer_channel(node) else { return (Reply::None, false) };
         let mut peer = PeerClient::new(channel).max_decoding_message_size(quorate_api::RESPONSE_BYTES_MAX);
-        match peer.reach(ReachRequest {}).await.map(tonic::Response::into_inner) {
+        let mut response = peer.reach(ReachRequest {}).await.map(tonic::Response::into_inner);
+        let faults = response.iter_mut().flat_map(|response| std::mem::take(&mut response.proxy_faults));
+        let faults = faults.map(|it| ProxyFault {
+            proxy: it.proxy,
+            cluster: it.cluster,
+            server: it.server.parse().ok(),
+            why: it.why,
+        });
+        self.context.proxies.set_faults_elsewhere(node, faults.collect());
+        match response {
             Ok(ReachResponse { lacks_log: true, .. }) => (Reply::LacksLog, false),
             Ok(ReachResponse { is_starting: true, is_fit_to_lead, .. }) => (Reply::Starting, is_fit_to_lead),
             Ok(ReachResponse { unread_servers, can_lead, is_fit_to_lead, .. }) => {

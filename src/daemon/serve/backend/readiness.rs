@@ -2,14 +2,17 @@
 
 use super::{NodeBackend, problems::is_large_fleet};
 use crate::observe::observer::{ProbeSnapshot, readiness::probes_from};
-use quorate_api::backend::ProblemView;
+use quorate_api::backend::{CheckFinding, ProblemView};
 use quorate_core::{
     analysis::{Class, Code, Severity},
-    plan::readiness::{self, Answer, Nature, Probes, Readiness},
+    plan::{
+        proxies::{ProxyFault, Verification},
+        readiness::{self, Answer, Nature, Probes, Readiness},
+    },
     replicated::State,
     structure::Cluster,
 };
-use quorate_model::server::ClusterId;
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The problems that already say that a cluster cannot fail over.
 const SPECIFIC_CODES: [Code; 3] = [Code::UnclearPrimary, Code::PrimaryWithoutReplicas, Code::NobodyToPromote];
@@ -35,7 +38,34 @@ impl NodeBackend {
         readiness
             .note_unresolved(cluster, |address| self.context.ports.servers.has_stopped_resolving(address));
         readiness.note_unplaced_nodes(state, probes);
+        if let Some(fault) = self.faults_of(cluster).into_iter().next() {
+            readiness.note_proxy_fault(fault);
+        }
         readiness
+    }
+
+    /// Returns the proxies' faults that matter to a cluster.
+    fn faults_of(&self, cluster: &Cluster) -> Vec<ProxyFault> {
+        let matters = Verification::of(cluster) != Verification::NotNeeded;
+        self.context.proxies.faults().into_iter().filter(|fault| matters && fault.concerns(cluster)).collect()
+    }
+
+    /// Returns the findings of `check` about the proxies of a cluster, or about one server of it.
+    pub(super) fn proxy_findings(&self, id: &ClusterId, only: Option<&ServerId>) -> Vec<CheckFinding> {
+        let Ok(cluster) = self.cluster(id) else { return Vec::new() };
+        let only = only.and_then(|server| cluster.members.get(server)).map(|member| &member.address);
+        let faults = self
+            .faults_of(&cluster)
+            .into_iter()
+            .filter(|fault| only.is_none() || fault.server.as_ref() == only);
+        let finding = |fault: ProxyFault| CheckFinding {
+            check: "proxy".to_owned(),
+            server: fault.server.as_ref().map(ToString::to_string).unwrap_or_default(),
+            text: fault.text(),
+            mend: fault.fix().to_owned(),
+            nodes: [self.raft.node_id()].into(),
+        };
+        faults.map(finding).collect()
     }
 
     pub(super) fn local_probes(&self, id: &ClusterId) -> Probes {

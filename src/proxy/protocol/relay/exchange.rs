@@ -84,7 +84,61 @@ pub struct Exchange {
     pub is_interrupted: bool,
 }
 
+/// What a command may do to data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Impact {
+    None,
+    /// It may commit what earlier commands have written.
+    Commits,
+    Writes,
+}
+
 impl Exchange {
+    pub fn impact(&self) -> Impact {
+        let effects = match (&self.kind, &self.text) {
+            (Kind::Statement(_) | Kind::Execute(_), Text::Analyzed(effects)) => effects,
+            (Kind::Statement(_) | Kind::Execute(_) | Kind::Unknown | Kind::Deprecated, _) => {
+                return Impact::Writes;
+            }
+            _ => return Impact::None,
+        };
+        let Effects { doubts, transaction, .. } = &**effects;
+        let is_plain = effects.obstacle.is_none()
+            && !(effects.uses.sequences
+                || doubts.is_unknown
+                || doubts.depends_on_charset
+                || doubts.depends_on_quotes);
+        match effects.access {
+            _ if !is_plain || effects.statements > 1 => Impact::Writes,
+            Access::Writes | Access::Calls => Impact::Writes,
+            // Every `SET` that changes an account, or has a statement in it, is unrepeatable.
+            _ if effects.expected_changes > 0 && effects.replay.is_unrepeatable && !transaction.sets_next => {
+                Impact::Writes
+            }
+            Access::Expressions | Access::Reads
+                if effects.locks_tables.is_none() && effects.expected_changes == 0 =>
+            {
+                Impact::None
+            }
+            _ => Impact::Commits,
+        }
+    }
+
+    /// Returns whether the response is complete, and shows that one plain statement has left its transaction open.
+    pub fn stays_in_transaction(&self) -> bool {
+        let summary = &self.response.summary;
+        let is_change = |effects: &Effects| {
+            effects.statements == 1
+                && effects.access == Access::Writes
+                && effects.table.is_some()
+                && effects.obstacle.is_none()
+        };
+        self.response.is_complete()
+            && summary.error.is_none()
+            && self.text.effects().is_some_and(is_change)
+            && summary.status.is_some_and(|status| status.contains(StatusFlags::SERVER_STATUS_IN_TRANS))
+    }
+
     /// Returns whether the response may report a commit whose wait for a semi-sync acknowledgement a `KILL QUERY` has ended.
     pub fn confirms_interrupted_commit(&self) -> bool {
         let summary = &self.response.summary;

@@ -229,3 +229,44 @@ fn a_kill_is_translated_or_never_reaches_the_server() {
     assert_eq!(session.relay.advance(&mut session.client, &mut session.server), Err(Reason::Protocol));
     assert!(!session.server.outbox.ends_with(b"KILL 8"));
 }
+
+#[test]
+fn only_a_response_that_may_report_a_commit_needs_verification() {
+    const OPEN: u16 = AUTOCOMMIT | IN_TRANSACTION;
+    let write =
+        [("BEGIN", OPEN, false), ("UPDATE t SET a = 1", OPEN, false), ("SELECT a FROM t", OPEN, false)];
+    let mut cases = vec![
+        vec![("SELECT a FROM t", AUTOCOMMIT, false), ("INSERT INTO t VALUES (1)", AUTOCOMMIT, true)],
+        vec![("BEGIN", OPEN, false), ("SELECT a FROM t", OPEN, false), ("COMMIT", AUTOCOMMIT, false)],
+        vec![("DELETE FROM t", AUTOCOMMIT, true), ("SET autocommit = 1", AUTOCOMMIT, false)],
+    ];
+    for text in [
+        "SELECT f()",
+        "SELECT NEXT VALUE FOR s",
+        "CALL p()",
+        "XA PREPARE 'x'",
+        "SET PASSWORD = 'x'",
+        "SET STATEMENT max_statement_time = 1 FOR INSERT INTO t VALUES (1)",
+        "BEGIN NOT ATOMIC INSERT INTO t VALUES (1); END",
+    ] {
+        cases.push(vec![(text, AUTOCOMMIT, true)]);
+    }
+    for (text, status) in [
+        ("COMMIT", AUTOCOMMIT),
+        ("COMMIT AND CHAIN", OPEN),
+        ("BEGIN", OPEN),
+        ("SET autocommit = 1", AUTOCOMMIT),
+        ("LOCK TABLES t READ", OPEN),
+        ("UNLOCK TABLES", AUTOCOMMIT),
+        ("COMMIT; SELECT 1", AUTOCOMMIT),
+    ] {
+        cases.push([&write[..], &[(text, status, true)]].concat());
+    }
+    for case in cases {
+        let mut session = Session::new();
+        for (text, status, expected) in case {
+            session.query(text, &ok(0, 0, status));
+            assert_eq!(std::mem::take(&mut session.relay.may_confirm_commit), expected, "{text}");
+        }
+    }
+}
