@@ -44,7 +44,10 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
         ],
         [
             "GRANT EVENT, SET USER, BINLOG ADMIN ON *.* TO '{user}'@'%';",
-            "GRANT REFERENCES ON *.* TO '{user}'@'%';",
+            "GRANT REFERENCES ON *.* TO '{user}'@'%';\n\n\
+             -- Optional: shows which accounts can write through read_only. Without it, a\n\
+             -- semi-sync cluster stays `conditional`. It also shows the password hashes.\n\
+             GRANT SELECT ON mysql.* TO '{user}'@'%';",
         ],
     ),
 ];
