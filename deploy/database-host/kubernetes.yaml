@@ -11,7 +11,7 @@ spec:
   minReadySeconds: 30
   template:
     spec:
-      # This covers the drain, at most 30 s, and the server's own shutdown.
+      # This covers the script, at most 60 s, and the server's own shutdown.
       terminationGracePeriodSeconds: 300
       containers:
         - name: mysql
@@ -31,7 +31,7 @@ spec:
                 command: [sh, -c, "sh /opt/quorate/quorate-drain start >>/tmp/quorate-drain.log 2>&1 || true"]
             preStop:
               exec:
-                command: [sh, /opt/quorate/quorate-drain, stop]
+                command: [env, MAINPID=1, sh, /opt/quorate/quorate-drain, stop]
           volumeMounts:
             - { name: quorate-drain, mountPath: /opt/quorate, readOnly: true }
             - { name: quorate-drain-tls, mountPath: /etc/quorate/drain, readOnly: true }

@@ -39,6 +39,7 @@ mod point;
 mod relay_log;
 mod sessions;
 mod shutdown;
+mod stop_script;
 mod tls;
 
 async fn scenario<F: Future<Output = ()>>(flavor: Flavor, run: impl FnOnce(Install) -> F) {

@@ -173,8 +173,15 @@ impl Server {
         Address::new("127.0.0.1", self.port)
     }
 
-    fn pid(&self) -> String {
+    pub fn pid(&self) -> String {
         self.child.as_ref().unwrap().id().to_string()
+    }
+
+    /// Returns the command with which the client beside the server's program logs in as an administrator.
+    pub fn client_command(&self) -> Option<String> {
+        let name = if self.install.flavor == Flavor::MySql { "mysql" } else { "mariadb" };
+        let client = Some(self.install.program.with_file_name(name)).filter(|client| client.exists())?;
+        Some(format!("{} --no-defaults -uadmin -padmin -h127.0.0.1 -P{}", client.display(), self.port))
     }
 
     fn signal(&self, name: &str) {

@@ -73,11 +73,13 @@ async fn run_drop_in(env: &TestEnv<'_>) -> Result<()> {
     command.arg(paths::root().join("deploy/database-host/quorate-drain")).arg("stop");
     command.env("PATH", format!("{}:{}", directory.display(), std::env::var("PATH")?));
     command.env("QUORATE_DRAIN_ENV", "/dev/null").env("QUORATE_SERVER", env.primary().address());
+    command.env("QUORATE_DRAIN_CLIENT", "false");
     env.group.long_transactions.suspend().await;
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     std::fs::remove_dir_all(&directory)?;
     let printed = String::from_utf8_lossy(&output.stderr);
     ensure!(printed.contains("is drained"), "the drop-in did not drain the primary: {printed}");
+    ensure!(!printed.contains("shutdown"), "the drop-in did not allow a clean shutdown: {printed}");
     Ok(())
 }
 
