@@ -34,6 +34,7 @@ pub mod proxies;
 pub mod readiness;
 pub mod rejoin;
 pub mod repair;
+pub(crate) mod replacement;
 pub mod reseed;
 pub mod retirement;
 pub mod revoked;

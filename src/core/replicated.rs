@@ -3,6 +3,7 @@
 
 pub mod apply;
 pub mod audit;
+pub mod baselines;
 pub mod breaker;
 pub mod channels;
 pub mod command;
@@ -13,6 +14,7 @@ pub mod lazy_redo;
 pub mod loss;
 pub mod observation;
 pub mod operation;
+pub mod prepared_xa;
 pub mod problems;
 pub mod query;
 pub mod recovery;

@@ -222,6 +222,8 @@ pub enum Action {
     StartReplication { channel: String },
     /// Change `max_connections`, unless something else has changed it since it was read as `from`.
     SetConnectionLimit { from: u32, to: u32 },
+    /// Switch MySQL's `offline_mode` on or off, for the next start too.
+    SetOfflineMode { on: bool },
 }
 
 impl Action {
@@ -265,6 +267,7 @@ impl Action {
             Self::Reconnect { .. } | Self::RetryNow { .. } => "restart_receiver",
             Self::StartReplication { .. } => "start_replication",
             Self::SetConnectionLimit { .. } => "set_connection_limit",
+            Self::SetOfflineMode { .. } => "set_offline_mode",
         }
     }
 

@@ -14,6 +14,7 @@ mod channel;
 mod co_primary;
 mod committed;
 mod connection_limit;
+mod continuity;
 mod coordinates;
 mod delay;
 mod errant;
@@ -21,6 +22,7 @@ mod events;
 mod fence;
 mod filters;
 mod follow;
+mod offline_mode;
 mod outside;
 mod ownership;
 mod persist;
@@ -68,6 +70,7 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         Action::PointByPosition(request) => source::check_has_no_gap(run, &request.options.source).await?,
         _ => {}
     }
+    offline_mode::end_for_promotion(run, action).await?;
     if run.options.outside_channel(&run.target().address).is_some() {
         // An applier writes despite read-only, and a replica has one source.
         match action {
@@ -144,6 +147,7 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         Action::RetryNow { channel } => receiver::retry_now(run, channel).await,
         Action::StartReplication { channel } => receiver::start_both(run, channel).await,
         Action::SetConnectionLimit { from, to } => connection_limit::set(run, *from, *to).await,
+        Action::SetOfflineMode { on } => offline_mode::set(run, *on).await,
         Action::KillWriters => sessions::kill_writers(run).await,
         Action::KillPredecessors => sessions::kill_predecessors(run).await,
         Action::Promote { channel, must_hold, test_row } => {

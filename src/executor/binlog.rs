@@ -24,7 +24,7 @@ use quorate_session::{BinlogDump, SessionError};
 
 /// The largest binlog that is read only for the transactions before a marker in the next one.
 const SMALL_FILE_BYTES: u64 = 64 << 20;
-const FIRST_EVENT: u64 = BinlogDump::FIRST_EVENT as u64;
+pub(super) const FIRST_EVENT: u64 = BinlogDump::FIRST_EVENT as u64;
 /// The errors of a statement that was killed, or that has exceeded a time limit.
 const INTERRUPTED: [u16; 4] = [1205, 1317, 1969, 3024];
 

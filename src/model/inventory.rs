@@ -1,4 +1,4 @@
-//! A server's binlog filters and scheduled events.
+//! A server's binlog files, binlog filters and scheduled events.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,31 @@ pub struct FiltersAndEvents {
     /// exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binlogs_begin_after: Option<GtidSet>,
+    /// The start time of the run in which this was read. It is kept after a restart, until the next inventory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at_s: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binlogs: Option<Box<Binlogs>>,
+}
+
+/// The two ends of a server's binlogs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Binlogs {
+    /// The server's clock when they were read, in Unix seconds.
+    pub read_at_s: u64,
+    /// The name of the binlog that the server writes to.
+    pub newest: String,
+    pub oldest: Option<OldestBinlog>,
+}
+
+/// The first of a server's binlogs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldestBinlog {
+    pub name: String,
+    /// The `server_id` of the server that began it.
+    pub writer: u32,
+    /// The transactions before it.
+    pub follows: Option<GtidSet>,
 }
 
 impl FiltersAndEvents {

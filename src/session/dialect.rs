@@ -95,7 +95,7 @@ pub(crate) enum Part {
     DumpThreads,
     /// Binlog filters.
     BinlogFilters,
-    /// The GTID position at the start of the oldest binlog (MariaDB).
+    /// The start of the oldest binlog, which on MariaDB has its GTID position.
     Purged,
     /// Scheduled events.
     Events,
@@ -237,8 +237,9 @@ impl Profile {
                 all.push((Part::Keepers, EXECUTOR_HOSTS.to_owned()));
             }
             // The files of the InnoDB-based binlog do not begin with a list of GTIDs.
-            if self.flavor == Flavor::MariaDb && !self.has_innodb_binlog {
-                all.push((Part::Purged, FIRST_EVENTS.to_owned()));
+            if !self.has_innodb_binlog {
+                let sql = if self.flavor == Flavor::MariaDb { FIRST_EVENTS } else { FIRST_EVENT };
+                all.push((Part::Purged, sql.to_owned()));
             }
             all.extend(
                 self.replication_group
@@ -398,6 +399,7 @@ const EXECUTOR_HOSTS: &str = "SELECT DISTINCT t.PROCESSLIST_HOST AS host FROM pe
 /// The query for the first events of the oldest binlog. `Gtid_list` is the second event, or the third if
 /// binlogs are encrypted. The first `Gtid` follows the checkpoint.
 const FIRST_EVENTS: &str = "SHOW BINLOG EVENTS LIMIT 4";
+const FIRST_EVENT: &str = "SHOW BINLOG EVENTS LIMIT 1";
 
 /// The query for the dump threads. All queries read the process list from `information_schema`, because the
 /// table in `performance_schema` can be empty and shows a killed session as if it were still running.

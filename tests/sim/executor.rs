@@ -190,6 +190,8 @@ impl Servers for SimServers {
             let (file, end) = (binlog::file_name(number), end.to_string());
             let row: &[&str] = match sql {
                 "SHOW BINARY LOG STATUS" | "SHOW MASTER STATUS" => &[&file, &end, "", ""],
+                // The simulated clients prepare no XA transactions.
+                _ if sql.contains("MAX(trx_id+0)") => &["0", "0"],
                 _ if sql.starts_with("SHOW BINLOG EVENTS IN 'binlog.") && sql.ends_with("' LIMIT 1,1") => &[
                     asked,
                     "4",

@@ -104,6 +104,8 @@ impl Query<'_> {
                 ("Uptime", server.started.elapsed().as_secs()),
             ];
             output.result(&["name", "value"], status, |row, (name, value)| row.values(&[&name, &value]));
+        } else if sql.contains("MAX(trx_id+0)") {
+            output.row(&["oldest", "newest"], &[&0, &0]);
         } else if sql.contains("replication_connection_status") {
             let uptime_ms = server.started.elapsed().as_millis();
             output.result(&["channel_name", "heartbeats", "age_us", "period_s"], server.source, |row, _| {

@@ -332,6 +332,12 @@ pub const MUTANTS: &[MutantEntry] = &[
         &[core("plan::binlog_match::tests::a_position_needs_the_same_transactions_in_the_same_order")],
     ),
     entry(
+        "channel-position-ignored",
+        &[core("plan::binlog_match::tests::a_channel_must_continue_where_the_binlog_ends")],
+    ),
+    entry("restore-taken-for-restart", &[core("reconcile::tests::each_rule_acts_as_its_table_says")]),
+    entry("prepared-xa-left-open", &[core("reconcile::tests::each_rule_acts_as_its_table_says")]),
+    entry(
         "donors-own-writes-copied",
         &[core("plan::binlog_match::tests::a_donor_sends_no_write_of_its_own")],
     ),

@@ -103,6 +103,7 @@ fn action_text(action: &Action) -> String {
         Action::Reconnect { .. } | Action::RetryNow { .. } => "restart the IO thread".into(),
         Action::StartReplication { .. } => "start replication".into(),
         Action::SetConnectionLimit { to, .. } => format!("set max_connections to {to}"),
+        Action::SetOfflineMode { on } => format!("set offline_mode={}", if *on { "ON" } else { "OFF" }),
         Action::Mark { claim: Some(claim), .. } => {
             format!("write the ownership marker of cluster {}", claim.cluster)
         }

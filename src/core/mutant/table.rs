@@ -195,6 +195,12 @@ table! {
         "a position in an intermediate source's binlogs is compared with one in the primary's";
     TransactionsOnlyCounted "transactions-only-counted" "P15" ["core/plan/binlog_match.rs"]
         "a replica is matched by the number of transactions after a marker, whichever they are";
+    ChannelPositionIgnored "channel-position-ignored" "P15" ["core/plan/binlog_match/continuity.rs"]
+        "a replica that was reloaded from a dump is moved from where its old binlog ends";
+    RestoreTakenForRestart "restore-taken-for-restart" "P15" ["core/plan/replacement.rs"]
+        "a server that was restored by hand is rejoined or started before its position is set";
+    PreparedXaLeftOpen "prepared-xa-left-open" "P6" ["core/reconcile/prepared_xa.rs"]
+        "applications can commit a prepared XA transaction on a former MySQL primary";
     DonorsOwnWritesCopied "donors-own-writes-copied" "P15" ["core/plan/binlog_match.rs"]
         "a candidate without GTIDs also fetches what its donor has written itself";
     AsynchronousFailedOver "asynchronous-failed-over" "P22" ["core/plan/proof.rs"]

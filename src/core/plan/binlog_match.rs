@@ -7,6 +7,7 @@
 //!
 //! A *local* transaction was written on a replica, and is in only one of the two logs.
 
+mod continuity;
 mod domains;
 #[cfg(test)]
 mod tests;
@@ -16,7 +17,7 @@ use std::{
     ops::ControlFlow,
 };
 
-pub use self::domains::GtidStates;
+pub use self::{continuity::Ahead, domains::GtidStates};
 use crate::{
     mutant::{Mutant, is_injected},
     step::Coordinates,
@@ -136,6 +137,14 @@ pub enum Mismatch {
     DomainOrder(GtidSet),
     #[error("that server would also send transactions that it has written itself")]
     LocalWrites,
+    #[error(
+        "its channel does not continue where its binlog ends, as after a reload. Let it apply the next marker first"
+    )]
+    Repositioned,
+    #[error(
+        "its binlog ends with writes of its own, which may be a reload. Let it apply the next marker first"
+    )]
+    MayBeReloaded,
 }
 
 /// The position on the source that follows the replica's last transaction.

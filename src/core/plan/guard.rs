@@ -2,7 +2,10 @@
 //! switchovers, rollbacks, rejoins, moves, repairs, `set-primary` and their dry runs all ask here. What a server has
 //! received, and how far behind it is, is left to them.
 
-use super::manual::{self, ManualState};
+use super::{
+    manual::{self, ManualState},
+    replacement::{self, Doubt},
+};
 use crate::{
     replicated::{State, lazy_redo::TableDoubt},
     structure::{Cluster, Member, MemberState},
@@ -48,6 +51,8 @@ pub(crate) enum Hold {
     MultiSource(usize),
     #[error("it {0}")]
     Tables(TableDoubt),
+    #[error("it {0}")]
+    Data(Doubt),
     /// The disputed GTIDs are `None` if the server was not read.
     #[error("its GTIDs may stand for other transactions than those of that source")]
     Disputed(Option<GtidSet>),
@@ -78,6 +83,11 @@ pub(crate) fn may(
     if let Some(doubt) = state.table_doubt(server, facts).filter(|_| matches!(to, Use::Promote | Use::Donate))
     {
         return Err(Hold::Tables(doubt));
+    }
+    // An applier that runs has got its position from an operator, or from the restored files.
+    let unstarted = facts.filter(|facts| facts.channels.iter().all(|channel| !channel.applier_running));
+    if let Some(evidence) = unstarted.and_then(|facts| replacement::evidence(state, server, facts)) {
+        return Err(Hold::Data(Doubt::Replaced(evidence)));
     }
     let sources = facts.map_or(0, |facts| facts.channels.len()).max(member.channels as usize);
     match to {

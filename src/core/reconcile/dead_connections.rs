@@ -20,6 +20,7 @@ use crate::{
         durability::has_replica_side,
         guard::{self, Chosen, Use},
         placement::was_moved,
+        replacement,
         succession::commits_hang,
     },
     step::{Action, Step, position::order},
@@ -229,6 +230,7 @@ fn start(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), action: Act
             .is_some_and(|id| !was_moved(state, server, id));
     // A restart of the replica can empty its set of received GTIDs.
     let is_due = !is_left_behind
+        && replacement::doubt(state, server, facts).is_none()
         && has_sent(cx.fresh.get(&source.server)?, &facts.executed.written_by(&source.identity))
         && may_attach(cx, (member, facts), source)
         && has_no_rival(cx, cx.primary()?);

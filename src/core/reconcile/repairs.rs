@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{
     context::Context,
     intent::{Response, Task},
+    prepared_xa,
     returned_primary::restarted_read_only,
     rules::Finding,
 };
@@ -15,7 +16,7 @@ use crate::{
         manual, opening, placement,
         preview::{self, PreviewRequest},
         rejoin::permanent_refusal,
-        repair, revoked, second_step,
+        repair, replacement, revoked, second_step,
         succession::{self, Hindrance, Readings},
     },
     replicated::{
@@ -179,10 +180,7 @@ pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
             && (cx.policy.rejoin || rejoin_task.cause == RejoinCause::Writable || undoes_reseed(rejoin_task))
             && rejoin_task.target.server != primary.server
             && !may_be_resumed(cx, &rejoin_task.target.server)
-            && cx.state.table_doubt(
-                &rejoin_task.target.server,
-                cx.fresh.get(&rejoin_task.target.server).map(AsRef::as_ref),
-            ) != Some(TableDoubt::Unchecked)
+            && is_examined(cx, &rejoin_task.target.server)
     };
     let finding = |rejoin_task: &RejoinTask| {
         let task = Task::Rejoin { task: rejoin_task.clone(), primary: primary.target() };
@@ -191,6 +189,14 @@ pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
             .version((rejoin_task.id, cx.reachability_version()))
     };
     cx.state.rejoin_tasks_of(&cx.cluster.id).filter(is_due).map(finding).collect()
+}
+
+/// Returns whether the other rules have finished with a server that has returned.
+fn is_examined(cx: &Context<'_>, server: &ServerId) -> bool {
+    let facts = cx.fresh.get(server).map(AsRef::as_ref);
+    cx.state.table_doubt(server, facts) != Some(TableDoubt::Unchecked)
+        && facts.is_none_or(|facts| replacement::doubt(cx.state, server, facts).is_none())
+        && prepared_xa::due_check(cx, server).is_none()
 }
 
 /// Returns whether a failed candidate must be kept from rejoining. That is final, so it waits for a probe of the server.

@@ -5,8 +5,8 @@ use super::{
     context::{Context, FRESH_MS, GroupContext},
     dead_connections, duplicates, exposure, group, housekeeping,
     intent::{Response, Task},
-    lazy_redo, members, primary, repairs, replica_records, retirement, returned_primary, rewinds, semi_sync,
-    starts, stopped, stopping_primary,
+    lazy_redo, members, prepared_xa, primary, repairs, replacements, replica_records, retirement,
+    returned_primary, rewinds, semi_sync, starts, stopped, stopping_primary,
 };
 
 /// One place where a rule applies.
@@ -257,8 +257,19 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         Pacing::record("look for a crash with a lazy redo log").after(GRACE_MS).backoff(1_000, 5_000),
         lazy_redo::restarted,
     ),
+    // Servers whose data was replaced.
+    Rule::always(Pacing::record("record what the servers' data looks like"), replacements::record),
+    Rule::always(Pacing::record("quarantine a server whose data was replaced"), replacements::quarantine),
     // Servers that a recovery left behind or fenced.
     Rule::always(Pacing::record("record the replication that operators have stopped"), stopped::record),
+    Rule::always(
+        Pacing {
+            report: Report::Warning,
+            ..Pacing::record("keep applications from a former primary's XA transactions")
+        },
+        prepared_xa::find,
+    )
+    .then(prepared_xa::decide),
     Rule::always(Pacing::record("order a replica to follow the new primary"), repairs::left_behind),
     Rule::always(
         Pacing { report: Report::Warning, ..Pacing::repair("rejoin a server").backoff(2_000, 8_000) },

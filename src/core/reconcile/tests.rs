@@ -6,8 +6,10 @@ mod duplicates;
 mod exposure;
 mod history;
 mod pacing;
+mod prepared_xa;
 mod records;
 mod repairs;
+mod replacements;
 mod retirement;
 mod returns;
 mod semi_sync;
@@ -36,6 +38,8 @@ fn tables() -> impl Iterator<Item = &'static Table> {
         aliases::TABLES,
         history::TABLES,
         returns::TABLES,
+        replacements::TABLES,
+        prepared_xa::TABLES,
         stopping_primary::TABLES,
     ]
     .into_iter()

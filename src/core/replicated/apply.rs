@@ -7,6 +7,7 @@
 
 mod ackers;
 mod automatic_reseeds;
+mod baselines;
 mod canary;
 mod channels;
 mod cluster_policy;
@@ -24,6 +25,7 @@ mod observations;
 mod operations;
 mod operators;
 mod outages;
+mod prepared_xa;
 mod problems;
 mod publish;
 mod recoveries;
@@ -261,6 +263,13 @@ impl State {
             Change::RecordFence { recovery, reading } => self.record_fence(*recovery, reading),
             Change::RecordComparison { recovery, finding } => {
                 self.record_comparison(context, *recovery, finding)
+            }
+            Change::RecordBaselines { cluster, baselines } => self.record_baselines(cluster, baselines),
+            Change::QuarantineReplaced { cluster, generation, server, evidence } => {
+                self.quarantine_replaced(context, (cluster, *generation), server, evidence)
+            }
+            Change::RecordXaCheck { cluster, server, check } => {
+                self.record_xa_check(context, (cluster, server), *check)
             }
             Change::RecordChannels { cluster, setups } => self.record_channels(cluster, setups),
             Change::RecordGap { cluster, server, gap } => self.record_gap(cluster, server, gap.as_ref()),

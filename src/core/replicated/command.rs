@@ -14,12 +14,14 @@ use serde::{Deserialize, Serialize};
 pub use self::starts::{StartCanaryCheck, StartOperation, StartRecovery};
 use super::{
     audit::{EventKind, EventSubject},
+    baselines::{Baseline, Replacement},
     breaker::UnreachableServers,
     channels::{BinlogGap, OutsideChannel},
     drain::{DrainUpdate, StartDrain},
     drill::DrillChange,
     loss::{FenceReading, Finding},
     observation::ObservedFailure,
+    prepared_xa::XaCheck,
     problems::ProblemChange,
     recovery::{Decision, Ending, StepRecord},
     reseed::{ReseedUpdate, StartReseed},
@@ -473,6 +475,12 @@ pub enum Change {
     RecordFence { recovery: u64, reading: FenceReading },
     /// Records the result of comparing the old primary of a recovery with the current one.
     RecordComparison { recovery: u64, finding: Finding },
+    /// Replaces or ends the baselines of some members.
+    RecordBaselines { cluster: ClusterId, baselines: BTreeMap<ServerId, Option<Baseline>> },
+    /// Quarantines a member whose data was replaced.
+    QuarantineReplaced { cluster: ClusterId, generation: u64, server: ServerId, evidence: Replacement },
+    /// Records whether a former primary is kept offline for its prepared XA transactions.
+    RecordXaCheck { cluster: ClusterId, server: ServerId, check: XaCheck },
     /// Records the options of some members' channels.
     RecordChannels { cluster: ClusterId, setups: BTreeMap<ServerId, ChannelSetup> },
     /// Replaces or ends the record of the gap in a member's binlogs.

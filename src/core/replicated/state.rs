@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::{
     audit::AuditEntry,
+    baselines::Baseline,
     breaker::Outage,
     channels::{BinlogGap, OutsideChannel},
     command::Outcome,
@@ -15,6 +16,7 @@ use super::{
     index::Indexes,
     observation::Observation,
     operation::{Operation, OperationStatus},
+    prepared_xa::XaCheck,
     problems::ProblemHistory,
     recovery::{Recovery, RecoveryNotes},
     reseed::Reseed,
@@ -164,6 +166,10 @@ pub struct State {
     pub binlog_gaps: BTreeMap<ServerId, BinlogGap>,
     /// The leader's record of each replica's applier and of whether it has caught up.
     pub replica_records: BTreeMap<ServerId, ReplicaRecord>,
+    /// What each member's data last looked like.
+    pub baselines: BTreeMap<ServerId, Baseline>,
+    /// The last check of each former primary for prepared XA transactions.
+    pub xa_checks: BTreeMap<ServerId, XaCheck>,
     /// The original `max_connections` of each member on which it is raised.
     pub raised_limits: BTreeMap<ServerId, RaisedLimit>,
     /// What a returned primary held before it was replaced.
@@ -224,6 +230,8 @@ impl Default for State {
             outside_channels: BTreeMap::new(),
             binlog_gaps: BTreeMap::new(),
             replica_records: BTreeMap::new(),
+            baselines: BTreeMap::new(),
+            xa_checks: BTreeMap::new(),
             raised_limits: BTreeMap::new(),
             returned_primaries: BTreeMap::new(),
             exposures: BTreeMap::new(),
@@ -287,6 +295,8 @@ impl State {
         self.channel_setups.remove(server);
         self.binlog_gaps.remove(server);
         self.replica_records.remove(server);
+        self.baselines.remove(server);
+        self.xa_checks.remove(server);
         self.raised_limits.remove(server);
     }
 

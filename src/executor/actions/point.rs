@@ -8,6 +8,7 @@ use self::change::ChannelSettings;
 use super::{
     applier, apply, delay,
     fence::admin_lockout,
+    offline_mode,
     receiver::{ReplicationSyntax, channel},
     sessions, silent_source,
 };
@@ -173,7 +174,8 @@ pub(super) async fn admit_readers(
     run: &mut StepRun<'_>,
     mut facts: ServerFacts,
 ) -> Result<ServerFacts, StepEnd> {
-    if facts.offline_mode == Some(true) && facts.super_read_only == Some(true) && !run.keeps_manual_state {
+    let may_open = !run.keeps_manual_state && !offline_mode::is_required(run);
+    if facts.offline_mode == Some(true) && facts.super_read_only == Some(true) && may_open {
         facts = run.change_all(&["SET GLOBAL offline_mode=OFF".to_owned()]).await?;
         run.note("switched offline_mode off");
     }

@@ -11,6 +11,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
+    continuity,
     follow::Match,
     relay_log::{self, Exactness},
     source,
@@ -193,7 +194,7 @@ impl<'a> Matcher<'a> {
         log: Option<LogKind>,
         has_other_format: &mut bool,
     ) -> Result<Coordinates, Failure> {
-        let (tail, kind) = self.read_tail(log).await.map_err(unreadable(self.replica))?;
+        let (tail, kind, is_own_binlog) = self.read_tail(log).await.map_err(unreadable(self.replica))?;
         let (_, marker_writer) = tail.marker().ok_or(Mismatch::NoMarker)?;
         let mut searched_until = None;
         loop {
@@ -205,7 +206,12 @@ impl<'a> Matcher<'a> {
             if source.facts.identity.server_id != marker_writer {
                 check_source_settings(&source, &kind)?;
             }
-            let found = self.search(&mut source, (&tail, &kind), &mut searched_until).await;
+            let found = match self.search(&mut source, (&tail, &kind), &mut searched_until).await {
+                Ok(at) if is_own_binlog => {
+                    Box::pin(self.check_channel(&mut source, &tail, &at)).await.map(|()| at)
+                }
+                other => other,
+            };
             let may_catch_up = source.facts.channels.iter().any(Channel::replicates);
             source.close().await;
             match found {
@@ -231,8 +237,37 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Returns the end of the replica's log, and the way to read binlogs that makes them comparable with it.
-    async fn read_tail(&self, log: Option<LogKind>) -> Result<(Tail, LogKind), LogError> {
+    /// Checks that the replica's channel continues where its binlog ends, which is at `found` on the source.
+    async fn check_channel(
+        &self,
+        source: &mut Reader<'_>,
+        tail: &Tail,
+        found: &Coordinates,
+    ) -> Result<(), Failure> {
+        let Some(channel) = self.facts.channels.first() else { return Ok(()) };
+        let mut replica =
+            self.open(self.replica, Some(&self.facts.identity)).await.map_err(unreadable(self.replica))?;
+        let unapplied = continuity::in_relay_log(&mut replica, &channel.name).await;
+        replica.close().await;
+        let Some(unapplied) = unapplied.map_err(unreadable(self.replica))? else { return Ok(()) };
+        let offered = continuity::in_binlog(source, found).await.map_err(unreadable(self.source))?;
+        let mut is_continued = tail.is_continued(&offered, &unapplied);
+        // A source that has failed may be silent, and a failover must not wait for it.
+        let may_respond = channel.receiver_error.is_none() && self.junction.source_of(channel).is_none();
+        if is_continued.is_none()
+            && may_respond
+            && let Ok(mut old) = self.open(&channel.source, None).await
+        {
+            let expected = continuity::in_binlog(&mut old, &channel.executed_position).await;
+            old.close().await;
+            is_continued = expected.ok().and_then(|expected| tail.is_continued(&offered, &expected));
+        }
+        Ok(tail.check_continuity(is_continued, self.facts.identity.server_id)?)
+    }
+
+    /// Returns the end of the replica's log, the way to read binlogs that makes them comparable with it, and whether that
+    /// log is its binlog.
+    async fn read_tail(&self, log: Option<LogKind>) -> Result<(Tail, LogKind, bool), LogError> {
         let mut replica = self.open(self.replica, Some(&self.facts.identity)).await?;
         let (mut kind, is_mysql) =
             (log.unwrap_or(replica.applied_log().await?), self.facts.identity.flavor == Flavor::MySql);
@@ -252,7 +287,7 @@ impl<'a> Matcher<'a> {
         // MariaDB's GTIDs are the same in the text and in the dump.
         let is_text = kind != LogKind::Binlog && is_mysql;
         replica.close().await;
-        Ok((tail, if is_text { LogKind::ListedBinlog } else { LogKind::Binlog }))
+        Ok((tail, if is_text { LogKind::ListedBinlog } else { LogKind::Binlog }, kind == LogKind::Binlog))
     }
 
     /// Searches the source once. `searched_until` is the position before which it is known to lack the marker.

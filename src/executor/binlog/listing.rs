@@ -133,7 +133,7 @@ pub(crate) async fn read_file(
 }
 
 /// Visits the transactions that start from `from` to before `until`.
-pub(super) async fn read(
+pub(crate) async fn read(
     reader: &mut Reader<'_>,
     kind: &LogKind,
     (from, until): (&Coordinates, &Coordinates),

@@ -150,7 +150,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the position in the relay logs up to which the channel has applied them.
-    pub(super) async fn relay_log_position(&mut self, channel: &str) -> Result<Checkpoint, LogError> {
+    pub(crate) async fn relay_log_position(&mut self, channel: &str) -> Result<Checkpoint, LogError> {
         let sets =
             self.query(&ReplicationSyntax::new(self.flavor(), &self.facts.version).status(channel)).await?;
         let status = sets.first().and_then(ResultSet::first);

@@ -2,13 +2,17 @@
 //! inventory.
 
 use super::parse::PartResults;
-use crate::{ResultSet, Row, dialect::Part};
+use crate::{
+    ResultSet, Row,
+    dialect::{Part, Profile},
+};
 use quorate_model::{
+    facts::ServerFacts,
     gtid::GtidSet,
-    inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
+    inventory::{Binlogs, EventStatus, FiltersAndEvents, OldestBinlog, ScheduledEvent},
 };
 
-/// The longest list of filtered databases that is kept.
+/// The longest file name or list of filtered databases that is kept.
 const FILTER_MAX: usize = 255;
 
 /// The query for [`Part::Events`]. An account sees the events of databases in which it has the privilege
@@ -23,7 +27,11 @@ pub const EVENTS: &str = "SELECT UNIX_TIMESTAMP() AS now_s, @@read_only AS read_
     FROM (SELECT 1) AS this_server LEFT JOIN information_schema.EVENTS ON TRUE";
 
 /// Returns `None` if the probe was not an inventory.
-pub(super) fn read(results: &PartResults<'_>) -> Option<FiltersAndEvents> {
+pub(super) fn read(
+    profile: &Profile,
+    results: &PartResults<'_>,
+    facts: &ServerFacts,
+) -> Option<FiltersAndEvents> {
     let (filters, listed) = (results.get(Part::BinlogFilters), results.get(Part::Events));
     filters.or(listed)?;
     let status = filters.and_then(ResultSet::first);
@@ -43,6 +51,23 @@ pub(super) fn read(results: &PartResults<'_>) -> Option<FiltersAndEvents> {
         read_at_s,
         writable_since_s: read_at_s.filter(|_| is_writable),
         binlogs_begin_after: binlogs_begin_after(results),
+        started_at_s: facts.started_at_s,
+        // A restart continues the last file of the InnoDB-based binlog.
+        binlogs: binlogs(results, facts).filter(|_| !profile.has_innodb_binlog).map(Box::new),
+    })
+}
+
+fn binlogs(results: &PartResults<'_>, facts: &ServerFacts) -> Option<Binlogs> {
+    let name =
+        |row: &Row<'_>, column| Some(row.sanitized(column, FILTER_MAX)).filter(|name| !name.is_empty());
+    let oldest = results.get(Part::Purged).and_then(ResultSet::first).and_then(|first| {
+        let (name, writer) = name(&first, "log_name").zip(first.number("server_id"))?;
+        Some(OldestBinlog { name, writer, follows: facts.purged.clone() })
+    });
+    Some(Binlogs {
+        read_at_s: results.get(Part::Variables)?.first()?.number("now_s")?,
+        newest: name(&results.get(Part::BinlogFilters)?.first()?, "file")?,
+        oldest,
     })
 }
 

@@ -106,7 +106,7 @@ pub(super) fn facts(
             let by_sessions = results.get(Part::Keepers).and_then(marker_from_sessions);
             ownership_markers(set).into_iter().chain(by_sessions).collect()
         }),
-        routine: super::inventory::read(&results),
+        routine: None,
         replica_connections: status.number("slave_connections"),
         unacknowledged_commits: status
             .semi(["source", "master"], "no_tx")
@@ -116,6 +116,7 @@ pub(super) fn facts(
             .zip(profile.replication_group)
             .and_then(|(set, kind)| replication_group::read(kind, set)),
     };
+    facts.routine = super::inventory::read(profile, &results, &facts);
     if profile.flavor == Flavor::MariaDb {
         add_replica_position(&mut facts, gtids("gtid_replica_pos")?);
     }

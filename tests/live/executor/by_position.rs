@@ -17,6 +17,7 @@ on_both! {
     a_donor_does_not_pass_on_a_write_of_its_own,
     a_delayed_replica_waits_for_a_complete_transaction_beyond_the_junction,
     a_delayed_replica_stops_where_it_is,
+    a_reloaded_replica_is_not_moved_from_the_end_of_its_binlog,
 }
 
 const SUM: &str = "SELECT CONCAT(COUNT(*), '/', COALESCE(SUM(v), 0)) FROM app.bag";
@@ -171,6 +172,26 @@ async fn a_replica_that_has_not_logged_a_transaction_is_left_alone(install: Inst
         .to_owned();
     assert!(why.contains("different transactions"), "{why}");
     assert_eq!(replica.facts().await.channels[0].source, primary.address());
+}
+
+async fn a_reloaded_replica_is_not_moved_from_the_end_of_its_binlog(install: Install) {
+    let (primary, [source, reloaded]) = cluster(&install, &[], [&[], &[]]).await;
+    mark(&primary).await;
+    fall_behind(&reloaded, &primary).await;
+    insert(&primary, 1, 0).await;
+    let ((file, position), is_mysql) = (end_of(&primary).await, install.flavor == Flavor::MySql);
+    let (change, word) = if is_mysql { ("REPLICATION SOURCE", "SOURCE") } else { ("MASTER", "MASTER") };
+    reloaded
+        .sql(&format!(
+            "STOP REPLICA; SET sql_log_bin=0; INSERT INTO app.bag VALUES (1, ''); \
+             CHANGE {change} TO {word}_LOG_FILE='{file}', {word}_LOG_POS={position}; START REPLICA"
+        ))
+        .await;
+    catch_up(&source, &primary).await;
+    let finding = done(follow(&reloaded, &source, Junction::default()).await).finding;
+    assert!(finding.as_ref().is_some_and(|it| it.why().contains("does not continue")), "{finding:?}");
+    insert(&primary, 10, 0).await;
+    catch_up(&reloaded, &primary).await;
 }
 
 async fn a_donor_does_not_pass_on_a_write_of_its_own(install: Install) {

@@ -29,6 +29,24 @@ async fn only_a_shutdown_or_a_missing_binlog_raises_a_doubt() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn offline_mode_outlasts_a_restart_until_it_is_ended() {
+    scenario(Flavor::MySql, async |install| {
+        if install.is_before([8, 0, 0]) {
+            return eprintln!("skipped: this version persists no settings");
+        }
+        let mut server = Server::start(&install, 1, &[]).await;
+        for on in [true, false] {
+            done(run(&executor(1), &server.target().await, Action::SetOfflineMode { on }).await);
+            assert_eq!(server.facts().await.offline_mode, Some(on));
+            server.kill();
+            server.boot().await;
+            assert_eq!(server.facts().await.offline_mode, Some(on));
+        }
+    })
+    .await;
+}
+
 const RECEIVER_STATE: &str = "SELECT SERVICE_STATE FROM performance_schema.replication_connection_status";
 
 /// Starts a shutdown, and waits until it has reached the sessions.

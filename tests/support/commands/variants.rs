@@ -10,12 +10,14 @@ use quorate_core::{
     replicated::{
         Change, EventKind, Job, JobKind, State,
         audit::EventSubject,
+        baselines::{Baseline, Replacement},
         channels::{BinlogGap, OutsideChannel},
         command::{DeliveryStatus, StartOperation},
         drain::{DrainFailure, DrainGoal, DrainUpdate, MovePlan, StartDrain},
         drill::{DrillChange, DrillPhase, DrillStart, DrillVerdict, PhaseResult},
         loss::{FenceReading, Finding},
         observation::ObservedFailure,
+        prepared_xa::XaCheck,
         problems::{ProblemChange, Transition},
         reseed::{CopyStart, ReseedEnding, ReseedOptions, ReseedUpdate, StartReseed},
         returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary},
@@ -34,6 +36,7 @@ use quorate_core::{
 use quorate_model::{
     channel_setup::ChannelSetup,
     gtid::GtidSet,
+    inventory::Binlogs,
     policy::Policy,
     server::{ClusterId, ServerId},
     sinks::EventId,
@@ -145,6 +148,13 @@ generators! {
         written: i.gtids() } },
     RecordComparison => Change::RecordComparison { recovery: i.recovery(), finding: if i.flag() { Finding::Nothing }
         else { Finding::MayBeConfirmed(i.gtids()) } },
+    RecordBaselines => Change::RecordBaselines { cluster: i.id(), baselines: [(i.server(), i.flag().then(|| Baseline {
+        started_at_s: 1, at_s: 2, binlogs: Binlogs { read_at_s: 2, newest: "binlog.000002".into(), oldest: None },
+        durable: Some(i.gtids()) }))].into() },
+    QuarantineReplaced => Change::QuarantineReplaced { cluster: i.id(), generation: i.cluster.generation, server:
+        i.server(), evidence: Replacement::LostTransactions { lost: i.gtids() } },
+    RecordXaCheck => Change::RecordXaCheck { cluster: i.id(), server: i.server(), check: XaCheck { demotion: 1,
+        held_up_to: i.flag().then_some(9) } },
     RecordChannels => Change::RecordChannels { cluster: i.id(), setups: [(i.server(), i.channel())].into() },
     RecordGap => Change::RecordGap { cluster: i.id(), server: i.server(), gap: i.flag().then(||
         BinlogGap::Until(i.gtids())) },

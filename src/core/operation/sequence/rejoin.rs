@@ -14,7 +14,7 @@ use crate::{
             self, Comparison,
             origin::{self, Circumstances},
         },
-        succession,
+        replacement, succession,
     },
     replicated::{
         Change, Decision, EventKind, State, channels::BinlogGap, lazy_redo::TableDoubt, recovery::ByPosition,
@@ -232,6 +232,9 @@ impl Rejoin {
         {
             return Some(format!("it {doubt}"));
         }
+        if let Some(doubt) = replacement::doubt(state, &self.task.target.server, returned) {
+            return Some(format!("it {doubt}"));
+        }
         let cluster =
             state.clusters.get(&self.task.cluster).filter(|_| self.task.cause == RejoinCause::LeftBehind);
         let is_stopped = cluster.is_some_and(|cluster| {
@@ -260,6 +263,13 @@ impl Rejoin {
     fn stop_receiving(&self, returned: ServerFacts) -> Result<(Phase, NextAction), String> {
         if returned.writable() {
             return Err("the server is writable again and must be fenced first".into());
+        }
+        // An XA COMMIT has passed the fence, and waits for an acker. Only another fence ends it, so that it can be compared.
+        if returned.offline_mode == Some(true)
+            && returned.semi_sync.source_waiting > Some(0)
+            && returned.channels.is_empty()
+        {
+            return Ok((Phase::Stopped, NextAction::run(&self.task.target, Action::Fence, STEP_TIMEOUT_MS)));
         }
         Ok(
             match rejoin::channel_from_other_source(&returned, &self.primary)

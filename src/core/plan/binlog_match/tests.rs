@@ -125,3 +125,32 @@ fn a_tail_has_bounded_memory() {
     assert_eq!(tail.transactions.len(), BEFORE_MARKER_MAX + 1);
     assert!(Search::new(&tail, &writers()).is_ok());
 }
+
+#[test]
+fn a_channel_must_continue_where_the_binlog_ends() {
+    use Mismatch::{MayBeReloaded, Repositioned};
+    let ahead = |text: &str| {
+        let mut ahead = Ahead::default();
+        let _ = log(text.trim_end_matches('.')).into_iter().try_for_each(|it| ahead.visit(it));
+        ahead.is_complete = text.ends_with('.');
+        ahead
+    };
+    // A full stop ends the primary's binlog.
+    for (replica, offered, expected, result, why) in [
+        ("m1 2", "3 m4", "3 m4 5", Ok(()), "both continue alike"),
+        ("m1 2 3:1", "3 2:1 m4", "3 m4", Ok(()), "local writes do not count"),
+        ("m1 2 3:1", "", "3 m4", Ok(()), "the new source is behind"),
+        ("m1 2 3:1", "3", "3.", Ok(()), "no marker has followed"),
+        ("m1 2", "3 m4", "", Ok(()), "the old source is behind or gone"),
+        ("m1 2 3:1", "3 4 m5", "4 m5", Err(Repositioned), "the dump has one more transaction"),
+        ("m1 2", "3 m4", "5 m6", Err(Repositioned), "an unlogged dump is beyond a marker"),
+        ("m1 2", "3 4", "4.", Err(Repositioned), "the dump is from after the last marker"),
+        ("m1 2 m3", "4", "2 m3", Err(Repositioned), "the dump is older than the binlog"),
+        ("m1 2 3:1", "3 m4", "", Err(MayBeReloaded), "nothing rules a reload out"),
+    ] {
+        let mut tail = Tail::default();
+        log(replica).into_iter().for_each(|transaction| tail.push(transaction));
+        let is_continued = tail.is_continued(&ahead(offered), &ahead(expected));
+        assert_eq!(tail.check_continuity(is_continued, 3), result, "{why}");
+    }
+}

@@ -109,9 +109,11 @@ fn is_off_harmlessly(
 ) -> bool {
     let Some(has_restarted) = has_restarted(state, recovery, returned) else { return false };
     if !has_restarted {
-        // Only the fence leaves `offline_mode` on. A privileged account ignores it, and can write for as long as stalled
-        // commits block `read_only`.
-        return returned.offline_mode == Some(true) && !recovery.commits_were_stalled();
+        // Only the fence or a prepared XA transaction leaves `offline_mode` on. A privileged account ignores it, and can
+        // write for as long as stalled commits block `read_only`.
+        return returned.offline_mode == Some(true)
+            && !state.is_offline_for_xa(&recovery.old_primary.server)
+            && !recovery.commits_were_stalled();
     }
     // It may have restarted several times unseen, so its latest start alone proves nothing.
     recovery.decision.as_ref().is_some_and(|decision| decision.special.old_primary_starts_read_only)

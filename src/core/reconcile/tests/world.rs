@@ -58,6 +58,8 @@ pub struct World {
     /// The transactions before the primary's current binlog.
     pub binlog_start: GtidSet,
     pub has_prepared_xa: bool,
+    /// InnoDB's ids of the oldest and the newest unfinished transaction, then `offline_mode` now and at the next start.
+    pub unfinished: [u64; 4],
 }
 
 /// Returns the primary's transactions 1 to `last`.
@@ -104,6 +106,7 @@ impl World {
             moving: BTreeSet::new(),
             binlog_start: primary_gtids(10),
             has_prepared_xa: false,
+            unfinished: [0; 4],
         };
         (1..=3).for_each(|n| world.add(n));
         world
@@ -322,6 +325,13 @@ impl World {
                             false => vec!["binlog.2", "900", "", "", ""],
                         };
                         return Ok(columns.into_iter().map(|column| Some(column.to_owned())).collect());
+                    }
+                    if sql.contains("MAX(trx_id+0)") {
+                        let columns = if sql.contains("@@offline_mode") { 4 } else { 2 };
+                        return Ok(self.unfinished[..columns]
+                            .iter()
+                            .map(|it| Some(it.to_string()))
+                            .collect());
                     }
                     if sql == crate::step::SESSIONLESS_TRANSACTIONS && !self.has_prepared_xa {
                         return Ok(Vec::new());

@@ -103,6 +103,7 @@ impl State {
 
     /// Ends the doubt about a server's tables, after a reseed or on an operator's word. Returns whether it had crashed.
     pub(super) fn trust_tables(&mut self, server: &ServerId) -> bool {
+        self.baselines.remove(server);
         if self.replica_record(server).lazy_redo_in.is_none() {
             return false;
         }

@@ -35,6 +35,9 @@ impl State {
             | Change::RecordRewind { cluster, .. }
             | Change::ReplacePrimary { cluster, .. }
             | Change::DeclarePrimary { cluster, .. }
+            | Change::RecordBaselines { cluster, .. }
+            | Change::QuarantineReplaced { cluster, .. }
+            | Change::RecordXaCheck { cluster, .. }
             | Change::RecordChannels { cluster, .. }
             | Change::RecordGap { cluster, .. }
             | Change::RecordOutside { cluster, .. }

@@ -44,22 +44,37 @@ pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
     grants.extend(reconnections(evidence));
     grants.extend(receiver_starts(evidence, events, &primaries));
     grants.extend(raised_limits(evidence, events));
+    grants.extend(offline_modes(evidence, events));
     grants
 }
 
 /// Returns a grant for each time during which the log says that a server's `max_connections` is raised.
 fn raised_limits(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
-    let raises = events.iter().filter(|event| event.text.contains("its max_connections is raised"));
-    let grants = raises.filter_map(|raise| {
+    let texts = ("its max_connections is raised", "is no longer raised");
+    between_events(evidence, events, texts, ("a raised connection limit", is_setting_connection_limit))
+}
+
+/// Returns a grant for each time during which the log says that a former primary is kept offline.
+fn offline_modes(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
+    let texts = ("is kept in offline_mode", "is no longer kept in offline_mode");
+    between_events(evidence, events, texts, ("a prepared XA transaction", is_setting_offline_mode))
+}
+
+/// Returns a grant from each event with the first text to the same server's next event with the second.
+fn between_events(
+    evidence: &Evidence,
+    events: &[Event],
+    (first, last): (&str, &str),
+    (name, only): (&str, fn(&str) -> bool),
+) -> Vec<Grant> {
+    let grants = events.iter().filter(|event| event.text.contains(first)).filter_map(|start| {
         let is_end = |event: &&Event| {
-            event.time_ms > raise.time_ms
-                && event.server == raise.server
-                && event.text.ends_with("is no longer raised")
+            event.time_ms > start.time_ms && event.server == start.server && event.text.ends_with(last)
         };
         let to_ms = events.iter().find(is_end).map_or(f64::INFINITY, |end| end.time_ms);
-        let grant = Grant::any("a raised connection limit".into(), raise.time_ms, to_ms);
-        let server = evidence.number(raise.server.as_deref()?)?;
-        Some(Grant { server: Some(server), only: Some(is_setting_connection_limit), ..grant })
+        let grant = Grant::any(name.into(), start.time_ms, to_ms);
+        let server = evidence.number(start.server.as_deref()?)?;
+        Some(Grant { server: Some(server), only: Some(only), ..grant })
     });
     grants.collect()
 }
@@ -154,6 +169,13 @@ fn is_starting_receiver(sql: &str) -> bool {
     sql.contains("START ")
         && !sql.contains("STOP ")
         && all_changes(sql, |part| starts_both(part) || is_reconnecting(part))
+}
+
+fn is_setting_offline_mode(sql: &str) -> bool {
+    all_changes(sql, |part| {
+        part.starts_with("SET GLOBAL OFFLINE_MODE=")
+            || ["SET PERSIST OFFLINE_MODE=ON", "RESET PERSIST IF EXISTS OFFLINE_MODE"].contains(&part)
+    })
 }
 
 fn is_setting_connection_limit(sql: &str) -> bool {
