@@ -24,6 +24,7 @@ pub mod replica_evidence;
 pub mod rows;
 pub mod sources;
 pub mod unrepaired;
+pub(crate) mod unsent;
 
 use std::fmt;
 

@@ -17,6 +17,7 @@ mod detection_policy;
 pub mod drain;
 pub mod drill;
 pub mod durability;
+pub(crate) mod errant;
 pub mod events;
 pub mod exposure;
 pub mod external_change;

@@ -13,6 +13,7 @@ mod connection_limit;
 mod context;
 mod datacenters;
 mod dead_connections;
+mod divergence;
 mod duplicates;
 mod exposure;
 mod group;

@@ -7,6 +7,7 @@ pub mod baselines;
 pub mod breaker;
 pub mod channels;
 pub mod command;
+pub mod divergence;
 pub mod drain;
 pub mod drill;
 pub mod index;

@@ -15,6 +15,7 @@ pub use self::{
 use crate::structure::{Member, Target};
 use quorate_model::{
     address::Address,
+    errant::HarmlessRun,
     facts::{SemiSync, ServerFacts},
     gtid::GtidSet,
     inventory::ScheduledEvent,
@@ -99,13 +100,15 @@ pub enum Action {
         seconds: u64,
     },
     /// Mark as executed the errant transactions that the future source has purged, so that the source accepts
-    /// this replica.
+    /// this replica, and those that could stop this replica's applier.
     SkipPurged {
         channel: String,
         /// The future source.
         source: Address,
-        /// The source's errant transactions that may be purged.
+        /// The source's errant transactions that may be purged, and its account statements.
         errant: GtidSet,
+        /// On MariaDB, the harmless ones among them.
+        runs: Vec<HarmlessRun>,
     },
     /// Stop both threads and remove the channel, after verifying that the relay log is applied. If only the
     /// removal has to wait, the step succeeds and the facts still show the channel.

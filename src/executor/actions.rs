@@ -102,8 +102,8 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         Action::Drain { channel, until } => apply::drain(run, channel, until).await,
         Action::ApplyRelayLog { channel, until } => delay::apply_relay_log(run, channel, until).await,
         Action::RestoreDelay { channel, seconds } => delay::restore(run, channel, *seconds).await,
-        Action::SkipPurged { channel, source, errant } => {
-            errant::skip_purged(run, channel, source, errant).await
+        Action::SkipPurged { channel, source, errant, runs } => {
+            errant::skip(run, channel, source, (errant, runs)).await
         }
         Action::Detach { channel, until } => apply::detach(run, channel, until).await,
         Action::Point { channel, options, semi_sync_replica, wait } => {

@@ -181,6 +181,14 @@ impl GtidSet {
         }
     }
 
+    /// Returns the entries whose MariaDB domain also occurs in `other`. For MySQL the result is empty.
+    pub fn in_domains_of(&self, other: &Self) -> Self {
+        match (self, other) {
+            (Self::MariaDb(set), Self::MariaDb(other)) => Self::MariaDb(set.in_domains_of(other)),
+            _ => Self::empty(self.flavor()),
+        }
+    }
+
     /// Returns the replication position: the newest entry of each domain on MariaDB, and the whole set on
     /// MySQL.
     pub fn position(&self) -> Self {

@@ -11,6 +11,7 @@ pub mod commits;
 pub mod copy;
 pub mod datetime;
 pub mod duration;
+pub mod errant;
 pub mod facts;
 pub mod filters;
 pub mod grants;

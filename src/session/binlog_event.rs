@@ -20,6 +20,22 @@ pub(crate) const GTID_LIST: u8 = 163;
 pub const START_ENCRYPTION: u8 = 164;
 pub const COMPRESSED_QUERY: u8 = 165;
 
+/// Returns whether events of this type belong to no transaction that has a GTID.
+pub(crate) fn is_outside_transactions(kind: u8) -> bool {
+    matches!(
+        kind,
+        FORMAT_DESCRIPTION
+            | STOP
+            | ROTATE
+            | INCIDENT
+            | ANONYMOUS_GTID
+            | PREVIOUS_GTIDS
+            | BINLOG_CHECKPOINT
+            | GTID_LIST
+            | START_ENCRYPTION
+    )
+}
+
 /// Reads a little-endian number of `bytes` bytes.
 pub fn number(data: &[u8], at: usize, bytes: usize) -> Option<u64> {
     let bytes = data.get(at..at + bytes)?;

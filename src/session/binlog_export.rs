@@ -1,6 +1,8 @@
 //! Exports selected transactions from a server's binlogs as the bytes of one binlog file.
 
+mod examine;
 mod filter;
+mod statement;
 
 use std::time::Duration;
 

@@ -23,6 +23,7 @@ use quorate_model::{
     address::Address,
     binlog_export::{ExportPart, ExportSelection, ExportSummary},
     binlog_transaction::BinlogTransaction,
+    errant::{Effect, Examination, ExaminedTransaction},
     facts::ServerFacts,
     gtid::GtidSet,
     server::ServerId,
@@ -313,6 +314,30 @@ impl Servers for SimServers {
         _: GtidSet,
     ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, SessionError>> {
         ready(Err(SessionError::Unsupported("reading binlogs is not supported".to_owned()))).boxed()
+    }
+
+    fn examine_transactions(
+        &self,
+        address: &Address,
+        selection: ExportSelection,
+    ) -> BoxFuture<'static, Result<Examination, BinlogError>> {
+        let (environment, address) = (self.environment.clone(), address.clone());
+        async move {
+            environment.query(&address, Statement::Ping).await?;
+            Ok(environment.sim.with(|world| {
+                let log = &world.fleet.server(world.server_at(&address).expect("it has just responded")).log;
+                let mut found = Examination { transactions: Vec::new(), missing: selection.wanted.clone() };
+                let logged = log.entries()[log.first()..].iter().filter(|entry| entry.logged);
+                for txn in logged.map(|entry| &entry.txn).filter(|txn| selection.includes(&txn.gtid)) {
+                    // The simulation's errant transactions all write rows.
+                    let (gtid, after) = (txn.gtid.clone(), GtidSet::empty(txn.gtid.flavor()));
+                    found.missing = found.missing.subtract(&gtid);
+                    found.transactions.push(ExaminedTransaction { gtid, after, effect: Effect::Data });
+                }
+                found
+            }))
+        }
+        .boxed()
     }
 
     fn export_transactions(

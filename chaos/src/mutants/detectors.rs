@@ -246,7 +246,18 @@ pub const MUTANTS: &[MutantEntry] = &[
         &[live("executor::bounds::mysql::another_server_under_that_address_is_refused"), Detector::Sim],
     ),
     entry("stranger-believed", &[Detector::Sim]),
-    entry("errant-server-promoted", &[Detector::Sim]),
+    entry(
+        "errant-server-promoted",
+        &[core("plan::choose::tests::errant::a_harmless_errant_server_is_a_last_resort")],
+    ),
+    entry(
+        "errant-rows-promoted",
+        &[core("plan::choose::tests::errant::errant_changes_of_data_need_a_waiver")],
+    ),
+    entry(
+        "unsent-transactions-dropped",
+        &[core("plan::choose::tests::errant::what_the_primary_cannot_send_is_not_dropped_without_a_waiver")],
+    ),
     entry("returned-primary-not-compared", &[Detector::Sim]),
     entry("timeout-is-death", &[Detector::Sim]),
     entry(

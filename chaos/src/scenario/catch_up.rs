@@ -41,6 +41,16 @@ pub const ALL: &[Scenario] = &[
     )
     .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
+        "errant-everywhere",
+        "Both replicas have created the same account, and one has changed rows: a switchover to that one is refused, \
+         a failover promotes the other, and replication continues",
+        |env| Box::pin(errant_everywhere(env)),
+    )
+    .with_topology(|shape| {
+        shape.replicas = 2;
+        shape.enable_semi_sync();
+    }),
+    Scenario::new(
         "refused-switchover",
         "A switchover is refused while an XA transaction is prepared, and while every replica is in downtime",
         |env| Box::pin(refused_switchover(env)),
@@ -173,6 +183,13 @@ async fn purged_errant(env: &mut TestEnv<'_>) -> Result<()> {
         // In the primary's domain it would stop the applier (`gtid_strict_mode`).
         Flavor::Mariadb => drop(candidate.hold(&["SET SESSION gtid_domain_id=7", "FLUSH PRIVILEGES"]).await?),
     }
+    // What is purged before Quorate has read it does not count as harmless.
+    let primary = env.primary().address();
+    wait::every(Duration::from_millis(100), "the plan to accept the FLUSH", TIMEOUT, async || {
+        let (_, plan) = env.group.run_json(&["plan", &primary]).await.ok()?;
+        plan.contains("as a last resort").then_some(())
+    })
+    .await?;
     candidate.admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
     let purge = format!("PURGE BINARY LOGS TO '{}'", newest_binlog(env, 2));
     wait::every(Duration::from_millis(100), "the purge", TIMEOUT, async || {
@@ -183,6 +200,42 @@ async fn purged_errant(env: &mut TestEnv<'_>) -> Result<()> {
     env.primary().kill().await?;
     env.confirm_fault();
     env.await_recovery(&[1], since).await
+}
+
+async fn errant_everywhere(env: &mut TestEnv<'_>) -> Result<()> {
+    let (primary, changed) = (env.primary().address(), env.topology.server(2).address());
+    let account = "/* backups */ create user 'saver'@'localhost'";
+    for (number, statement) in [(2, account), (3, account), (2, "CREATE DATABASE errant")] {
+        let domain = format!("SET SESSION gtid_domain_id={number}");
+        let statements: &[&str] = match env.topology.flavor {
+            Flavor::Mysql => &["SET GLOBAL super_read_only=OFF", statement, "SET GLOBAL super_read_only=ON"],
+            Flavor::Mariadb => &[&domain, statement],
+        };
+        env.topology.server(number).admin(statements).await?;
+    }
+    wait::every(Duration::from_millis(100), "the plan to tell the two apart", TIMEOUT, async || {
+        let (_, plan) = env.group.run_json(&["plan", &primary]).await.ok()?;
+        (plan.contains("may change rows or tables") && plan.contains("as a last resort")).then_some(())
+    })
+    .await?;
+    let (code, output) = env.group.run_json(&["switchover", &primary, "--to", &changed]).await?;
+    ensure!(code != 0 && output.contains("NO_SAFE_CANDIDATE"), "the switchover was not refused: {output}");
+    // Only a MySQL replica with errant transactions can pass on the commits that it has acknowledged.
+    env.client().pause_writes(true).await;
+    env.primary().admin(&["INSERT INTO app.writes VALUES (-1, 0)"]).await?;
+    wait::until("the last row", TIMEOUT, async || (marked_rows(env, 3).await.ok()? == "1").then_some(()))
+        .await?;
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.confirm_fault();
+    env.client().pause_writes(false).await;
+    env.await_recovery(&[1, 2], since).await?;
+    ensure!(env.primary == 3, "server {} was promoted", env.primary);
+    env.primary().admin(&["INSERT INTO app.writes VALUES (-2, 0)"]).await?;
+    wait::until("a row of the new primary", TIMEOUT, async || {
+        (marked_rows(env, 2).await.ok()? == "2").then_some(())
+    })
+    .await
 }
 
 async fn refused_switchover(env: &mut TestEnv<'_>) -> Result<()> {

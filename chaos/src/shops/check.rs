@@ -58,6 +58,7 @@ pub const AFTER_EACH_STEP: &[Check] = &[
     claims::replicates,
     claims::no_errant_transactions,
     data::local_writes_stay,
+    data::errant_rows_need_a_waiver,
     data::inheritances_stay,
     data::one_writable_server,
     problems::nothing_unnoticed,

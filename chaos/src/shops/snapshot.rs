@@ -519,6 +519,17 @@ impl Snapshot {
             && self.member(server).is_some_and(is_allowed)
             && !ledger.stopped.contains(&server.number)
             && !ledger.lost_redo.contains(&server.number)
+            && !ledger.before_step.has_errant_row(server.number)
+            && !self.has_errant_row(server.number)
+    }
+
+    /// Returns whether GTIDs show that a server has a local write which the primary lacks.
+    pub fn has_errant_row(&self, number: usize) -> bool {
+        let of_primary = self.primary().and_then(|it| Some(&it.facts.as_ref()?.local_writes_of));
+        let facts = self.servers.get(number - 1).and_then(|it| it.facts.as_ref());
+        facts.zip(of_primary).is_some_and(|(facts, of_primary)| {
+            facts.has_errant_gtids == Some(true) && !facts.local_writes_of.is_subset(of_primary)
+        })
     }
 
     /// Returns the replicas of which readiness says that a failover may leave them stopped.

@@ -72,7 +72,9 @@ fn action_text(action: &Action) -> String {
         Action::ApplyRelayLog { until, .. } => format!("apply {until} without delay"),
         Action::RestoreDelay { seconds, .. } => format!("restore its replication delay of {seconds} s"),
         Action::SkipPurged { source, errant, .. } => {
-            format!("skip those errant transactions of {source} ({errant}) that it has purged")
+            format!(
+                "skip those errant transactions of {source} ({errant}) that it has purged or that could stop replication"
+            )
         }
         Action::Detach { until, .. } if until.is_empty() => "remove its replication source".into(),
         Action::Detach { until, .. } => format!("remove its replication source once {until} is applied"),

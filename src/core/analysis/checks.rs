@@ -4,6 +4,7 @@
 
 mod account_hosts;
 mod advice;
+mod divergence;
 pub mod features;
 pub mod grants;
 mod innodb_binlog;
@@ -118,10 +119,13 @@ impl Check {
             Self::Timeouts => settings::timeouts(server),
             Self::Durability => [settings::durability(server), restarts::starts_writable(server)].concat(),
             Self::Filters => settings::filters(server),
-            Self::Logging => {
-                [settings::logging(server), markers::unmatchable(server), innodb_binlog::conflicts(server)]
-                    .concat()
-            }
+            Self::Logging => [
+                settings::logging(server),
+                markers::unmatchable(server),
+                innodb_binlog::conflicts(server),
+                divergence::of(server),
+            ]
+            .concat(),
             Self::Clocks => settings::clock(server),
             Self::Disks | Self::Ports => Vec::new(),
         };

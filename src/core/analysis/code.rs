@@ -146,6 +146,8 @@ codes! {
     HistoryRewritten,
     /// A replica has transactions that the primary lacks.
     ErrantReplica,
+    /// A replica lacks transactions that the primary has in no binlog.
+    IncompleteReplica,
     /// The last failover or switchover did not point a replica at the new primary.
     LeftBehindReplica,
     /// The primary does not replicate from its co-primary.

@@ -1,9 +1,23 @@
 //! Tells a replica's own heartbeats from errant transactions. The primary of a second datacenter often writes a row to the
 //! heartbeat table, so that its replicas can measure their lag. Such writes are intended, so they are not reported.
 //!
-//! This only concerns reports. Every decision about a server still treats the heartbeats as writes of its own.
+//! Their writer may be promoted without a waiver. Every other decision still treats them as writes of its own.
 
-use quorate_model::{access::Access, facts::ServerFacts, gtid::GtidSet, server::Identity};
+use std::collections::BTreeMap;
+
+use super::observation::Observation;
+use quorate_model::{
+    access::Access,
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::{Identity, ServerId},
+};
+
+/// Returns the last other transaction of each member that writes heartbeats.
+pub fn writers(observations: &BTreeMap<ServerId, Observation>) -> BTreeMap<ServerId, GtidSet> {
+    let other = |seen: &Observation| seen.access.as_ref()?.writes_beside_heartbeats.clone();
+    observations.iter().filter_map(|(server, seen)| Some((server.clone(), other(seen)?))).collect()
+}
 
 /// Returns whether `ahead`, which a replica has and the primary lacks, is known to consist of heartbeats. `members` has the
 /// last inspection of each member.

@@ -51,6 +51,7 @@ pub fn why(code: Code) -> Option<&'static str> {
         FailingSink => "the delivery is retried",
         Code::DuplicateServerIdentity => "only an operator knows which server should stay",
         Code::HistoryRewritten => "the data may have diverged",
+        Code::IncompleteReplica => "only a copy of the data gives them to the replica",
         Code::UnknownSemiSyncReplica => "Quorate cannot read it",
         Code::CannotFailOver => "the fix depends on the reason",
         Code::StalledReplica => "the cause is on its host",

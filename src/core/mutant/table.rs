@@ -100,7 +100,7 @@ table! {
         "an old primary that lost its own last transactions is made writable again";
     ShortenedCandidatePromoted "shortened-candidate-promoted" "P6" ["executor/actions/fence.rs"]
         "a candidate that lost required transactions after catching up is made writable";
-    SwitchoverWithoutEquality "switchover-without-equality" "P6" ["core/plan/choose.rs"]
+    SwitchoverWithoutEquality "switchover-without-equality" "P6" ["core/plan/choose/holdings.rs"]
         "a switchover does not wait for the candidate to catch up with the old primary";
     LossNotNamed "loss-not-named" "P6" ["core/plan/choose.rs"]
         "transactions that were seen only on the old primary are not reported as lost";
@@ -135,6 +135,10 @@ table! {
         "any server at a member's address is treated as that member";
     ErrantServerPromoted "errant-server-promoted" "P11" ["core/plan/choose.rs"]
         "a server with errant transactions is a candidate like any other";
+    ErrantRowsPromoted "errant-rows-promoted" "P11" ["core/plan/errant.rs"]
+        "a replica that has changed rows of its own is promoted as a last resort, without a waiver";
+    UnsentTransactionsDropped "unsent-transactions-dropped" "P6" ["core/plan/choose/unsent.rs"]
+        "a promotion drops transactions that the primary had in no binlog";
     ReturnedPrimaryNotCompared "returned-primary-not-compared" "P11" ["core/plan/rejoin.rs"]
         "a returning primary is rejoined without comparing its transactions";
     TimeoutIsDeath "timeout-is-death" "P12" ["core/analysis/derive.rs"]

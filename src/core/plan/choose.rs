@@ -4,7 +4,8 @@
 //! candidate to catch up, so there only lag counts. Next come drawbacks (`last_resort`), whether the other
 //! replicas can replicate from the candidate (purged binlogs, `compatibility`), the promotion rule, the datacenter,
 //! the relay log still to apply, and finally the address. Transactions that a candidate can fetch from
-//! another replica (`catch_up`) count as received.
+//! another replica (`catch_up`) count as received. A replica is no candidate if its errant transactions may change
+//! data (`errant`), or if it lacks what the old primary had in no binlog (`unsent`).
 //!
 //! In this module, a server *holds* the transactions that it has executed or received into its relay log. An
 //! *acker* is a replica that sent semi-sync acknowledgements to the old primary.
@@ -20,6 +21,7 @@ mod errant;
 mod explain;
 mod followers;
 pub(super) mod harmless;
+mod holdings;
 mod last_resort;
 mod left_alone;
 mod loss;
@@ -28,6 +30,7 @@ mod resumed;
 pub mod second_tier;
 #[cfg(test)]
 mod tests;
+mod unsent;
 
 use std::{
     cmp::Reverse,
@@ -40,6 +43,7 @@ use self::{
     by_position::Positions,
     eligibility::{eligible, eligible_members},
     explain::explain,
+    holdings::{outcome_for, union},
     last_resort::Drawbacks,
 };
 use super::{
@@ -80,6 +84,10 @@ pub struct DecisionInputs {
     pub old_primary: Option<GtidSet>,
     /// Whether the old primary can still confirm writes.
     pub primary: PrimaryState,
+    /// The transactions that the old primary was last seen to have in no binlog.
+    pub purged: Option<GtidSet>,
+    /// The last other transaction of each replica that writes heartbeats (`Access::writes_beside_heartbeats`).
+    pub beside_heartbeats: BTreeMap<ServerId, GtidSet>,
     /// The voters' GTID watermarks. They reveal a server that has lost transactions, or that has restarted
     /// and may have lost some (P6).
     pub marks: Watermarks,
@@ -148,9 +156,10 @@ struct Candidate<'a> {
     intermediate_source: Option<&'a Member>,
     /// The reasons to promote the candidate only as a last resort.
     drawbacks: Drawbacks,
-    /// Errant transactions that the candidate may have purged from its binlogs, and which its replicas then
-    /// skip.
-    purged_errant: Option<GtidSet>,
+    /// The transactions that it has and the cluster does not.
+    errant: GtidSet,
+    /// Those of them that its replicas skip.
+    skipped_errant: Option<GtidSet>,
     /// The transactions that the candidate would fetch from another replica before its promotion.
     catch_up: Option<CatchUp>,
     /// The replica from which the candidate would first replicate, if the recovery works by position.
@@ -233,10 +242,10 @@ impl Candidate<'_> {
             true => format!("it replicates through binlog server {}", source.address),
             false => format!("its source {} is unreachable too", source.address),
         });
-        let skips = self.purged_errant.as_ref().map(|errant| {
+        let skips = self.skipped_errant.as_ref().map(|errant| {
             format!(
                 "its replicas will skip those of its errant transactions ({errant}) that it has \
-                 purged from its binlogs"
+                 purged from its binlogs, or that change accounts"
             )
         });
         let lost =
@@ -325,6 +334,9 @@ pub(crate) fn decide_after(
             candidate.catch_up = None;
         }
     }
+    if positions.is_none() {
+        unsent::remove_lacking(state, cluster, (recovery, inputs), &mut candidates, &mut considered)?;
+    }
     // No other replica could catch up with a failed candidate in a switchover.
     let is_resumed = recovery.to.as_ref().is_some_and(|to| resumed.candidates.contains_key(to));
     if !(is_resumed && recovery.kind == RecoveryKind::Switchover) {
@@ -336,6 +348,9 @@ pub(crate) fn decide_after(
     // Without a reading, the promotion may be so old that the servers' GTIDs have been reset since.
     if positions.is_none() && inputs.old_primary.is_some() && !is_injected(Mutant::LossNotNamed) {
         known.merge(&errant::held_by_old_primary(state, recovery, inputs));
+    }
+    if positions.is_none() {
+        known.merge(&unsent::lacked_by(state, cluster, inputs, best));
     }
     let (must_hold, lost, catch_ups) = outcome_for(recovery, best, known);
     if recovery.kind != RecoveryKind::Switchover {
@@ -376,13 +391,13 @@ pub(crate) fn decide_after(
             catch_ups,
             suspended_delays: catch_up::suspended_delays(state, recovery, inputs),
             ahead: Vec::new(),
-            purged_errant: best.purged_errant.clone(),
             candidate_in_downtime: state.downtimes.contains_key(&best.member.server),
             left_alone,
             is_history_rewritten: cluster.unresolved_rewind().is_some(),
             ..SpecialCases::default()
         },
     };
+    errant::record_skips(state, cluster, best, resumed.candidates.get(&best.member.server), &mut decision);
     ahead::record(recovery, inputs, &mut decision);
     match (&positions, resumed.candidates.get(&best.member.server)) {
         (Some(positions), Some(failed)) => positions.resume(best, failed, &mut decision)?,
@@ -419,67 +434,8 @@ fn siblings_of<'a>(
     (others, left_alone)
 }
 
-/// Returns what the candidate must hold, which of the `known` transactions are lost, and all catch-ups of the recovery.
-fn outcome_for(
-    recovery: &Recovery,
-    best: &Candidate<'_>,
-    mut known: GtidSet,
-) -> (GtidSet, GtidSet, Vec<CatchUp>) {
-    let mut catch_ups = recovery.decision.as_ref().map(|d| d.special.catch_ups.clone()).unwrap_or_default();
-    // A donor that has died since then is no longer among the inputs.
-    catch_ups.iter().for_each(|earlier| known.merge(&earlier.missing));
-    let mut must_hold = best.reported.clone();
-    if let Some(catch_up) = &best.catch_up {
-        must_hold.merge(&catch_up.missing);
-        must_hold.merge(&catch_up.skipped);
-        catch_ups.push(catch_up.clone());
-    }
-    // A switchover waits until the candidate has caught up with the fenced old primary, so nothing is lost.
-    if recovery.kind == RecoveryKind::Switchover && !is_injected(Mutant::SwitchoverWithoutEquality) {
-        must_hold.merge(&known);
-    }
-    let lost = known.subtract(&must_hold).subtract(&best.held);
-    (must_hold, lost, catch_ups)
-}
-
 fn not_chosen(member: &Member, why: String) -> Considered {
     Considered { server: member.server.clone(), address: member.address.to_string(), chosen: false, why }
-}
-
-/// Returns all transactions of the reachable members that `include` selects. The transactions of quarantined
-/// members, and of members whose identity changed, are not the cluster's.
-fn union(
-    state: &State,
-    cluster: &Cluster,
-    recovery: &Recovery,
-    inputs: &DecisionInputs,
-    include: impl Fn(&Member) -> bool,
-) -> GtidSet {
-    let mut held = GtidSet::empty(cluster.flavor);
-    let old_primary = errant::held_by_old_primary(state, recovery, inputs);
-    let is_in_service = |m: &&Member| m.is_in_service() && m.server != recovery.old_primary.server;
-    for (server, facts) in &inputs.facts {
-        let Some(member) = cluster.members.get(server).filter(is_in_service).filter(|m| include(m)) else {
-            continue;
-        };
-        let mut transactions = facts.executed_or_received();
-        // Transactions from another topology cannot be lost by this cluster.
-        if facts.channels.len() > 1 {
-            let ours = cluster.members.values().map(|m| transactions.written_by(&m.identity));
-            transactions = ours.fold(GtidSet::empty(cluster.flavor), |mut all, written| {
-                all.merge(&written);
-                all
-            });
-        }
-        // Transactions that the replica or an intermediate source above it wrote, and the old primary lacks, are
-        // errant rather than lost.
-        let above = second_tier::sources(cluster, recovery, member);
-        for writer in above.iter().map(|source| &source.identity).chain([&facts.identity]) {
-            transactions = transactions.subtract(&transactions.written_by(writer).subtract(&old_primary));
-        }
-        held.merge(&transactions);
-    }
-    held
 }
 
 /// Sorts the candidates and returns the best one. Adds the reason for each candidate to `considered`.

@@ -25,7 +25,7 @@ use super::{
     applied::is_applied,
     arrange::Plan,
     choose::by_position,
-    compatibility,
+    compatibility, errant,
     guard::{self, Chosen, Use},
     manual,
     watermarks::Watermarks,
@@ -72,6 +72,9 @@ pub fn plan_with_history(
         return Ok(declaration);
     };
     let warnings = &mut declaration.warnings;
+    let errant = errant_before_promotion(state, cluster, (new, facts), accepts_loss, warnings)?;
+    let (accounts, harmless_runs) = errant::to_skip(state, cluster, &new.server, &errant);
+    let skipped = if harmless_runs.is_empty() { accounts } else { errant };
     let by_position = works_by_position(state, cluster, facts)
         .then(|| positions(cluster, new, (facts, last_seen), accepts_loss, warnings));
     let by_position = by_position.transpose()?;
@@ -132,6 +135,8 @@ pub fn plan_with_history(
         }],
         special: SpecialCases {
             left_alone,
+            skipped_errant: Some(skipped).filter(|skipped| !skipped.is_empty() && by_position.is_none()),
+            harmless_runs,
             by_position: by_position.map(Box::new),
             is_history_rewritten: cluster.unresolved_rewind().is_some(),
             ..SpecialCases::default()
@@ -142,6 +147,32 @@ pub fn plan_with_history(
     declaration.change = Change::DeclarePrimary { cluster, epoch, decision, accepts_loss, why };
     declaration.repoints.clear();
     Ok(declaration)
+}
+
+/// Returns the errant transactions that the new primary is on record with from its time as a replica. Refuses if its
+/// replicas would get some that may change data, unless `accepts_loss`.
+fn errant_before_promotion(
+    state: &State,
+    cluster: &Cluster,
+    (new, facts): (&Member, &BTreeMap<ServerId, ServerFacts>),
+    accepts_loss: bool,
+    warnings: &mut Vec<String>,
+) -> Result<GtidSet, Refusal> {
+    let record = state.errant_record(&cluster.id, &new.server).filter(|record| !record.seen.is_empty());
+    let Some(record) = record else { return Ok(GtidSet::empty(cluster.flavor)) };
+    let mut errant = record.harmless.clone();
+    record.harm.iter().for_each(|harm| errant.merge(harm.gtids()));
+    let errant = errant.intersection(&facts[&new.server].executed);
+    let would_spread = facts.values().any(|other| !other.executed.contains(&errant));
+    if let Some(objection) = errant::objection(state, cluster, &new.server, &errant).filter(|_| would_spread)
+    {
+        let why = format!("{} had errant transactions {errant} as a replica, {objection}", new.address);
+        if !accepts_loss {
+            return Err(Refusal::PossibleDataLoss { why: format!("{why}; see --accept-loss") });
+        }
+        warnings.push(format!("{why}; its replicas will run them"));
+    }
+    Ok(errant)
 }
 
 /// Returns whether the servers are repointed by position, going by each member's channel or the last one that it had.
@@ -387,6 +418,30 @@ mod tests {
         };
         assert!(matches!(declare(ahead, false), Err(Refusal::PossibleDataLoss { .. })));
         assert!(declare(ahead, true).is_ok());
+    }
+
+    #[test]
+    fn errant_changes_from_its_time_as_a_replica_must_be_accepted() {
+        use crate::replicated::divergence::{ErrantRecord, Harm, Update};
+        let (cluster, own) = (samples::cluster(Flavor::MySql, 3), samples::set(&format!("{}:1", id(2))));
+        let mut state =
+            State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..samples::state() };
+        let mut facts: BTreeMap<_, _> = [2, 3].map(|n| (id(n), samples::facts(Flavor::MySql, n))).into();
+        let new = facts.get_mut(&id(2)).unwrap();
+        (new.read_only, new.super_read_only, new.channels) = (false, Some(false), Vec::new());
+        new.executed.merge(&own);
+        let declare = |state: &State, accepts| {
+            plan_recovery(state, &cluster, &cluster.members[&id(2)], &facts, accepts)
+        };
+        assert!(declare(&state, false).is_ok(), "it has written as the primary");
+        let record = ErrantRecord {
+            seen: own.clone(),
+            harm: Some(Harm::Data(own)),
+            ..ErrantRecord::new(Flavor::MySql)
+        };
+        state.update_divergence(&cluster.id, Update::Errant(id(2), Some(Box::new(record))));
+        assert!(matches!(declare(&state, false), Err(Refusal::PossibleDataLoss { .. })));
+        assert!(declare(&state, true).is_ok());
     }
 
     #[test]

@@ -38,7 +38,7 @@ use crate::{
         position_scope::{self, Unmet},
     },
     refusal::{Considered, Refusal},
-    replicated::{Decision, RecoveryKind, State, command::StartRecovery},
+    replicated::{Decision, RecoveryKind, State, command::StartRecovery, recovery::Waiver},
     structure::{Cluster, Member, starts::WriteMode},
 };
 use quorate_model::{
@@ -211,6 +211,17 @@ pub(crate) fn predicted_decision(
     let finding = aftermath.finding();
     let start = start_after(state, cluster, primary, |_| Some(finding.clone()));
     Some(decide(state, cluster, start, aftermath, &Setbacks::default()))
+}
+
+/// Returns whether a failover that an operator started now with the waiver `loss` would find a candidate.
+fn has_candidate_with_waiver(state: &State, cluster: &Cluster, probes: &Probes) -> bool {
+    cluster.primary_member().is_some_and(|primary| {
+        let aftermath = Aftermath::predict(state, cluster, primary, probes, None);
+        let finding = aftermath.finding();
+        let start = start_after(state, cluster, primary, |_| Some(finding.clone()));
+        let start = StartRecovery { kind: RecoveryKind::Forced, waived: vec![Waiver::Loss], ..start };
+        decide(state, cluster, start, aftermath, &Setbacks::default()).is_ok()
+    })
 }
 
 /// Returns the answer for the death of the primary, or for the loss of `datacenter` with its servers and nodes.

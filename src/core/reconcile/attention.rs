@@ -50,6 +50,9 @@ pub fn probe_affects_rules(before: Option<&ServerFacts>, now: &Observation) -> b
         || (facts.semi_sync.source_status == Some(true)
             && facts.unacknowledged_commits != before.unacknowledged_commits)
         || !facts.executed.contains(&before.executed)
+        || facts.purged != before.purged && facts.purged.is_some() && before.purged.is_some()
+        || !facts.channels.is_empty()
+            && !before.executed.contains(&facts.executed.written_by(&facts.identity))
         || facts.uptime_s < before.uptime_s
         || facts.replica_connections != before.replica_connections
         || settings(before) != settings(facts)

@@ -13,6 +13,8 @@ use crate::{
 };
 use quorate_model::{
     address::Address,
+    binlog_export::ExportSelection,
+    errant::Examination,
     facts::ServerFacts,
     server::{ClusterId, ServerId},
 };
@@ -75,6 +77,8 @@ pub enum Task {
     Query { addresses: Vec<Address>, sql: String },
     /// Read the name and the size of each binlog of a server.
     ListBinlogs(Address),
+    /// Read from a server's binlogs what the selected transactions change.
+    Examine(Address, Box<ExportSelection>),
     /// Ask the other nodes which problems they see in these clusters.
     AskProblems(Vec<ClusterId>),
     /// Ask the other voters which feature level they understand.
@@ -107,6 +111,8 @@ pub enum Response {
     Rows(BTreeMap<Address, Result<Vec<Option<String>>, String>>),
     /// The result of [`Task::ListBinlogs`]: the end of each binlog, oldest first.
     Binlogs(Result<Vec<Coordinates>, String>),
+    /// The result of [`Task::Examine`].
+    Examined(Result<Examination, String>),
     /// The problems that each other node reported. A node that did not answer is missing.
     Problems(BTreeMap<u64, RepairableProblems>),
     /// The feature level of each other voter that answered.

@@ -60,7 +60,12 @@ impl Tracker {
             || Track { is_present: true, since_ms: now_ms, absent_since_ms: None, returns: 0, ends: 0 };
         // An operator expects the problems of a server in downtime, but a downtime ends none.
         let counts = |(server, code, severity, _): &&Shown<'_>| {
-            *code != Code::UnseenServer && (*severity != Severity::Info || is_open(server, *code))
+            // Nodes of the last release cannot read a newer code.
+            let is_stored = *code != Code::IncompleteReplica
+                || state.feature_level >= crate::replicated::divergence::LEVEL;
+            is_stored
+                && *code != Code::UnseenServer
+                && (*severity != Severity::Info || is_open(server, *code))
         };
         let present: BTreeMap<(ServerId, Code), &str> = shown
             .iter()
@@ -154,7 +159,7 @@ fn can_end(view: &View<'_>, server: &ServerId, code: Code) -> bool {
             | Code::HistoryRewritten
             | Code::FailingSink => true,
             _ if !server.is_primary && !member.is_in_service() => true,
-            Code::ErrantReplica => is_read && server.primary.is_some(),
+            Code::ErrantReplica | Code::IncompleteReplica => is_read && server.primary.is_some(),
             Code::BrokenReplica | Code::LaggingReplica | Code::StalledReplica => {
                 is_read && (server.source_answers || server.is_primary)
             }

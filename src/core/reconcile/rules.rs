@@ -3,7 +3,7 @@
 use super::{
     ackers_record, aliases, connection_limit,
     context::{Context, FRESH_MS, GroupContext},
-    dead_connections, duplicates, exposure, group, housekeeping,
+    dead_connections, divergence, duplicates, exposure, group, housekeeping,
     intent::{Response, Task},
     lazy_redo, members, prepared_xa, primary, repairs, replacements, replica_records, retirement,
     returned_primary, rewinds, semi_sync, starts, stopped, stopping_primary,
@@ -260,6 +260,18 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     // Servers whose data was replaced.
     Rule::always(Pacing::record("record what the servers' data looks like"), replacements::record),
     Rule::always(Pacing::record("quarantine a server whose data was replaced"), replacements::quarantine),
+    // What a failover must know about differences between the replicas and the primary.
+    Rule::always(Pacing::record("record the writes of earlier primaries"), divergence::shared),
+    Rule::always(Pacing::record("record what the primary cannot send"), divergence::unsent),
+    Rule::always(
+        Pacing {
+            report: Report::Warning,
+            ..Pacing::record("examine errant transactions").backoff(200, 30_000)
+        },
+        divergence::errant,
+    )
+    .then(divergence::record_examination)
+    .also_in_rollback(),
     // Servers that a recovery left behind or fenced.
     Rule::always(Pacing::record("record the replication that operators have stopped"), stopped::record),
     Rule::always(

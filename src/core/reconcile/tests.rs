@@ -2,6 +2,7 @@
 //! must then produce.
 
 mod aliases;
+mod divergence;
 mod duplicates;
 mod exposure;
 mod history;
@@ -32,6 +33,7 @@ fn tables() -> impl Iterator<Item = &'static Table> {
         semi_sync::TABLES,
         exposure::TABLES,
         retirement::TABLES,
+        divergence::TABLES,
         duplicates::TABLES,
         repairs::TABLES,
         records::TABLES,

@@ -14,6 +14,7 @@ mod cluster_policy;
 mod decisions;
 mod declarations;
 pub(crate) mod desired;
+mod divergence;
 mod drains;
 mod drills;
 mod invariants;
@@ -277,6 +278,7 @@ impl State {
                 self.record_outside_channel(context, cluster, channel.as_deref(), *is_standby, text);
                 Ok(Applied::default())
             }
+            Change::RecordDivergence { cluster, update } => self.record_divergence(cluster, update),
             Change::RecordReplicas { cluster, replicas } => self.record_replicas(cluster, replicas),
             Change::RecordRaisedLimit { cluster, server, raised } => {
                 self.record_raised_limit(context, cluster, server, *raised)

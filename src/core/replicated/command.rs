@@ -498,6 +498,8 @@ pub enum Change {
     RecordReplicas { cluster: ClusterId, replicas: BTreeMap<ServerId, ReplicaRecord> },
     /// Records a member's `max_connections` before it is raised, or ends that record.
     RecordRaisedLimit { cluster: ClusterId, server: ServerId, raised: Option<RaisedLimit> },
+    /// Records how the replicas differ from their primary.
+    RecordDivergence { cluster: ClusterId, update: super::divergence::Update },
     /// Records what a returned primary holds, before it is replaced.
     RecordReturnedPrimary { cluster: ClusterId, returned: ReturnedPrimary },
     /// Records that the primary may have confirmed commits which no acker has, or ends that record.

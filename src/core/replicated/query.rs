@@ -145,6 +145,8 @@ impl State {
             reopened_failures: self.reopened_failures.clone(),
             unconfirmed_failures: self.unconfirmed_failures.clone(),
             outside_channels: entries(&self.outside_channels, [id]),
+            divergences: entries(&self.divergences, [id]),
+            confirmed: entries(&self.confirmed, servers()),
             ..Self::default()
         }
     }

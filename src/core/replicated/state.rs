@@ -11,6 +11,7 @@ use super::{
     breaker::Outage,
     channels::{BinlogGap, OutsideChannel},
     command::Outcome,
+    divergence::Divergence,
     drain::Drain,
     drill::Drills,
     index::Indexes,
@@ -176,6 +177,9 @@ pub struct State {
     pub returned_primaries: BTreeMap<ClusterId, ReturnedPrimary>,
     /// The primaries that may have confirmed commits which no acker has.
     pub exposures: BTreeMap<ClusterId, Exposure>,
+    /// How the replicas of each cluster differ from their primary.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub divergences: BTreeMap<ClusterId, Divergence>,
     /// Derived data that speeds up lookups. It is neither stored nor compared.
     #[serde(skip)]
     pub indexes: Indexes,
@@ -235,6 +239,7 @@ impl Default for State {
             raised_limits: BTreeMap::new(),
             returned_primaries: BTreeMap::new(),
             exposures: BTreeMap::new(),
+            divergences: BTreeMap::new(),
             indexes: Indexes::default(),
             remnants: Remnants::default(),
         }
@@ -298,6 +303,7 @@ impl State {
         self.baselines.remove(server);
         self.xa_checks.remove(server);
         self.raised_limits.remove(server);
+        self.divergences.values_mut().for_each(|it| drop(it.errant.remove(server)));
     }
 
     /// Sets the voters from a membership entry of the log, and drops the verdicts of all other nodes.

@@ -44,6 +44,7 @@ use quorate_model::{
     address::Address,
     binlog_export::{ExportPart, ExportSelection, ExportSummary},
     binlog_transaction::BinlogTransaction,
+    errant::Examination,
     facts::ServerFacts,
     gtid::GtidSet,
     lag::LagSource,
@@ -290,6 +291,12 @@ pub trait Servers: Send + Sync + 'static {
         executed: GtidSet,
         wanted: GtidSet,
     ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, SessionError>>;
+    /// Reads from the server's binlogs what the selected transactions change.
+    fn examine_transactions(
+        &self,
+        address: &Address,
+        selection: ExportSelection,
+    ) -> BoxFuture<'static, Result<Examination, BinlogError>>;
     /// Returns the selected transactions from the server's binlogs, as the parts of a binlog file. The work
     /// happens on the thread that polls the stream.
     fn export_transactions(

@@ -296,8 +296,10 @@ impl Reconciler {
     }
 
     fn start(&mut self, intent: Intent) {
-        if matches!(intent.task, Task::Read(_) | Task::Query { .. } | Task::ListBinlogs(_) | Task::Refresh(_))
-        {
+        if matches!(
+            intent.task,
+            Task::Read(_) | Task::Query { .. } | Task::ListBinlogs(_) | Task::Examine(..) | Task::Refresh(_)
+        ) {
             self.reads.spawn(
                 self.worker.context.task(self.worker.clone().carry_out(intent, self.outcomes.clone())),
             );

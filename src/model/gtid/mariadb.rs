@@ -66,6 +66,12 @@ impl MariaDbGtids {
         Self { last: kept.map(|(p, s)| (*p, *s)).collect() }
     }
 
+    /// Returns the entries whose domain also occurs in `other`.
+    pub fn in_domains_of(&self, other: &Self) -> Self {
+        let kept = self.last.iter().filter(|((domain, _), _)| other.last.keys().any(|(d, _)| d == domain));
+        Self { last: kept.map(|(p, s)| (*p, *s)).collect() }
+    }
+
     /// Returns the entries that are beyond `position` in their domain. Domains that `position` lacks are left
     /// out.
     pub fn ahead_of(&self, position: &Self) -> Self {

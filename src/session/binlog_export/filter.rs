@@ -11,10 +11,49 @@ use crate::{
 use quorate_model::{
     binlog_export::{ExportSelection, ExportSummary},
     gtid::GtidSet,
+    server::Flavor,
 };
 
 /// The first bytes of every binlog file.
 const MAGIC: &[u8] = b"\xfebin";
+
+/// Reads the GTIDs of a binlog dump.
+pub(super) struct GtidReader {
+    flavor: Flavor,
+    /// The decoder of tagged GTID events.
+    decoder: EventStreamReader,
+}
+
+impl GtidReader {
+    pub(super) fn new(flavor: Flavor) -> Self {
+        Self { flavor, decoder: EventStreamReader::new(BinlogVersion::Version4) }
+    }
+
+    /// Returns the GTID of the transaction that begins with this event. It must be given every event.
+    pub(super) fn read(&mut self, event: &[u8]) -> Result<Option<GtidSet>, String> {
+        let (header, body) = event.split_at_checked(EVENT_HEADER).ok_or("a binlog event is truncated")?;
+        let gtid = match header[4] {
+            kind @ (GTID | MARIADB_GTID) => {
+                let server_id = number(header, 5, 4).unwrap_or_default() as u32;
+                event_gtid(kind, server_id, body).ok_or("a GTID event is truncated")?
+            }
+            TAGGED_GTID => tagged_gtid(&self.decode(event)?).map_err(|error| error.to_string())?,
+            FORMAT_DESCRIPTION => return self.decode(event).map(|_| None),
+            _ => return Ok(None),
+        };
+        GtidSet::parse(self.flavor, &gtid).map(Some).map_err(|error| error.to_string())
+    }
+
+    fn decode(&mut self, event: &[u8]) -> Result<mysql_common::binlog::events::Event, String> {
+        // The decoder panics on an event that is shorter than its header says, or than a checksum.
+        if number(event, 9, 4) != Some(event.len() as u64) || event.len() < EVENT_HEADER + 5 {
+            return Err("a binlog event has a wrong length".to_owned());
+        }
+        let decoded =
+            self.decoder.read(event).map_err(|error| format!("a binlog event is damaged: {error}"))?;
+        decoded.ok_or_else(|| "a binlog event is empty".to_owned())
+    }
+}
 
 /// The state of an export between two events.
 pub(super) struct EventFilter {
@@ -26,8 +65,7 @@ pub(super) struct EventFilter {
     /// The format description of the binlog that is being read, until it is copied. Each binlog's events need
     /// their own, because checksums and the server's version can differ between binlogs.
     pending_format: Option<Bytes>,
-    /// The decoder of tagged GTID events.
-    decoder: EventStreamReader,
+    gtids: GtidReader,
     /// Whether the current event belongs to a selected transaction.
     is_copying: bool,
     output: BytesMut,
@@ -41,9 +79,9 @@ impl EventFilter {
         Self {
             purged: selection.within(preceding),
             outstanding: selection.wanted.subtract(preceding),
+            gtids: GtidReader::new(selection.wanted.flavor()),
             selection,
             pending_format: None,
-            decoder: EventStreamReader::new(BinlogVersion::Version4),
             is_copying: false,
             output: BytesMut::new(),
             transactions: 0,
@@ -67,35 +105,21 @@ impl EventFilter {
     }
 
     fn begin_event(&mut self, event: &Bytes) -> Result<(), String> {
-        let (header, body) = event.split_at_checked(EVENT_HEADER).ok_or("a binlog event is truncated")?;
-        match header[4] {
-            kind @ (GTID | MARIADB_GTID) => {
-                let server_id = number(header, 5, 4).unwrap_or_default() as u32;
-                self.begin_transaction(
-                    &event_gtid(kind, server_id, body).ok_or("a GTID event is truncated")?,
-                )?;
-            }
-            TAGGED_GTID => {
-                let gtid = tagged_gtid(&self.decode(event)?).map_err(|error| error.to_string())?;
-                self.begin_transaction(&gtid)?;
-            }
-            FORMAT_DESCRIPTION => {
-                self.decode(event)?;
-                self.pending_format = Some(Bytes::copy_from_slice(event));
-                self.is_copying = false;
-            }
-            STOP | ROTATE | INCIDENT | ANONYMOUS_GTID | PREVIOUS_GTIDS | BINLOG_CHECKPOINT | GTID_LIST
-            | START_ENCRYPTION => self.is_copying = false,
-            _ => {}
+        match self.gtids.read(event)? {
+            Some(gtid) => self.begin_transaction(&gtid),
+            None if is_outside_transactions(event[4]) => self.is_copying = false,
+            None => {}
+        }
+        if event[4] == FORMAT_DESCRIPTION {
+            self.pending_format = Some(Bytes::copy_from_slice(event));
         }
         Ok(())
     }
 
-    fn begin_transaction(&mut self, gtid: &str) -> Result<(), String> {
-        let gtid = GtidSet::parse(self.selection.wanted.flavor(), gtid).map_err(|error| error.to_string())?;
-        self.is_copying = self.selection.includes(&gtid);
+    fn begin_transaction(&mut self, gtid: &GtidSet) {
+        self.is_copying = self.selection.includes(gtid);
         if !self.is_copying {
-            return Ok(());
+            return;
         }
         if self.transactions == 0 {
             self.write(MAGIC);
@@ -104,18 +128,7 @@ impl EventFilter {
             self.write(&format);
         }
         self.transactions += 1;
-        self.outstanding = self.outstanding.subtract(&gtid);
-        Ok(())
-    }
-
-    fn decode(&mut self, event: &[u8]) -> Result<mysql_common::binlog::events::Event, String> {
-        // The decoder panics on an event that is shorter than its header says, or than a checksum.
-        if number(event, 9, 4) != Some(event.len() as u64) || event.len() < EVENT_HEADER + 5 {
-            return Err("a binlog event has a wrong length".to_owned());
-        }
-        let decoded =
-            self.decoder.read(event).map_err(|error| format!("a binlog event is damaged: {error}"))?;
-        decoded.ok_or_else(|| "a binlog event is empty".to_owned())
+        self.outstanding = self.outstanding.subtract(gtid);
     }
 
     fn write(&mut self, bytes: &[u8]) {
@@ -148,7 +161,6 @@ impl EventFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_model::server::Flavor;
 
     const ROWS: u8 = 23;
     const UUID: &str = "3e3e3e3e-3e3e-3e3e-3e3e-3e3e3e3e3e3e";

@@ -335,6 +335,7 @@ fn apply_facts_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str)
         "lag" => fleet.channel(name).lag_s = Some(number(word, value)),
         "delay" => fleet.channel(name).delay_s = number(word, value),
         "executed" => fleet.facts(name).executed = gtid_set(value),
+        "purged" => fleet.facts(name).purged = Some(gtid_set(value)),
         "received" => fleet.channel(name).received = gtid_set(value),
         "elsewhere" => {
             let channel = fleet.channel(name);

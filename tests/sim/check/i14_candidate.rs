@@ -1,11 +1,14 @@
 //! The chosen candidate is eligible. It is in service, has one source, is not excluded by policy, and
-//! has no errant transaction if an equally good replica has none. No other replica that was reached has
+//! has no errant row unless an operator has waived `loss`. No other replica that was reached has
 //! received more.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_core::{
-    replicated::{Change, Ending, Recovery, RecoveryKind, recovery::Decision},
+    replicated::{
+        Change, Ending, Recovery, RecoveryKind,
+        recovery::{Decision, Waiver},
+    },
     step::{Action, StepEnd},
     structure::MemberState,
 };
@@ -17,7 +20,11 @@ use super::{
     i16_relay_log::executed_or_received,
     p20_exact::local_by_position,
 };
-use crate::{fleet::ServerNo, trace::Event, world::World};
+use crate::{
+    fleet::{ServerNo, log::Txn},
+    trace::Event,
+    world::World,
+};
 
 #[derive(Default)]
 pub struct Candidate {
@@ -26,8 +33,6 @@ pub struct Candidate {
     started: BTreeMap<u64, u64>,
     /// When the recovery's current owner saw each replica's receiver stopped, by recovery and server.
     stopped: BTreeMap<(u64, ServerId), u64>,
-    /// Servers on which a backup lock blocked writes, by recovery.
-    locked: BTreeSet<(u64, ServerId)>,
     /// When each server was last published as the primary. From then on its errant transactions replicate to
     /// the others.
     published: BTreeMap<ServerNo, u64>,
@@ -41,11 +46,10 @@ impl Check for Candidate {
     }
 
     fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
-        if let Event::StepEnded { step, permit, end: StepEnd::Done(report), .. } = event
+        if let Event::StepEnded { step, permit, end: StepEnd::Done(_), .. } = event
             && let (Action::StopReceiver { .. }, Ok(recovery)) = (&step.action, permit.recovery.parse())
         {
             self.stopped.insert((recovery, step.target.server.clone()), at);
-            self.locked.extend(report.held_off.as_ref().map(|_| (recovery, step.target.server.clone())));
         }
         if let Some((Change::StartRecovery(_), id)) = applied_change(event) {
             self.started.entry(id).or_insert(at);
@@ -92,29 +96,19 @@ impl Check for Candidate {
         let server_no = world.server_at(&candidate.address);
         let written = server_no.and_then(|server_no| world.errant.get(&server_no));
         let published = server_no.and_then(|server_no| self.published.get(&server_no));
-        let errant = written.is_some_and(|written| *written < started && published <= Some(written));
-        // A row that was written while others replicated from the server, as during a switchover, is not
-        // errant.
-        let has_unique_transactions =
-            server_no.is_some_and(|server_no| has_unique_transaction(world, server_no));
+        let is_errant = written.is_some_and(|written| *written < started && published <= Some(written));
         self.unrevealed.remove(recovery);
-        let Some(server_no) = server_no.filter(|_| record.kind != RecoveryKind::Switchover) else {
-            return Ok(());
-        };
-        let equal = self
-            .find_equal_replica(world, (record, proposed), decision, server_no)
-            .filter(|_| errant && has_unique_transactions && record.kind == RecoveryKind::Failover);
-        let (why, needs_drain) =
-            match (self.find_replica_ahead(world, (record, proposed), decision, server_no), equal) {
-                (Some(better), _) => (
-                    format!("and {better} received all that it did, and more"),
-                    state.member_at(&better).is_some_and(|(_, other)| other.source != member.source),
-                ),
-                (_, Some(other)) => {
-                    (format!("which holds an errant row, and {other} received as much and holds none"), true)
-                }
-                (None, None) => return Ok(()),
-            };
+        let Some(server_no) = server_no else { return Ok(()) };
+        if is_errant
+            && !record.waived.contains(&Waiver::Loss)
+            && has_row_of_its_own(world, server_no, started)
+        {
+            return violation("which holds an errant row");
+        }
+        let better = self.find_replica_ahead(world, (record, proposed), decision, server_no);
+        let Some(better) = better.filter(|_| record.kind != RecoveryKind::Switchover) else { return Ok(()) };
+        let why = format!("and {better} received all that it did, and more");
+        let needs_drain = state.member_at(&better).is_some_and(|(_, other)| other.source != member.source);
         if needs_drain && decision.special.by_position.is_some() {
             self.unrevealed.extend(violation(&why).err().map(|text| (*recovery, text)));
             return Ok(());
@@ -123,43 +117,20 @@ impl Check for Candidate {
     }
 }
 
-/// Returns whether a server has a transaction that no other server has.
-fn has_unique_transaction(world: &World, server_no: ServerNo) -> bool {
-    let gtids = executed_or_received(world, server_no);
-    let others = (0..world.fleet.servers().len()).map(ServerNo).filter(|other| *other != server_no);
-    let unique =
-        others.fold(gtids, |remaining, other| remaining.subtract(&executed_or_received(world, other)));
-    !unique.is_empty()
+/// Returns whether GTIDs show a row that a server wrote as a replica before `before_ms`, and that the primary lacks.
+fn has_row_of_its_own(world: &World, server_no: ServerNo, before_ms: u64) -> bool {
+    let server = world.fleet.server(server_no);
+    let is_shared = |txn: &Txn| {
+        world.primary().is_some_and(|primary| executed_or_received(world, primary).contains(&txn.gtid))
+    };
+    let mut logged = server.log.entries().iter().filter(|entry| entry.logged).map(|entry| &*entry.txn);
+    server.spec.has_gtids()
+        && logged.any(|txn| {
+            txn.is_local && txn.server_id == server.spec.server_id && txn.at_ms < before_ms && !is_shared(txn)
+        })
 }
 
 impl Candidate {
-    /// Returns another stopped, eligible replica that has everything the candidate received. `proposal` is
-    /// the recovery and the time at which its decision was proposed.
-    fn find_equal_replica(
-        &self,
-        world: &World,
-        proposal: (&Recovery, u64),
-        decision: &Decision,
-        candidate: ServerNo,
-    ) -> Option<Address> {
-        let identity = world.fleet.server(candidate).spec.identity();
-        let gtids = executed_or_received(world, candidate);
-        if !world.fleet.server(candidate).spec.has_gtids() {
-            // Nothing shows an errant row then.
-            return None;
-        }
-        let received = gtids.subtract(&gtids.written_by(&identity)).subtract(&local_by_position(world));
-        let state = &world.group.state;
-        let is_eligible = |server: &ServerId| {
-            !self.locked.contains(&(proposal.0.id, server.clone()))
-                && state.rule_of(server) != PromotionRule::MustNot
-                && !state.downtimes.contains_key(server)
-        };
-        self.find_other_replica(world, proposal, decision, |server, other_gtids| {
-            is_eligible(server) && other_gtids.contains(&received)
-        })
-    }
-
     /// Returns another stopped, eligible replica that has strictly more transactions than the candidate.
     fn find_replica_ahead(
         &self,

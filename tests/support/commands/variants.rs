@@ -163,6 +163,8 @@ generators! {
         i.draw.extra.is_multiple_of(3), text: why() },
     RecordReplicas => Change::RecordReplicas { cluster: i.id(), replicas: [(i.server(), ReplicaRecord {
         lazy_redo_in: Some(1), keeps_up: i.flag(), ..ReplicaRecord::default() })].into() },
+    RecordDivergence => Change::RecordDivergence { cluster: i.id(), update:
+        quorate_core::replicated::divergence::Update::Shared(i.flag().then(|| i.gtids())) },
     RecordRaisedLimit => Change::RecordRaisedLimit { cluster: i.id(), server: i.server(), raised:
         i.flag().then_some(RaisedLimit { started_at_s: 1, original: 151 }) },
     RecordReturnedPrimary => Change::RecordReturnedPrimary { cluster: i.id(), returned: ReturnedPrimary { epoch:

@@ -47,6 +47,20 @@ pub fn local_writes_stay(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     foreign.map(violation).collect()
 }
 
+/// Requires that a replica with an errant row is promoted only with an operator's waiver.
+pub fn errant_rows_need_a_waiver(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
+    let before = &ledger.before_step;
+    // A co-primary's writes are meant for the primary.
+    let is_errant = |new: &&ServerState| {
+        before.has_errant_row(new.number)
+            && before.primary().is_some_and(|old| old.source() != Some(new.number))
+    };
+    let promoted =
+        now.primary().filter(is_errant).filter(|_| !ledger.has_waived_loss && !ledger.is_promoted_by_hand);
+    let text = "had a row that was written only on a replica, and was promoted without a waiver";
+    Vec::from_iter(promoted.map(|new| Violation::of(new, "data/errant-row-promoted", text)))
+}
+
 /// Requires that a replica keeps the filters and the delay of its sources, unless the operator has moved it.
 pub fn inheritances_stay(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
     let inheritances = &ledger.inheritances;

@@ -172,6 +172,13 @@ fn tables_may_differ_only_by_filters_and_local_writes() {
     finds(&["data/local-write-spread"], |now, _| facts(now, 1).local_writes_of = [2].into());
     finds(&[], |now, ledger| (facts(now, 1).local_writes_of, ledger.primaries) = ([2].into(), vec![2, 1]));
     finds(&["data/second-writer"], |now, _| facts(now, 3).is_writable = true);
+    let (mut now, mut ledger) = healthy();
+    let errant = facts(&mut ledger.before_step, 2);
+    (errant.has_errant_gtids, errant.local_writes_of) = (Some(true), [2].into());
+    status(&mut now).primary = Some(address(2));
+    assert_eq!(super::data::errant_rows_need_a_waiver(&now, &ledger).len(), 1);
+    ledger.has_waived_loss = true;
+    assert!(super::data::errant_rows_need_a_waiver(&now, &ledger).is_empty());
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 use super::{MemberRow, server::ServerView};
 use crate::{
-    analysis::{Class, Code, Repair, Severity, heartbeats, problem::View},
+    analysis::{Class, Code, Repair, Severity, heartbeats, problem::View, unsent},
     structure::{Member, rejoin_tasks::RejoinCause},
 };
-use quorate_model::{gtid::GtidSet, policy::OnWritableReplica};
+use quorate_model::{facts::Receiver, gtid::GtidSet, policy::OnWritableReplica};
 
 pub(super) const ROWS: &[MemberRow] = &[
     MemberRow {
@@ -37,6 +37,23 @@ pub(super) const ROWS: &[MemberRow] = &[
             !s.is_primary && !s.primary_may_change && s.member.is_in_service() && !errant(s).is_empty()
         },
         says: |s| format!("{} has errant transactions, which the primary lacks: {}", s.title(), errant(s)),
+    },
+    MemberRow {
+        code: Code::IncompleteReplica,
+        class: Class::None,
+        severity: Severity::Warning,
+        repair: Repair::Nothing,
+        describes: "a replica lacks transactions that the primary has in no binlog",
+        applies: |s| never_sent(s).is_some(),
+        says: |s| {
+            format!(
+                "{} lacks {}, which the primary has executed but has in no binlog, so it can never get them and \
+                 will be refused at its next connection; run `quorate reseed {}`",
+                s.title(),
+                never_sent(s).map(|gone| gone.to_string()).unwrap_or_default(),
+                s.member.address
+            )
+        },
     },
     MemberRow {
         code: Code::LeftBehindReplica,
@@ -92,6 +109,14 @@ pub(super) const ROWS: &[MemberRow] = &[
     },
 ];
 
+/// Returns what a direct replica will never get. One that the primary has refused is a `BrokenReplica` instead.
+fn never_sent(s: &ServerView<'_>) -> Option<GtidSet> {
+    let is_direct =
+        is_settled_non_primary(s) && s.member.is_in_service() && s.member.source == s.cluster.primary;
+    let is_refused = s.channel?.receiver == Receiver::Stopped && s.channel?.receiver_error.is_some();
+    unsent::never_reaching(s.primary.filter(|_| is_direct && !is_refused)?, s.facts?)
+}
+
 /// Returns an out-of-service server in a replica's chain of sources, unless a rejoin task will change that.
 fn dead_end<'a>(s: &ServerView<'a>) -> Option<&'a Member> {
     let members = &s.cluster.members;
@@ -125,8 +150,9 @@ fn writable(s: &ServerView<'_>) -> String {
     let what = match (s.task, s.policy.on_writable_replica) {
         (Some(task), _) => format!("rejoin task {} is making it read-only", task.id),
         (None, _) if s.cluster.was_found_writable(&s.member.server) => format!(
-            "it was so when it was discovered, so Quorate leaves it alone. If it is a replica, run `quorate \
-             read-only on {}`; otherwise put it in downtime",
+            "it was so when it was discovered, so Quorate leaves it alone. If it takes writes of its own, a failover \
+             may leave it and its replicas behind, and lose what only they have received. If it is a replica, run \
+             `quorate read-only on {}`; otherwise put it in downtime",
             s.member.address
         ),
         (None, OnWritableReplica::Tell) => {

@@ -343,6 +343,7 @@ impl PromotionMachine {
                     return self.start_undo(format!("the primary has {}", report.note), context);
                 }
                 self.inputs.old_primary = Some(facts.executed.clone());
+                self.inputs.purged = facts.purged.or(self.inputs.purged.take());
                 self.maybe_decide(context)
             }
             other if self.recovery.kill_writers && !self.switchover.kill_writers_tried => {

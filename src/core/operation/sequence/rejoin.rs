@@ -327,7 +327,7 @@ impl Rejoin {
         known.may_have_released |= possible_shutdown.is_some();
         let mut primary = primary.clone();
         if let Some(errant) =
-            self.promotion(state).and_then(|decision| decision.special.purged_errant.as_ref())
+            self.promotion(state).and_then(|decision| decision.special.skipped_errant.as_ref())
         {
             // The server skips these transactions when it rejoins.
             primary.purged = primary.purged.map(|purged| purged.subtract(errant));

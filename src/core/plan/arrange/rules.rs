@@ -374,7 +374,17 @@ fn errant_obstacle(
     replica_facts: &ServerFacts,
     upstream: &ServerFacts,
 ) -> Option<String> {
-    let primary = topology.primary()?;
+    let is_primary = topology.cluster.primary.as_ref() == Some(&source.member.server);
+    let Some(primary) = topology.primary() else {
+        let own = upstream.executed.written_by(&upstream.identity);
+        let own = replica_facts.executed_or_received().lost_since(&own);
+        return (!is_primary && !own.is_empty()).then(|| {
+            format!(
+                "{} has written {own}, which would spread to the replica, and the primary cannot be asked for them",
+                source.member.address
+            )
+        });
+    };
     let errant = |set: GtidSet, other: &ServerFacts| -> GtidSet {
         let rest = set.subtract(&other.executed_or_received()).subtract(&primary.executed_or_received());
         // The primary was probed at a different moment, and keeps writing.
@@ -399,7 +409,6 @@ fn errant_obstacle(
              {address}`)"
         ));
     }
-    let is_primary = topology.cluster.primary.as_ref() == Some(&source.member.server);
     // MariaDB's received set is only a position, which does not show what precedes it.
     let source_errant = match upstream.identity.flavor {
         Flavor::MySql => errant(upstream.executed_or_received(), replica_facts),

@@ -103,7 +103,10 @@ impl<'a> ClusterTopology<'a> {
         Self {
             never_promoted: members
                 .clone()
-                .filter(|server| state.rule_of(server) == PromotionRule::MustNot)
+                .filter(|server| {
+                    state.rule_of(server) == PromotionRule::MustNot
+                        || state.has_diverged(&self.cluster.id, server)
+                })
                 .collect(),
             in_downtime: members.filter(|server| state.downtimes.contains_key(*server)).collect(),
             is_fed: state.outside_channel(&self.cluster.id).is_some(),

@@ -306,7 +306,7 @@ impl<'a> Positions<'a> {
         candidates: &mut [Candidate<'_>],
     ) -> DecisionInputs {
         for candidate in candidates {
-            (candidate.reported, candidate.held, candidate.purged_errant) =
+            (candidate.reported, candidate.held, candidate.skipped_errant) =
                 (empty.clone(), empty.clone(), None);
         }
         let mut inputs = DecisionInputs { old_primary: Some(empty.clone()), ..inputs.clone() };

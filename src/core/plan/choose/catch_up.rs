@@ -31,7 +31,7 @@ pub(super) struct Donor<'a> {
     channel: &'a Channel,
     /// The cluster's transactions that the donor has executed or received.
     holds: GtidSet,
-    /// The transactions that the donor wrote itself and the cluster lacks.
+    /// The donor's transactions that are not the cluster's.
     errant: GtidSet,
 }
 
@@ -52,8 +52,8 @@ pub(super) fn assign(
         return;
     }
     let donors = donors(state, cluster, recovery, (inputs, setbacks));
-    // A server whose only drawback is errant transactions is better promoted, which gives every replica the
-    // same data. As a donor it would be the only server with its errant rows.
+    // A server whose only drawback is errant transactions, which are then harmless or waived, is better promoted
+    // than used as a donor.
     let only_errant: Vec<ServerId> = candidates
         .iter()
         .filter(|c| c.drawbacks.is_only_errant() && c.can_serve_all_replicas())
@@ -146,7 +146,7 @@ fn donor<'a>(
     if !is_stopped || left_alone::may(state, cluster, recovery, (member, Some(facts)), Use::Donate).is_err() {
         return None;
     }
-    let errant = errant::written_locally(state, recovery, inputs, facts);
+    let errant = errant::of(state, cluster, recovery, inputs, (member, facts));
     let mut holds = union(state, cluster, recovery, inputs, |other| other.server == member.server);
     holds.merge(&implied_by_position(state, recovery, facts, inputs));
     holds.merge(&facts.executed.written_by(&facts.identity));

@@ -61,6 +61,10 @@ pub(super) enum Ineligible {
     InDowntime(String),
     #[error("it has lost transactions that it had before ({0})")]
     LostTransactions(String),
+    #[error("{0}")]
+    Errant(String),
+    #[error("its binlog filters exclude databases ({0}), which its replicas would then lack")]
+    BinlogFilters(String),
 }
 
 const AS_DONOR: &str =
@@ -98,7 +102,7 @@ fn check_settings(
 }
 
 /// Returns the members that may be promoted, and adds the others to `considered`. If none of them could be chosen
-/// and the operator has waived `loss`, a replica that has lost transactions will do.
+/// and the operator has waived `loss`, a replica that has lost transactions or has errant ones will do.
 pub(super) fn eligible_members<'a>(
     state: &State,
     cluster: &'a Cluster,
@@ -109,9 +113,13 @@ pub(super) fn eligible_members<'a>(
 ) -> Vec<Candidate<'a>> {
     let check_all = |accepts_loss: bool| -> Vec<_> {
         let members = cluster.members.values().filter(|m| m.server != recovery.old_primary.server);
-        members
-            .map(|m| (m, check(state, cluster, recovery, m, inputs, is_by_position, accepts_loss)))
-            .collect()
+        let check = |member| {
+            let candidate = check(state, cluster, recovery, member, inputs, is_by_position, accepts_loss)?;
+            let errant =
+                errant::obstacle(state, cluster, (recovery, inputs), &candidate).filter(|_| !accepts_loss);
+            errant.map_or(Ok(candidate), |why| Err(Ineligible::Errant(why)))
+        };
+        members.map(|m| (m, check(m))).collect()
     };
     let mut checked = check_all(false);
     let is_waived = recovery.kind != RecoveryKind::Switchover && recovery.waived.contains(&Waiver::Loss);
@@ -190,13 +198,15 @@ fn check<'a>(
         let may_be_donor = recovery.kind != RecoveryKind::Switchover && !is_by_position;
         return Err(Ineligible::Delayed { delay_s, may_be_donor });
     }
-    // A switchover can keep the current primary, so a server in downtime is not even a last resort unless the
-    // operator names it.
-    if recovery.kind == RecoveryKind::Switchover
-        && recovery.to.as_ref() != Some(&member.server)
-        && let Some(downtime) = last_resort::downtime(state, &member.server)
-    {
-        return Err(Ineligible::InDowntime(downtime));
+    // A switchover can keep the current primary, so a server in downtime or with binlog filters is not even a last
+    // resort unless the operator names it.
+    if recovery.kind == RecoveryKind::Switchover && recovery.to.as_ref() != Some(&member.server) {
+        if let Some(downtime) = last_resort::downtime(state, &member.server) {
+            return Err(Ineligible::InDowntime(downtime));
+        }
+        if let Some(filters) = last_resort::own_binlog_filters(recovery, inputs, &member.server) {
+            return Err(Ineligible::BinlogFilters(filters.clone()));
+        }
     }
     let reported = match is_injected(Mutant::CandidateByExecutedSet) {
         true => facts.executed.clone(),
@@ -219,8 +229,9 @@ fn check<'a>(
     let mut held = reported.clone();
     held.merge(&implied);
     let incompatible = incompatible(cluster, recovery, member, facts, inputs);
-    let purged_errant = errant::purged(state, recovery, inputs, facts);
-    let stranded = stranded(state, cluster, recovery, member, facts, purged_errant.as_ref(), inputs);
+    let errant = errant::of(state, cluster, recovery, inputs, (member, facts));
+    let skipped_errant = errant::skipped(state, cluster, (member, facts), &errant);
+    let stranded = stranded(state, cluster, recovery, member, facts, skipped_errant.as_ref(), inputs);
     let intermediate_source = second_tier::source(cluster, recovery, member);
     let drawbacks = Drawbacks::default();
     let lag_s = inputs.lags.get(&member.server).copied().or(channel.lag_s);
@@ -238,7 +249,8 @@ fn check<'a>(
         stranded,
         intermediate_source,
         drawbacks,
-        purged_errant,
+        errant,
+        skipped_errant,
         catch_up: None,
         donor_by_position: None,
         unusable_donors: Vec::new(),

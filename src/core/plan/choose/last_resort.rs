@@ -1,14 +1,14 @@
 //! Drawbacks that make a server a last resort: it is promoted only if every other candidate would lose more
-//! data. They are a lock that would block writes, binlog filters, downtime, and errant transactions. The
-//! decision names them.
+//! data. They are a lock that would block writes, binlog filters, downtime, and errant transactions that are
+//! harmless or waived. The decision names them.
 
 use std::collections::BTreeMap;
 
-use super::{Candidate, DecisionInputs, eligible, errant, not_chosen, second_tier};
+use super::{Candidate, DecisionInputs, eligible, not_chosen};
 use crate::{
     refusal::Considered,
     replicated::{
-        recovery::{Decision, Recovery, RecoveryKind},
+        recovery::{Decision, Recovery, RecoveryKind, Waiver},
         state::State,
     },
 };
@@ -17,7 +17,6 @@ use quorate_model::{gtid::GtidSet, server::ServerId};
 /// The reasons not to promote a server, least serious first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Drawbacks {
-    /// Errant transactions: written by the server itself, and not known to be on any other.
     pub errant: Option<GtidSet>,
     /// A description of the server's downtime.
     pub downtime: Option<String>,
@@ -35,10 +34,9 @@ impl Drawbacks {
         candidate: &Candidate<'_>,
         inputs: &DecisionInputs,
     ) -> Self {
-        let of_old = inputs.unlogged.get(&recovery.old_primary.server);
-        let unlogged = inputs.unlogged.get(&candidate.member.server).filter(|own| of_old != Some(own));
+        let unlogged = own_binlog_filters(recovery, inputs, &candidate.member.server);
         Self {
-            errant: Some(errant_of(state, recovery, candidate, inputs)).filter(|own| !own.is_empty()),
+            errant: Some(candidate.errant.clone()).filter(|own| !own.is_empty()),
             downtime: downtime(state, &candidate.member.server),
             binlog_filters: unlogged.map(|what| {
                 format!("its binlog filters exclude databases ({what}), which its replicas would then lack")
@@ -79,6 +77,15 @@ pub(super) fn downtime(state: &State, server: &ServerId) -> Option<String> {
         .downtimes
         .get(server)
         .map(|suspension| format!("it is in downtime (by {}: {})", suspension.by, suspension.why))
+}
+
+/// Returns the description of a server's binlog filters, unless the old primary had the same.
+pub(super) fn own_binlog_filters<'a>(
+    recovery: &Recovery,
+    inputs: &'a DecisionInputs,
+    server: &ServerId,
+) -> Option<&'a String> {
+    inputs.unlogged.get(server).filter(|own| inputs.unlogged.get(&recovery.old_primary.server) != Some(own))
 }
 
 /// Determines the drawbacks of each candidate.
@@ -126,43 +133,13 @@ pub(super) fn remove_unneeded(
         };
         let has_as_much =
             |held: &GtidSet| recovery.kind == RecoveryKind::Switchover || held.contains(&shared);
-        !without_drawbacks.values().any(has_as_much)
+        let is_accepted = recovery.to.as_ref() == Some(&candidate.member.server)
+            && recovery.waived.contains(&Waiver::Loss)
+            && candidate.drawbacks.is_only_errant();
+        is_accepted || !without_drawbacks.values().any(has_as_much)
     };
     let (kept, held_back): (Vec<_>, Vec<_>) =
         std::mem::take(candidates).into_iter().partition(|c| c.drawbacks.weight() == 0 || is_needed(c));
     *candidates = kept;
     considered.extend(held_back.iter().filter_map(|c| Some(not_chosen(c.member, c.drawbacks.text()?))));
-}
-
-/// Returns the transactions that a server wrote itself and that no other server, including the old primary,
-/// is known to have. Its own replicas do not count, because they have whatever it writes. Nor do servers that only a dry run
-/// reads, or the dry run would choose another candidate than the recovery.
-fn errant_of(
-    state: &State,
-    recovery: &Recovery,
-    candidate: &Candidate<'_>,
-    inputs: &DecisionInputs,
-) -> GtidSet {
-    let old_primary = &errant::held_by_old_primary(state, recovery, inputs);
-    let counts = |server: &ServerId| {
-        let cluster = state.clusters.get(&recovery.cluster);
-        cluster.and_then(|it| Some((it, it.members.get(server)?))).is_some_and(|(cluster, member)| {
-            let is_read = *server == recovery.old_primary.server
-                || recovery.revoked.iter().any(|read| read.target.server == *server);
-            let source = second_tier::source(cluster, recovery, member);
-            is_read && source.is_none_or(|source| source.server != candidate.member.server)
-        })
-    };
-    let mut elsewhere = old_primary.clone();
-    for (server, facts) in &inputs.facts {
-        if server != &candidate.member.server && counts(server) {
-            elsewhere.merge(&facts.executed_or_received());
-        }
-    }
-    let mut own = candidate.reported.written_by(&candidate.facts.identity).subtract(&elsewhere);
-    if let Some(source) = candidate.intermediate_source.filter(|_| inputs.old_primary.is_some()) {
-        // The intermediate source's own writes are errant, even though all its replicas have them.
-        own.merge(&candidate.reported.written_by(&source.identity).subtract(old_primary));
-    }
-    own
 }

@@ -3,6 +3,7 @@
 
 mod ackers;
 mod catch_up;
+mod errant;
 mod mariadb;
 mod second_tier;
 mod switchover;
@@ -133,8 +134,7 @@ impl Case {
 
     /// Gives server `n` this many errant transactions, as local `FLUSH` statements would.
     fn add_errant(&mut self, n: u32, times: u32) {
-        let own = set(&format!("{}:1-{times}", id(n)));
-        self.facts(n).executed.merge(&own);
+        self.examined(n, &vec![quorate_model::errant::Effect::Nothing; times as usize]);
     }
 
     fn semi_sync(&mut self, acks: u32, ackers: &[u32]) {
@@ -295,7 +295,7 @@ fn another_datacenter_is_passed_over_only_where_policy_says_so() {
 fn errant_transactions_pass_a_server_over_and_are_not_called_lost() {
     let mut case = Case::new();
     case.set_rule(3, PromotionRule::Prefer);
-    case.facts(3).executed = set(&format!("{PRIMARY}:1-10,{THIRD}:1-2"));
+    case.add_errant(3, 2);
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(2));
     assert_eq!(case.reason_for(3), format!("it has errant transactions: {THIRD}:1-2"));

@@ -15,7 +15,7 @@ use crate::{
         Finding,
         observation::{Observation, ProbeResult},
         problem::{self, NO_SERVERS, View},
-        receiver,
+        receiver, unsent,
     },
     plan::{choose::DecisionInputs, proof::PrimaryState},
     replicated::{State, recovery::Revoked},
@@ -81,7 +81,10 @@ impl<'a> Aftermath<'a> {
                 return after;
             };
             if let Some(written) = written.as_ref().filter(|_| present.receives_everything(member)) {
-                catch_up(cluster, member, &mut facts, written);
+                let unsent =
+                    present.facts(primary).and_then(|primary| unsent::never_reaching(primary, &facts));
+                let sent = unsent.map(|unsent| written.subtract(&unsent));
+                catch_up(cluster, member, &mut facts, sent.as_ref().unwrap_or(written));
             }
             for channel in &mut facts.channels {
                 if channel.receiver == Receiver::Running && cluster.source_of(channel).is_some_and(dies) {

@@ -3,6 +3,7 @@
 use super::{Probes, aftermath::Present};
 use crate::{
     agreement::majority,
+    analysis::unsent,
     plan::{applied::how_to_keep_relay_log, proof, proxies::ProxyFault},
     refusal::{Considered, Refusal},
     replicated::State,
@@ -263,6 +264,15 @@ fn loss_fix(state: &State, present: &Present<'_>) -> String {
         proof::refusal(state, cluster).is_some() || proof::is_in_doubt(state, cluster, &present.probes.known);
     if is_unproven && !is_primary_up {
         return format!("Bring the primary back, or {accept}");
+    }
+    let primary = cluster.primary_member().and_then(|primary| Some((primary, present.facts(primary)?)));
+    if let Some((primary, facts)) = primary {
+        let is_incomplete = |replica: &&Member| {
+            present.facts(replica).is_some_and(|it| unsent::never_reaching(facts, it).is_some())
+        };
+        if let Some(replica) = cluster.replicas_of(&primary.server).find(is_incomplete) {
+            return format!("Copy the primary's data with `quorate reseed {}`", replica.address);
+        }
     }
     if proof::needs_choice(state, cluster) {
         let [protect, accept] = proof::choices(name);

@@ -39,6 +39,8 @@ pub(crate) struct Circumstances {
     pub may_have_released: bool,
     /// An administrator has written on it after its fence.
     pub has_later_writes: bool,
+    /// Some of what the primary lacks is in none of its binlogs, and may never have waited for an acknowledgement.
+    pub has_unlogged: bool,
     /// The recovery's record lists all that the server has beyond the primary, as never acknowledged.
     pub is_unconfirmed_on_record: bool,
 }
@@ -73,6 +75,7 @@ impl Circumstances {
                         && decision.special.by_position.is_none()
                         && decision.lost.contains(&returned.executed.subtract(&primary.executed))
                 }),
+            has_unlogged: returned.has_purged_for(&primary.executed).is_some(),
             has_later_writes: state.has_written_since_fence(recovery.id, returned),
             was_lost_later: recovery.decision.as_ref().is_some_and(|decision| {
                 cluster.epoch > recovery.epoch + 1 && !primary.executed.contains(&decision.must_hold)
@@ -125,7 +128,7 @@ fn were_unconfirmed(task: &RejoinTask, known: &Circumstances, returned: &ServerF
     task.cause == RejoinCause::Replaced
         && task.semi_sync
         && !(known.is_loss_waived || known.was_candidate || known.was_lost_later || known.missed_an_acker)
-        && !(known.may_have_released || known.has_later_writes)
+        && !(known.may_have_released || known.has_later_writes || known.has_unlogged)
         && (known.is_off_harmlessly || durability::weakness(&returned.semi_sync).is_none())
 }
 
@@ -251,6 +254,9 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
                 "no confirmed write was lost: they were never acknowledged to a client under semi-sync"
             }
         },
+        RejoinCause::Replaced if known.has_unlogged => {
+            "client writes may be lost: some are in none of its binlogs, as after loading a dump"
+        }
         RejoinCause::Replaced if known.has_later_writes => {
             "client writes may be lost: some were written on this server after it was fenced"
         }

@@ -117,7 +117,8 @@ pub(crate) fn doubt(
         Doubt::Rewound
     } else if facts.routine.as_ref().is_none_or(|found| !found.unlogged.is_empty()) {
         Doubt::Filtered
-    } else if decisions.any(|made| made.candidate.server == *server && made.special.purged_errant.is_some()) {
+    } else if decisions.any(|made| made.candidate.server == *server && made.special.skipped_errant.is_some())
+    {
         Doubt::Skipped
     } else {
         return None;

@@ -313,6 +313,13 @@ impl World {
                     batches.iter().flatten().map(|address| (address.clone(), self.read(address))).collect();
                 Response::Facts { read, unique: "u".into() }
             }
+            Task::Examine(_, selection) => {
+                use quorate_model::errant::{Effect, Examination, ExaminedTransaction};
+                let (gtid, none) = (selection.wanted.clone(), samples::set(""));
+                let transactions =
+                    vec![ExaminedTransaction { gtid, after: none.clone(), effect: Effect::Data }];
+                Response::Examined(Ok(Examination { transactions, missing: none }))
+            }
             Task::ListBinlogs(_) => {
                 Response::Binlogs(Ok(vec![("binlog.1".into(), 500), ("binlog.2".into(), 900)]))
             }

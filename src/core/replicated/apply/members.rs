@@ -302,6 +302,7 @@ impl State {
         self.problem_history.open.remove(id);
         self.outside_channels.remove(id);
         self.returned_primaries.remove(id);
+        self.divergences.remove(id);
         self.exposures.remove(id);
         for server in servers {
             self.downtimes.remove(&server);

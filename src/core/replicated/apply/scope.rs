@@ -41,6 +41,7 @@ impl State {
             | Change::RecordChannels { cluster, .. }
             | Change::RecordGap { cluster, .. }
             | Change::RecordOutside { cluster, .. }
+            | Change::RecordDivergence { cluster, .. }
             | Change::RecordReplicas { cluster, .. }
             | Change::RecordRaisedLimit { cluster, .. }
             | Change::RecordReturnedPrimary { cluster, .. }

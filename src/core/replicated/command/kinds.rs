@@ -141,6 +141,7 @@ impl Change {
             Self::RecordChannels { .. } => ("record_channels", OLDEST_LEVEL),
             Self::RecordGap { .. } => ("record_gap", OLDEST_LEVEL),
             Self::RecordOutside { .. } => ("record_outside", OLDEST_LEVEL),
+            Self::RecordDivergence { .. } => ("record_divergence", crate::replicated::divergence::LEVEL),
             Self::RecordReplicas { .. } => ("record_replicas", OLDEST_LEVEL),
             Self::RecordRaisedLimit { .. } => ("record_raised_limit", OLDEST_LEVEL),
             Self::RecordReturnedPrimary { .. } => ("record_returned_primary", OLDEST_LEVEL),

@@ -13,7 +13,7 @@ use crate::{
     },
     structure::Target,
 };
-use quorate_model::{address::Address, gtid::GtidSet, server::ServerId};
+use quorate_model::{address::Address, errant::HarmlessRun, gtid::GtidSet, server::ServerId};
 
 /// The special cases of one decision.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -26,9 +26,12 @@ pub struct SpecialCases {
     pub suspended_delays: Vec<(ServerId, u64)>,
     /// Replicas that hold transactions which the new primary will lack. They are not re-pointed.
     pub ahead: Vec<ServerId>,
-    /// Errant transactions of the candidate that its binlogs may no longer contain. Its replicas skip those
-    /// that are purged.
-    pub purged_errant: Option<GtidSet>,
+    /// Errant transactions of the candidate that its replicas skip: account statements, and what its binlogs no longer
+    /// contain. On MariaDB these are all of them, and a replica skips those that are purged or in `harmless_runs`.
+    #[serde(rename = "purged_errant")]
+    pub skipped_errant: Option<GtidSet>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub harmless_runs: Vec<HarmlessRun>,
     /// Whether the candidate was in downtime. The promotion ends the downtime, so only this field remembers it.
     pub candidate_in_downtime: bool,
     /// Replicas that are repointed with the replica side of semi-sync off, because the promotion does not record
@@ -147,10 +150,11 @@ impl Decision {
     pub fn preparatory_actions(&self, server: &ServerId, channel: &str) -> Vec<Action> {
         let restore = self.special.delay_to_restore(server);
         let restore = restore.map(|seconds| Action::RestoreDelay { channel: channel.to_owned(), seconds });
-        let skip = self.special.purged_errant.clone().map(|errant| Action::SkipPurged {
+        let skip = self.special.skipped_errant.clone().map(|errant| Action::SkipPurged {
             channel: channel.to_owned(),
             source: self.candidate.address.clone(),
             errant,
+            runs: self.special.harmless_runs.clone(),
         });
         restore.into_iter().chain(skip).collect()
     }

@@ -38,6 +38,7 @@ use quorate_model::{
     address::Address,
     binlog_export::{ExportPart, ExportSelection, ExportSummary},
     binlog_transaction::BinlogTransaction,
+    errant::Examination,
     facts::ServerFacts,
     gtid::GtidSet,
     lag::LagSource,
@@ -238,6 +239,14 @@ impl Servers for SqlServers {
                 .await
         }
         .boxed()
+    }
+
+    fn examine_transactions(
+        &self,
+        address: &Address,
+        selection: ExportSelection,
+    ) -> BoxFuture<'static, Result<Examination, BinlogError>> {
+        export::examine(address.clone(), self.keyring.clone(), self.node, selection).boxed()
     }
 
     fn export_transactions(

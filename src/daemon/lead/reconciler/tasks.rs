@@ -38,6 +38,8 @@ const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 const SLOW_HOOKS_MS: u64 = 500;
 /// How many servers run an operator's query at a time.
 const MAX_CONCURRENT_QUERIES: usize = 16;
+/// How many servers' binlogs are searched for errant transactions at a time.
+const MAX_CONCURRENT_EXAMINATIONS: usize = 4;
 
 /// Executes the reconciler's tasks during one term.
 #[derive(Clone)]
@@ -47,6 +49,7 @@ pub(super) struct Worker {
     pub term: u64,
     switch_over: StartSwitchover,
     queries: Arc<Semaphore>,
+    examinations: Arc<Semaphore>,
 }
 
 impl From<StepError> for Outcome {
@@ -71,6 +74,7 @@ impl Worker {
             term,
             switch_over,
             queries: Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES)),
+            examinations: Arc::new(Semaphore::new(MAX_CONCURRENT_EXAMINATIONS)),
         }
     }
 
@@ -117,6 +121,11 @@ impl Worker {
                 let _permit = self.queries.acquire().await;
                 let binlogs = self.context.ports.servers.list_binlogs(&address).await;
                 Outcome::Answered(Response::Binlogs(binlogs.map_err(|error| error.to_string())))
+            }
+            Task::Examine(address, selection) => {
+                let _permit = self.examinations.acquire().await;
+                let found = self.context.ports.servers.examine_transactions(&address, *selection).await;
+                Outcome::Answered(Response::Examined(found.map_err(|error| error.to_string())))
             }
             Task::AskReleases => {
                 Outcome::Answered(Response::Releases(self.context.releases_of_voters().await))

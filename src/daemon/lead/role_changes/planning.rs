@@ -216,6 +216,7 @@ impl RoleChanges {
         }
         let is_primary_writable = primary.as_ref().is_some_and(ServerFacts::writable);
         inputs.primary = PrimaryState::of(cluster, primary.as_ref());
+        inputs.purged = primary.as_ref().and_then(|facts| facts.purged.clone()).or(inputs.purged);
         inputs.old_primary = primary.map(|facts| facts.executed).or(inputs.old_primary);
         (inputs, is_primary_writable, warnings)
     }

@@ -450,6 +450,8 @@ impl ClusterWatch {
                 facts: BTreeMap::new(),
                 old_primary: primary_facts.map(|facts| facts.executed.clone()),
                 primary: PrimaryState::of(cluster, responding.and_then(|seen| seen.facts.as_deref())),
+                purged: primary_facts.and_then(|facts| facts.purged.clone()),
+                beside_heartbeats: quorate_core::analysis::heartbeats::writers(&self.observations),
                 marks: watermarks.collect(),
                 unlogged: unlogged.collect(),
                 lags: lags.collect(),

@@ -29,6 +29,7 @@ use quorate_model::{
     address::Address,
     binlog_export::{ExportPart, ExportSelection, ExportSummary},
     binlog_transaction::BinlogTransaction,
+    errant::Examination,
     facts::ServerFacts,
     gtid::GtidSet,
     lag::LagSource,
@@ -134,6 +135,14 @@ impl Servers for FakePorts {
         _: GtidSet,
         _: GtidSet,
     ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, SessionError>> {
+        unreachable!()
+    }
+
+    fn examine_transactions(
+        &self,
+        _: &Address,
+        _: ExportSelection,
+    ) -> BoxFuture<'static, Result<Examination, BinlogError>> {
         unreachable!()
     }
 

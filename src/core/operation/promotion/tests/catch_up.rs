@@ -135,6 +135,11 @@ fn replicas_skip_purged_errant_transactions_before_they_are_pointed() {
     let own = format!("{}:1", id(2));
     let candidate = facts(2, &format!("{OLD}:1-12,{own}"), &format!("{OLD}:1-12"));
     world.facts.insert(id(2), ServerFacts { purged: Some(set(&own)), ..candidate });
+    use crate::replicated::divergence::{ErrantRecord, Update};
+    let record =
+        ErrantRecord { harmless: set(&own), ..ErrantRecord::new(quorate_model::server::Flavor::MySql) };
+    let cluster = world.recovery().cluster.clone();
+    world.state.update_divergence(&cluster, Update::Errant(id(2), Some(Box::new(record))));
     assert!(world.run(false));
     for replica in ["db3", "db4"] {
         assert!(

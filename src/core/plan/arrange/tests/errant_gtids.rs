@@ -1,4 +1,4 @@
-//! Tests which errant transactions may be adopted or removed.
+//! Tests which errant transactions may be adopted or removed, and that they do not spread.
 
 use super::*;
 
@@ -22,6 +22,18 @@ fn errant_gtids_are_not_removed_from_a_source_or_if_they_would_be_resent() {
     assert!(rebuilt(2).unwrap_err().to_string().contains("its replicas need its binlogs"));
     assert!(rebuilt(3).unwrap_err().to_string().contains("would send them again"));
     assert_eq!(rebuilt(4).unwrap().0.stages.len(), 1);
+}
+
+#[test]
+fn no_replica_is_moved_below_an_errant_one_although_the_primary_is_down() {
+    let cluster = samples::cluster(Flavor::MySql, 3);
+    let mut facts: BTreeMap<_, _> =
+        (2..=3).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
+    facts.get_mut(&samples::id(2)).unwrap().executed.merge(&samples::set(&format!("{}:1", samples::id(2))));
+    let topology = ClusterTopology::new(&cluster, &facts);
+    let [source, replica] = [2, 3].map(|n| topology.entry(&samples::id(n)).unwrap());
+    let why = crate::plan::arrange::rules::check_move(&topology, replica, source).unwrap_err();
+    assert!(why.contains("would spread"), "{why}");
 }
 
 #[test]

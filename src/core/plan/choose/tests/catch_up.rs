@@ -133,11 +133,11 @@ fn replicas_skip_what_the_candidate_wrote_itself_and_has_purged() {
     case.facts(3).purged = Some(set(&format!("{PRIMARY}:1-5,{THIRD}:1-2")));
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(3));
-    assert_eq!(decision.special.purged_errant, Some(set(&format!("{THIRD}:1-2"))));
+    assert_eq!(decision.special.skipped_errant, Some(set(&format!("{THIRD}:1-2"))));
     assert!(!case.reason_for(3).contains("would need"), "{}", case.reason_for(3));
     // If db3 wrote them as an earlier primary, they are the cluster's data.
     case.inputs.old_primary = Some(set(&format!("{PRIMARY}:1-10,{THIRD}:1-3")));
-    assert_eq!(case.decide().unwrap().special.purged_errant, None);
+    assert_eq!(case.decide().unwrap().special.skipped_errant, None);
 }
 
 #[test]

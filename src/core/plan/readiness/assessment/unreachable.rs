@@ -154,7 +154,7 @@ impl Assessor<'_> {
             Some(Refusal::NoSafeCandidate { .. }) if self.replicas().all(|(_, facts)| facts.is_none()) => {
                 None
             }
-            Some(Refusal::NoSafeCandidate { .. }) => {
+            Some(Refusal::NoSafeCandidate { .. }) if !self.needs_doubtful_candidate(refusal.as_ref()) => {
                 let action = "Make a replica eligible. This shows what rules each one out";
                 Some(WayOut::run(action, format!("quorate plan {name}"), "nothing"))
             }
@@ -168,11 +168,19 @@ impl Assessor<'_> {
         start.into_iter().chain(last).collect()
     }
 
+    /// Returns whether the only candidates have errant transactions or have lost some, which an operator can accept.
+    fn needs_doubtful_candidate(&self, refusal: Option<&Refusal>) -> bool {
+        matches!(refusal, Some(Refusal::NoSafeCandidate { .. }))
+            && crate::plan::readiness::has_candidate_with_waiver(self.state, self.cluster, self.probes)
+    }
+
     /// Returns the command that forces a failover, with every waiver that it needs now.
     pub(super) fn forced_failover(&self, waives_verdict: bool) -> WayOut {
         let (state, cluster) = (self.state, self.cluster);
         let decision = predicted_decision(state, cluster, self.probes);
-        let waives_loss = matches!(decision, Some(Err(Refusal::PossibleDataLoss { .. })));
+        let refusal = decision.and_then(Result::err);
+        let is_doubtful = self.needs_doubtful_candidate(refusal.as_ref());
+        let waives_loss = is_doubtful || matches!(refusal, Some(Refusal::PossibleDataLoss { .. }));
         let needed = [
             (" --waive disabled", state.suspension_refusal(cluster).is_some()),
             (" --waive block", state.block_refusal(cluster, Class::Primary).is_some()),
@@ -181,7 +189,10 @@ impl Assessor<'_> {
         ];
         let flags: String =
             needed.into_iter().filter(|(_, is_needed)| *is_needed).map(|(flag, _)| flag).collect();
-        let cost = if waives_loss && cluster.durability.ackers().is_empty() {
+        let cost = if is_doubtful {
+            "the promoted replica's data becomes the cluster's: its errant transactions run on the other replicas, and \
+             confirmed writes that it lacks are lost"
+        } else if waives_loss && cluster.durability.ackers().is_empty() {
             "confirmed writes that the promoted replica lacks are lost, as are any that the primary takes until it is fenced"
         } else if waives_loss {
             "confirmed writes that the promoted replica lacks are lost, and semi-sync is off while it has no replica"

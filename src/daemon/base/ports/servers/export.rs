@@ -15,6 +15,7 @@ use quorate_api::WorkerThread;
 use quorate_model::{
     address::Address,
     binlog_export::{ExportPart, ExportSelection, ExportSummary},
+    errant::Examination,
 };
 use quorate_session::{BinlogError, keyring::Keyring};
 use quorate_wire::private_file::PrivateFile;
@@ -32,6 +33,19 @@ pub(super) fn stream(
         super::open_for_reading(&address, &keyring, node).await?.export_transactions(selection).await
     };
     start.try_flatten_stream().boxed()
+}
+
+/// Reads what the selected transactions change, on a thread of its own.
+pub(super) async fn examine(
+    address: Address,
+    keyring: Arc<Keyring>,
+    node: u64,
+    selection: ExportSelection,
+) -> Result<Examination, BinlogError> {
+    let examine = async move {
+        super::open_for_reading(&address, &keyring, node).await?.examine_transactions(selection).await
+    };
+    WorkerThread::new("examine").run(examine).await
 }
 
 /// Writes an export to `path`, on a thread of its own.

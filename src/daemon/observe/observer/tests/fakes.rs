@@ -38,6 +38,7 @@ use quorate_model::{
     address::Address,
     binlog_export::{ExportPart, ExportSelection, ExportSummary},
     binlog_transaction::BinlogTransaction,
+    errant::Examination,
     facts::ServerFacts,
     gtid::GtidSet,
     lag::LagSource,
@@ -190,6 +191,13 @@ impl Servers for Fakes {
         _: GtidSet,
         _: GtidSet,
     ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, SessionError>> {
+        unreachable!()
+    }
+    fn examine_transactions(
+        &self,
+        _: &Address,
+        _: ExportSelection,
+    ) -> BoxFuture<'static, Result<Examination, BinlogError>> {
         unreachable!()
     }
     fn export_transactions(
