@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fmt};
 
 use crate::mutant::{Mutant, is_injected};
 use crate::{
-    replicated::{Recovery, State},
+    replicated::{Decision, Recovery, RecoveryKind, State},
     structure::{Cluster, desired::StoppedThreads},
 };
 use quorate_model::{facts::ServerFacts, server::ServerId};
@@ -70,4 +70,31 @@ pub(crate) fn spared_by(state: &State, recovery: &Recovery) -> BTreeSet<ServerId
             && (state.downtimes.contains_key(*server) || recorded(cluster, server).is_some())
     };
     cluster.members.keys().filter(is_spared).cloned().collect()
+}
+
+/// Returns what the promotion does about the states that operators have set.
+pub fn warnings(cluster: &Cluster, kind: RecoveryKind, decision: &Decision) -> Vec<String> {
+    let candidate = &decision.candidate.address;
+    let left_alone = decision.special.left_alone.iter().filter_map(|(server, why)| {
+        Some(format!("{} keeps its present source: {why}", cluster.members.get(server)?.address))
+    });
+    let manual = recorded(cluster, &decision.candidate.server);
+    let overridden = [
+        manual
+            .map(|manual| format!("{candidate} will apply its relay log and be promoted, although {manual}")),
+        (kind == RecoveryKind::Switchover && manual == Some(ManualState::Stopped)).then(|| {
+            format!(
+                "{candidate} must catch up while writes pause. If that takes longer than switchover_pause_ms, the \
+                 switchover is rolled back"
+            )
+        }),
+        decision
+            .special
+            .candidate_in_downtime
+            .then(|| format!("the promotion ends the downtime of {candidate}")),
+        cluster.is_read_only_by_request().then(|| {
+            format!("an operator has made the primary read-only, so {candidate} stays read-only too")
+        }),
+    ];
+    left_alone.chain(overridden.into_iter().flatten()).collect()
 }

@@ -151,9 +151,8 @@ impl RoleChanges {
             warnings.extend(self.node.read(|state| describe_return(state, &cluster, &probes)));
         }
         warnings.extend(conditional_protection(&cluster));
-        warnings.extend(
-            decision.iter().flat_map(|decision| manual_state_warnings(&cluster, request.kind, decision)),
-        );
+        warnings
+            .extend(decision.iter().flat_map(|decision| manual::warnings(&cluster, request.kind, decision)));
         if let Ok(decision) = &decision {
             warnings.extend(self.channel_warnings(&cluster, (request.kind, decision), &snapshot.seen).await);
         }
@@ -503,33 +502,6 @@ fn truncate_to_primary_reading(
     };
     cut(&mut facts.executed);
     facts.channels.iter_mut().for_each(|channel| cut(&mut channel.received));
-}
-
-/// Returns what the promotion does about the states that operators have set.
-fn manual_state_warnings(cluster: &Cluster, kind: RecoveryKind, decision: &Decision) -> Vec<String> {
-    let candidate = &decision.candidate.address;
-    let left_alone = decision.special.left_alone.iter().filter_map(|(server, why)| {
-        Some(format!("{} keeps its present source: {why}", cluster.members.get(server)?.address))
-    });
-    let manual = manual::recorded(cluster, &decision.candidate.server);
-    let overridden = [
-        manual
-            .map(|manual| format!("{candidate} will apply its relay log and be promoted, although {manual}")),
-        (kind == RecoveryKind::Switchover && manual == Some(manual::ManualState::Stopped)).then(|| {
-            format!(
-                "{candidate} must catch up while writes pause. If that takes longer than switchover_pause_ms, the \
-                 switchover is rolled back"
-            )
-        }),
-        decision
-            .special
-            .candidate_in_downtime
-            .then(|| format!("the promotion ends the downtime of {candidate}")),
-        cluster.is_read_only_by_request().then(|| {
-            format!("an operator has made the primary read-only, so {candidate} stays read-only too")
-        }),
-    ];
-    left_alone.chain(overridden.into_iter().flatten()).collect()
 }
 
 /// Returns a warning if semi-sync protects the cluster only as long as its primary does not restart writable.
