@@ -74,7 +74,7 @@ proxy:
   listeners: []
   # The secret with ca.pem, cert.pem, key.pem and proxy.password. Default: RELEASE-proxy.
   secret: ""
-  # The account through which the proxy verifies commits. Leave it empty only if every listener has verify=off.
+  # The account through which the proxy verifies commits. Leave it empty only if no listener verifies.
   user: quorate_proxy
   replicas: 2
   resources:

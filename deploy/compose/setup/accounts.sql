@@ -2,6 +2,8 @@ CREATE USER IF NOT EXISTS 'quorate'@'%' IDENTIFIED BY 'quorate-trial';
 GRANT SLAVE MONITOR, BINLOG MONITOR, REPLICATION SLAVE, PROCESS, RELOAD ON *.* TO 'quorate'@'%';
 GRANT REPLICATION MASTER ADMIN, REPLICATION SLAVE ADMIN, READ_ONLY ADMIN, CONNECTION ADMIN ON *.* TO 'quorate'@'%';
 GRANT ALL ON quorate.* TO 'quorate'@'%';
+-- Shows which accounts can write through read_only.
+GRANT SELECT ON mysql.* TO 'quorate'@'%';
 
 CREATE USER IF NOT EXISTS 'repl'@'%' IDENTIFIED BY 'repl-trial';
 GRANT REPLICATION SLAVE ON *.* TO 'repl'@'%';
