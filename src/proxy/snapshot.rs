@@ -49,6 +49,8 @@ fn lag_s(member: &pb::Member) -> Option<u64> {
 fn replicates(member: &pb::Member) -> bool {
     matches!(member.role(), pb::Role::Replica | pb::Role::Intermediate)
         && matches!(member.status.as_str(), "ok" | "lag")
+        // A server in `offline_mode` admits neither readers nor replicas.
+        && member.live.as_ref().is_none_or(|live| live.offline_mode != Some(true))
 }
 
 /// Evaluates a member together with its intermediate sources, because a replica of a stopped source reports
