@@ -88,6 +88,10 @@ impl Demo {
         ));
         let mut env = self.start_env(run_dir, &install, &net, Some(hosts.clone())).await?;
         hosts.prepare(&env).await?;
+        if self.flavor == Flavor::Mariadb {
+            // `quorate init` has this optional grant, without which the protection stays conditional.
+            env.primary().admin(&["GRANT SELECT ON mysql.* TO quorate"]).await?;
+        }
         Proxy::grant_checks(&env, APP).await?;
         let proxy = Proxy::start_moving_sessions(&env, "proxy", &[APP]).await?;
         let app = App::start(&env, &proxy).await?;
