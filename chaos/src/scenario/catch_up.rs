@@ -218,7 +218,8 @@ async fn errant_everywhere(env: &mut TestEnv<'_>) -> Result<()> {
         (plan.contains("may change rows or tables") && plan.contains("as a last resort")).then_some(())
     })
     .await?;
-    let (code, output) = env.group.run_json(&["switchover", &primary, "--to", &changed]).await?;
+    let (code, output) =
+        env.group.run_json(&["switchover", &primary, "--to", &changed, "--kill-writers"]).await?;
     ensure!(code != 0 && output.contains("NO_SAFE_CANDIDATE"), "the switchover was not refused: {output}");
     // Only a MySQL replica with errant transactions can pass on the commits that it has acknowledged.
     env.client().pause_writes(true).await;
