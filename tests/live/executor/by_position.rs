@@ -189,7 +189,9 @@ async fn a_reloaded_replica_is_not_moved_from_the_end_of_its_binlog(install: Ins
         .await;
     catch_up(&source, &primary).await;
     let finding = done(follow(&reloaded, &source, Junction::default()).await).finding;
-    assert!(finding.as_ref().is_some_and(|it| it.why().contains("does not continue")), "{finding:?}");
+    // MariaDB has set its `gtid_slave_pos` to the new position, and the GTID states are compared first.
+    let reason = if is_mysql { "does not continue" } else { "would repeat or skip" };
+    assert!(finding.as_ref().is_some_and(|it| it.why().contains(reason)), "{finding:?}");
     insert(&primary, 10, 0).await;
     catch_up(&reloaded, &primary).await;
 }
