@@ -87,6 +87,11 @@ impl ListenerSet {
         let mut sockets = Vec::new();
         for spec in &specs {
             let old = self.open.iter().find(|bound| bound.spec.address == spec.address);
+            anyhow::ensure!(
+                old.is_none_or(|bound| bound.spec.verify == spec.verify),
+                "the open connections on {} cannot change their `verify` option; restart the proxy instead",
+                spec.address
+            );
             sockets.push(match old {
                 Some(bound) => bound.socket.clone(),
                 None => {

@@ -69,7 +69,7 @@ impl ProxyState {
         let create = || Arc::new(Gates::new(self.verifier.clone()));
         let gates = self.lock().gates.entry(spec.cluster.clone()).or_insert_with(create).clone();
         if spec.proxy_protocol {
-            gates.use_proxy_protocol();
+            gates.use_proxy_protocol(true);
         }
         gates
     }
@@ -80,8 +80,12 @@ impl ProxyState {
 
     /// Records which of the configured listeners verify commits.
     pub(crate) fn set_verified<'a>(&self, specs: impl Iterator<Item = &'a ListenerSpec>) {
-        self.lock().verified =
-            specs.filter(|spec| spec.verify != Verify::Off).map(|spec| spec.cluster.clone()).collect();
+        let verifying: Vec<_> = specs.filter(|spec| spec.verify != Verify::Off).collect();
+        self.lock().verified = verifying.iter().map(|spec| spec.cluster.clone()).collect();
+        for (name, gates) in self.gates() {
+            gates
+                .use_proxy_protocol(verifying.iter().any(|spec| spec.cluster == name && spec.proxy_protocol));
+        }
     }
 
     pub(crate) fn is_verified(&self, name: &str) -> bool {

@@ -35,7 +35,7 @@ pub struct Verifier {
     pub account: Option<Account>,
     /// How long an answer waits for its proof.
     hold: Duration,
-    /// Changes when an exemption awaits the leader's confirmation.
+    /// Changes when answers await the leader's confirmation.
     pub confirmations: watch::Sender<()>,
     pub readings: AtomicU64,
 }
@@ -80,8 +80,8 @@ impl Gates {
         self.lock().gates.values().cloned().collect()
     }
 
-    pub fn use_proxy_protocol(&self) {
-        self.lock().uses_proxy_protocol = true;
+    pub fn use_proxy_protocol(&self, is_used: bool) {
+        self.lock().uses_proxy_protocol = is_used;
     }
 
     fn proxy_header(&self) -> &'static str {
@@ -117,8 +117,8 @@ impl Gates {
 
     /// Applies what the leader has answered to a request that was sent at `asked`.
     pub fn confirm(&self, snapshot: &ClusterSnapshot, asked: Instant) {
-        if let Some(primary) = snapshot.primary.as_ref().filter(|_| snapshot.duty.is_exemption()) {
-            self.of(primary).on_confirmation(asked);
+        if let Some(primary) = &snapshot.primary {
+            self.of(primary).on_confirmation(asked, snapshot.duty);
         }
     }
 

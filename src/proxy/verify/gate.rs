@@ -101,6 +101,8 @@ struct Inner {
     /// The number of answers that the last reading has let pass.
     served: usize,
     task: Option<JoinHandle<()>>,
+    /// What precedes the login of the readings.
+    proxy_header: &'static str,
 }
 
 impl Inner {
@@ -182,8 +184,13 @@ impl Gate {
         self.lock().role
     }
 
+    pub(super) fn proxy_header(&self) -> &'static str {
+        self.lock().proxy_header
+    }
+
     /// Sets the role, and starts or stops the readings. `proxy_header` precedes their login.
     pub(super) fn set_role(self: &Arc<Self>, role: Role, proxy_header: &'static str) {
+        self.lock().proxy_header = proxy_header;
         if self.role() == role {
             return;
         }
@@ -201,7 +208,7 @@ impl Gate {
             } else if self.verifier.account.is_none() {
                 inner.failure = Some(Failure::no_account());
             } else if inner.task.is_none() {
-                inner.task = Some(tokio::spawn(monitor::run(self.clone(), proxy_header)));
+                inner.task = Some(tokio::spawn(monitor::run(self.clone())));
             }
         });
         self.wanted.notify_one();
@@ -254,8 +261,8 @@ impl Gate {
         inner.ledger.needs_confirmation(inner.duty())
     }
 
-    pub(super) fn on_confirmation(&self, asked: Instant) {
-        self.update(|inner| inner.ledger.on_confirmation(asked));
+    pub(super) fn on_confirmation(&self, asked: Instant, duty: Duty) {
+        self.update(|inner| inner.ledger.on_confirmation(asked, duty));
     }
 
     /// Returns when the next reading is due.

@@ -16,6 +16,8 @@ pub const LEASE: Duration = Duration::from_millis(100);
 /// The time that a server may take to send the answer of a released commit. A client that sends requests ahead could
 /// otherwise make that answer look like one to a later request.
 const ANSWER_DELAY: Duration = Duration::from_millis(50);
+/// After this time, the nodes have either seen a release, which forbids a failover that loses it, or replaced the server.
+const NODES_KNOW_AFTER: Duration = Duration::from_secs(6);
 /// The error of a start time that is derived from `Uptime`.
 const UPTIME_ERROR: Duration = Duration::from_secs(2);
 
@@ -74,6 +76,9 @@ pub enum Verdict {
 struct Doubt {
     noticed: Instant,
     yes_tx: u64,
+    /// When the server last counted a release of which the nodes may not know. Later answers wait too, because a
+    /// repeated statement that finds its work done succeeds without a commit.
+    released: Option<Instant>,
 }
 
 /// Whether the nodes may have recorded the server as protected, whatever they last told this proxy.
@@ -96,6 +101,7 @@ enum Mutant {
     CommitsWhileOffIgnored,
     DoubtEndsByItself,
     RestartIgnored,
+    RetryPassed,
     RequestsAheadIgnored,
     ExemptionOutlivesProtection,
     ShutdownEndsProtection,
@@ -149,7 +155,9 @@ impl Ledger {
         let Reading { began, finished, counters, is_strict, .. } = reading;
         let last = self.last.replace(reading);
         if last.is_none_or(|last| self.may_have_released(&last, &reading)) {
-            self.doubt = Some(Doubt { noticed: finished, yes_tx: counters.yes_tx });
+            let is_counted = last.is_some_and(|last| counters.no_tx > last.counters.no_tx);
+            let released = is_counted.then_some(finished).or(self.doubt.and_then(|doubt| doubt.released));
+            self.doubt = Some(Doubt { noticed: finished, yes_tx: counters.yes_tx, released });
         } else if self.doubt.is_some_and(|doubt| counters.is_on && counters.yes_tx > doubt.yes_tx)
             || self.is_injected(Mutant::DoubtEndsByItself)
         {
@@ -181,18 +189,24 @@ impl Ledger {
             || !new.is_on && !is_at_rest && !self.is_injected(Mutant::CommitsWhileOffIgnored)
     }
 
-    /// Records that the leader, asked at this time, did not have the server on record as protected.
-    pub fn on_confirmation(&mut self, asked: Instant) {
+    /// Records that the leader, asked at this time, had the server on record as the primary, with this duty.
+    pub fn on_confirmation(&mut self, asked: Instant, duty: Duty) {
+        if let Some(doubt) = &mut self.doubt {
+            doubt.released.take_if(|released| asked >= *released + NODES_KNOW_AFTER);
+        }
         if let Protection::Ended(ended) = self.protection
+            && duty.is_exemption()
             && (asked >= ended || self.is_injected(Mutant::EarlierConfirmationCounts))
         {
             self.protection = Protection::NotSeen;
         }
     }
 
-    /// Returns whether only a confirmation by the leader keeps the nodes' exemption from taking effect.
+    /// Returns whether a confirmation by the leader would let answers pass.
     pub fn needs_confirmation(&self, duty: Duty) -> bool {
+        let release = self.doubt.and_then(|doubt| doubt.released).zip(self.last);
         duty.is_exemption() && matches!(self.protection, Protection::Ended(_))
+            || !self.is_exempt(duty) && release.is_some_and(|(at, last)| last.began >= at + NODES_KNOW_AFTER)
     }
 
     fn is_exempt(&self, duty: Duty) -> bool {
@@ -240,9 +254,10 @@ impl Ledger {
             answer.mode == Verify::Lease && lease_until.is_some_and(|until| answer.arrived < until);
         let delay =
             if self.is_injected(Mutant::RequestsAheadIgnored) { Duration::ZERO } else { ANSWER_DELAY };
-        let is_clear = self
-            .doubt
-            .is_none_or(|doubt| answer.first_asked > doubt.noticed || answer.asked > doubt.noticed + delay);
+        let is_clear = self.doubt.is_none_or(|doubt| {
+            (answer.first_asked > doubt.noticed || answer.asked > doubt.noticed + delay)
+                && (doubt.released.is_none() || self.is_injected(Mutant::RetryPassed))
+        });
         match (is_read || is_leased) && (is_clear || self.is_exempt(duty)) {
             true => Verdict::Pass,
             false => Verdict::Wait,

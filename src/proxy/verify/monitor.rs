@@ -67,9 +67,9 @@ impl From<io::Error> for Failure {
 }
 
 /// Reads the counters of the gate's server whenever they are due. Never returns.
-pub async fn run(gate: Arc<Gate>, proxy_header: &'static str) {
+pub async fn run(gate: Arc<Gate>) {
     let Some(account) = &gate.verifier.account else { return };
-    let open = || open(&gate, account, proxy_header);
+    let open = || open(&gate, account);
     let (mut monitor, mut has_read) = (open().await, false);
     loop {
         tokio::select! {
@@ -107,10 +107,10 @@ pub async fn run(gate: Arc<Gate>, proxy_header: &'static str) {
 }
 
 /// Tries until it has a session.
-async fn open(gate: &Gate, account: &Account, proxy_header: &str) -> Monitor {
+async fn open(gate: &Gate, account: &Account) -> Monitor {
     let mut backoff = RETRY_INTERVAL;
     loop {
-        let failure = match Monitor::open(account, &gate.address, proxy_header).await {
+        let failure = match Monitor::open(account, &gate.address, gate.proxy_header()).await {
             Ok((monitor, run)) => {
                 gate.on_session(run);
                 return monitor;

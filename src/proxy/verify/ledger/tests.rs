@@ -65,7 +65,7 @@ impl Bench {
 }
 
 #[test]
-fn a_release_holds_only_earlier_requests_until_a_later_commit_is_acknowledged() {
+fn a_release_holds_all_answers_until_a_later_commit_is_acknowledged() {
     let mut bench = Bench::new(None);
     bench.read(ON);
     let released = bench.answer();
@@ -73,9 +73,28 @@ fn a_release_holds_only_earlier_requests_until_a_later_commit_is_acknowledged() 
     bench.read(Counters { no_tx: 1, yes_tx: 1_005, ..ON });
     let later = bench.answer();
     bench.read(Counters { no_tx: 1, yes_tx: 1_005, ..ON });
-    assert_eq!((bench.judge(&released), bench.judge(&later)), (Wait, Pass));
+    assert_eq!((bench.judge(&released), bench.judge(&later)), (Wait, Wait));
     bench.read(Counters { no_tx: 1, yes_tx: 1_006, ..ON });
-    assert_eq!(bench.judge(&released), Pass);
+    assert_eq!((bench.judge(&released), bench.judge(&later)), (Pass, Pass));
+}
+
+#[test]
+fn a_retry_after_a_release_waits_until_the_nodes_must_know_of_it() {
+    for (mutant, expected) in [(None, Wait), (Some(Mutant::RetryPassed), Pass)] {
+        let (mut bench, counted) = (Bench::new(mutant), Counters { no_tx: 1, ..ON });
+        bench.read(ON);
+        let released = bench.answer();
+        bench.read(counted);
+        let retry = bench.answer();
+        bench.read(counted);
+        bench.ledger.on_confirmation(bench.now, Duty::Required);
+        assert_eq!((bench.judge(&retry), bench.ledger.needs_confirmation(Duty::Required)), (expected, false));
+        bench.now += NODES_KNOW_AFTER;
+        bench.read(counted);
+        assert!(bench.ledger.needs_confirmation(Duty::Required));
+        bench.ledger.on_confirmation(bench.now, Duty::Required);
+        assert_eq!((bench.judge(&released), bench.judge(&retry)), (Wait, Pass));
+    }
 }
 
 #[test]
@@ -135,7 +154,7 @@ fn border(mutant: Option<Mutant>, duty: Duty) -> [Verdict; 4] {
     let verdict = |bench: &mut Bench, counters, is_strict, is_confirmed_first| {
         let (answer, before) = (bench.answer(), bench.now);
         bench.read_all(counters, is_strict, None);
-        bench.ledger.on_confirmation(if is_confirmed_first { before } else { bench.now });
+        bench.ledger.on_confirmation(if is_confirmed_first { before } else { bench.now }, duty);
         bench.ledger.judge(duty, &answer)
     };
     let unprotected = verdict(&mut bench, OFF, None, false);
@@ -161,9 +180,9 @@ fn a_request_that_is_sent_ahead_does_not_clear_a_released_commit() {
     for (mutant, expected) in [(None, Wait), (Some(Mutant::RequestsAheadIgnored), Pass)] {
         let mut bench = Bench::new(mutant);
         bench.read(ON);
-        bench.read(Counters { no_tx: 1, ..ON });
+        bench.read(Counters { no_times: 1, ..ON });
         let (asked, arrived) = (bench.after(1), bench.after(1));
-        bench.read(Counters { no_tx: 1, ..ON });
+        bench.read(Counters { no_times: 1, ..ON });
         let answer = Answer { first_asked: bench.started, asked, arrived, mode: Verify::Each };
         assert_eq!(bench.judge(&answer), expected);
     }
