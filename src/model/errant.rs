@@ -9,7 +9,8 @@ use super::gtid::GtidSet;
 pub enum Effect {
     /// Nothing that lasts: it is empty, or a statement such as `FLUSH`. Any server can repeat it.
     Nothing,
-    /// Accounts or privileges. It fails on a server that has run the same statement.
+    /// Accounts or privileges. It fails on a server that has run the same statement, so replicas skip it. They also skip
+    /// the emptying of a MEMORY table by a restart.
     Accounts,
     /// Rows or tables, or anything that is not known to be one of the others.
     Data,

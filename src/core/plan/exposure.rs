@@ -64,14 +64,16 @@ impl Observation {
         };
         let starts = before.and_then(|before| before.started_at_s.zip(facts.started_at_s));
         let has_restarted = starts.is_some_and(|(before, now)| !is_same_start(before, now));
-        let counts =
-            before.and_then(|before| before.unacknowledged_commits.zip(facts.unacknowledged_commits));
+        // The count begins at 0, and nobody may have been watching.
+        let counted =
+            before.filter(|_| !has_restarted).map_or(Some(0), |before| before.unacknowledged_commits);
+        let counts = counted.zip(facts.unacknowledged_commits);
         // A recovery stops the ackers itself, and its fence disconnects the clients before it ends their commits.
         let is_recovering = cluster.active_recovery.is_some();
         let has_released = match tracker.last {
             LastReading::Weakened => true,
             LastReading::Waiting if has_restarted => true,
-            _ => !has_restarted && !is_recovering && counts.is_some_and(|(before, now)| before != now),
+            _ => !is_recovering && counts.is_some_and(|(before, now)| before != now),
         };
         if std::mem::replace(&mut tracker.has_just_released, has_released) || has_released {
             tracker.released = Some(facts.executed.written_by(&facts.identity));

@@ -190,7 +190,11 @@ fn a_released_commit_must_be_on_the_candidate() {
         assert_refused(it, "writable without semi-sync");
         it.facts(1).semi_sync.source_enabled = Some(true);
     };
-    for release in [counted as fn(&mut Fixture), restarted, toggled] {
+    let unwatched = |it: &mut Fixture| {
+        read(it, counted);
+        it.probes.observations.get_mut(&id(1)).unwrap().exposure = Default::default();
+    };
+    for release in [counted as fn(&mut Fixture), restarted, toggled, unwatched] {
         let mut fixture = protected();
         read(&mut fixture, release);
         read(&mut fixture, |it| it.set_position(1, 12));
