@@ -140,7 +140,11 @@ pub(super) async fn discover_as(
     };
     let found = dispatcher.backend.discover(request, credentials).await?;
     let cluster = dispatcher.read_state(|state| state.clusters.get(&found.cluster).cloned());
-    let cluster = cluster.unwrap_or_else(|| as_cluster(&found));
+    let cluster = match cluster {
+        Some(recorded) if found.index > 0 => recorded,
+        Some(Cluster { durability, desired, .. }) => Cluster { durability, desired, ..as_cluster(&found) },
+        None => as_cluster(&found),
+    };
     Ok(pb::DiscoverResponse {
         adopted: found.adopted,
         warnings: found.warnings,

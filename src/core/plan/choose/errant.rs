@@ -67,6 +67,11 @@ pub(super) fn of(
     // A promotion that has failed was checked, or waived, when it began.
     let errant =
         state.failed_promotions(cluster).fold(errant, |rest, (_, failed)| rest.subtract(&failed.must_hold));
+    // Its candidate's writes are the cluster's, even if only an acker has kept them.
+    let recorded = state.clusters.get(&cluster.id).unwrap_or(cluster);
+    let unfinished =
+        recorded.members.values().filter(|it| state.unfinished_promotion(recorded, it).is_some());
+    let errant = unfinished.fold(errant, |rest, writer| rest.subtract(&rest.written_by(&writer.identity)));
     // Once the cluster has their GTIDs, nothing is left to say about harmless ones.
     errant.subtract(&errant::masked(state, cluster, member).intersection(&errant::harmless(
         state,

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     replicated::divergence::{ErrantRecord, Harm, Unsent, Update},
-    samples::{id, set},
+    samples::{self, id, set},
 };
 use quorate_model::{gtid::GtidSet, server::Flavor};
 
@@ -51,7 +51,7 @@ pub(super) const TABLES: &[Table] = &[
     ]),
     ("record what the primary cannot send", &[
         ("a dump has been loaded", load_dump, "Unsent(Some("),
-        ("the upgrade is held", |w| { load_dump(w); w.state.feature_level = 13 }, NOTHING),
+        ("the upgrade is held", |w| { load_dump(w); w.state.feature_level = samples::older_level(13) }, NOTHING),
         ("every replica has what is purged", |w| w.facts(1).purged = Some(primary_gtids(5)), NOTHING),
         ("the replicas have been reseeded", |w| {
             w.facts(1).purged = Some(primary_gtids(5));

@@ -36,7 +36,7 @@ pub const TABLES: &[Table] = &[
         ("it has been checked", |w| { returned(w); checked(w, 3, None) }, NOTHING),
         ("it is not fenced yet", |w| { returned(w); w.set_read_only(3, false) }, NOTHING),
         ("MariaDB refuses the commit itself", |w| { returned(w); w.cluster().flavor = Flavor::MariaDb }, NOTHING),
-        ("the group is held at level 13", |w| { returned(w); w.state.feature_level = 13 }, NOTHING),
+        ("the group is held at level 13", |w| { returned(w); w.state.feature_level = samples::older_level(13) }, NOTHING),
         ("a switchover has waived its check", |w| switched_over(w, &[Waiver::PreparedXa]), "held_up_to: Some(42)"),
         ("a switchover has found none", |w| switched_over(w, &[]), NOTHING),
         ("it admits applications", |w| held(w, [40, 42, 0, 0]), "SetOfflineMode { on: true }"),

@@ -5,7 +5,12 @@ use super::{
     prepared_xa::{checked, returned},
     world::{World, primary_gtids},
 };
-use crate::{plan::replacement, reconcile::Task, replicated::Change, samples::id};
+use crate::{
+    plan::replacement,
+    reconcile::Task,
+    replicated::Change,
+    samples::{self, id},
+};
 use quorate_model::{
     facts::Receiver,
     gtid::GtidSet,
@@ -102,7 +107,7 @@ pub const TABLES: &[Table] = &[
     ]),
     ("record what the servers' data looks like", &[
         ("a server is new", |w| inventory(w, 7), "binlog.000007"),
-        ("the group is held at level 13", |w| { inventory(w, 7); w.state.feature_level = 13 }, NOTHING),
+        ("the group is held at level 13", |w| { inventory(w, 7); w.state.feature_level = samples::older_level(13) }, NOTHING),
         ("it has only written more", |w| { known(w, 7); later(w, 7); w.facts(3).executed = primary_gtids(12) }, NOTHING),
         ("it has gone down since", |w| { known(w, 7); w.facts(3).executed = primary_gtids(12); w.kill(3) }, "RecordBaselines"),
         ("it has begun another binlog", |w| { known(w, 7); later(w, 8) }, "binlog.000008"),

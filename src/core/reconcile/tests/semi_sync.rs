@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     analysis::{Code, receiver::ReceiverIdle},
-    samples::id,
+    samples::{self, id},
     structure::{
         Durability, MemberState,
         desired::SemiSyncGoal,
@@ -335,7 +335,7 @@ pub const TABLES: &[Table] = &[
             std::sync::Arc::make_mut(w.observation(2).access.as_mut().unwrap()).is_configured_to_acknowledge = true;
         }, " replica_side: Some(true)"),
         ("it started without super_read_only", |w| { w.facts(2).super_read_only = Some(false); w.restart(2); }, "lacks_super_read_only: true"),
-        ("level 13 cannot store that", |w| { w.state.feature_level = 13; w.facts(2).super_read_only = Some(false); w.restart(2); }, "lacks_super_read_only: false"),
+        ("level 13 cannot store that", |w| { w.state.feature_level = samples::older_level(13); w.facts(2).super_read_only = Some(false); w.restart(2); }, "lacks_super_read_only: false"),
         ("Quorate may have switched the replica side off", |w| w.start(1).replica_side = None, NOTHING),
         ("the replica side was persisted", |w| w.inspect_persisted(2, "USAGE", "rpl_semi_sync_replica_enabled"), "persisted_replica_side: Some(true)"),
         ("the persisted replica side is ignored", |w| { w.start(2).persisted_replica_side = Some(false); w.restart(2); }, "ignores_persisted: true"),

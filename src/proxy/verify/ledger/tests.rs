@@ -1,3 +1,5 @@
+//! Tests of the ledger, by example and against a model of a primary.
+
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::*;

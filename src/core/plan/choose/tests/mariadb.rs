@@ -54,6 +54,11 @@ fn a_mariadb_position_outside_the_old_primarys_history_implies_nothing() {
     assert_eq!(decision.candidate.server, id(3), "it alone has 0-1-117");
     // A server that logs replicated transactions and has applied its relay log reports everything that it
     // has. A server that does not log them reports only the newest, so it still counts as an acker.
+    let mut case = Case::mariadb([
+        (2, "0-1-50,0-2-90", "0-2-90"),
+        (3, "0-1-50,0-2-100", "0-2-100"),
+        (4, "0-2-100", "0-2-100"),
+    ]);
     case.inputs.old_primary = Some(maria("0-1-50,0-2-100"));
     case.inputs.marks.get_mut(&id(4)).unwrap().held = maria("0-1-50,0-2-90");
     assert_eq!(case.reason_for(4), "it has lost transactions that it had before (0-1-50)");
