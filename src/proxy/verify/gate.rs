@@ -30,10 +30,12 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const UNPROTECTED_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval while answers wait for a later commit.
 const DOUBT_INTERVAL: Duration = Duration::from_millis(10);
-/// After a reading that has served this many answers, the next one waits for more. Readings without a pause would
-/// take a processor from a busy server.
-const CROWD: usize = 8;
-const CROWD_PAUSE: Duration = Duration::from_millis(1);
+/// While several clients are active, readings are this share of an answer's own time apart, up to the maximum.
+/// Without that gap they would take a processor from a busy server.
+const GAP_DIVISOR: u32 = 4;
+const GAP_MAX: Duration = Duration::from_millis(3);
+/// Timers are too coarse for a shorter gap.
+const GAP_MIN: Duration = Duration::from_micros(500);
 
 /// What the server is to its cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -118,9 +120,25 @@ impl Inner {
         }
     }
 
+    fn is_unread(&self, waiter: &Waiter) -> bool {
+        self.ledger.last().is_none_or(|last| waiter.answer.arrived > last.began)
+    }
+
     fn admits(&self) -> bool {
         let Role::Primary(duty) = self.role else { return true };
         self.ledger.is_open(duty) || self.failure.is_none() && self.reading_due.is_none()
+    }
+
+    /// Returns how long a reading that is due waits for further answers.
+    fn gap(&self) -> Duration {
+        let is_shared = self.served > 1 || self.waiters.len() > 1;
+        let Some((last, Waiter { answer, .. })) =
+            self.ledger.last().zip(self.waiters.first()).filter(|_| is_shared)
+        else {
+            return Duration::ZERO;
+        };
+        let gap = answer.arrived.duration_since(answer.asked) / GAP_DIVISOR;
+        gap.min(GAP_MAX).saturating_sub(last.finished.elapsed())
     }
 
     /// Returns how long the next reading can wait.
@@ -128,7 +146,7 @@ impl Inner {
         let Some(last) = self.ledger.last().filter(|_| self.reading_due.is_none()) else {
             return Duration::ZERO;
         };
-        if self.waiters.iter().any(|waiter| waiter.answer.arrived > last.began) {
+        if self.waiters.iter().any(|waiter| self.is_unread(waiter)) {
             Duration::ZERO
         } else if !self.waiters.is_empty() {
             DOUBT_INTERVAL
@@ -223,9 +241,13 @@ impl Gate {
         }
         if verdict == Verdict::Wait {
             slot.verdict.store(Verdict::Wait as u8, SeqCst);
+            let is_due = inner.waiters.last().is_some_and(|waiter| inner.is_unread(waiter));
             inner.waiters.push(Waiter { answer, is_reader, slot: slot.clone() });
             drop(inner);
-            self.wanted.notify_one();
+            // The task looks at the waiters after each reading, so one call is enough until then.
+            if !is_due {
+                self.wanted.notify_one();
+            }
         }
         verdict
     }
@@ -267,14 +289,15 @@ impl Gate {
 
     /// Returns when the next reading is due.
     pub(super) async fn reading_due(&self) {
-        if self.lock().served >= CROWD {
-            sleep(CROWD_PAUSE).await;
-        }
         loop {
             let pause = self.lock().pause();
             if pause.is_zero() || timeout(pause, self.wanted.notified()).await.is_err() {
-                return;
+                break;
             }
+        }
+        let gap = self.lock().gap();
+        if gap >= GAP_MIN {
+            sleep(gap).await;
         }
     }
 

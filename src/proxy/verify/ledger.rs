@@ -164,8 +164,8 @@ impl Ledger {
             self.doubt = None;
         }
         // MySQL's shutdown switches the status off and leaves the settings alone.
-        let is_weak =
-            is_strict == Some(false) || !counters.is_on && self.is_injected(Mutant::ShutdownEndsProtection);
+        let is_weak = is_strict == Some(false)
+            || !counters.is_on && (is_strict.is_none() || self.is_injected(Mutant::ShutdownEndsProtection));
         self.protection = match self.protection {
             _ if counters.is_on && !is_weak => Protection::Seen,
             Protection::Seen if is_weak => Protection::Ended(finished),
@@ -221,13 +221,23 @@ impl Ledger {
     }
 
     /// Returns whether a reading with these counters must include the settings.
+    ///
+    /// MySQL blocks queries of variables for up to a second while it disables semi-sync. So none is read for a
+    /// switch-off that the nodes have announced. The leader must still confirm the exemption.
     pub fn needs_settings(&self, duty: Duty, counters: &Counters) -> bool {
-        if counters.is_on { duty != Duty::Required } else { self.protection == Protection::Seen }
+        let is_seen = self.protection == Protection::Seen;
+        let is_announced = duty.is_exemption() && self.last.is_some_and(|last| last.counters.is_on);
+        match duty {
+            _ if !counters.is_on => is_seen && !is_announced,
+            Duty::Required => false,
+            Duty::Suspended => !is_seen,
+            Duty::Unknown | Duty::NotNeeded => true,
+        }
     }
 
     /// Returns whether a reading with these counters must include the position.
     pub fn needs_position(&self, duty: Duty, counters: &Counters) -> bool {
-        !counters.is_on && !self.is_exempt(duty)
+        !counters.is_on && !duty.is_exemption()
     }
 
     pub fn last(&self) -> Option<&Reading> {

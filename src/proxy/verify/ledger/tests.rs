@@ -178,6 +178,23 @@ fn an_exemption_ends_with_protection_and_returns_only_when_the_leader_confirms_i
 }
 
 #[test]
+fn an_announced_switch_off_reads_no_variable_but_needs_the_leader() {
+    let mut bench = Bench::new(None);
+    bench.read(ON);
+    assert!(bench.ledger.needs_settings(Duty::Required, &OFF));
+    for counters in [ON, OFF, OFF] {
+        let (ledger, duty) = (&bench.ledger, Duty::Suspended);
+        assert!(!ledger.needs_settings(duty, &counters) && !ledger.needs_position(duty, &counters));
+        bench.read(counters);
+    }
+    let answer = bench.answer();
+    bench.read(OFF);
+    assert_eq!(bench.ledger.judge(Duty::Suspended, &answer), Wait);
+    bench.ledger.on_confirmation(bench.now);
+    assert_eq!(bench.ledger.judge(Duty::Suspended, &answer), Pass);
+}
+
+#[test]
 fn a_request_that_is_sent_ahead_does_not_clear_a_released_commit() {
     for (mutant, expected) in [(None, Wait), (Some(Mutant::RequestsAheadIgnored), Pass)] {
         let mut bench = Bench::new(mutant);
