@@ -371,7 +371,7 @@ fn a_server_blocked_by_a_lock_is_a_last_resort() {
 /// If such a server were promoted, the damage would go unnoticed: its replicas would report no error, and
 /// lack all writes to the filtered databases.
 #[test]
-fn a_server_with_additional_binlog_filters_is_promoted_only_by_name() {
+fn additional_binlog_filters_are_a_last_resort_that_no_switchover_takes() {
     let leaves_out = |case: &mut Case, n, what: &str| drop(case.inputs.unlogged.insert(id(n), what.into()));
     for kind in [RecoveryKind::Failover, RecoveryKind::Switchover] {
         let mut case = Case::with_kind(kind);
@@ -384,7 +384,8 @@ fn a_server_with_additional_binlog_filters_is_promoted_only_by_name() {
             case.reason_for(2)
         );
         (3..=4).for_each(|n| leaves_out(&mut case, n, "binlog_do_db=shop"));
-        assert!(matches!(case.decide(), Err(Refusal::NoSafeCandidate { .. })), "{kind:?}");
+        let is_refused = matches!(case.decide(), Err(Refusal::NoSafeCandidate { .. }));
+        assert_eq!(is_refused, kind == RecoveryKind::Switchover, "{kind:?}");
         case.recovery.to = Some(id(2));
         assert_eq!(case.chosen(), id(2), "{kind:?}");
         assert!(case.reason_for(2).contains("as a last resort"), "{}", case.reason_for(2));
