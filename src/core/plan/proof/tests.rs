@@ -191,7 +191,7 @@ fn a_released_commit_must_be_on_the_candidate() {
         it.facts(1).semi_sync.source_enabled = Some(true);
     };
     let unwatched = |it: &mut Fixture| {
-        read(it, counted);
+        read(it, |it| it.facts(1).unacknowledged_commits = Some(1));
         it.probes.observations.get_mut(&id(1)).unwrap().exposure = Default::default();
     };
     for release in [counted as fn(&mut Fixture), restarted, toggled, unwatched] {

@@ -12,7 +12,7 @@ use crate::{
     },
     replicated::{Change, Command, Decision, Job, JobKind, State},
     step::ServerCommand,
-    structure::{Cluster, Durability},
+    structure::{Cluster, Durability, desired::SemiSyncGoal},
 };
 use quorate_model::{
     facts::{Channel, Receiver, ServerFacts},
@@ -221,6 +221,7 @@ impl Outlook {
     fn run_command(&mut self, server: &ServerId, command: &ServerCommand) {
         if let ServerCommand::WaitForAcks { acks } = *command {
             let cluster = self.cluster_mut();
+            cluster.desired.semi_sync = if acks == 0 { SemiSyncGoal::Off } else { SemiSyncGoal::On { acks } };
             cluster.durability = match acks {
                 0 => Durability::Async,
                 _ => Durability::SemiSync { acks, ackers: cluster.durability.ackers().to_vec() },
