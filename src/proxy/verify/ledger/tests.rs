@@ -190,7 +190,7 @@ fn an_announced_switch_off_reads_no_variable_but_needs_the_leader() {
     let answer = bench.answer();
     bench.read(OFF);
     assert_eq!(bench.ledger.judge(Duty::Suspended, &answer), Wait);
-    bench.ledger.on_confirmation(bench.now);
+    bench.ledger.on_confirmation(bench.now, Duty::Suspended);
     assert_eq!(bench.ledger.judge(Duty::Suspended, &answer), Pass);
 }
 
