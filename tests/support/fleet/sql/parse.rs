@@ -62,6 +62,10 @@ pub(super) fn statement(sql: &str) -> Parsed {
         ("SELECT", _) if sql.ends_with("AS quorate_start_lock") => done(Vec::new()),
         // The model has no commit groups, so a kill confirms nothing.
         ("SELECT", _) if sql.contains("AS quorate_commit_group") => done(Vec::new()),
+        // No simulated server has `init_rpl_role`.
+        ("SELECT", _) if sql.contains(" AS trims,") => {
+            Some((vec![Statement::Ping], Shape::Constant(&[("trims", "0")])))
+        }
         ("SELECT", _) if sql.starts_with("SELECT ~0 + IF(") => done(guard(sql)?),
         ("SET", rest) if rest.starts_with("SESSION ") => done(session_settings(sql)?),
         ("SET", rest) if !rest.starts_with("STATEMENT ") => done(vec![set(rest)?]),
