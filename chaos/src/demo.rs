@@ -89,8 +89,11 @@ impl Demo {
         let mut env = self.start_env(run_dir, &install, &net, Some(hosts.clone())).await?;
         hosts.prepare(&env).await?;
         if self.flavor == Flavor::Mariadb {
-            // `quorate init` has this optional grant, without which the protection stays conditional.
-            env.primary().admin(&["GRANT SELECT ON mysql.* TO quorate"]).await?;
+            // `quorate init` has this optional grant, without which the protection stays conditional. A root account
+            // for other hosts has the same effect.
+            let statements =
+                ["GRANT SELECT ON mysql.* TO quorate", "RENAME USER root@'%' TO root@'127.0.0.1'"];
+            env.primary().admin(&statements).await?;
         }
         Proxy::grant_checks(&env, APP).await?;
         let proxy = Proxy::start_moving_sessions(&env, "proxy", &[APP]).await?;

@@ -143,6 +143,16 @@ fn facts_of_unrecorded_run<'a>(cx: &Context<'a>) -> Option<&'a ServerFacts> {
 /// Finds that the primary restarted or that its `read_only` changed. The record lets this leader and the next
 /// one distinguish a restart from an operator's decision.
 pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
+    changed_run(cx, false)
+}
+
+/// Finds a primary that has become read-only without a command or a downtime. The rule waits before it takes that for a
+/// decision, because the stop script does the same just before a shutdown.
+pub(super) fn record_read_only(cx: &Context<'_>) -> Vec<Finding> {
+    changed_run(cx, true)
+}
+
+fn changed_run(cx: &Context<'_>, is_unannounced: bool) -> Vec<Finding> {
     let facts = cx.primary().map(|(_, facts)| facts).or_else(|| facts_of_unrecorded_run(cx));
     let Some(facts) = facts else {
         return Vec::new();
@@ -163,7 +173,13 @@ pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
         Some(WriteMode::LeftReadOnly) => WriteMode::LeftReadOnly,
         Some(WriteMode::Writable | WriteMode::SetReadOnly) | None => WriteMode::SetReadOnly,
     };
-    if !restarted && before.is_some_and(|run| run.mode == mode) {
+    let is_announced = cx.cluster.is_read_only_by_request()
+        || cx.cluster.primary.as_ref().is_some_and(|primary| cx.state.downtimes.contains_key(primary));
+    let has_closed =
+        mode == WriteMode::SetReadOnly && before.is_some_and(|run| run.mode == WriteMode::Writable);
+    if !restarted && before.is_some_and(|run| run.mode == mode)
+        || (has_closed && !is_announced) != is_unannounced
+    {
         return Vec::new();
     }
     let run = PrimaryRun { epoch: cx.cluster.epoch, started_at_s, mode };
