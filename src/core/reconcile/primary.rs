@@ -26,6 +26,9 @@ use quorate_model::{
 
 /// The time in which the leader kills the stale sessions of a primary that has returned, and probes it again.
 const LATE_FENCE_MS: u64 = 2_000;
+/// The semi-sync timeout by which `deploy/database-host/quorate-drain` announces its fence. Both flavours have that
+/// variable, each probe reads it together with `read_only`, and a restart resets it.
+pub(super) const STOPPING_TIMEOUT_MS: u64 = 4_294_967_000;
 
 /// Finds the primary of a cluster that was adopted without one: the only writable member that has no source.
 pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
@@ -124,6 +127,11 @@ fn is_fenced_late(cx: &Context<'_>) -> bool {
         && cx.state.failed_promotions(cx.cluster).next().is_some()
 }
 
+/// Returns whether the stop script has made the primary read-only, rather than an operator.
+fn is_being_stopped(cx: &Context<'_>, facts: &ServerFacts) -> bool {
+    facts.semi_sync.source_timeout_ms == Some(STOPPING_TIMEOUT_MS) && !cx.cluster.is_read_only_by_request()
+}
+
 /// Returns whether the primary restarted writable although an operator had made it read-only through Quorate.
 fn lost_its_read_only(cx: &Context<'_>, facts: &ServerFacts) -> bool {
     cx.cluster.is_read_only_by_request()
@@ -143,16 +151,6 @@ fn facts_of_unrecorded_run<'a>(cx: &Context<'a>) -> Option<&'a ServerFacts> {
 /// Finds that the primary restarted or that its `read_only` changed. The record lets this leader and the next
 /// one distinguish a restart from an operator's decision.
 pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
-    changed_run(cx, false)
-}
-
-/// Finds a primary that has become read-only without a command or a downtime. The rule waits before it takes that for a
-/// decision, because the stop script does the same just before a shutdown.
-pub(super) fn record_read_only(cx: &Context<'_>) -> Vec<Finding> {
-    changed_run(cx, true)
-}
-
-fn changed_run(cx: &Context<'_>, is_unannounced: bool) -> Vec<Finding> {
     let facts = cx.primary().map(|(_, facts)| facts).or_else(|| facts_of_unrecorded_run(cx));
     let Some(facts) = facts else {
         return Vec::new();
@@ -170,16 +168,12 @@ fn changed_run(cx: &Context<'_>, is_unannounced: bool) -> Vec<Finding> {
         Some(WriteMode::Writable) if restarted || restarted_quickly || is_fenced_late(cx) => {
             WriteMode::LeftReadOnly
         }
+        // The record stays, so that nothing reopens the primary before its shutdown, and the restart does.
+        Some(WriteMode::Writable) if is_being_stopped(cx, facts) => return Vec::new(),
         Some(WriteMode::LeftReadOnly) => WriteMode::LeftReadOnly,
         Some(WriteMode::Writable | WriteMode::SetReadOnly) | None => WriteMode::SetReadOnly,
     };
-    let is_announced = cx.cluster.is_read_only_by_request()
-        || cx.cluster.primary.as_ref().is_some_and(|primary| cx.state.downtimes.contains_key(primary));
-    let has_closed =
-        mode == WriteMode::SetReadOnly && before.is_some_and(|run| run.mode == WriteMode::Writable);
-    if !restarted && before.is_some_and(|run| run.mode == mode)
-        || (has_closed && !is_announced) != is_unannounced
-    {
+    if !restarted && before.is_some_and(|run| run.mode == mode) {
         return Vec::new();
     }
     let run = PrimaryRun { epoch: cx.cluster.epoch, started_at_s, mode };

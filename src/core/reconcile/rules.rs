@@ -389,10 +389,6 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     ),
     // The records of the primary and the members.
     Rule::always(Pacing::record("record the primary's run"), primary::record_run),
-    Rule::always(
-        Pacing::record("record a primary that was made read-only").after(1_500),
-        primary::record_read_only,
-    ),
     Rule::always(Pacing::record("record how servers start"), starts::record),
     Rule::always(Pacing::record("record the state of the replicas"), replica_records::changed)
         .also_in_rollback(),

@@ -45,6 +45,7 @@ async fn only_a_server_that_may_confirm_commits_is_killed(install: Install) {
         if install.flavor == Flavor::MySql {
             wait_for_a_replica(&server).await;
             assert!(!stop(&server, &client).await && server.facts().await.super_read_only == Some(true));
+            assert_eq!(server.facts().await.semi_sync.source_timeout_ms, Some(4_294_967_000));
         }
     }
     assert!(stop(&server, "false").await);

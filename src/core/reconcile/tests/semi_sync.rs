@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     analysis::{Code, receiver::ReceiverIdle},
+    reconcile::primary::STOPPING_TIMEOUT_MS,
     samples::{self, id},
     structure::{
         Durability, MemberState,
@@ -265,16 +266,14 @@ pub const TABLES: &[Table] = &[
         ("it died before its first record", |w| { w.cluster().starts.primary = None; w.kill(1); }, "mode: Writable"),
         ("it died read-only before its first record", |w| { w.cluster().starts.primary = None; w.set_read_only(1, true); w.kill(1); }, NOTHING),
         ("old facts do not replace a record", |w| { set_mode(w, WriteMode::SetReadOnly); w.kill(1); }, NOTHING),
-        ("a failed recovery's fence arrived after its return", |w| read_only_again(w, true, 300), "LeftReadOnly"),
-        ("it is in downtime", |w| { read_only_again(w, true, 300); w.downtime(1); }, "SetReadOnly"),
-        ("an operator set it read-only, and then restarted it", |w| { set_mode(w, WriteMode::SetReadOnly); w.set_read_only(1, true); w.restart(1); }, "SetReadOnly"),
-        ("a stop script may have set it read-only", |w| w.set_read_only(1, true), NOTHING),
-    ]),
-    ("record a primary that was made read-only", &[
         ("an operator set it read-only", |w| w.set_read_only(1, true), "SetReadOnly"),
+        ("the stop script has", |w| { w.set_read_only(1, true); w.semi_sync_of(1).source_timeout_ms = Some(STOPPING_TIMEOUT_MS); }, NOTHING),
+        ("a failed recovery's fence arrived after its return", |w| read_only_again(w, true, 300), "LeftReadOnly"),
         ("an operator set it read-only well after that return", |w| read_only_again(w, true, 2_000), "SetReadOnly"),
         ("an operator set it read-only just after Quorate had reopened it", |w| read_only_again(w, false, 300), "SetReadOnly"),
+        ("it is in downtime", |w| { read_only_again(w, true, 300); w.downtime(1); }, "SetReadOnly"),
         ("no recovery has failed", |w| { read_only_again(w, true, 300); w.state.recoveries.clear(); }, "SetReadOnly"),
+        ("and then restarted it", |w| { set_mode(w, WriteMode::SetReadOnly); w.set_read_only(1, true); w.restart(1); }, "SetReadOnly"),
     ]),
     ("make the primary writable", &[
         ("it restarted read-only", crashed, "ReadOnly { on: false }"),
