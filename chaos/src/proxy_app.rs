@@ -192,6 +192,8 @@ impl Proxy {
     }
 }
 
+pub const CREATE_LEDGER: &str = "CREATE TABLE app.led (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)";
+
 /// One write that was acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub struct AppWrite {
@@ -235,7 +237,7 @@ impl App {
 
     async fn start_with(env: &TestEnv<'_>, connections: impl Fn() -> Vec<Db>) -> Result<App> {
         let mut root = env.primary().root(Duration::from_secs(5));
-        root.exec("CREATE TABLE app.led (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)").await?;
+        root.exec(CREATE_LEDGER).await?;
         let shared = Arc::new(Shared::default());
         let mut tasks = JoinSet::new();
         for _ in 0..SESSIONS {

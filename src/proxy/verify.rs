@@ -6,6 +6,7 @@
 
 mod account;
 mod checkpoint;
+mod copies;
 mod gate;
 mod ledger;
 mod monitor;
@@ -35,7 +36,7 @@ pub struct Verifier {
     pub account: Option<Account>,
     /// How long an answer waits for its proof.
     hold: Duration,
-    /// Changes when answers await the leader's confirmation.
+    /// Changes when an exemption awaits the leader's confirmation.
     pub confirmations: watch::Sender<()>,
     pub readings: AtomicU64,
 }
@@ -50,6 +51,7 @@ impl Verifier {
 #[derive(Debug)]
 pub struct Gates {
     verifier: Arc<Verifier>,
+    questions: watch::Sender<copies::Question>,
     inner: Mutex<Inner>,
 }
 
@@ -64,7 +66,7 @@ struct Inner {
 
 impl Gates {
     pub fn new(verifier: Arc<Verifier>) -> Self {
-        Self { verifier, inner: Mutex::default() }
+        Self { verifier, questions: watch::Sender::default(), inner: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -72,7 +74,7 @@ impl Gates {
     }
 
     pub fn of(&self, server: &Address) -> Arc<Gate> {
-        let create = || Arc::new(Gate::new(server.clone(), self.verifier.clone()));
+        let create = || Arc::new(Gate::new(server.clone(), self.verifier.clone(), self.questions.clone()));
         self.lock().gates.entry(server.clone()).or_insert_with(create).clone()
     }
 
@@ -117,8 +119,8 @@ impl Gates {
 
     /// Applies what the leader has answered to a request that was sent at `asked`.
     pub fn confirm(&self, snapshot: &ClusterSnapshot, asked: Instant) {
-        if let Some(primary) = &snapshot.primary {
-            self.of(primary).on_confirmation(asked, snapshot.duty);
+        if let Some(primary) = snapshot.primary.as_ref().filter(|_| snapshot.duty.is_exemption()) {
+            self.of(primary).on_confirmation(asked);
         }
     }
 

@@ -121,7 +121,7 @@ impl Watcher {
         // slow poll never delays an event.
         let (poll_sender, poll_requests) = mpsc::unbounded_channel();
         let holds = async {
-            tokio::join!(hold::serve(&self.node, &self.state), self.confirm_primaries());
+            tokio::join!(hold::serve(&self.node, &self.state), self.confirm_exemptions());
             Ok(())
         };
         let (never, ..) =
@@ -129,8 +129,8 @@ impl Watcher {
         match never {}
     }
 
-    /// Asks the leader about each primary whose answers wait for its word. Never returns.
-    async fn confirm_primaries(&self) {
+    /// Asks the leader whether it knows that a primary's semi-sync has been switched off. Never returns.
+    async fn confirm_exemptions(&self) {
         let mut wanted = self.state.verifier.confirmations.subscribe();
         while wanted.changed().await.is_ok() {
             for (name, gates) in self.state.gates() {

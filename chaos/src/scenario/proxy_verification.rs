@@ -4,7 +4,7 @@ use super::{Scenario, planned};
 use crate::{
     client::Workload,
     flavor::Flavor,
-    proxy_app::{App, Proxy},
+    proxy_app::{App, CREATE_LEDGER, Proxy},
     sql::{APP, PROXY},
     test_env::{RECOVER_WITHIN, TestEnv},
     wait,
@@ -20,18 +20,36 @@ pub const ALL: &[Scenario] = &[Scenario::new(
     |env| Box::pin(verifies(env)),
 )
 .with_variants(&["semi-sync, forwarding bytes", MOVING])
-.with_workload(Workload::NothingLarge, "the proxy holds an answer for only 10 s")];
+.with_workload(Workload::NothingLarge, "the proxy holds an answer for only 10 s"),
+Scenario::new(
+    "proxy-query-timeout",
+    "KILL QUERY releases the only commit of an idle primary while no node runs; neither its client nor a reader \
+     gets an answer until a replica has it",
+    |env| Box::pin(query_timeout(env)),
+)
+.only_on(Flavor::Mariadb)
+.with_variants(&["semi-sync, forwarding bytes", MOVING])
+.with_workload(Workload::SingleRows, "the primary must be idle, so that no later commit covers the release")];
 
 const MOVING: &str = "semi-sync, moving sessions";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+const INSERT: &str = "INSERT INTO app.led (id, server) VALUES (-1, 0)";
+const INSERTED: &str = "SELECT id FROM app.led WHERE id=-1";
+const INSERTING: &str =
+    "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'INSERT INTO app.led%(-1, 0)'";
+
+async fn start_proxy(env: &TestEnv<'_>) -> Result<Proxy> {
+    match env.record.variant == MOVING {
+        true => Proxy::start_moving_sessions(env, "proxy", &[APP]).await,
+        false => Proxy::start(env),
+    }
+}
+
 async fn verifies(env: &mut TestEnv<'_>) -> Result<()> {
     let (candidate, user) = (env.topology.server(2), PROXY.user);
     candidate.exec_unlogged(&[&format!("ALTER USER {user} ACCOUNT LOCK")]).await?;
-    let proxy = match env.record.variant == MOVING {
-        true => Proxy::start_moving_sessions(env, "proxy", &[APP]).await?,
-        false => Proxy::start(env)?,
-    };
+    let proxy = start_proxy(env).await?;
     let app = App::start(env, &proxy).await?;
     let began = Instant::now();
     wait_for_check(env, true).await?;
@@ -79,18 +97,11 @@ async fn release_commits(env: &mut TestEnv<'_>, proxy: &Proxy, app: &App) -> Res
     client.exec("SELECT 1").await?;
     env.group.kill_all().await?;
     replicas.iter().try_for_each(|replica| replica.signal(Signal::STOP))?;
-    let commit =
-        tokio::spawn(async move { client.exec("INSERT INTO app.led (id, server) VALUES (-1, 0)").await });
-    let running =
-        "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'INSERT INTO app.led%(-1, 0)'";
-    wait::until("the commit to wait", TIMEOUT, async || root.value(running).await.ok()?).await?;
+    let commit = tokio::spawn(async move { client.exec(INSERT).await });
+    wait::until("the commit to wait", TIMEOUT, async || root.value(INSERTING).await.ok()?).await?;
     root.exec(&format!("SET GLOBAL rpl_semi_sync_{side}_enabled=OFF")).await?;
-    let released = "SELECT id FROM app.led WHERE id=-1";
-    wait::until("the commit to be released", TIMEOUT, async || root.value(released).await.ok()?).await?;
-    let readings = async || proxy.metric("quorate_proxy_readings_total").await.ok();
-    let before = readings().await.context("the proxy has no metrics")?;
-    wait::until("further readings", TIMEOUT, async || readings().await.filter(|now| *now > before + 20.0))
-        .await?;
+    wait::until("the commit to be released", TIMEOUT, async || root.value(INSERTED).await.ok()?).await?;
+    wait_for_readings(proxy).await?;
     ensure!(
         !commit.is_finished(),
         "the proxy has answered a commit that no replica has: {:?}",
@@ -106,4 +117,50 @@ async fn release_commits(env: &mut TestEnv<'_>, proxy: &Proxy, app: &App) -> Res
     app.wait_writes(primary.server_id(), Instant::now()).await?;
     env.group.wait_ready().await?;
     env.group.wait_settled(&primary.address(), env.topology.servers.len()).await
+}
+
+/// Waits until the proxy has read the counters so often that it would have passed any answer that it does not hold.
+async fn wait_for_readings(proxy: &Proxy) -> Result<()> {
+    let readings = async || proxy.metric("quorate_proxy_readings_total").await.ok();
+    let before = readings().await.context("the proxy has no metrics")?;
+    wait::until("further readings", TIMEOUT, async || readings().await.filter(|now| *now > before + 20.0))
+        .await?;
+    Ok(())
+}
+
+async fn query_timeout(env: &mut TestEnv<'_>) -> Result<()> {
+    let proxy = start_proxy(env).await?;
+    proxy.wait_ready().await?;
+    let (primary, replicas) = (env.primary(), env.topology.others(env.primary));
+    let (mut root, mut writer, mut reader) = (primary.root(TIMEOUT), proxy.app(env), proxy.app(env));
+    root.exec(CREATE_LEDGER).await?;
+    writer.exec("SELECT 1").await?;
+    reader.exec("SELECT 1").await?;
+    env.client().pause_writes(true).await;
+    env.group.kill_all().await?;
+    replicas.iter().try_for_each(|replica| replica.signal(Signal::STOP))?;
+    env.mark_fault();
+    env.confirm_fault();
+
+    let commit = tokio::spawn(async move { writer.exec(INSERT).await });
+    let waiting = format!("{INSERTING} AND STATE LIKE '%semi-sync ACK%'");
+    let id = wait::until("the commit to wait", TIMEOUT, async || root.value(&waiting).await.ok()?).await?;
+    root.exec(&format!("KILL QUERY {id}")).await?;
+    wait::until("the commit to be released", TIMEOUT, async || root.value(INSERTED).await.ok()?).await?;
+    wait_for_readings(&proxy).await?;
+    let read = tokio::spawn(async move { reader.value(INSERTED).await });
+    wait_for_readings(&proxy).await?;
+    ensure!(!commit.is_finished(), "the proxy has confirmed a commit that no replica has");
+    ensure!(!read.is_finished(), "the proxy has shown a row that no replica has");
+
+    replicas.iter().try_for_each(|replica| replica.signal(Signal::CONT))?;
+    commit.await?.context("the commit that the replicas now have")?;
+    ensure!(read.await??.is_some(), "the reader has not got the row");
+    for node in &env.group.nodes {
+        node.launch(env.run_dir)?;
+    }
+    env.client().pause_writes(false).await;
+    env.group.wait_ready().await?;
+    env.group.wait_settled(&primary.address(), env.topology.servers.len()).await?;
+    planned::switch_to(env, 2).await
 }

@@ -151,8 +151,11 @@ impl Session {
         if self.id.take_interruption() {
             self.relay.on_interruption();
         }
+        let queued = client.buffers.outbox.len();
         self.relay.advance(&mut client.buffers, &mut link.buffers).map_err(Departure::Close)?;
-        if std::mem::take(&mut self.relay.may_confirm_commit) {
+        // After a release, even a read could show rows that a failover loses.
+        let may_show_release = client.buffers.outbox.len() > queued && server.checkpoint.has_release();
+        if std::mem::take(&mut self.relay.may_confirm_commit) || may_show_release {
             server.checkpoint.on_answer();
         }
         if !client.buffers.outbox.is_empty()

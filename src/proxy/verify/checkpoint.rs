@@ -63,6 +63,11 @@ impl Checkpoint {
         self.on_request();
     }
 
+    /// Returns whether even a read could show a commit that a failover loses.
+    pub fn has_release(&self) -> bool {
+        self.0.as_ref().is_some_and(|active| active.gate.has_release())
+    }
+
     /// Notes that bytes have arrived which may confirm a commit. Returns whether they may be sent at once.
     pub fn on_answer(&mut self) -> bool {
         let Some(active) = &mut self.0 else { return true };

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU8, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU8, Ordering::SeqCst},
     },
     task::{Context, Poll},
     time::{Duration, Instant},
@@ -18,6 +18,7 @@ use tokio::{
 
 use super::{
     Verifier,
+    copies::{Question, Written},
     ledger::{Answer, Counters, LEASE, Ledger, Reading, Run, Verdict},
     monitor::{self, Failure},
 };
@@ -87,6 +88,9 @@ pub struct Gate {
     wanted: Notify,
     /// Whether new clients are let in.
     admits: watch::Sender<bool>,
+    /// A copy of [`Ledger::has_release`], which needs no lock.
+    has_release: AtomicBool,
+    questions: watch::Sender<Question>,
 }
 
 #[derive(Debug, Default)]
@@ -122,6 +126,10 @@ impl Inner {
 
     fn is_unread(&self, waiter: &Waiter) -> bool {
         self.ledger.last().is_none_or(|last| waiter.answer.arrived > last.began)
+    }
+
+    fn has_doubted_answers(&self) -> bool {
+        self.ledger.is_in_doubt() && !self.ledger.is_exempt(self.duty()) && !self.waiters.is_empty()
     }
 
     fn admits(&self) -> bool {
@@ -161,13 +169,15 @@ impl Inner {
 }
 
 impl Gate {
-    pub(super) fn new(address: Address, verifier: Arc<Verifier>) -> Self {
+    pub(super) fn new(address: Address, verifier: Arc<Verifier>, questions: watch::Sender<Question>) -> Self {
         Self {
             address,
             verifier,
             inner: Mutex::default(),
             wanted: Notify::new(),
             admits: watch::Sender::new(true),
+            has_release: AtomicBool::new(false),
+            questions,
         }
     }
 
@@ -191,6 +201,7 @@ impl Gate {
             false
         });
         inner.waiters = waiters;
+        self.has_release.store(inner.ledger.has_release(), SeqCst);
         let admits = inner.admits();
         self.admits.send_if_modified(|old| std::mem::replace(old, admits) != admits);
         if inner.ledger.needs_confirmation(inner.duty()) {
@@ -274,6 +285,27 @@ impl Gate {
         matches!(inner.role, Role::Primary(duty) if !inner.ledger.is_open(duty))
     }
 
+    pub(super) fn has_release(&self) -> bool {
+        self.has_release.load(SeqCst)
+    }
+
+    pub(super) fn has_doubted_answers(&self) -> bool {
+        self.lock().has_doubted_answers()
+    }
+
+    /// Asks the replicas whether they have these transactions.
+    pub(super) fn ask_replicas(self: &Arc<Self>, written: Written) {
+        self.questions.send_replace(Some((Arc::downgrade(self), written)));
+    }
+
+    pub(super) fn on_lack_of_gtids(&self) {
+        self.update(|inner| inner.ledger.on_lack_of_gtids());
+    }
+
+    pub(super) fn on_copy(&self, acker: &Address, written: &Written) {
+        self.update(|inner| inner.ledger.on_copy(acker, written.began, written.acks));
+    }
+
     pub fn held_answers(&self) -> usize {
         self.lock().waiters.len()
     }
@@ -283,8 +315,8 @@ impl Gate {
         inner.ledger.needs_confirmation(inner.duty())
     }
 
-    pub(super) fn on_confirmation(&self, asked: Instant, duty: Duty) {
-        self.update(|inner| inner.ledger.on_confirmation(asked, duty));
+    pub(super) fn on_confirmation(&self, asked: Instant) {
+        self.update(|inner| inner.ledger.on_confirmation(asked));
     }
 
     /// Returns when the next reading is due.

@@ -7,17 +7,19 @@
 #[cfg(test)]
 mod tests;
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use crate::{facts::Duty, spec::Verify};
+use quorate_model::address::Address;
 
 /// How long a good reading covers the answers of a listener with `verify=lease`.
 pub const LEASE: Duration = Duration::from_millis(100);
 /// The time that a server may take to send the answer of a released commit. A client that sends requests ahead could
 /// otherwise make that answer look like one to a later request.
 const ANSWER_DELAY: Duration = Duration::from_millis(50);
-/// After this time, the nodes have either seen a release, which forbids a failover that loses it, or replaced the server.
-const NODES_KNOW_AFTER: Duration = Duration::from_secs(6);
 /// The error of a start time that is derived from `Uptime`.
 const UPTIME_ERROR: Duration = Duration::from_secs(2);
 
@@ -76,9 +78,9 @@ pub enum Verdict {
 struct Doubt {
     noticed: Instant,
     yes_tx: u64,
-    /// When the server last counted a release of which the nodes may not know. Later answers wait too, because a
-    /// repeated statement that finds its work done succeeds without a commit.
-    released: Option<Instant>,
+    /// The server has counted a release. Later answers then wait too, because a repeated statement that finds its work
+    /// done succeeds without a commit.
+    is_release: bool,
 }
 
 /// Whether the nodes may have recorded the server as protected, whatever they last told this proxy.
@@ -102,6 +104,7 @@ enum Mutant {
     DoubtEndsByItself,
     RestartIgnored,
     RetryPassed,
+    EarlierCopyCounts,
     RequestsAheadIgnored,
     ExemptionOutlivesProtection,
     ShutdownEndsProtection,
@@ -118,6 +121,10 @@ pub struct Ledger {
     void_before: Option<Instant>,
     lease_until: Option<Instant>,
     protection: Protection,
+    /// For each acker, the time before which it is known to have all commits.
+    copies: BTreeMap<Address, Instant>,
+    /// Enough ackers have all that an answer from before this time can have shown.
+    copied_before: Option<Instant>,
     #[cfg(test)]
     mutant: Option<Mutant>,
 }
@@ -155,9 +162,9 @@ impl Ledger {
         let Reading { began, finished, counters, is_strict, .. } = reading;
         let last = self.last.replace(reading);
         if last.is_none_or(|last| self.may_have_released(&last, &reading)) {
-            let is_counted = last.is_some_and(|last| counters.no_tx > last.counters.no_tx);
-            let released = is_counted.then_some(finished).or(self.doubt.and_then(|doubt| doubt.released));
-            self.doubt = Some(Doubt { noticed: finished, yes_tx: counters.yes_tx, released });
+            let is_release =
+                counters.no_tx > last.map_or(0, |last| last.counters.no_tx) || self.has_release();
+            self.doubt = Some(Doubt { noticed: finished, yes_tx: counters.yes_tx, is_release });
         } else if self.doubt.is_some_and(|doubt| counters.is_on && counters.yes_tx > doubt.yes_tx)
             || self.is_injected(Mutant::DoubtEndsByItself)
         {
@@ -189,27 +196,42 @@ impl Ledger {
             || !new.is_on && !is_at_rest && !self.is_injected(Mutant::CommitsWhileOffIgnored)
     }
 
-    /// Records that the leader, asked at this time, had the server on record as the primary, with this duty.
-    pub fn on_confirmation(&mut self, asked: Instant, duty: Duty) {
-        if let Some(doubt) = &mut self.doubt {
-            doubt.released.take_if(|released| asked >= *released + NODES_KNOW_AFTER);
-        }
+    /// Records that an acker has all that the server had committed at `began`, and that a commit needs `acks` of them.
+    pub fn on_copy(&mut self, acker: &Address, began: Instant, acks: usize) {
+        self.copies.insert(acker.clone(), began);
+        let holders = |at: &&Instant| self.copies.values().filter(|other| other >= at).count() >= acks;
+        self.copied_before = self.copied_before.max(self.copies.values().filter(holders).max().copied());
+    }
+
+    /// Records that the server has no GTIDs. Only a later commit can then end a doubt, so new requests must pass.
+    pub fn on_lack_of_gtids(&mut self) {
+        self.doubt = self.doubt.map(|doubt| Doubt { is_release: false, ..doubt });
+    }
+
+    pub fn is_in_doubt(&self) -> bool {
+        self.doubt.is_some()
+    }
+
+    /// Returns whether a client could read a commit that no replica has.
+    pub fn has_release(&self) -> bool {
+        self.doubt.is_some_and(|doubt| doubt.is_release)
+    }
+
+    /// Records that the leader, asked at this time, did not have the server on record as protected.
+    pub fn on_confirmation(&mut self, asked: Instant) {
         if let Protection::Ended(ended) = self.protection
-            && duty.is_exemption()
             && (asked >= ended || self.is_injected(Mutant::EarlierConfirmationCounts))
         {
             self.protection = Protection::NotSeen;
         }
     }
 
-    /// Returns whether a confirmation by the leader would let answers pass.
+    /// Returns whether only a confirmation by the leader keeps the nodes' exemption from taking effect.
     pub fn needs_confirmation(&self, duty: Duty) -> bool {
-        let release = self.doubt.and_then(|doubt| doubt.released).zip(self.last);
         duty.is_exemption() && matches!(self.protection, Protection::Ended(_))
-            || !self.is_exempt(duty) && release.is_some_and(|(at, last)| last.began >= at + NODES_KNOW_AFTER)
     }
 
-    fn is_exempt(&self, duty: Duty) -> bool {
+    pub fn is_exempt(&self, duty: Duty) -> bool {
         duty.is_exemption()
             && (self.protection == Protection::NotSeen
                 || self.is_injected(Mutant::ExemptionOutlivesProtection))
@@ -255,6 +277,12 @@ impl Ledger {
         if self.is_void(answer) {
             return Verdict::Close;
         }
+        if self
+            .copied_before
+            .is_some_and(|at| answer.arrived <= at || self.is_injected(Mutant::EarlierCopyCounts))
+        {
+            return Verdict::Pass;
+        }
         let is_read = self.last.is_some_and(|last| {
             last.began >= answer.arrived || self.is_injected(Mutant::EarlierReadingCounts)
         });
@@ -266,7 +294,7 @@ impl Ledger {
             if self.is_injected(Mutant::RequestsAheadIgnored) { Duration::ZERO } else { ANSWER_DELAY };
         let is_clear = self.doubt.is_none_or(|doubt| {
             (answer.first_asked > doubt.noticed || answer.asked > doubt.noticed + delay)
-                && (doubt.released.is_none() || self.is_injected(Mutant::RetryPassed))
+                && (!doubt.is_release || self.is_injected(Mutant::RetryPassed))
         });
         match (is_read || is_leased) && (is_clear || self.is_exempt(duty)) {
             true => Verdict::Pass,

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     account::{Account, NO_ACCOUNT},
+    copies::Written,
     gate::Gate,
     ledger::{Counters, Reading, Run},
 };
@@ -22,7 +23,7 @@ use crate::{
     },
     session::{link::Link, queries::exchange},
 };
-use quorate_model::{address::Address, facts::SEMI_SYNC_FOREVER_MS};
+use quorate_model::{address::Address, facts::SEMI_SYNC_FOREVER_MS, gtid::GtidSet, server::Flavor};
 
 /// The delay before a login is repeated. It doubles, and starts short, because a client may take the free connection.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
@@ -34,6 +35,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(2);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The session's own status has the global counters too, and the server need not add up those of all threads for it.
 const SHOW_COUNTERS: &str = "SHOW STATUS LIKE 'Rpl_semi_sync_%'";
+const SHOW_ACKER: &str = "SHOW STATUS WHERE Variable_name IN ('Rpl_semi_sync_replica_status','Rpl_semi_sync_slave_status') AND Value='ON'";
 const COUNTERS: [&str; 6] = ["status", "no_times", "no_tx", "yes_tx", "clients", "wait_sessions"];
 /// The prefix of the source side's variables under each of its names, and the word for a replica.
 const NAMES: [(&str, &str); 2] = [("Rpl_semi_sync_source_", "replica"), ("Rpl_semi_sync_master_", "slave")];
@@ -82,17 +84,22 @@ pub async fn run(gate: Arc<Gate>) {
             sleep(SLOW_AFTER).await;
             Box::pin(open()).await
         };
+        let read = async {
+            let reading = monitor.read(|counters| gate.needs(counters)).await?;
+            gate.verifier.readings.fetch_add(1, Relaxed);
+            gate.on_reading(reading);
+            if gate.has_doubted_answers() {
+                monitor.ask_replicas(&gate).await?;
+            }
+            io::Result::Ok(())
+        };
         let outcome = tokio::select! {
             biased;
-            reading = monitor.read(|counters| gate.needs(counters)) => Ok(reading),
+            outcome = read => Ok(outcome),
             replacement = replacement => Err(replacement),
         };
         match outcome {
-            Ok(Ok(reading)) => {
-                gate.verifier.readings.fetch_add(1, Relaxed);
-                gate.on_reading(reading);
-                has_read = true;
-            }
+            Ok(Ok(())) => has_read = true,
             Ok(Err(error)) => {
                 gate.on_failure(error.into());
                 drop(monitor);
@@ -132,6 +139,8 @@ pub struct Monitor {
     /// The server may have `performance_schema.session_status`, which takes half the time of `SHOW STATUS`.
     may_select: bool,
     is_selecting: bool,
+    /// The names that the last reading has found.
+    names: Option<Names>,
 }
 
 impl Drop for Monitor {
@@ -144,8 +153,15 @@ impl Monitor {
     pub async fn open(account: &Account, server: &Address, proxy_header: &str) -> io::Result<(Self, Run)> {
         let (link, greeting, format) = account.log_in(server, proxy_header).await?;
         let (is_mariadb, query) = (greeting.dialect.is_mariadb, Request::query(SHOW_COUNTERS));
-        let mut monitor =
-            Self { link, format, is_mariadb, query, may_select: !is_mariadb, is_selecting: false };
+        let mut monitor = Self {
+            link,
+            format,
+            is_mariadb,
+            query,
+            may_select: !is_mariadb,
+            is_selecting: false,
+            names: None,
+        };
         let setup = async {
             monitor.rows("SET autocommit=1, sql_select_limit=1000").await?;
             monitor.rows("SHOW STATUS LIKE 'Uptime'").await
@@ -176,6 +192,7 @@ impl Monitor {
     async fn read(&mut self, needs: impl Fn(&Counters) -> (bool, bool)) -> io::Result<Reading> {
         let began = Instant::now();
         let found = self.counters().await?;
+        self.names = found.map(|(names, _)| names);
         let counters = found.map(|(_, counters)| counters).unwrap_or_default();
         let (needs_settings, needs_position) = needs(&counters);
         let is_strict = match found.filter(|_| needs_settings) {
@@ -217,16 +234,60 @@ impl Monitor {
         }
     }
 
-    async fn position(&mut self) -> io::Result<Option<u64>> {
+    /// Returns a primary's transactions, or `None` if it has no GTIDs.
+    async fn gtids(&mut self) -> io::Result<Option<String>> {
         let sql = match self.is_mariadb {
             true => "SELECT @@global.gtid_binlog_pos",
             false => "SELECT IF(@@gtid_mode='ON',@@global.gtid_executed,NULL)",
         };
-        Ok(self.value(sql).await?.map(|text| {
+        self.value(sql).await
+    }
+
+    async fn position(&mut self) -> io::Result<Option<u64>> {
+        Ok(self.gtids().await?.map(|text| {
             let mut hasher = DefaultHasher::new();
             text.hash(&mut hasher);
             hasher.finish()
         }))
+    }
+
+    fn parse_gtids(&self, text: &str) -> io::Result<GtidSet> {
+        GtidSet::parse(if self.is_mariadb { Flavor::MariaDb } else { Flavor::MySql }, text)
+            .map_err(io::Error::other)
+    }
+
+    /// Reads what the primary has committed, so that the gate can look for it on the replicas.
+    async fn ask_replicas(&mut self, gate: &Arc<Gate>) -> io::Result<()> {
+        let (began, Some((prefix, replica))) = (Instant::now(), self.names) else { return Ok(()) };
+        let Some(text) = self.gtids().await? else {
+            gate.on_lack_of_gtids();
+            return Ok(());
+        };
+        let acks = match self.is_mariadb {
+            true => Some(1),
+            false => {
+                let count = self.value(&format!("SELECT @@{prefix}wait_for_{replica}_count")).await?;
+                count.and_then(|count| count.parse().ok())
+            }
+        };
+        if let Some(acks) = acks {
+            gate.ask_replicas(Written { began, gtids: self.parse_gtids(&text)?, acks });
+        }
+        Ok(())
+    }
+
+    /// Returns the transactions that a replica has applied, if it acknowledges commits. The nodes record such a replica
+    /// before they enable it.
+    pub async fn applied_as_acker(&mut self) -> io::Result<Option<GtidSet>> {
+        let sql = match self.is_mariadb {
+            true => "SELECT @@global.gtid_slave_pos, @@global.gtid_binlog_state",
+            false => "SELECT @@global.gtid_executed",
+        };
+        let mut applied = self.parse_gtids("")?;
+        for text in self.rows(sql).await?.into_iter().flatten().flatten() {
+            applied.merge(&self.parse_gtids(&text)?);
+        }
+        Ok((!self.rows(SHOW_ACKER).await?.is_empty()).then_some(applied))
     }
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{task::JoinHandle, time::sleep};
 
 use super::{
-    Gates,
+    Account, Gates, copies,
     monitor::{Failure, Monitor},
 };
 use crate::state::ProxyState;
@@ -27,23 +27,25 @@ pub async fn supervise(state: Arc<ProxyState>) {
         }
         trials.extract_if(.., |key, _| !wanted.contains_key(key)).for_each(|(_, trial)| trial.abort());
         for (key, gates) in wanted {
-            trials
-                .entry(key)
-                .or_insert_with_key(|(_, member)| tokio::spawn(try_account(member.clone(), gates)));
+            trials.entry(key).or_insert_with_key(|(_, member)| tokio::spawn(attend(member.clone(), gates)));
         }
         sleep(REVIEW_INTERVAL).await;
     }
 }
 
-async fn try_account(server: Address, gates: Arc<Gates>) {
+async fn attend(server: Address, gates: Arc<Gates>) {
     let Some(account) = &gates.verifier.account else { return };
+    tokio::join!(try_account(&server, &gates, account), copies::follow(&server, &gates, account));
+}
+
+async fn try_account(server: &Address, gates: &Gates, account: &Account) {
     loop {
-        let opened = Monitor::open(account, &server, gates.proxy_header()).await;
+        let opened = Monitor::open(account, server, gates.proxy_header()).await;
         let failure = opened.err().map(Failure::from);
         let pause = if failure.is_some() { RETRY_INTERVAL } else { TRIAL_INTERVAL };
         // A server that is down or full shows nothing about the account.
         if failure.as_ref().is_none_or(|failure| failure.is_about_account) {
-            gates.set_denial(&server, failure);
+            gates.set_denial(server, failure);
         }
         sleep(pause).await;
     }

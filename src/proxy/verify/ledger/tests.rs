@@ -81,21 +81,43 @@ fn a_release_holds_all_answers_until_a_later_commit_is_acknowledged() {
 }
 
 #[test]
-fn a_retry_after_a_release_waits_until_the_nodes_must_know_of_it() {
+fn a_retry_waits_even_if_the_release_came_before_the_first_reading() {
     for (mutant, expected) in [(None, Wait), (Some(Mutant::RetryPassed), Pass)] {
-        let (mut bench, counted) = (Bench::new(mutant), Counters { no_tx: 1, ..ON });
-        bench.read(ON);
-        let released = bench.answer();
-        bench.read(counted);
-        let retry = bench.answer();
-        bench.read(counted);
-        bench.ledger.on_confirmation(bench.now, Duty::Required);
-        assert_eq!((bench.judge(&retry), bench.ledger.needs_confirmation(Duty::Required)), (expected, false));
-        bench.now += NODES_KNOW_AFTER;
-        bench.read(counted);
-        assert!(bench.ledger.needs_confirmation(Duty::Required));
-        bench.ledger.on_confirmation(bench.now, Duty::Required);
-        assert_eq!((bench.judge(&released), bench.judge(&retry)), (Wait, Pass));
+        for has_seen_it in [true, false] {
+            let (mut bench, counted) = (Bench::new(mutant), Counters { no_tx: 1, ..ON });
+            bench.read(if has_seen_it { ON } else { counted });
+            bench.read(counted);
+            let retry = bench.answer();
+            bench.read(counted);
+            assert_eq!(bench.judge(&retry), expected);
+        }
+    }
+}
+
+#[test]
+fn without_gtids_a_new_request_passes_so_that_it_can_cover_a_release() {
+    let (mut bench, counted) = (Bench::new(None), Counters { no_tx: 1, ..ON });
+    bench.read(ON);
+    let released = bench.answer();
+    bench.read(counted);
+    let later = bench.answer();
+    bench.read(counted);
+    bench.ledger.on_lack_of_gtids();
+    assert_eq!((bench.judge(&released), bench.judge(&later)), (Wait, Pass));
+}
+
+#[test]
+fn an_answer_passes_once_enough_ackers_have_what_was_committed_after_it() {
+    for (mutant, expected) in [(None, Wait), (Some(Mutant::EarlierCopyCounts), Pass)] {
+        let (mut bench, [one, other]) = (Bench::new(mutant), ["db2", "db3"].map(|it| Address::new(it, 3306)));
+        bench.read(Counters { no_tx: 1, ..ON });
+        let (earlier, began, later) = (bench.answer(), bench.after(1), bench.answer());
+        bench.read(Counters { no_tx: 1, ..ON });
+        bench.ledger.on_copy(&one, began, 2);
+        bench.ledger.on_copy(&one, bench.now, 2);
+        assert_eq!(bench.judge(&earlier), Wait);
+        bench.ledger.on_copy(&other, began, 2);
+        assert_eq!((bench.judge(&earlier), bench.judge(&later)), (Pass, expected));
     }
 }
 
@@ -156,7 +178,7 @@ fn border(mutant: Option<Mutant>, duty: Duty) -> [Verdict; 4] {
     let verdict = |bench: &mut Bench, counters, is_strict, is_confirmed_first| {
         let (answer, before) = (bench.answer(), bench.now);
         bench.read_all(counters, is_strict, None);
-        bench.ledger.on_confirmation(if is_confirmed_first { before } else { bench.now }, duty);
+        bench.ledger.on_confirmation(if is_confirmed_first { before } else { bench.now });
         bench.ledger.judge(duty, &answer)
     };
     let unprotected = verdict(&mut bench, OFF, None, false);
@@ -190,7 +212,7 @@ fn an_announced_switch_off_reads_no_variable_but_needs_the_leader() {
     let answer = bench.answer();
     bench.read(OFF);
     assert_eq!(bench.ledger.judge(Duty::Suspended, &answer), Wait);
-    bench.ledger.on_confirmation(bench.now, Duty::Suspended);
+    bench.ledger.on_confirmation(bench.now);
     assert_eq!(bench.ledger.judge(Duty::Suspended, &answer), Pass);
 }
 
