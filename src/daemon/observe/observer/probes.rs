@@ -39,8 +39,8 @@ struct Attempt {
     facts: Option<Box<ServerFacts>>,
     commits: Option<CommitQueue>,
 }
-/// The least time between two requests for a primary's scheduled events.
-const EVENTS_RETRY_MS: u64 = 2_000;
+/// The least time between two requests for an inventory that is outdated.
+const INVENTORY_RETRY_MS: u64 = 2_000;
 
 impl Observer {
     pub(super) fn on_probe_result(&mut self, mut event: ProbeEvent) {
@@ -176,7 +176,10 @@ impl Observer {
         }
         // Such a probe has also kept the next one from starting.
         if self.is_obsolete((watched, observation), began_ms, &result, facts.as_deref()) {
-            return watched.probe.reprobe();
+            return match facts.is_some_and(|facts| facts.routine.is_some()) {
+                true => watched.probe.inventory_without_inspection(),
+                false => watched.probe.reprobe(),
+            };
         }
         // The previous facts may give up their lists only if the new facts are certain to replace them.
         let has_same_lists = facts.as_mut().is_some_and(|facts| {
@@ -242,10 +245,14 @@ impl Observer {
             let asked_before_ms = watched.watch.asked_ms;
             (watched.watch.asked_ms, observation.asked_ms) = (Some(began_ms), Some(began_ms));
             // After the server's clock was set back, even a new inventory looks old.
-            let is_too_soon =
-                watched.watch.events_requested_ms.is_some_and(|last_ms| at_ms < last_ms + EVENTS_RETRY_MS);
-            if is_primary && !is_too_soon && events::needs_inventory(&facts) {
-                watched.watch.events_requested_ms = Some(at_ms);
+            let is_too_soon = watched
+                .watch
+                .inventory_requested_ms
+                .is_some_and(|last_ms| at_ms < last_ms + INVENTORY_RETRY_MS);
+            if !is_too_soon
+                && (has_earlier_inventory(&facts) || is_primary && events::needs_inventory(&facts))
+            {
+                watched.watch.inventory_requested_ms = Some(at_ms);
                 watched.probe.inventory_without_inspection();
             }
             let was_primary_in =
@@ -382,6 +389,12 @@ impl ClusterWatch {
 fn cluster_channel_index(cluster: &Cluster, server: &ServerId, facts: &ServerFacts) -> Option<usize> {
     let channel = cluster.channel_of(cluster.members.get(server)?, facts)?;
     facts.channels.iter().position(|other| other.name == channel.name)
+}
+
+/// Returns whether the last inventory is from before a restart. A rejoin waits for a new one.
+fn has_earlier_inventory(facts: &ServerFacts) -> bool {
+    let starts = facts.routine.as_ref().and_then(|inventory| inventory.started_at_s).zip(facts.started_at_s);
+    starts.is_some_and(|(then, now)| !is_same_start(then, now))
 }
 
 /// Returns whether the server has restarted between two readings.

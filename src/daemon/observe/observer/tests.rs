@@ -24,6 +24,7 @@ use quorate_core::{
 };
 use quorate_model::{
     facts::{Receiver, ServerFacts},
+    inventory::FiltersAndEvents,
     server::{ClusterId, Flavor},
 };
 use quorate_probe::{Outcome, ProbeEvent, Silence};
@@ -348,4 +349,38 @@ async fn a_new_node_trusts_the_record_of_an_acker_unless_its_relay_log_was_disca
         let snapshot = fixture.observer.latest(&fixture.cluster).unwrap();
         assert_eq!(snapshot.sets.marks[&id(2)].caught_up.contains(&77), is_trusted);
     }
+}
+
+/// Returns a reading of server 2 that is an inventory.
+fn inventory(started_at_s: u64, uptime_s: u64) -> ServerFacts {
+    let (started_at_s, uptime_s) = (Some(started_at_s), Some(uptime_s));
+    let routine = Some(FiltersAndEvents { started_at_s, ..FiltersAndEvents::default() });
+    ServerFacts { started_at_s, uptime_s, routine, ..samples::facts(Flavor::MySql, 2) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_inventory_that_a_later_probe_has_overtaken_is_read_again() {
+    let fixture = Fixture::healthy().await;
+    let slow = event(2, answered(inventory(1, 86_399)));
+    sleep(300 * MS).await;
+    fixture.all_answer().await;
+    fixture.fakes.requests().results.as_ref().unwrap().try_send(slow).unwrap();
+    settle().await;
+    assert_eq!(fixture.fakes.requests().inventories, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_server_is_asked_for_an_inventory_until_one_arrives() {
+    let mut fixture = Fixture::healthy().await;
+    let probe = || answered(ServerFacts { routine: None, ..inventory(90_000, 5) });
+    let mut requested = Vec::new();
+    let readings =
+        [answered(inventory(1, 86_400)), probe(), probe(), answered(inventory(90_000, 5)), probe()];
+    for reading in readings {
+        sleep(2_100 * MS).await;
+        fixture.events().await;
+        fixture.result(2, reading).await;
+        requested.push(std::mem::take(&mut fixture.fakes.requests().inventories) > 0);
+    }
+    assert_eq!(requested, [false, true, true, false, false]);
 }

@@ -104,8 +104,8 @@ pub struct Watch {
     pub(super) primary_in: Option<u64>,
     /// When a probe first ended after the server had been replaced as the primary.
     pub(super) replaced_ms: Option<u64>,
-    /// When the server's scheduled events were last requested ahead of the regular inventory.
-    pub(super) events_requested_ms: Option<u64>,
+    /// When an inventory was last requested because the previous one was outdated.
+    pub(super) inventory_requested_ms: Option<u64>,
     /// When the server's last stall (a long gap between two responses) was observed.
     stall_seen_ms: Option<u64>,
     /// Whether the server has closed its connection in order, and has not responded since.

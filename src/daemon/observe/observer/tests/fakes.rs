@@ -57,6 +57,7 @@ type Response<T> = BoxFuture<'static, Result<T, PeerError>>;
 pub struct Requests {
     pub results: Option<mpsc::Sender<ProbeEvent>>,
     pub reprobed: Vec<ServerId>,
+    pub inventories: usize,
     pub urgent: Vec<(Duration, oneshot::Sender<ProbeEvent>)>,
     /// The number of calls that close connections.
     pub closed: usize,
@@ -269,7 +270,9 @@ impl Probe for FakeProbe {
     fn discard(&self) {
         self.requests.lock().unwrap().closed += 1;
     }
-    fn inventory_without_inspection(&self) {}
+    fn inventory_without_inspection(&self) {
+        self.requests.lock().unwrap().inventories += 1;
+    }
     fn inspect_now(&self) {}
     fn set_priority(&self, _: Priority) {}
     fn log_in_again(&self) {}
