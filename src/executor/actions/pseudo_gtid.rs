@@ -251,7 +251,8 @@ impl<'a> Matcher<'a> {
         replica.close().await;
         let Some(unapplied) = unapplied.map_err(unreadable(self.replica))? else { return Ok(()) };
         let offered = continuity::in_binlog(source, found).await.map_err(unreadable(self.source))?;
-        let mut is_continued = tail.is_continued(&offered, &unapplied);
+        let own_id = self.facts.identity.server_id;
+        let mut is_continued = tail.is_continued(own_id, &offered, &unapplied);
         // A source that has failed may be silent, and a failover must not wait for it.
         let may_respond = channel.receiver_error.is_none() && self.junction.source_of(channel).is_none();
         if is_continued.is_none()
@@ -260,9 +261,9 @@ impl<'a> Matcher<'a> {
         {
             let expected = continuity::in_binlog(&mut old, &channel.executed_position).await;
             old.close().await;
-            is_continued = expected.ok().and_then(|expected| tail.is_continued(&offered, &expected));
+            is_continued = expected.ok().and_then(|expected| tail.is_continued(own_id, &offered, &expected));
         }
-        Ok(tail.check_continuity(is_continued, self.facts.identity.server_id)?)
+        Ok(tail.check_continuity(is_continued, own_id)?)
     }
 
     /// Returns the end of the replica's log, the way to read binlogs that makes them comparable with it, and whether that

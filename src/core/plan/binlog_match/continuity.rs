@@ -46,13 +46,15 @@ impl Ahead {
 impl Tail {
     /// Returns whether the channel continues where this tail ends, or `None` if too little of its log is there to tell.
     /// `offered` is what the new source would send, and must have been read before `expected`, which the channel would get.
-    pub fn is_continued(&self, offered: &Ahead, expected: &Ahead) -> Option<bool> {
+    pub fn is_continued(&self, replica: u32, offered: &Ahead, expected: &Ahead) -> Option<bool> {
         let (last, writer) = self.marker()?;
         let primaries: Vec<u32> =
             [Some(writer), offered.marker_writer(), expected.marker_writer()].into_iter().flatten().collect();
         let (offers, expects) = (offered.count(&primaries), expected.count(&primaries));
         match (&offered.marker, &expected.marker) {
             _ if is_injected(Mutant::ChannelPositionIgnored) => Some(true),
+            // A former primary's lagging partner returns its own transactions, which the channel discards.
+            _ if writer == replica && expected.writers.contains(&replica) => None,
             (_, Some(marker)) if marker == last || self.has_earlier_marker(marker) => Some(false),
             (Some(one), Some(other)) => Some(one == other && offers == expects),
             (None, Some(_)) => Some(offers < expects),

@@ -6,12 +6,12 @@ use quorate_model::server::Flavor;
 
 fn log(text: &str) -> Vec<Transaction> {
     let transaction = |(index, word): (usize, &str)| {
-        let (writer, number) = word.split_once(':').unwrap_or(("1", word.trim_start_matches('m')));
-        let (writer, sequence) = (writer.parse().unwrap(), number.parse().unwrap());
+        let (writer, number) = word.split_once(':').unwrap_or(("1", word));
+        let (writer, sequence) = (writer.parse().unwrap(), number.trim_start_matches('m').parse().unwrap());
         Transaction {
             start: at(index as u64),
             fingerprint: Fingerprint { writer, id: TransactionId::Gtid { domain: writer, sequence } },
-            marker: word.starts_with('m').then(|| word.to_owned()),
+            marker: number.starts_with('m').then(|| word.to_owned()),
         }
     };
     text.split_whitespace().enumerate().map(transaction).collect()
@@ -147,10 +147,12 @@ fn a_channel_must_continue_where_the_binlog_ends() {
         ("m1 2", "3 4", "4.", Err(Repositioned), "the dump is from after the last marker"),
         ("m1 2 m3", "4", "2 m3", Err(Repositioned), "the dump is older than the binlog"),
         ("m1 2 3:1", "3 m4", "", Err(MayBeReloaded), "nothing rules a reload out"),
+        ("3:m1 3:2 3:m3", "4 m5", "3:2 3:m3", Ok(()), "a former co-primary's partner lags"),
+        ("3:m1 3:2", "3 m4", "5 m6", Err(Repositioned), "a former primary was reloaded"),
     ] {
         let mut tail = Tail::default();
         log(replica).into_iter().for_each(|transaction| tail.push(transaction));
-        let is_continued = tail.is_continued(&ahead(offered), &ahead(expected));
+        let is_continued = tail.is_continued(3, &ahead(offered), &ahead(expected));
         assert_eq!(tail.check_continuity(is_continued, 3), result, "{why}");
     }
 }
