@@ -40,4 +40,6 @@ spec:
         - name: quorate-drain
           configMap: { name: quorate-drain, optional: true }
         - name: quorate-drain-tls
-          secret: { secretName: quorate-drain, optional: true }
+          # Mode 0400 keeps the key from the server, if the container starts as root and the pod has no fsGroup.
+          # A container that starts as another user needs an fsGroup, through which its server can read the key too.
+          secret: { secretName: quorate-drain, defaultMode: 256, optional: true }
