@@ -72,6 +72,12 @@ proxy:
   #   - {name: orders, port: 3306, route: orders}
   #   - {name: orders-read, port: 3307, route: "orders:replicas,max-lag=5s,or-primary"}
   listeners: []
+  # Who may connect to the listeners, as the `from` of a NetworkPolicy. Default: the pods of the release's namespace.
+  # Your list replaces the default. For example:
+  #   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: shop}}
+  #   - ipBlock: {cidr: 10.20.0.0/16}
+  clients:
+    - podSelector: {}
   # The secret with ca.pem, cert.pem, key.pem and proxy.password. Default: RELEASE-proxy.
   secret: ""
   # The account through which the proxy verifies commits. Leave it empty only if no listener verifies.
