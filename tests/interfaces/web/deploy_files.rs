@@ -48,7 +48,7 @@ fn run(program: &str, args: &[&str], input: &str) {
 #[test]
 fn prometheus_reads_the_alerts_and_they_fire_as_they_should() {
     promtool(&["check", "rules", "quorate.yml"], "");
-    promtool(&["test", "rules", "quorate.test.yml"], "");
+    promtool(&["test", "rules", "quorate.test.yml", "target-labels.test.yml"], "");
 }
 
 #[test]
@@ -85,6 +85,16 @@ fn alerts_and_dashboard_use_only_exported_metrics() {
     }
     let dashboard: Value = serde_json::from_str(&read_deploy_file("grafana/quorate.json")).unwrap();
     assert!(dashboard["panels"].as_array().unwrap().len() > 10);
+}
+
+/// The class `Chart` needs Helm, and is left to `scripts/check-deploy files`.
+#[test]
+fn the_units_the_stop_script_the_secrets_and_the_dashboard_pass_their_checks() {
+    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
+    let promtool = target.join("servers/prometheus/bin");
+    let path = format!("PATH={}:{}", promtool.display(), std::env::var("PATH").unwrap());
+    let script = root().join("tests/deploy/check_files.py").display().to_string();
+    run("env", &[&path, "python3", "-B", &script, "Units", "Drain", "Secrets", "Dashboard"], "");
 }
 
 #[test]
