@@ -11,6 +11,11 @@ use std::{
 use sha_crypt::{Params, sha512_crypt};
 use sha2::{Digest as _, Sha256};
 
+use quorate_wire::text_file;
+
+/// The longest password, in bytes, as in crypt(3). The cost of a hash grows with the square of the length.
+const PASSWORD_MAX: usize = 512;
+
 /// Password hashes by user name.
 type Hashes = HashMap<String, String>;
 
@@ -24,9 +29,18 @@ pub struct Users {
 struct UserCache {
     stamp: Option<(SystemTime, u64)>,
     hashes: Hashes,
+    /// Why the file with this stamp is invalid. It is not read again until it changes.
+    error: Option<String>,
     /// For each user, a digest of the hash and the last correct password, so that the slow hash is computed
     /// only once.
     verified: HashMap<String, [u8; 32]>,
+}
+
+impl UserCache {
+    /// Returns the hash with which a password is compared, unless the password cannot be right.
+    fn hash_for(&self, name: &str, password: &str) -> Option<&String> {
+        self.hashes.get(name).filter(|_| password.len() <= PASSWORD_MAX)
+    }
 }
 
 impl Users {
@@ -37,13 +51,13 @@ impl Users {
     /// Checks a password against the cache. Returns `None` if [`Users::verify`] is needed to decide.
     pub fn verify_cached(&self, name: &str, password: &str) -> io::Result<Option<bool>> {
         let cache = self.current()?;
-        let Some(hash) = cache.hashes.get(name) else { return Ok(Some(false)) };
+        let Some(hash) = cache.hash_for(name, password) else { return Ok(Some(false)) };
         Ok((cache.verified.get(name) == Some(&digest(hash, password))).then_some(true))
     }
 
     /// Checks a password by computing its hash, which takes milliseconds.
     pub fn verify(&self, name: &str, password: &str) -> io::Result<bool> {
-        let Some(hash) = self.current()?.hashes.get(name).cloned() else { return Ok(false) };
+        let Some(hash) = self.current()?.hash_for(name, password).cloned() else { return Ok(false) };
         let is_correct = matches_hash(&hash, password);
         if is_correct {
             self.current()?.verified.insert(name.to_owned(), digest(&hash, password));
@@ -57,9 +71,13 @@ impl Users {
         let stamp = Some((metadata.modified()?, metadata.len()));
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.stamp != stamp {
-            *cache = UserCache { stamp, hashes: read(&self.file)?, verified: HashMap::new() };
+            *cache = match read(&self.file) {
+                Ok(hashes) => UserCache { stamp, hashes, ..UserCache::default() },
+                Err(error) if error.raw_os_error().is_some() => return Err(error),
+                Err(error) => UserCache { stamp, error: Some(error.to_string()), ..UserCache::default() },
+            };
         }
-        Ok(cache)
+        cache.error.clone().map_or(Ok(cache), |why| Err(io::Error::other(why)))
     }
 }
 
@@ -69,12 +87,11 @@ fn digest(hash: &str, password: &str) -> [u8; 32] {
 
 /// Reads the file. An error gives the line number but never the line's content.
 pub fn read(file: &Path) -> io::Result<Hashes> {
-    parse(&fs::read_to_string(file)?).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
+    parse(&text_file::read(file)?).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
 fn parse(text: &str) -> Result<Hashes, String> {
     let mut hashes = Hashes::new();
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     for (line, number) in text.lines().map(str::trim).zip(1..) {
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -165,5 +182,24 @@ mod tests {
         fs::write(&file, "anna:secret\n").unwrap();
         let why = users.verify("anna", "secret").unwrap_err().to_string();
         assert!(why.contains("line 1") && !why.contains("secret"), "{why}");
+    }
+
+    #[test]
+    fn a_file_with_any_line_ends_and_in_utf16_admits_its_users() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = format!("\u{feff}# people\ranna:{HASH}\rbert:{HASH}\r");
+        for bytes in [text.clone().into_bytes(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            fs::write(&file, bytes).unwrap();
+            assert!(Users::new(file.path().into()).verify("bert", "secret").unwrap());
+        }
+    }
+
+    #[test]
+    fn a_long_password_is_refused_without_a_hash() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, format!("anna:{HASH}")).unwrap();
+        let cached =
+            |length| Users::new(file.path().into()).verify_cached("anna", &"z".repeat(length)).unwrap();
+        assert_eq!((cached(PASSWORD_MAX), cached(PASSWORD_MAX + 1)), (None, Some(false)));
     }
 }

@@ -1,7 +1,7 @@
 //! Translates orchestrator's configuration into policy keys and settings for the nodes' configuration files,
 //! and reports what happens to each key.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -82,9 +82,8 @@ const ALWAYS_ON: [(&str, &str); 3] = [
 struct Keys(Map<String, Value>);
 
 impl Keys {
-    fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let text = decoded(bytes)?;
-        match serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())? {
+    fn parse(text: &str) -> Result<Self, String> {
+        match serde_json::from_str(text).map_err(|error| error.to_string())? {
             Value::Object(keys) => Ok(Self(keys)),
             _ => Err("the file is not a JSON object".to_owned()),
         }
@@ -111,8 +110,9 @@ impl Keys {
     }
 }
 
-fn from_file<T>(file: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Result<T, String> {
-    let parsed = fs::read(file).map_err(|error| error.to_string()).and_then(|bytes| parse(&bytes));
+fn from_file<T>(file: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, String> {
+    let parsed =
+        quorate_wire::text_file::read(file).map_err(|error| error.to_string()).and_then(|text| parse(&text));
     parsed.map_err(|why| format!("{}: {why}", file.display()))
 }
 
@@ -124,11 +124,11 @@ impl Config {
 
     /// Reads only `DefaultInstancePort` from a file.
     pub fn read_default_port(file: &Path) -> Result<Option<u16>, String> {
-        from_file(file, |bytes| Keys::parse(bytes)?.default_port())
+        from_file(file, |text| Keys::parse(text)?.default_port())
     }
 
-    fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let mut keys = Keys::parse(bytes)?;
+    fn parse(text: &str) -> Result<Self, String> {
+        let mut keys = Keys::parse(text)?;
         // A missing filter has an effect, so the report lists it.
         for (name, ..) in CLUSTER_FILTERS {
             if !keys.0.keys().any(|key| key.eq_ignore_ascii_case(name)) {
@@ -277,7 +277,7 @@ impl Config {
                     false => ("datacenter_pattern", "DetectDataCenterQuery"),
                 };
                 let pattern = Filter::from(value.as_str().unwrap_or_default());
-                match pattern.check_capture() {
+                match pattern.check_new(true) {
                     _ if keys.get(query).is_some_and(|sql| statement(sql).is_ok()) => {
                         Ok((Migration::Needless, format!("{query} takes precedence, as in orchestrator")))
                     }
@@ -346,6 +346,7 @@ impl Config {
             texts(value)?.into_iter().filter(|text| !text.is_empty()).map(adapted).collect();
         let compiled: Vec<Filter> = texts.iter().map(|text| text.as_str().into()).collect();
         filters::check(compiled.iter())?;
+        compiled.iter().try_for_each(|filter| filter.check_new(false))?;
         self.policy.insert(policy_key, json!(texts));
         let note = match texts.is_empty() {
             true => format!("missing or empty, so {if_empty}, as in orchestrator: policy {policy_key}=[]"),
@@ -382,23 +383,6 @@ impl Config {
         let note = hooks::note(list, &scripts);
         self.scripts.insert(list, scripts);
         (Migration::Differently, note)
-    }
-}
-
-/// Decodes a file as UTF-8, or as UTF-16 if it has a byte order mark.
-fn decoded(bytes: &[u8]) -> Result<String, String> {
-    let wide = |swap: fn([u8; 2]) -> u16| {
-        let words: Vec<u16> = bytes[2..].as_chunks::<2>().0.iter().map(|pair| swap(*pair)).collect();
-        String::from_utf16(&words).map_err(|_| "the file is not valid UTF-16".to_owned())
-    };
-    match bytes {
-        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
-            let line =
-                bytes[..error.utf8_error().valid_up_to()].iter().filter(|byte| **byte == b'\n').count() + 1;
-            format!("line {line} is not valid UTF-8; save the file as UTF-8")
-        }),
     }
 }
 
@@ -452,7 +436,8 @@ fn texts(value: &Value) -> Result<Vec<String>, String> {
 fn server_filters(value: &Value) -> Result<Vec<Filter>, String> {
     let all: Vec<Filter> =
         texts(value)?.into_iter().filter(|text| !text.is_empty()).map(Filter::from).collect();
-    filters::check_for_servers(&all).map(|()| all)
+    filters::check_for_servers(&all)?;
+    all.iter().try_for_each(|filter| filter.check_new(false)).map(|()| all)
 }
 
 fn aliases(value: &Value) -> Result<Vec<(Filter, String)>, String> {
@@ -466,7 +451,8 @@ fn aliases(value: &Value) -> Result<Vec<(Filter, String)>, String> {
             filters::to_alias(alias.as_str().ok_or("an alias is not a string")?),
         ));
     }
-    filters::check(all.iter().map(|(filter, _)| filter)).map(|()| all)
+    filters::check(all.iter().map(|(filter, _)| filter))?;
+    all.iter().try_for_each(|(filter, _)| filter.check_new(false)).map(|()| all)
 }
 
 #[cfg(test)]
@@ -482,7 +468,7 @@ mod tests {
 
     #[test]
     fn each_key_is_translated_and_reported() {
-        let config = Config::parse(SAMPLE.as_bytes()).unwrap();
+        let config = Config::parse(SAMPLE).unwrap();
         let fate = |key: &str| config.lines.iter().find(|line| line.key == key).unwrap().fate;
         assert_eq!((fate("Debug"), fate("Colour")), (Migration::Needless, Migration::Unknown));
         assert_eq!(fate("recoveryperiodblockseconds"), Migration::Taken);
@@ -508,7 +494,7 @@ mod tests {
     fn queries_become_policy_keys() {
         let text = r#"{"DetectRegionQuery": "select 'eu';", "DetectDataCenterQuery": "select dc from m.h",
             "ReplicationLagQuery": "select lag from m.h", "SlaveLagQuery": "call lag()"}"#;
-        let config = Config::parse(text.as_bytes()).unwrap();
+        let config = Config::parse(text).unwrap();
         assert_eq!(config.policy["datacenter_query"], "SELECT (select dc from m.h), (select 'eu')");
         assert_eq!(config.policy["lag_by"], json!({"query": "select lag from m.h"}));
         assert_eq!(
@@ -525,7 +511,7 @@ mod tests {
             (r#"{"DataCenterPattern": "(a)", "DetectDataCenterQuery": "select 1"}"#, [None, None]),
             (r#"{"DataCenterPattern": "no group"}"#, [None, None]),
         ] {
-            let policy = Config::parse(text.as_bytes()).unwrap().policy;
+            let policy = Config::parse(text).unwrap().policy;
             let found = ["datacenter_pattern", "region_pattern"].map(|key| policy.get(key)?.as_str());
             assert_eq!(found, expected, "{text}");
         }
@@ -533,7 +519,7 @@ mod tests {
 
     #[test]
     fn missing_filters_select_no_cluster_and_opposites_are_reported() {
-        let config = Config::parse(br#"{"ApplyMySQLPromotionAfterMasterFailover": false}"#).unwrap();
+        let config = Config::parse(r#"{"ApplyMySQLPromotionAfterMasterFailover": false}"#).unwrap();
         assert_eq!(
             [&config.policy["failover_clusters"], &config.policy["source_repair_clusters"]],
             [&json!([]); 2]
@@ -546,7 +532,7 @@ mod tests {
     fn hooks_become_a_valid_policy() {
         let text = r#"{"PreFailoverProcesses": ["a", "b; c &"], "OnFailureDetectionProcesses": ["d"], "PreGracefulTakeoverProcesses": ["e"],
             "PostUnsuccessfulFailoverProcesses": ["f"], "PostIntermediateMasterFailoverProcesses": ["g"]}"#;
-        let config = Config::parse(text.as_bytes()).unwrap();
+        let config = Config::parse(text).unwrap();
         let policy = json!({"pre_hooks": config.pre_hooks, "sinks": config.sinks});
         let policy: quorate_model::policy::Policy = serde_json::from_value(policy).unwrap();
         policy.check().unwrap();
@@ -563,6 +549,11 @@ mod tests {
 
     #[test]
     fn encodings_are_accepted_and_errors_name_their_cause() {
+        let read = |bytes: &[u8]| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, bytes).unwrap();
+            Config::read(file.path())
+        };
         let wide: Vec<u8> = SAMPLE.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [
             [b"\xef\xbb\xbf", SAMPLE.as_bytes()].concat(),
@@ -571,7 +562,7 @@ mod tests {
             SAMPLE.replace("600,", "600.0,").into_bytes(),
             [&[0xff, 0xfe][..], &wide].concat(),
         ] {
-            assert_eq!(Config::parse(&bytes).unwrap().policy["block_for_ms"], json!(600_000));
+            assert_eq!(read(&bytes).unwrap().policy["block_for_ms"], json!(600_000));
         }
         for (text, part) in [
             (&b"[1]"[..], "not a JSON object"),
@@ -580,7 +571,7 @@ mod tests {
             (b"{\"RecoveryPeriodBlockSeconds\": \"soon\"}", "not a whole number"),
             (b"{\"PromotionIgnoreHostnameFilters\": [\"db(\"]}", "not a valid regular expression"),
         ] {
-            let error = Config::parse(text).unwrap_err();
+            let error = read(text).unwrap_err();
             assert!(error.contains(part), "{error}");
         }
     }

@@ -57,7 +57,12 @@ pub(crate) async fn read_mysql(address: &str) -> Result<State, String> {
     let server = Address::parse_with_port(server, 3306).map_err(|error| error.to_string())?;
     let options =
         SessionOptions { login_within: Duration::from_secs(5), ..SessionOptions::new(Purpose::Probe, 0) };
-    let opened = Session::open(&server, &Account::plain(user, password), &options).await;
+    let opened = Session::open(
+        &server,
+        &Account { tls: quorate_session::Tls::Preferred, ..Account::plain(user, password) },
+        &options,
+    )
+    .await;
     let mut session = opened.map_err(|error| format!("{server}: {error}"))?;
     let mut tables = Tables::default();
     for (rows, (table, columns)) in tables.iter_mut().zip(TABLES) {

@@ -80,7 +80,7 @@ struct Inner {
     eligibility: Arc<background::LeaderEligibility>,
     closed: tokio::sync::Mutex<Option<oneshot::Receiver<()>>>,
     /// The last log index at which the state was hashed, and that hash. Locked while a hash is computed.
-    state_hash: tokio::sync::Mutex<Option<(u64, String)>>,
+    state_hash: Arc<tokio::sync::Mutex<Option<(u64, String)>>>,
     /// Held from the check of a change of voters until its end.
     changing: tokio::sync::Mutex<()>,
     /// The time from which peers could call this node.

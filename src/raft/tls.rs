@@ -180,7 +180,9 @@ fn chain_of(file: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Ope
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, OpenError> {
-    pem::read(file).map_err(|error| file_error(file, &format!("cannot be read: {error}")))
+    pem::read(file)
+        .map(String::into_bytes)
+        .map_err(|error| file_error(file, &format!("cannot be read: {error}")))
 }
 
 fn file_error(file: &Path, what: &str) -> OpenError {

@@ -63,11 +63,17 @@ impl ServerConfigError {
     }
 }
 
+/// Returns the last certificate of a chain if it is a root, and not the only one.
+pub fn root_of(chain: &[CertificateDer<'_>]) -> Option<Vec<u8>> {
+    let [_, .., last] = chain else { return None };
+    CertificateFields::parse(last).filter(|fields| fields.subject == fields.issuer).map(|_| last.to_vec())
+}
+
 impl CertificateFiles {
     /// Reads all the files. An error names the file.
     pub fn read(&self) -> io::Result<Pems> {
         let read = |file: &Path| {
-            pem::read(file).map_err(|error| {
+            pem::read(file).map(String::into_bytes).map_err(|error| {
                 io::Error::new(error.kind(), format!("{} cannot be read: {error}", file.display()))
             })
         };
@@ -153,7 +159,7 @@ fn in_order(saved: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>>
 
 /// Returns the earliest expiry in a PEM file, or `None` if the file cannot be read.
 pub fn expiry_of_file(file: &Path) -> Option<SystemTime> {
-    earliest_expiry(&chain(&pem::read(file).ok()?).ok()?)
+    earliest_expiry(&chain(pem::read(file).ok()?.as_bytes()).ok()?)
 }
 
 /// Returns the earliest expiry of the certificates, after which the chain is no longer trusted.

@@ -171,7 +171,9 @@ impl HttpClient {
 impl TlsMaterial {
     fn read(ca: Option<&Path>, certificate: Option<&ClientCertificate>) -> Result<Self, String> {
         let read = |file: &Path| {
-            pem::read(file).map_err(|error| format!("{} cannot be read: {error}", file.display()))
+            pem::read(file)
+                .map(String::into_bytes)
+                .map_err(|error| format!("{} cannot be read: {error}", file.display()))
         };
         let cert_and_key = match certificate {
             Some(files) => Some((ordered(read(&files.cert)?), read(&files.key)?)),
@@ -254,8 +256,7 @@ pub fn header_map(headers: &[(String, String)]) -> Result<HeaderMap, String> {
 }
 
 /// Parses lines of `Name: value`. Empty lines and lines that start with `#` are skipped.
-pub fn parse_headers(text: &[u8]) -> Result<Vec<(String, String)>, String> {
-    let text = String::from_utf8_lossy(text);
+pub fn parse_headers(text: &str) -> Result<Vec<(String, String)>, String> {
     let lines =
         text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
     let parse = |(line, number): (&str, usize)| match line.split_once(':') {

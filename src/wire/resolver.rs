@@ -2,8 +2,8 @@
 //!
 //! A lookup takes 5 s if the first name server is silent, which is longer than a probe or a step may wait. So
 //! lookups run in the background, one per name at a time, and a connection goes on with the last known
-//! addresses. A failed lookup never erases them: the system's resolver reports a deleted name and a dead name
-//! server with the same kind of error.
+//! addresses. They outlast a long outage of the name servers, but not the name's deletion, because its address may then
+//! be given to another host.
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -14,12 +14,13 @@ use std::{
     collections::HashMap,
     future::pending,
     io,
-    net::{SocketAddr, ToSocketAddrs as _},
+    net::SocketAddr,
     sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
     thread,
     time::Duration,
 };
 
+use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType};
 use futures::future::{BoxFuture, FutureExt as _, Shared};
 use tokio::{
     sync::{Semaphore, oneshot},
@@ -39,12 +40,18 @@ const RENEW_AFTER: Duration = Duration::from_secs(5);
 const RENEW_AFTER_PER_NAME: Duration = Duration::from_millis(20);
 /// A lookup that takes longer has met more than two silent name servers or attempts, and counts as failed.
 const OVERDUE_AFTER: Duration = Duration::from_secs(12);
+/// How long the last known addresses are used while no name server answers.
+const KEPT_IN_OUTAGE: Duration = Duration::from_secs(24 * 3_600);
+/// How long they are used once the name server says that the name does not exist. A record that is being replaced can be
+/// missing for a moment, and Kubernetes deletes a pod's name before a failover has seen that pod fail.
+const KEPT_AFTER_DELETION: Duration = Duration::from_secs(60);
 
 /// Limits the threads that wait for the system's resolver.
 static LOOKUP_THREADS: Semaphore = Semaphore::const_new(256);
 
 /// The addresses of a name, with port 0, or the error that all waiting callers share.
 type LookupResult = Result<Vec<SocketAddr>, Arc<io::Error>>;
+/// Looks a name up. An error of the kind `NotFound` means that the name does not exist.
 type LookupFn = dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + Send + Sync;
 
 /// A cache of host names. Clones share it.
@@ -61,6 +68,15 @@ struct Entry {
     running: Option<Lookup>,
     /// Whether the last lookup failed.
     has_failed: bool,
+    /// When a lookup first found, after the last successful one, that the name does not exist.
+    deleted_at: Option<Instant>,
+}
+
+impl Entry {
+    fn has_expired(&self) -> bool {
+        self.known.as_ref().is_some_and(|(at, _)| at.elapsed() >= KEPT_IN_OUTAGE)
+            || self.deleted_at.is_some_and(|at| at.elapsed() >= KEPT_AFTER_DELETION)
+    }
 }
 
 #[derive(Clone)]
@@ -88,7 +104,7 @@ impl Resolver {
         &SYSTEM
     }
 
-    /// Returns the addresses to try. Only a name that has never been resolved waits for its lookup, or fails.
+    /// Returns the addresses to try. Only a name without known addresses waits for its lookup, or fails.
     pub async fn resolve<'a>(&'a self, host: &'a str, port: u16) -> Result<Destination<'a>, Arc<io::Error>> {
         let destination = |addresses, origin| Destination { resolver: self, host, port, addresses, origin };
         if let Ok(ip) = host.parse() {
@@ -120,7 +136,7 @@ impl Resolver {
 
     /// Returns whether a name that was resolved earlier no longer is. Regular calls keep that answer current.
     pub fn has_stopped_resolving(&self, host: &str) -> bool {
-        if self.known(host).is_none() {
+        if self.lock().get(host).is_none_or(|entry| entry.known.is_none()) {
             return false;
         }
         self.prefetch(host);
@@ -135,7 +151,7 @@ impl Resolver {
     }
 
     fn known(&self, host: &str) -> Option<(Instant, Vec<SocketAddr>)> {
-        self.lock().get(host)?.known.clone()
+        self.lock().get(host).filter(|entry| !entry.has_expired())?.known.clone()
     }
 
     /// Starts a lookup, or returns the one that is running. It continues after its callers have given up.
@@ -155,9 +171,17 @@ impl Resolver {
     async fn run_lookup(self, host: String) -> LookupResult {
         let result = (self.look_up)(host.clone()).await;
         let mut names = self.lock();
-        let last = names.remove(&host).and_then(|entry| entry.known);
-        if let Some(known) = result.as_ref().ok().map(|found| (Instant::now(), found.clone())).or(last) {
-            names.insert(host, Entry { known: Some(known), running: None, has_failed: result.is_err() });
+        let last = names.remove(&host).unwrap_or_default();
+        let entry = match &result {
+            Ok(found) => Entry { known: Some((Instant::now(), found.clone())), ..Entry::default() },
+            Err(error) => {
+                let deleted_at =
+                    last.deleted_at.or((error.kind() == io::ErrorKind::NotFound).then(Instant::now));
+                Entry { known: last.known, running: None, has_failed: true, deleted_at }
+            }
+        };
+        if entry.known.is_some() {
+            names.insert(host, entry);
         }
         result.map_err(Arc::new)
     }
@@ -170,9 +194,20 @@ async fn query_system(host: String) -> io::Result<Vec<SocketAddr>> {
     let (sender, result) = oneshot::channel();
     thread::Builder::new().name("lookup".to_owned()).spawn(move || {
         let _permit = permit;
-        drop(sender.send((host.as_str(), 0).to_socket_addrs().map(Iterator::collect)));
+        drop(sender.send(look_up(&host)));
     })?;
     result.await.map_err(io::Error::other)?
+}
+
+fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
+    let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
+    match dns_lookup::getaddrinfo(Some(host), None, Some(hints)) {
+        Ok(found) => found.map(|entry| Ok(entry?.sockaddr)).collect(),
+        Err(error) if matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData) => {
+            Err(io::Error::new(io::ErrorKind::NotFound, io::Error::from(error).to_string()))
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// The addresses to which one connection may go.

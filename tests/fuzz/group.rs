@@ -173,7 +173,7 @@ impl Servers for FakeServers {
         Box::pin(future::ready(Err(SessionError::Refused.into())))
     }
     fn set_inherited(&self, _: &Target, _: GtidSet) {}
-    fn add_inherited(&self, _: &Address, _: &mut ServerFacts) {}
+    fn complete(&self, _: &Address, _: &mut ServerFacts) {}
     fn note_response(&self, _: &ServerId, _: bool) {}
     fn open_for(
         &self,

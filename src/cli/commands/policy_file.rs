@@ -5,7 +5,7 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, io::Read as _, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
 use serde_json::{Value, json};
 
@@ -24,7 +24,7 @@ use crate::{
 };
 use quorate_model::{policy::Policy, suggest::similar_names};
 use quorate_proto::v1 as pb;
-use quorate_wire::pem;
+use quorate_wire::text_file;
 
 /// The policy that a group has now.
 struct Current {
@@ -44,8 +44,9 @@ pub async fn export(session: &mut Session) -> Result<(), CliError> {
 pub async fn apply(session: &mut Session, out: &Printer, file: &Path, dry_run: bool) -> Result<(), CliError> {
     let source = if file == Path::new("-") { "standard input".into() } else { file.display().to_string() };
     let invalid = |why: String| CliError::new(EXIT_FAILED, "INVALID_ARGUMENT", format!("{source}: {why}"));
-    let bytes = read_file(file).map_err(|error| CliError::usage(format!("cannot read {source}: {error}")))?;
-    let mut declared = format::parse(bytes).map_err(invalid)?;
+    let text = text_file::read_or_stdin(file)
+        .map_err(|error| CliError::usage(format!("cannot read {source}: {error}")))?;
+    let mut declared = format::parse(&text).map_err(invalid)?;
     let current = read_current(session).await?;
     declared.clusters = resolve_clusters(declared.clusters, &current.clusters)
         .map_err(|why| CliError::new(EXIT_FAILED, "NOT_FOUND", format!("{source}: {why}")))?;
@@ -65,15 +66,6 @@ pub async fn apply(session: &mut Session, out: &Printer, file: &Path, dry_run: b
         warn_of_undefined_hooks(session).await;
     }
     Ok(())
-}
-
-fn read_file(file: &Path) -> std::io::Result<Vec<u8>> {
-    if file != Path::new("-") {
-        return pem::read(file);
-    }
-    let mut bytes = Vec::new();
-    std::io::stdin().read_to_end(&mut bytes)?;
-    Ok(pem::normalize(bytes))
 }
 
 async fn read_current(session: &mut Session) -> Result<Current, CliError> {

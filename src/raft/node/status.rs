@@ -104,14 +104,14 @@ impl Raft {
     /// Returns the last applied index and the hash of the state at that index, or `None` if nothing has been
     /// applied. The hash is computed on a blocking thread, for one caller at a time.
     pub async fn state_hash(&self) -> Option<(u64, String)> {
-        let mut known = self.inner.state_hash.lock().await;
+        let mut known = self.inner.state_hash.clone().lock_owned().await;
         let applied = self.pin_applied();
         let index = applied.last?.index();
-        if known.as_ref().is_none_or(|(hashed_at, _)| *hashed_at != index) {
-            // The task fails only if it panics, and then there is no hash to report.
-            *known = Some((index, runtime::run_blocking(move || applied.state.hash()).await.ok()?));
+        if known.as_ref().is_some_and(|(hashed_at, _)| *hashed_at == index) {
+            return known.clone();
         }
-        known.clone()
+        // The task keeps the lock if the caller leaves. It fails only if it panics, and then there is no hash to report.
+        runtime::run_blocking(move || known.insert((index, applied.state.hash())).clone()).await.ok()
     }
 
     /// Waits for a response from openraft's core loop. Returns `false` if the loop has stopped.

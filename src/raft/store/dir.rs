@@ -9,8 +9,9 @@
 //! `identity.json` is replaced atomically, and a database is valid only if that file names it. A crash during
 //! creation (state `creating`) leaves a database that was never used, so it is simply created again.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -28,6 +29,8 @@ pub const FORMAT: u32 = 1;
 
 pub(crate) const IDENTITY: &str = "identity.json";
 const LOCK: &str = "LOCK";
+/// The mode of the directories.
+const PRIVATE: u32 = 0o700;
 
 /// The content of `identity.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +85,9 @@ impl DataDir {
     /// Locks the directory, creating it if it does not exist.
     pub fn lock(options: &Options) -> Result<Self, OpenError> {
         let path = options.data_dir.clone();
-        fs::create_dir_all(&path).map_err(|source| unwritable(&path, "create the directory", source))?;
+        let parents = path.parent().map_or(Ok(()), fs::create_dir_all);
+        let created = parents.and_then(|()| DirBuilder::new().recursive(true).mode(PRIVATE).create(&path));
+        created.map_err(|source| unwritable(&path, "create the directory", source))?;
         let is_new = !path.join(IDENTITY).exists();
         check_free_space(&path, if is_new { options.free_bytes_min } else { options.reserve_bytes() })?;
         let name = path.join(LOCK);
@@ -156,7 +161,10 @@ impl DataDir {
             fs::remove_dir_all(&folder)
                 .map_err(|source| unwritable(&folder, "remove an unused database", source))?;
         }
-        fs::create_dir(&folder).map_err(|source| unwritable(&folder, "create the database", source))?;
+        DirBuilder::new()
+            .mode(PRIVATE)
+            .create(&folder)
+            .map_err(|source| unwritable(&folder, "create the database", source))?;
         Store::create(&folder).map_err(|error| self.open_error(&folder, error))?;
         Ok(folder)
     }
@@ -187,6 +195,8 @@ impl DataDir {
         options: &Options,
     ) -> Result<(Arc<Store>, oneshot::Receiver<()>), OpenError> {
         let folder = self.path.join(&identity.database);
+        // Earlier releases left it open, and the directory above may be a volume that this user cannot change.
+        let _only_its_owner_can = fs::set_permissions(&folder, fs::Permissions::from_mode(PRIVATE));
         Store::open(&folder, options.sync.clone(), Box::new(()))
             .map_err(|error| self.open_error(&folder, error))
     }

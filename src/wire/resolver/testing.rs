@@ -19,6 +19,8 @@ pub enum Reply {
     /// The address 127.0.0.N.
     Loopback(u8),
     Error,
+    /// The name does not exist.
+    Deleted,
     /// Lookups wait until the reply changes.
     Silence,
 }
@@ -40,7 +42,8 @@ impl NameServer {
             async move {
                 match replies.wait_for(|reply| *reply != Reply::Silence).await.map(|reply| *reply) {
                     Ok(Reply::Loopback(n)) => Ok(vec![SocketAddr::from(([127, 0, 0, n], 0))]),
-                    _ => Err(io::Error::other("no such name")),
+                    Ok(Reply::Deleted) => Err(io::ErrorKind::NotFound.into()),
+                    _ => Err(io::Error::other("no name server answers")),
                 }
             }
             .boxed()

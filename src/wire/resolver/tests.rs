@@ -134,3 +134,20 @@ async fn a_name_stops_resolving_when_its_lookup_fails_or_is_overdue() {
         sleep(HEAD_START).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_last_address_expires_soon_after_a_deletion_and_late_in_an_outage() {
+    for (reply, kept) in [(Reply::Deleted, KEPT_AFTER_DELETION), (Reply::Error, KEPT_IN_OUTAGE)] {
+        let dns = NameServer::knowing(HOST).await;
+        dns.set(reply);
+        for pause in [FRESH_FOR, kept - 2 * FRESH_FOR] {
+            sleep(pause).await;
+            assert_eq!(connect(&dns, &[1]).await, Ok(at(1)), "{reply:?}");
+        }
+        sleep(2 * FRESH_FOR).await;
+        assert!(dns.resolver.resolve(HOST, 3306).await.is_err(), "{reply:?}");
+        assert!(dns.resolver.has_stopped_resolving(HOST));
+        dns.set(Reply::Loopback(2));
+        assert_eq!(connect(&dns, &[2]).await, Ok(at(2)));
+    }
+}

@@ -3,7 +3,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::Read,
     net::Ipv6Addr,
     process::Command,
 };
@@ -11,7 +10,7 @@ use std::{
 use crate::{error::CliError, show};
 use quorate_model::address::Address;
 use quorate_proto::v1::{self as pb, arrange_request::Edge};
-use quorate_wire::pem;
+use quorate_wire::text_file;
 
 const HELP: &str = "\
 # Move and indent the lines: each server replicates from the nearest line above
@@ -91,19 +90,8 @@ fn is_prose(text: &str, is_unindented: bool) -> bool {
 
 /// Reads a file, or standard input for `-`.
 pub fn read(file: &str) -> Result<String, CliError> {
-    let mut bytes = Vec::new();
-    let read = match file {
-        "-" => std::io::stdin().read_to_end(&mut bytes).map(drop),
-        file => std::fs::read(file).map(|read| bytes = read),
-    };
-    read.map_err(|error| CliError::usage(format!("{file} cannot be read: {error}")))?;
-    Ok(as_text(bytes))
-}
-
-/// Decodes a file in any encoding that an editor may use. Server names are ASCII, so invalid bytes in a
-/// comment are harmless.
-fn as_text(bytes: Vec<u8>) -> String {
-    String::from_utf8_lossy(&pem::normalize(bytes)).into_owned()
+    text_file::read_or_stdin(file.as_ref())
+        .map_err(|error| CliError::usage(format!("{file} cannot be read: {error}")))
 }
 
 /// Opens the current tree in the user's editor and returns the edited text.
@@ -117,7 +105,7 @@ pub fn edited(cluster: &pb::Cluster) -> Result<String, CliError> {
     let editor = editor.unwrap_or_else(|| "vi".into());
     // Run it through a shell, because the variable may contain arguments.
     let status = Command::new("sh").arg("-c").arg(format!("{editor} \"$1\"")).arg("sh").arg(&file).status();
-    let text = std::fs::read(&file).map(as_text);
+    let text = text_file::read(&file);
     let _ = std::fs::remove_file(&file);
     match status.map_err(|error| failed("cannot start the editor", error))?.success() {
         true => text.map_err(|error| failed("cannot read the edited tree", error)),
@@ -223,21 +211,12 @@ mod tests {
     }
 
     #[test]
-    fn encodings_and_line_endings_do_not_change_a_tree() {
+    fn the_kind_of_whitespace_does_not_change_a_tree() {
         let plain = "[::1]:3306 [0s,ok]\n+ db2:3306 [0s,ok]\n  + db3:3306 # Zürich\n";
         let wanted = read(plain).unwrap();
         assert_eq!(wanted[0], ("db2:3306".to_owned(), "[::1]:3306".to_owned()));
-        let marked = format!("\u{feff}{plain}");
-        for bytes in [
-            marked.clone().into_bytes(),
-            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            plain.chars().map(|c| c as u8).collect(),
-            plain.replace('\n', "\r\n").into_bytes(),
-            plain.replace('\n', "\r").into_bytes(),
-            plain.replace("  +", "\t+").into_bytes(),
-            plain.replace(' ', "\u{a0}").into_bytes(),
-        ] {
-            assert_eq!(read(&as_text(bytes.clone())).as_ref(), Ok(&wanted), "{bytes:?}");
+        for text in [plain.replace("  +", "\t+"), plain.replace(' ', "\u{a0}")] {
+            assert_eq!(read(&text).as_ref(), Ok(&wanted), "{text:?}");
         }
     }
 }

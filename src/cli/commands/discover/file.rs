@@ -1,16 +1,11 @@
 //! Parses the file of `quorate discover --file`: one server per line, optionally followed by an alias.
 
-use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    io::Read,
-};
+use std::collections::{BTreeMap, btree_map::Entry};
 
 use crate::error::CliError;
 use quorate_model::{address::Address, filters::to_alias, text::sanitize_text};
-use quorate_wire::pem;
+use quorate_wire::text_file;
 
-/// The maximum size of the file.
-const BYTES_MAX: u64 = 8 << 20;
 /// The port that is assumed if an address has none.
 const SERVER_PORT: u16 = 3306;
 /// The most characters of a line that an error quotes.
@@ -34,17 +29,7 @@ pub struct ListedServer {
 pub fn read(path: &str) -> Result<Vec<ListedServer>, CliError> {
     let name = if path == "-" { "standard input" } else { path };
     let unreadable = |error: std::io::Error| CliError::usage(format!("{name} cannot be read: {error}"));
-    let source: Box<dyn Read> = match path {
-        "-" => Box::new(std::io::stdin()),
-        path => Box::new(std::fs::File::open(path).map_err(unreadable)?),
-    };
-    let mut bytes = Vec::new();
-    source.take(BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-    if bytes.len() as u64 > BYTES_MAX {
-        return Err(CliError::usage(format!("{name} is larger than {} MiB; split it", BYTES_MAX >> 20)));
-    }
-    // Names are ASCII, so invalid bytes are harmless in a comment and refused anywhere else.
-    let text = String::from_utf8_lossy(&pem::normalize(bytes)).into_owned();
+    let text = text_file::read_or_stdin(path.as_ref()).map_err(unreadable)?;
     match parse(&text) {
         Ok(servers) if servers.is_empty() => Err(CliError::usage(format!("{name} lists no server"))),
         Ok(servers) => Ok(servers),
@@ -62,9 +47,16 @@ pub fn read(path: &str) -> Result<Vec<ListedServer>, CliError> {
 /// Returns the distinct servers in the order of the file, or one error for each invalid line.
 fn parse(text: &str) -> Result<Vec<ListedServer>, Vec<String>> {
     let (mut servers, mut errors) = (BTreeMap::new(), Vec::new());
-    for (line, text) in (1..).zip(text.replace("\r\n", "\n").split(['\n', '\r'])) {
-        let added =
-            parse_line(line, text).and_then(|parsed| parsed.map_or(Ok(()), |new| add(&mut servers, new)));
+    let rows: Vec<(usize, Vec<&str>)> =
+        (1..).zip(text.lines().map(fields)).filter(|(_, row)| !row.is_empty()).collect();
+    for (at, (line, row)) in rows.iter().enumerate() {
+        let added = match at == 0 && may_be_title(row[0], rows[1..].iter().map(|(_, row)| row[0])) {
+            true => Err(format!(
+                "{} may be a title; start it with `#`, or write HOST:PORT",
+                quoted(&row.join(" "))
+            )),
+            false => parse_row(*line, row).and_then(|new| add(&mut servers, new)),
+        };
         errors.extend(added.err().map(|why| format!("line {line}: {why}")));
     }
     let mut servers: Vec<ListedServer> = servers.into_values().collect();
@@ -85,18 +77,33 @@ fn add(servers: &mut BTreeMap<Address, ListedServer>, new: ListedServer) -> Resu
     Ok(())
 }
 
-/// Parses one line. Returns `None` if it is blank or a comment.
-fn parse_line(line: usize, text: &str) -> Result<Option<ListedServer>, String> {
-    let quoted = |text: &str| format!("`{}`", sanitize_text(text, QUOTED_MAX));
+fn quoted(text: &str) -> String {
+    format!("`{}`", sanitize_text(text, QUOTED_MAX))
+}
+
+/// Splits a line. A blank line and a comment have no fields.
+fn fields(line: &str) -> Vec<&str> {
     // Concatenated files have byte order marks in the middle, and a DOS file may end in Ctrl-Z.
-    let text = text.split('#').next().unwrap_or_default().trim_matches(['\u{feff}', '\u{1a}']);
-    let fields: Vec<&str> = text
-        .split(|c: char| c.is_whitespace() || matches!(c, ',' | ';'))
+    let line = line.split('#').next().unwrap_or_default().trim_matches(['\u{feff}', '\u{1a}']);
+    line.split(|c: char| c.is_whitespace() || matches!(c, ',' | ';'))
         .map(|field| field.trim_matches(['"', '\'']))
         .filter(|field| !field.is_empty())
-        .collect();
-    let (server, alias) = match fields[..] {
-        [] => return Ok(None),
+        .collect()
+}
+
+/// Returns whether the first word of a file is written unlike the hosts below it. Any word could be a host name.
+fn may_be_title<'a>(word: &str, hosts: impl Iterator<Item = &'a str> + Clone) -> bool {
+    let is_plain_word = |word: &str| {
+        word.chars().all(|c| c.is_alphabetic() || "-_".contains(c))
+            || word.chars().all(|c| c.is_ascii_digit() || c == '-')
+    };
+    let has_capital = |word: &str| word.contains(char::is_uppercase) && !word.contains([':', '.', '=']);
+    let stands_out = |is_odd: &dyn Fn(&str) -> bool| is_odd(word) && !hosts.clone().any(is_odd);
+    hosts.clone().next().is_some() && (stands_out(&is_plain_word) || stands_out(&has_capital))
+}
+
+fn parse_row(line: usize, fields: &[&str]) -> Result<ListedServer, String> {
+    let (server, alias) = match *fields {
         [first, ..] if HEADINGS.contains(&first.to_ascii_lowercase().as_str()) => {
             return Err(format!("{} looks like a heading; start it with `#`", quoted(first)));
         }
@@ -117,7 +124,7 @@ fn parse_line(line: usize, text: &str) -> Result<Option<ListedServer>, String> {
         Some(port) if port.parse::<u16>().is_ok() && !server.ends_with(&format!(":{}", address.port)) => {
             Err(format!("{} may be a port or an alias; write HOST:PORT", quoted(port)))
         }
-        _ => Ok(Some(ListedServer { line, address, alias: alias.map(str::to_owned) })),
+        _ => Ok(ListedServer { line, address, alias: alias.map(str::to_owned) }),
     }
 }
 
@@ -127,7 +134,7 @@ mod tests {
 
     #[test]
     fn comments_separators_and_duplicates_are_accepted() {
-        let text = "\u{feff}# fleet\r\n\r\ndb1\r\n  db2:3307\tshop # note\r\"db3\";\"crm\"\n,,\ndb1:3306,orders\n\
+        let text = "\u{feff}# fleet\n\ndb1\n  db2:3307\tshop # note\n\"db3\";\"crm\"\n,,\ndb1:3306,orders\n\
                     web=db4\n::1\ndb5:3306 42\ndb2:3307";
         let describe = |server: ListedServer| {
             format!("{} {} {}", server.line, server.address, server.alias.unwrap_or_default())
@@ -161,6 +168,22 @@ mod tests {
                 errors.len() == 1 && errors[0].starts_with("line 2: ") && errors[0].contains(why),
                 "{errors:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_title_is_not_taken_for_a_host() {
+        for title in
+            ["Inventory", "Database servers", "production,,", "Q3 fleet", "2027-01-09", "name;cluster"]
+        {
+            let errors = parse(&format!("\n{title}\ndb1\ndb2.example:3306 shop\n")).unwrap_err();
+            assert!(
+                matches!(&errors[..], [only] if only.starts_with("line 2: ") && only.contains("title")),
+                "{errors:?}"
+            );
+        }
+        for hosts in ["alpha\nbeta", "mysql", "DB1\nDB2", "alpha:3306\ndb2", "db1\ndb2.example"] {
+            assert_eq!(parse(hosts).unwrap().len(), hosts.lines().count(), "{hosts}");
         }
     }
 }

@@ -22,11 +22,7 @@ pub struct Declared {
 }
 
 /// Parses a file and checks the name and type of each key.
-pub fn parse(bytes: Vec<u8>) -> Result<Declared, String> {
-    let text = String::from_utf8(bytes).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        format!("line {} is not valid UTF-8; save the file as UTF-8", valid.split(|b| *b == b'\n').count())
-    })?;
+pub fn parse(text: &str) -> Result<Declared, String> {
     // A failed template or pipe must not reset the policy.
     if text.trim().is_empty() {
         return Err("the file is empty; to reset the whole policy, write a comment into it".to_owned());

@@ -51,7 +51,7 @@ impl Plan {
         let mut plan = Self::default();
         let old_keys = current.group.keys();
         let group = to_policy(declared.group)?;
-        group.check()?;
+        group.check_change(&current.group)?;
         let new_keys = group.keys();
         plan.add_differences(None, &old_keys, &new_keys);
         let changed = changed_keys(&old_keys, &new_keys).into_iter();
@@ -62,7 +62,12 @@ impl Plan {
         for name in names {
             let old = current.clusters.get(name).unwrap_or(&none);
             let new = declared.clusters.get(name).unwrap_or(&none);
-            let target = cluster_values(&group, new).map_err(|why| format!("cluster {name}: {why}"))?;
+            let of_cluster = |why| format!("cluster {name}: {why}");
+            let effective = with_overrides(&group, new).map_err(of_cluster)?;
+            effective
+                .check_change(&with_overrides(&group, old).unwrap_or_else(|_| group.clone()))
+                .map_err(of_cluster)?;
+            let target = overridable(effective.keys());
             plan.add_differences(Some(name), old, new);
             let start = cluster_values(&current.group, old);
             let is_old_or_new = |group: &Policy, overrides: &Keys| {
@@ -124,8 +129,11 @@ fn to_policy(keys: Keys) -> Result<Policy, String> {
 
 /// Returns the values in force for a cluster, without the group-wide keys. Fails if they are invalid.
 pub(crate) fn cluster_values(group: &Policy, overrides: &Keys) -> Result<Keys, String> {
-    let overrides = overrides.iter().map(|(key, value)| (key.clone(), value.to_string())).collect();
-    Ok(overridable(group.with_overrides(&overrides)?.keys()))
+    Ok(overridable(with_overrides(group, overrides)?.keys()))
+}
+
+fn with_overrides(group: &Policy, overrides: &Keys) -> Result<Policy, String> {
+    group.with_overrides(&overrides.iter().map(|(key, value)| (key.clone(), value.to_string())).collect())
 }
 
 fn overridable(mut keys: Keys) -> Keys {

@@ -7,7 +7,7 @@ use super::{
 };
 
 fn plan(current: &FullPolicy, file: &str) -> Result<Plan, String> {
-    Plan::new(current, parse(file.into())?)
+    Plan::new(current, parse(file)?)
 }
 
 /// Returns the policy after each step. Panics if the nodes would refuse a step.
