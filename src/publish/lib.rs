@@ -6,9 +6,11 @@ pub mod command;
 pub mod store;
 pub mod webhook;
 
-use std::{fmt, path::Path, time::Duration};
+use std::{fmt, io, path::Path, time::Duration};
 
-use quorate_wire::pem;
+use tokio::task::spawn_blocking;
+
+use quorate_wire::text_file;
 
 /// The failure of one attempt to deliver an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,19 +35,15 @@ impl fmt::Display for DeliveryError {
     }
 }
 
-/// Reads a file of secrets. It is read for each use, so that a rotated secret needs no reload.
-async fn read_secret(file: &Path) -> Result<Vec<u8>, String> {
-    let bytes =
-        tokio::fs::read(file).await.map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
-    Ok(pem::normalize(bytes))
-}
-
-fn first_line(text: &[u8]) -> &[u8] {
-    text.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii()
+/// Reads a file of secrets with `reader`. It is read for each use, so that a rotated secret needs no reload.
+async fn read(file: &Path, reader: fn(&Path) -> io::Result<String>) -> Result<String, String> {
+    let path = file.to_owned();
+    let text = async { spawn_blocking(move || reader(&path)).await? };
+    text.await.map_err(|error: io::Error| format!("{} cannot be read: {error}", file.display()))
 }
 
 async fn read_first_line(file: &Path) -> Result<String, String> {
-    Ok(String::from_utf8_lossy(first_line(&read_secret(file).await?)).into_owned())
+    read(file, text_file::read_secret).await
 }
 
 /// Reads a file whose first line is `NAME:PASSWORD`, and returns both.

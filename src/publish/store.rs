@@ -183,7 +183,7 @@ impl StoreClient {
         let root = self.store.root(primary);
         for conflicts in 0..TRIES {
             let stored = match self.store.kind {
-                Kind::Etcd => etcd::read(self, endpoint, &root).await?,
+                Kind::Etcd => etcd::read(self, endpoint, wanted).await?,
                 Kind::Consul => consul::read(self, endpoint, &root).await?,
             };
             // After a conflict, the stored addresses are as recent as this node's.

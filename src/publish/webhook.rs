@@ -7,7 +7,7 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use reqwest::{Method, StatusCode};
 use sha2::Sha256;
 
-use super::{DeliveryError, first_line, read_login, read_secret};
+use super::{DeliveryError, read, read_first_line, read_login};
 use quorate_wire::http::{HttpClient, HttpRequest, RESPONSE_BYTES_MAX, Response, Secrets, parse_headers};
 
 /// One webhook request.
@@ -59,7 +59,7 @@ impl WebhookClient {
         ];
         headers.extend(self.custom_headers(&mut secrets).await?);
         if let Some(file) = secret {
-            let signed = signature(first_line(&read_secret(&file).await?), &body);
+            let signed = signature(read_first_line(&file).await?.as_bytes(), &body);
             headers.push(("x-hub-signature-256".to_owned(), signed));
         }
         let request = HttpRequest { method: Method::POST, url, headers, body, ca, most: RESPONSE_BYTES_MAX };
@@ -74,7 +74,7 @@ impl WebhookClient {
     async fn custom_headers(&self, secrets: &mut Secrets) -> Result<Vec<(String, String)>, String> {
         let mut headers = self.headers.clone();
         if let Some(file) = &self.headers_file {
-            let parsed = parse_headers(&read_secret(file).await?);
+            let parsed = parse_headers(&read(file, quorate_wire::text_file::read).await?);
             headers.extend(parsed.map_err(|why| format!("{}: {why}", file.display()))?);
         }
         headers.iter().for_each(|(_, value)| secrets.add(value));

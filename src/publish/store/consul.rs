@@ -9,11 +9,17 @@ use super::{Endpoint, Fault, Pairs, StoreClient, StoredKeys};
 use crate::read_first_line;
 use quorate_wire::http::HttpResponse;
 
-/// Reads all keys with the prefix `root`.
+/// Reads the key `root` and those below it. The epoch comes first, so that a change in between fails the write.
 pub async fn read(client: &StoreClient, endpoint: &Endpoint, root: &str) -> Result<StoredKeys, Fault> {
-    let path = format!("kv/{}?recurse=true", percent_encode(root));
+    let root = percent_encode(root);
+    let mut stored = get(client, endpoint, &format!("kv/{root}/?recurse=true")).await?;
+    stored.extend(get(client, endpoint, &format!("kv/{root}")).await?);
+    Ok(stored)
+}
+
+async fn get(client: &StoreClient, endpoint: &Endpoint, path: &str) -> Result<StoredKeys, Fault> {
     let is_missing = |response: &HttpResponse| response.status == StatusCode::NOT_FOUND;
-    let Some(body) = call(client, endpoint, Method::GET, &path, vec![], is_missing).await? else {
+    let Some(body) = call(client, endpoint, Method::GET, path, vec![], is_missing).await? else {
         return Ok(StoredKeys::new());
     };
     let all: Vec<Value> = serde_json::from_slice(&body)

@@ -24,21 +24,16 @@ fn decode(value: &Value) -> Option<String> {
     String::from_utf8(BASE64_STANDARD.decode(value.as_str()?).ok()?).ok()
 }
 
-/// Reads all keys with the prefix `root`.
-pub async fn read(client: &StoreClient, endpoint: &Endpoint, root: &str) -> Result<StoredKeys, Fault> {
-    // The range ends at the first key without this prefix. UTF-8 has no byte 255, so the increment cannot
-    // overflow.
-    let mut end = root.as_bytes().to_vec();
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    let range = json!({"key": encode(root), "range_end": BASE64_STANDARD.encode(end)});
-    let response = call(client, endpoint, "kv/range", range).await?;
+/// Reads the given keys at one revision.
+pub async fn read(client: &StoreClient, endpoint: &Endpoint, keys: &Pairs) -> Result<StoredKeys, Fault> {
+    let gets: Vec<Value> = keys.keys().map(|key| json!({"request_range": {"key": encode(key)}})).collect();
+    let response = call(client, endpoint, "kv/txn", json!({"success": gets})).await?;
     let parse_entry = |entry: &Value| {
         let revision = entry["mod_revision"].as_str()?.parse().ok()?;
         Some((decode(&entry["key"])?, (decode(&entry["value"]).unwrap_or_default(), revision)))
     };
-    Ok(response["kvs"].as_array().into_iter().flatten().filter_map(parse_entry).collect())
+    let ranges = response["responses"].as_array().into_iter().flatten();
+    Ok(ranges.filter_map(|range| parse_entry(&range["response_range"]["kvs"][0])).collect())
 }
 
 /// Writes all pairs atomically if the key `guard` still has `revision` (0: it does not exist). Returns

@@ -204,7 +204,7 @@ async fn a_transaction_that_consul_denies_is_a_permission_error() {
         format!("stores.kv = {{ consul = ['{}'], prefix = '/db', endpoint_timeout_ms = 60000 }}", mock.url);
     let why = publish(&load(&definition, &[]).unwrap().0).await.unwrap_err();
     assert!(why.starts_with("permission denied for `db/orders`"), "{why}");
-    assert!(mock.requests()[0].starts_with("GET /v1/kv/db/orders?"));
+    assert!(mock.requests()[0].starts_with("GET /v1/kv/db/orders/?"));
 }
 
 #[tokio::test]
