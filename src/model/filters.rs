@@ -1,25 +1,26 @@
 //! Filters by which the policy selects servers and clusters. They have the syntax of orchestrator's filters.
 
+mod pattern;
+
 use std::{net::IpAddr, sync::Arc};
 
-use regex::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
-use super::address::Address;
+use self::pattern::Pattern;
+pub use self::pattern::compile_new;
+use super::{address::Address, text::sanitize_text};
 
 /// The server tag that holds the result of policy `server_alias_query`.
 pub const ALIAS_TAG: &str = "quorate:alias";
 
 /// The maximum number of filters in one policy key.
 const FILTERS_MAX: usize = 1_000;
-/// The longest filter, in bytes.
-const FILTER_MAX: usize = 1_000;
-/// The largest compiled regular expression, in bytes.
-const COMPILED_MAX: usize = 1 << 20;
+/// The most characters of a filter that an error quotes.
+const QUOTED_MAX: usize = 100;
 /// The longest alias of a cluster.
 const ALIAS_MAX: usize = 64;
 
-/// One filter. It is compiled when the policy is read, so a failover never waits for that.
+/// One filter. Reading, copying and comparing it compile nothing.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Filter {
@@ -32,10 +33,8 @@ enum Matcher {
     Everything,
     Ip(IpAddr),
     Alias(String),
-    AliasPattern(Arc<Regex>),
-    Pattern(Arc<HostPattern>),
-    /// Matches nothing. Reading a log entry must not fail, so [`check`] rejects it later.
-    Invalid,
+    AliasPattern(Arc<Pattern>),
+    Pattern(Arc<Pattern>),
 }
 
 /// How the capitals in a policy entry are compared with a host name, which is always in lower case.
@@ -46,31 +45,8 @@ pub enum Capitals {
     Significant,
 }
 
-/// A regular expression for host names.
-struct HostPattern {
-    as_written: Regex,
-    any_case: Option<Regex>,
-}
-
-impl HostPattern {
-    fn variants(&self, capitals: Capitals) -> impl Iterator<Item = &Regex> {
-        [&self.as_written]
-            .into_iter()
-            .chain(self.any_case.iter().filter(move |_| capitals == Capitals::Ignored))
-    }
-
-    fn is_match(&self, name: &str, capitals: Capitals) -> bool {
-        self.variants(capitals).any(|pattern| pattern.is_match(name))
-    }
-}
-
 impl From<String> for Filter {
     fn from(text: String) -> Self {
-        let compile = |pattern: &str, ignores_case: bool| {
-            let compiled =
-                RegexBuilder::new(pattern).case_insensitive(ignores_case).size_limit(COMPILED_MAX).build();
-            compiled.ok().filter(|_| !pattern.is_empty() && pattern.len() <= FILTER_MAX)
-        };
         let matcher = if text == "*" {
             Matcher::Everything
         } else if let Ok(ip) = text.parse() {
@@ -78,11 +54,9 @@ impl From<String> for Filter {
         } else if let Some(alias) = text.strip_prefix("alias=") {
             Matcher::Alias(alias.to_owned())
         } else if let Some(pattern) = text.strip_prefix("alias~=") {
-            compile(pattern, false).map(Arc::new).map_or(Matcher::Invalid, Matcher::AliasPattern)
+            Matcher::AliasPattern(Pattern::shared(pattern))
         } else {
-            compile(&text, false).map_or(Matcher::Invalid, |as_written| {
-                Matcher::Pattern(Arc::new(HostPattern { as_written, any_case: compile(&text, true) }))
-            })
+            Matcher::Pattern(Pattern::shared(&text))
         };
         Self { text, matcher }
     }
@@ -128,7 +102,7 @@ impl Filter {
             Matcher::Pattern(pattern) => {
                 pattern.is_match(&address.host, capitals) || pattern.is_match(&address.to_string(), capitals)
             }
-            Matcher::Alias(_) | Matcher::AliasPattern(_) | Matcher::Invalid => false,
+            Matcher::Alias(_) | Matcher::AliasPattern(_) => false,
         }
     }
 
@@ -150,29 +124,42 @@ impl Filter {
             Matcher::Everything => true,
             Matcher::Ip(_) => primary.is_some_and(|primary| self.matches_server(primary)),
             Matcher::Alias(wanted) => *wanted == alias(),
-            Matcher::AliasPattern(pattern) => pattern.is_match(&alias()),
+            Matcher::AliasPattern(pattern) => pattern.is_match(&alias(), Capitals::Significant),
             Matcher::Pattern(pattern) => {
                 self.text == alias() || self.text == name() || pattern.is_match(&name(), capitals)
             }
-            Matcher::Invalid => false,
         }
     }
 
     /// Returns the text that the first group of a regular expression captures in a host name, unless it is empty.
     pub fn capture<'a>(&self, host: &'a str, capitals: Capitals) -> Option<&'a str> {
         let Matcher::Pattern(pattern) = &self.matcher else { return None };
-        let captures = pattern.variants(capitals).find_map(|pattern| pattern.captures(host))?;
-        Some(captures.get(1)?.as_str()).filter(|text| !text.is_empty())
+        pattern.capture(host, capitals).filter(|text| !text.is_empty())
     }
 
-    /// Validates a filter for [`Self::capture`]. The error completes a sentence about the key that holds it.
-    pub fn check_capture(&self) -> Result<(), String> {
+    /// Validates a filter that is new to the policy, which compiles it. The error completes a sentence about the key that
+    /// holds it. With `must_capture`, it is one for [`Self::capture`].
+    pub fn check_new(&self, must_capture: bool) -> Result<(), String> {
+        let has = |why: &str| format!("has `{}`, which {why}", sanitize_text(&self.text, QUOTED_MAX));
+        let groups = match &self.matcher {
+            Matcher::Pattern(pattern) | Matcher::AliasPattern(pattern) if pattern.text().is_empty() => {
+                return Err(has("is not a valid regular expression"));
+            }
+            Matcher::Pattern(pattern) => compile_new(pattern.text()).map_err(has)?.captures_len() - 1,
+            Matcher::AliasPattern(pattern) => compile_new(pattern.text()).map(|_| 0).map_err(has)?,
+            Matcher::Everything | Matcher::Ip(_) | Matcher::Alias(_) => 0,
+        };
+        match must_capture && groups == 0 {
+            true => Err(has("is not a regular expression with a group in parentheses")),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns whether release 0.5.0, which compiles for all of Unicode, accepts a valid filter too.
+    pub fn suits_release_0_5(&self) -> bool {
         match &self.matcher {
-            Matcher::Pattern(pattern) if pattern.as_written.captures_len() > 1 => Ok(()),
-            _ => Err(format!(
-                "has `{}`, which is not a regular expression with a group in parentheses",
-                self.text
-            )),
+            Matcher::Pattern(pattern) | Matcher::AliasPattern(pattern) => pattern.fits_with_unicode(),
+            Matcher::Everything | Matcher::Ip(_) | Matcher::Alias(_) => true,
         }
     }
 
@@ -192,15 +179,9 @@ pub fn is_everything(filters: &[Filter]) -> bool {
     matches!(filters, [only] if only.text == "*")
 }
 
-/// Validates filters for clusters. The error completes a sentence about the key that holds them.
+/// Validates filters for clusters, as far as that needs no compiling. The error completes a sentence about the key that holds them.
 pub fn check<'a>(filters: impl ExactSizeIterator<Item = &'a Filter>) -> Result<(), String> {
-    if filters.len() > FILTERS_MAX {
-        return Err(format!("has more than {FILTERS_MAX} filters"));
-    }
-    let mut invalid = filters.filter(|filter| matches!(filter.matcher, Matcher::Invalid));
-    invalid.next().map_or(Ok(()), |filter| {
-        Err(format!("has `{}`, which is not a valid regular expression", filter.text))
-    })
+    if filters.len() > FILTERS_MAX { Err(format!("has more than {FILTERS_MAX} filters")) } else { Ok(()) }
 }
 
 /// Validates filters for servers, which cannot name an alias.
@@ -269,8 +250,13 @@ mod tests {
 
     #[test]
     fn invalid_filters_are_rejected() {
-        for text in ["db(", "", "alias~=[", "alias=orders"] {
-            assert!(check_for_servers(&[text.into()]).is_err(), "{text}");
+        for text in ["db(", "", "alias~=[", "(a{99}){99}", r"\p{L}", &"a".repeat(1_001)] {
+            assert!(Filter::from(text).check_new(false).is_err(), "{text}");
         }
+        assert!(check_for_servers(&["alias=orders".into()]).is_err());
+        for text in [r"^db-\w{1,63}\.example$", &"ab|".repeat(333), &r"\w".repeat(500)] {
+            assert_eq!(Filter::from(text).check_new(false), Ok(()), "{text}");
+        }
+        assert!(!Filter::from(r"\w{1,63}").suits_release_0_5());
     }
 }

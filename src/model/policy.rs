@@ -218,10 +218,10 @@ keys::declare! {
         regions: BTreeMap<String, String> = BTreeMap::new(), names, Group;
         /// A regular expression whose first group captures the datacenter in a server's host name:
         /// `-(dc[0-9]+)[.]`. It takes precedence over `datacenter_query`, and `datacenters` over both.
-        datacenter_pattern: Option<Filter> = None, pattern, Group;
+        datacenter_pattern: Option<Filter> = None, any, Group;
         /// A regular expression whose first group captures the region of a datacenter in the host names of its
         /// servers. `regions` and `datacenter_query` take precedence.
-        region_pattern: Option<Filter> = None, pattern, Group;
+        region_pattern: Option<Filter> = None, any, Group;
         /// A `SELECT` that returns a server's datacenter and, in a second column, its region. `datacenters` and
         /// `regions` take precedence.
         datacenter_query: Option<String> = None, select, Group;
@@ -253,6 +253,11 @@ keys::declare! {
 }
 
 impl Policy {
+    /// Validates a policy that is to replace `before`, and returns its new filters. The error names the key.
+    pub fn check_change<'a>(&'a self, before: &Self) -> Result<Vec<&'a Filter>, String> {
+        self.check().and_then(|()| new_filters(self, before))
+    }
+
     /// Returns how long a switchover waits for the old primary to become read-only. If writers may be killed
     /// afterwards, half of the write pause is kept for that and for the candidate to catch up.
     pub fn read_only_wait_ms(&self, may_kill_writers: bool) -> u64 {

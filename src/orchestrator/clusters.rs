@@ -113,7 +113,7 @@ fn is_lost(cluster: &pb::Cluster, member: &pb::Member) -> bool {
 /// Lists the servers whose `HOST:PORT` matches a regular expression.
 async fn find(group: &dyn Group, pattern: &str) -> ApiResult {
     let pattern = lookup::pattern(pattern)?;
-    members(group, "", |_, member| pattern.is_match(&member.address)).await
+    members(group, "", |_, member| pattern.is_match(member.address.as_bytes())).await
 }
 
 /// Lists the binlogs of a server that hold its errant transactions.

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use regex::Regex;
+use quorate_model::filters;
+use regex::bytes::Regex;
 
 use super::{
     group::{ApiError, Group, rpc},
@@ -118,7 +119,8 @@ pub fn member(cluster: &pb::Cluster, name: &str) -> Option<usize> {
 
 /// Compiles the parameter `pattern`. An empty pattern matches every server.
 pub fn pattern(text: &str) -> Result<Regex, ApiError> {
-    Regex::new(text).map_err(|_| ApiError::invalid(format!("invalid regular expression `{text}`")))
+    filters::compile_new(text)
+        .map_err(|why| ApiError::invalid(format!("invalid regular expression: it {why}")))
 }
 
 /// Returns a cluster's orchestrator name: the address of its primary, or of its first member if it has no

@@ -190,7 +190,7 @@ fn replicas(server: &Server, pattern: &str) -> Result<Vec<String>, ApiError> {
     Ok(server
         .replicas()
         .map(|replica| replica.address.clone())
-        .filter(|address| pattern.is_match(address))
+        .filter(|address| pattern.is_match(address.as_bytes()))
         .collect())
 }
 

@@ -3,6 +3,10 @@
 use serde_json::{Map, Value};
 
 use super::Policy;
+use crate::text::sanitize_text;
+
+/// The most characters of a value that the description of a change shows. The audit log keeps thousands of them.
+const SHOWN_MAX: usize = 500;
 
 /// The scope of a key: the whole group, or also a single cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +84,7 @@ macro_rules! declare {
                 }
             }
 
-            /// Validates each value, and the values against each other. The error names the key.
+            /// Validates each value, and the values against each other, but compiles no filter. The error names the key.
             pub fn check(&self) -> Result<(), String> {
                 $($($limits(stringify!($name), &self.$name)?;)+)+
                 limits::between_keys(self)
@@ -118,6 +122,7 @@ impl Policy {
     pub fn changes(&self, to: &Self) -> Vec<String> {
         let (before, after) = (self.keys(), to.keys());
         let changed = after.iter().filter(|(key, value)| before[*key] != **value);
-        changed.map(|(key, value)| format!("{key} {} -> {value}", before[key])).collect()
+        let shown = |value: &Value| sanitize_text(&value.to_string(), SHOWN_MAX);
+        changed.map(|(key, value)| format!("{key} {} -> {}", shown(&before[key]), shown(value))).collect()
     }
 }

@@ -1,6 +1,6 @@
 //! The limits that a policy key can declare. Each takes the key's name and value, and names the key in its error.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Policy;
 use crate::{
@@ -34,6 +34,35 @@ pub fn between_keys(policy: &Policy) -> Checked {
     }
     millis(policy.retry_backoff_ms)("retry_backoff_max_ms", &policy.retry_backoff_max_ms)?;
     millis(policy.drain_deadline_ms)("drain_max_ms", &policy.drain_max_ms)
+}
+
+/// Validates the filters that `before` does not have in the same key, and returns them. Unlike the other limits, this compiles
+/// them, so it is for requests and not for `apply`.
+pub fn new_filters<'a>(policy: &'a Policy, before: &Policy) -> Result<Vec<&'a Filter>, String> {
+    let mut new = Vec::new();
+    for ((key, filters, must_capture), (_, known, _)) in
+        filters_of(policy).into_iter().zip(filters_of(before))
+    {
+        let known: BTreeSet<&str> = known.into_iter().map(Filter::text).collect();
+        for filter in filters.into_iter().filter(|filter| !known.contains(filter.text())) {
+            of_key(key, filter.check_new(must_capture))?;
+            new.push(filter);
+        }
+    }
+    Ok(new)
+}
+
+/// Returns each key that has filters, and whether they must capture.
+fn filters_of(policy: &Policy) -> [(&'static str, Vec<&Filter>, bool); 7] {
+    [
+        ("failover_clusters", Vec::from_iter(&policy.failover_clusters), false),
+        ("source_repair_clusters", Vec::from_iter(&policy.source_repair_clusters), false),
+        ("never_promote", Vec::from_iter(&policy.never_promote), false),
+        ("never_recover", Vec::from_iter(&policy.never_recover), false),
+        ("cluster_aliases", policy.cluster_aliases.iter().map(|(filter, _)| filter).collect(), false),
+        ("datacenter_pattern", Vec::from_iter(&policy.datacenter_pattern), true),
+        ("region_pattern", Vec::from_iter(&policy.region_pattern), true),
+    ]
 }
 
 fn of_key(key: &str, checked: Result<(), impl std::fmt::Display>) -> Checked {
@@ -83,11 +112,6 @@ pub fn cluster_filters(key: &str, list: &[Filter]) -> Checked {
 
 pub fn alias_filters(key: &str, list: &[(Filter, String)]) -> Checked {
     of_key(key, filters::check(list.iter().map(|(filter, _)| filter)))
-}
-
-/// Accepts a regular expression with a capturing group.
-pub fn pattern(key: &str, pattern: &Option<Filter>) -> Checked {
-    of_key(key, pattern.as_ref().map_or(Ok(()), Filter::check_capture))
 }
 
 pub fn names(key: &str, names: &BTreeMap<String, String>) -> Checked {
