@@ -5,6 +5,9 @@ include!(concat!(env!("OUT_DIR"), "/quorate.rs"));
 include!(concat!(env!("OUT_DIR"), "/rpcs.rs"));
 pub use quorate::*;
 
+/// The maximum size of a request.
+pub const REQUEST_BYTES_MAX: usize = 1 << 20;
+
 /// The effect of a method of `quorate.v1`, as its option `idempotency_level` states it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {

@@ -101,11 +101,31 @@ async fn serve(file: &Path, observe_only: bool, log_format: LogFormat, color: Co
 }
 
 async fn proxy(args: ProxyArgs, connect: &Connect, color: Color) -> Result<(), CliError> {
-    let ProxyArgs { listen, config, user, password_file, hold, held_max, threads, http, log_format } = args;
+    let ProxyArgs {
+        listen,
+        config,
+        user,
+        password_file,
+        server_ca,
+        hold,
+        held_max,
+        threads,
+        http,
+        log_format,
+    } = args;
     let journal = journal()?;
     start_log(journal.clone(), log_format, color);
-    let options =
-        proxy::Options { listen, config, hold: hold.0, held_max, threads, http, user, password_file };
+    let options = proxy::Options {
+        listen,
+        config,
+        hold: hold.0,
+        held_max,
+        threads,
+        http,
+        user,
+        password_file,
+        server_ca,
+    };
     let nodes = || {
         let text = |error: CliError| anyhow::anyhow!(error.text);
         let (ways, login) = (cli::channels(connect).map_err(text)?, cli::login(connect).map_err(text)?);

@@ -27,7 +27,8 @@ discover: []
 
 servers:
   user: quorate
-  # Whether the nodes require TLS from the database servers.
+  # Whether the nodes and the proxy require TLS from the database servers, and verify them with servers-ca.pem.
+  # Otherwise they use TLS where it is offered, and each new replica needs `quorate discover`.
   tls: true
   # Whether a server's certificate must match its host name. MySQL's generated certificates do not.
   checkNames: true
@@ -78,7 +79,8 @@ proxy:
   #   - ipBlock: {cidr: 10.20.0.0/16}
   clients:
     - podSelector: {}
-  # The secret with ca.pem, cert.pem, key.pem and proxy.password. Default: RELEASE-proxy.
+  # The secret with ca.pem, cert.pem, key.pem, proxy.password and, if servers.tls is true, servers-ca.pem.
+  # Default: RELEASE-proxy.
   secret: ""
   # The account through which the proxy verifies commits. Leave it empty only if no listener verifies.
   user: quorate_proxy

@@ -13,10 +13,15 @@ use tonic::{
 
 use super::{
     args::Connect,
-    error::{CliError, EXIT_NO_LEADER, EXIT_UNREACHABLE, error_info, is_transport, transport_text},
+    error::{
+        CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE, error_info, is_transport, transport_text,
+    },
     retry::{self, ApiRequest, RetrySafety, is_outcome_unknown, is_timeout},
 };
-use quorate_proto::v1::{self as pb, operations_client::OperationsClient};
+use quorate_proto::{
+    REQUEST_BYTES_MAX,
+    v1::{self as pb, operations_client::OperationsClient},
+};
 use quorate_wire::{
     certificates,
     dial::{self, ConnectTimeouts},
@@ -116,6 +121,12 @@ impl Session {
         F: Future<Output = Result<Response<O>, Status>>,
     {
         self.check_flags(I::FATE)?;
+        if input.size() > REQUEST_BYTES_MAX {
+            let (size, most) = (input.size().div_ceil(1 << 10), REQUEST_BYTES_MAX >> 10);
+            let text =
+                format!("the request has {size} KiB, and nodes accept at most {most} KiB; nothing was sent");
+            return Err(CliError::new(EXIT_FAILED, "INVALID_ARGUMENT", text));
+        }
         let time_limit = self.timeout;
         let (mut unreachable, mut timed_out) = (Vec::new(), Vec::new());
         let mut leaderless: Option<CliError> = None;
@@ -278,7 +289,9 @@ fn create_channel(text: &str, tls: Option<&ClientTlsConfig>, share: Duration) ->
 
 fn tls_config(connect: &Connect) -> Result<Option<ClientTlsConfig>, CliError> {
     let read = |path: &std::path::Path| {
-        pem::read(path).map_err(|e| CliError::usage(format!("{} cannot be read: {e}", path.display())))
+        pem::read(path)
+            .map(String::into_bytes)
+            .map_err(|e| CliError::usage(format!("{} cannot be read: {e}", path.display())))
     };
     let Some(ca) = &connect.tls_ca else {
         return match connect.tls_cert.is_some() || connect.tls_name.is_some() {
@@ -300,11 +313,8 @@ fn tls_config(connect: &Connect) -> Result<Option<ClientTlsConfig>, CliError> {
 /// addresses.
 pub fn login(connect: &Connect) -> Result<Option<MetadataValue<Ascii>>, CliError> {
     let Some(file) = &connect.login_file else { return Ok(None) };
-    let read =
-        pem::read(file).map_err(|e| CliError::usage(format!("{} cannot be read: {e}", file.display())))?;
-    let read =
-        String::from_utf8(read).map_err(|_| CliError::usage(format!("{} is not UTF-8", file.display())))?;
-    let line = read.lines().next().unwrap_or_default().trim();
+    let line = quorate_wire::text_file::read_secret(file)
+        .map_err(|e| CliError::usage(format!("{} cannot be read: {e}", file.display())))?;
     if !line.contains(':') {
         return Err(CliError::usage(format!("{}: its first line must be NAME:PASSWORD", file.display())));
     }

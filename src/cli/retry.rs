@@ -19,6 +19,9 @@ pub enum RetrySafety {
 /// A request message of the API.
 pub trait ApiRequest: Clone {
     const FATE: RetrySafety;
+
+    /// Returns its encoded length.
+    fn size(&self) -> usize;
 }
 
 impl<R: Rpc> ApiRequest for R {
@@ -27,6 +30,10 @@ impl<R: Rpc> ApiRequest for R {
         Effect::IdempotentWrite => RetrySafety::IdempotentWrite,
         Effect::Write => RetrySafety::NonIdempotentWrite,
     };
+
+    fn size(&self) -> usize {
+        self.encoded_len()
+    }
 }
 
 /// Returns whether the request timed out, in the client or on the node.

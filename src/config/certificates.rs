@@ -8,7 +8,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
 use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
 use super::{Config, ConfigError, ConfigSource, PemFiles, credentials::key_prefix};
-use quorate_wire::certificates;
+use quorate_wire::{certificates, pem};
 
 impl Config {
     /// Returns warnings about certificates that do not prevent the node from starting.
@@ -44,7 +44,7 @@ pub fn check(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigErr
             }
         }
         if let Some(file) = &servers.tls_key {
-            source.read(&format!("{prefix}servers.tls_key"), file)?;
+            source.read(&format!("{prefix}servers.tls_key"), file, pem::read)?;
         }
     }
     Ok(())
@@ -150,9 +150,9 @@ fn read(
     key: &str,
     file: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-    let pem = source.read(key, file)?;
+    let text = source.read(key, file, pem::read)?;
     let shown = file.display();
-    match certificates::chain(&pem) {
+    match certificates::chain(text.as_bytes()) {
         Ok(list) if list.is_empty() => {
             Err(source.invalid(key, format!("names {shown}, which contains no PEM certificate")))
         }
@@ -162,9 +162,8 @@ fn read(
 }
 
 fn check_key(source: &ConfigSource<'_>, key: &str, file: &Path) -> Result<(), ConfigError> {
-    let pem = source.read(key, file)?;
-    let text = String::from_utf8_lossy(&pem);
-    match PrivateKeyDer::from_pem_slice(&pem) {
+    let text = source.read(key, file, pem::read)?;
+    match PrivateKeyDer::from_pem_slice(text.as_bytes()) {
         _ if text.contains("ENCRYPTED") => {
             let what = "which is encrypted, but the node cannot prompt for a passphrase; decrypt it with \
                  `openssl pkey -in FILE -out PLAIN`";

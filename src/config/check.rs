@@ -319,25 +319,27 @@ fn check_accounts(config: &Config, source: &ConfigSource<'_>) -> Checked {
 
 fn check_servers(servers: &Servers, prefix: &str, source: &ConfigSource<'_>) -> Checked {
     let invalid = |key: &str, what: &str| source.invalid(&format!("{prefix}servers.{key}"), what);
-    match (servers.tls, &servers.tls_ca) {
-        (ServerTls::Required, None) => {
-            return Err(invalid("tls_ca", "is missing; `servers.tls = \"required\"` needs it"));
-        }
-        (ServerTls::Off, Some(_)) => {
-            return Err(invalid("tls_ca", "is given, but `servers.tls` is off; set it to \"required\""));
-        }
-        _ => {}
+    let needs_ca = [
+        (servers.tls == Some(ServerTls::Required), "tls = \"required\""),
+        (servers.tls_check_names, "tls_check_names"),
+        (servers.tls_cert.is_some(), "tls_cert"),
+    ];
+    let unused = [
+        ("tls_ca", servers.tls_ca.is_some(), "given"),
+        ("tls_check_names", servers.tls_check_names, "true"),
+        ("tls_cert", servers.tls_cert.is_some(), "given"),
+    ];
+    if let Some((key, _, state)) =
+        unused.into_iter().find(|(_, is_set, _)| *is_set && servers.tls == Some(ServerTls::Off))
+    {
+        return Err(invalid(key, &format!("is {state}, but `servers.tls` is off; set it to \"required\"")));
     }
-    if servers.tls_check_names && servers.tls == ServerTls::Off {
-        let what = "is true, but `servers.tls` is off; set it to \"required\"";
-        return Err(invalid("tls_check_names", what));
+    if let Some((_, key)) = needs_ca.into_iter().find(|(is_set, _)| *is_set && servers.tls_ca.is_none()) {
+        return Err(invalid("tls_ca", &format!("is missing; `servers.{key}` needs it")));
     }
     match (&servers.tls_cert, &servers.tls_key) {
         (Some(_), None) => Err(invalid("tls_key", "is missing; `servers.tls_cert` needs it")),
         (None, Some(_)) => Err(invalid("tls_cert", "is missing; `servers.tls_key` needs it")),
-        (Some(_), Some(_)) if servers.tls == ServerTls::Off => {
-            Err(invalid("tls_cert", "is given, but `servers.tls` is off; set it to \"required\""))
-        }
         _ => Ok(()),
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use super::{Config, ConfigError, ConfigSource, ListedServer, Replication, ServerTls, Servers, secret};
+use super::{Config, ConfigError, ConfigSource, ListedServer, Replication, Servers, secret};
 use quorate_model::access::DEFAULT_SET;
 
 /// The accounts of some clusters. A cluster gets them with `quorate discover --credentials NAME`.
@@ -49,15 +49,15 @@ impl Config {
         std::iter::once((DEFAULT_SET, &mut self.servers, &mut self.replication)).chain(named)
     }
 
-    /// Returns a warning for each set that uses no TLS although `[servers]` requires it.
+    /// Returns a warning for each set that verifies no server although `[servers]` does.
     pub(super) fn plaintext_sets(&self) -> impl Iterator<Item = String> {
         let plain = self
             .credentials
             .iter()
-            .filter(|(_, set)| set.servers.tls == ServerTls::Off && self.servers.tls == ServerTls::Required);
+            .filter(|(_, set)| set.servers.tls_ca.is_none() && self.servers.tls_ca.is_some());
         plain.map(|(name, _)| {
             format!(
-                "`[credentials.{name}.servers]` connects without TLS, because a set inherits nothing from `[servers]`: \
+                "`[credentials.{name}.servers]` does not verify its servers, because a set inherits nothing from `[servers]`: \
                  add `tls = \"required\"` and `tls_ca` to it"
             )
         })

@@ -9,7 +9,7 @@ use std::{
 use toml::de::{DeTable, DeValue};
 
 use super::ConfigError;
-use quorate_wire::pem;
+use quorate_wire::text_file;
 
 /// The directory of drop-in files, beside the main file.
 const DROP_IN_DIRECTORY: &str = "conf.d";
@@ -51,9 +51,7 @@ pub(crate) fn read_files(main: &Path) -> Result<Vec<Layer>, ConfigError> {
 }
 
 fn read_file(file: &Path) -> Result<Layer, ConfigError> {
-    let read_error = |source| ConfigError::Read { file: file.to_owned(), source };
-    let text = String::from_utf8(pem::read(file).map_err(read_error)?)
-        .map_err(|error| read_error(io::Error::new(io::ErrorKind::InvalidData, error.utf8_error())))?;
+    let text = text_file::read(file).map_err(|source| ConfigError::Read { file: file.to_owned(), source })?;
     Ok(Layer { origin: Origin::File(file.to_owned()), text })
 }
 

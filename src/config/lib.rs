@@ -338,9 +338,11 @@ pub struct Servers {
     /// The password, once loaded.
     #[serde(skip)]
     pub password: Secret,
-    /// Whether connections to servers are encrypted. Default off.
+    /// `required` verifies every server. `off` connects without TLS, also to any replica that reports an address. Default
+    /// `required` if there is a `tls_ca`; otherwise TLS wherever it is offered, and logins only to servers that an
+    /// operator has named.
     #[serde(default)]
-    pub tls: ServerTls,
+    pub tls: Option<ServerTls>,
     /// The CA that must have issued the servers' certificates; needed with `required`.
     #[serde(default)]
     pub tls_ca: Option<PathBuf>,
@@ -358,11 +360,10 @@ pub struct Servers {
 }
 
 /// Whether connections to servers are encrypted.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServerTls {
     /// No TLS.
-    #[default]
     Off,
     /// TLS is required, and the server's certificate is verified against `tls_ca`.
     Required,
@@ -391,8 +392,8 @@ pub struct Replication {
     /// overrides this per cluster. Default preferred.
     #[serde(default)]
     pub tls: ReplicationTls,
-    /// The CA with which a replica verifies its source, as a path on the database servers. Default the
-    /// channel's existing setting.
+    /// The CA with which a replica verifies its source, as a path on the database servers; also for CLONE. Default the
+    /// channel's existing setting, or else the server's `ssl_ca` if the node has seen that it fits.
     #[serde(default)]
     pub tls_ca: Option<String>,
     /// The client certificate that a replica presents to its source, as a path on the database servers.
@@ -435,7 +436,7 @@ impl Config {
         config.load_accounts(&source).into_iter().next().map_or(Ok(()), Err)?;
         config.check_users(&source)?;
         for (key, path) in sinks::files(&mut config.webhooks, &mut config.stores) {
-            source.read(&key, path)?;
+            source.read(&key, path, quorate_wire::text_file::read)?;
         }
         sinks::check_files(&config, &source)?;
         config.file = Some(file.to_owned());

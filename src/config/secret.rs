@@ -6,6 +6,7 @@ use std::{
 };
 
 use super::{ConfigError, ConfigSource};
+use quorate_wire::text_file;
 
 /// A password. Only [`Secret::reveal`] returns its text. Formatting and serialization produce `***`.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -47,10 +48,8 @@ pub(super) fn first_line(
     path: &Path,
     what: &str,
 ) -> Result<String, ConfigError> {
-    let text = String::from_utf8(source.read(key, path)?)
-        .map_err(|_| source.invalid(key, "names a file that is not valid UTF-8"))?;
-    let first = text.lines().map(str::trim).find(|line| !line.is_empty());
-    first.map(str::to_owned).ok_or_else(|| source.invalid(key, format!("names an empty {what}")))
+    let line = source.read(key, path, text_file::read_secret)?;
+    if line.is_empty() { Err(source.invalid(key, format!("names an empty {what}"))) } else { Ok(line) }
 }
 
 /// Reads a password from the file or the environment variable configured in `section`. Exactly one of them
@@ -109,7 +108,7 @@ mod tests {
             &wide,
         ] {
             match bytes {
-                b"\n\xef" => assert!(load_from_file(bytes).expect_err("no text").contains("UTF-8")),
+                b"\n\xef" => assert!(load_from_file(bytes).expect_err("no text").contains("cannot be read")),
                 _ => assert_eq!(load_from_file(bytes).as_deref(), Ok("s3cret"), "{bytes:?}"),
             }
         }

@@ -7,7 +7,10 @@ use reqwest::Url;
 use serde::Deserialize;
 
 use super::{Config, ConfigError, ConfigSource};
-use quorate_wire::http::{ClientCertificate, check_tls, header_map, hide_urls, parse_headers};
+use quorate_wire::{
+    http::{ClientCertificate, check_tls, header_map, hide_urls, parse_headers},
+    text_file,
+};
 
 /// The allowed values of `endpoint_timeout_ms`.
 const ENDPOINT_TIMEOUT_MS: RangeInclusive<u64> = 100..=600_000;
@@ -135,8 +138,7 @@ pub fn check(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigErr
 pub(crate) fn check_files(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigError> {
     let check_login = |key: String, file: &Option<PathBuf>| {
         let Some(file) = file else { return Ok(()) };
-        let text = source.read(&key, file)?;
-        match text.iter().take_while(|byte| **byte != b'\n').any(|byte| *byte == b':') {
+        match source.read(&key, file, text_file::read_secret)?.contains(':') {
             true => Ok(()),
             false => Err(source.invalid(&key, "names a file whose first line is not NAME:PASSWORD")),
         }
@@ -146,8 +148,8 @@ pub(crate) fn check_files(config: &Config, source: &ConfigSource<'_>) -> Result<
         check_login(format!("webhooks.{name}.login_file"), &hook.login_file)?;
         if let Some(file) = &hook.headers_file {
             let key = format!("webhooks.{name}.headers_file");
-            let headers =
-                parse_headers(&source.read(&key, file)?).map_err(|why| unusable(key.clone(), why))?;
+            let headers = parse_headers(&source.read(&key, file, text_file::read)?)
+                .map_err(|why| unusable(key.clone(), why))?;
             check_headers(hook, &headers).map_err(|what| source.invalid(&key, what))?;
         }
         if let Some(ca) = &hook.ca {

@@ -3,6 +3,7 @@
 //! could contain a password that was written there by mistake.
 
 use std::{
+    io,
     ops::Range,
     path::{Path, PathBuf},
 };
@@ -18,7 +19,6 @@ use super::{
     layers::{self, Layer},
 };
 use quorate_model::{policy::Policy, suggest::similar_names};
-use quorate_wire::pem;
 
 /// The sections, with their keys; `""` is the part above the first section.
 const KEYS: [(&str, &[&str]); 12] = [
@@ -129,9 +129,14 @@ impl ConfigSource<'_> {
         ConfigError::Value { file, line, key: key.to_owned(), what: what.into() }
     }
 
-    /// Reads and normalizes the file that `key` refers to.
-    pub fn read(&self, key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
-        pem::read(path).map_err(|source| {
+    /// Reads the file that `key` refers to with `reader`.
+    pub fn read(
+        &self,
+        key: &str,
+        path: &Path,
+        reader: fn(&Path) -> io::Result<String>,
+    ) -> Result<String, ConfigError> {
+        reader(path).map_err(|source| {
             let (file, line) = self.position_of(key);
             ConfigError::File { file, line, key: key.to_owned(), path: path.to_owned(), source }
         })

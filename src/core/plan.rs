@@ -44,6 +44,7 @@ pub mod sessions;
 pub mod starved;
 pub(crate) mod succession;
 pub mod switchover;
+pub mod unrecorded;
 pub mod unused_policy;
 pub mod watermarks;
 pub mod write_probe;

@@ -196,6 +196,7 @@ pub fn channel(flavor: Flavor, source: u32) -> Channel {
         heartbeat_age_ms: None,
         filtered: false,
         tls: false,
+        needs_tls: false,
     }
 }
 
@@ -210,6 +211,8 @@ pub fn facts(flavor: Flavor, n: u32) -> ServerFacts {
         started_at_s: Some(1),
         uptime_s: Some(86_400),
         reports_as: None,
+        offers_tls: None,
+        has_innodb_binlog: false,
         read_only: replica,
         super_read_only: of_mysql(replica),
         offline_mode: of_mysql(false),

@@ -29,8 +29,8 @@ use quorate_model::{
     server::Flavor,
 };
 use quorate_session::{
-    BatchResult, Profile, ReadError, ResultSet, Scope, SessionError, keyring::Credentials, lacks_privilege,
-    literal,
+    BatchResult, MaskedStatement, Profile, ReadError, ResultSet, Scope, SessionError, keyring::Credentials,
+    lacks_privilege, literal,
 };
 
 /// The state of one running step.
@@ -337,7 +337,7 @@ impl<'a> StepRun<'a> {
         let mut sql = preamble.join("; ");
         for statement in statements.iter().flat_map(|statement| start_lock::around(statement)) {
             sql += "; ";
-            sql += statement;
+            sql += self.masked(statement).await?.as_deref().unwrap_or(statement);
         }
         sql += "; ";
         sql += &facts_sql;
@@ -379,6 +379,18 @@ impl<'a> StepRun<'a> {
                 Ok((facts, results))
             }
         }
+    }
+
+    /// Returns what must be sent in place of a statement whose password the server would log.
+    async fn masked(&mut self, statement: &str) -> Result<Option<String>, StepEnd> {
+        let session = self.lease.inner.current.as_mut().and_then(|opened| opened.session.as_session());
+        let logs_passwords = session.is_some_and(|session| session.flavor() == Flavor::MariaDb);
+        let Some(masked) = MaskedStatement::new(statement).filter(|_| logs_passwords) else {
+            return Ok(None);
+        };
+        let sql = self.query(&masked.pad_query()).await?.first().and_then(|pad| masked.under(pad));
+        sql.map(Some)
+            .ok_or_else(|| self.refuse("the server returned no random bytes to mask a password with"))
     }
 
     /// Keeps what a reading proves for the report and for later steps on this session.
@@ -434,10 +446,10 @@ impl<'a> StepRun<'a> {
         }
     }
 
-    /// Adds the inherited GTIDs to a reading, and sets the outside channel aside.
+    /// Completes a reading, and sets the outside channel aside.
     fn adjust(&mut self, mut facts: ServerFacts) -> ServerFacts {
         self.outside = self.options.take_outside_channel(&self.target.address, &mut facts);
-        self.options.channels.inherited.add_to(&self.target.address, &mut facts);
+        self.options.channels.complete(&self.target.address, &mut facts);
         facts
     }
 

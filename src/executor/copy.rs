@@ -18,13 +18,17 @@ use quorate_core::{
     structure::Target,
 };
 use quorate_model::{
+    access::Access,
     address::Address,
     copy::{CloneSettings, CloneState, CloneStatus, CopyAccess, CopyProgress},
     grants::Grants,
     gtid::GtidSet,
+    replication_tls::SSL_CA,
 };
 use quorate_session::{
-    Account, Link, Purpose, ResultSet, SessionError, SessionOptions, Tls, identity_condition, literal,
+    Account, Link, Purpose, ResultSet, SessionError, SessionOptions, Tls,
+    access::{AccessCache, check_access},
+    identity_condition, literal,
 };
 
 /// The user-level lock of the session that runs CLONE on a recipient.
@@ -66,7 +70,7 @@ const DONOR_LIST: &str = "IFNULL(@@clone_valid_donor_list,'') AS donor_list";
 pub struct CloneSession {
     session: Box<dyn Link>,
     recipient: Target,
-    account: Account,
+    login: DonorLogin,
     stall_detector: Arc<StallDetector>,
     /// The statements that keep the server from acknowledging commits and running events when it restarts on the copy.
     for_restart: Vec<String>,
@@ -75,10 +79,29 @@ pub struct CloneSession {
 /// A session on a recipient in which CLONE makes its own checks, and copies nothing. The server can stay in service.
 pub struct CloneTrial {
     session: Box<dyn Link>,
-    account: Account,
+    login: DonorLogin,
     stall_detector: Arc<StallDetector>,
     /// The recipient's list of donors before the trial.
     donor_list: String,
+}
+
+/// How a recipient logs in to a donor.
+struct DonorLogin {
+    account: Account,
+    /// The recipient's settings, if this node verifies servers and CLONE has no CA yet.
+    without_ca: Option<Access>,
+    /// The CA that the node's configuration names for replicas.
+    configured_ca: Option<String>,
+    inspections: AccessCache,
+}
+
+impl DonorLogin {
+    /// Returns the statement that makes CLONE verify the donor, if the recipient has the CA for that.
+    fn verify(&self, donor: &Address) -> Option<String> {
+        let recipient = self.without_ca.as_ref()?;
+        let own_ca = || recipient.options_to_verify(&*self.inspections.get(donor)?).remove(SSL_CA);
+        Some(format!("SET GLOBAL clone_ssl_ca={}", literal(&self.configured_ca.clone().or_else(own_ca)?)))
+    }
 }
 
 impl Executor {
@@ -231,36 +254,45 @@ impl Executor {
         })
     }
 
-    /// Opens a session on a recipient, and returns it with the account by which the recipient logs in to a donor.
-    async fn connect_for_clone(&self, recipient: &Target) -> Result<(Box<dyn Link>, Account), String> {
+    /// Opens a session on a recipient, and returns it with the way in which the recipient logs in to a donor.
+    async fn connect_for_clone(&self, recipient: &Target) -> Result<(Box<dyn Link>, DonorLogin), String> {
         let options = self.options();
         let settings = SessionOptions {
             lock_wait_s: CLONE_LOCK_WAIT_S,
             ..SessionOptions::new(Purpose::Executor, options.node)
         };
-        let account = options
-            .keyring
-            .for_server(&recipient.address)
-            .map_err(|error| error.to_string())?
-            .account
-            .clone();
-        let opened = options.environment.connect(&recipient.address, &account, &settings).await;
-        Ok((opened.map_err(|error| error.to_string())?, account))
+        let (address, text) = (&recipient.address, |error: SessionError| error.to_string());
+        let credentials = options.keyring.for_server(address).map_err(text)?;
+        let account = credentials.account.clone();
+        let access = match account.tls {
+            Tls::Required { .. } => Some(
+                check_access(address, &account, None, options.node, TABLES_TIMEOUT).await.map_err(text)?,
+            ),
+            Tls::Off | Tls::Preferred => None,
+        };
+        let session = options.environment.connect(address, &account, &settings).await.map_err(text)?;
+        let login = DonorLogin {
+            account,
+            without_ca: access.filter(|access| access.setting("clone_ssl_ca") == Some("")),
+            configured_ca: credentials.channel_options.get(SSL_CA).cloned(),
+            inspections: options.channels.known.clone(),
+        };
+        Ok((session, login))
     }
 
     /// Opens the session for a trial of CLONE.
     pub async fn open_clone_trial(&self, recipient: &Target) -> Result<CloneTrial, String> {
-        let (mut session, account) = self.connect_for_clone(recipient).await?;
+        let (mut session, login) = self.connect_for_clone(recipient).await?;
         let sql = format!("{}; SELECT {DONOR_LIST}", guard(&identity_condition(&recipient.identity)));
         let sets = session.run(&sql, QUERY_TIMEOUT).await.map_err(|error| error.to_string())?;
         let donor_list = sets.last().and_then(donor_list).unwrap_or_default();
-        Ok(CloneTrial { session, account, stall_detector: self.stall_detector.clone(), donor_list })
+        Ok(CloneTrial { session, login, stall_detector: self.stall_detector.clone(), donor_list })
     }
 
     /// Opens the session for a CLONE. The permit must be confirmed afterwards: then every later leader finds
     /// the session, and kills it before the recipient can return to service.
     pub async fn open_clone(&self, recipient: &Target) -> Result<CloneSession, String> {
-        let (mut session, account) = self.connect_for_clone(recipient).await?;
+        let (mut session, login) = self.connect_for_clone(recipient).await?;
         let sql = format!(
             "SELECT GET_LOCK({},0) AS got; SHOW GLOBAL VARIABLES WHERE Variable_name IN \
              ('rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled','skip_replica_start','event_scheduler'); SHOW GRANTS",
@@ -289,7 +321,7 @@ impl Executor {
             for_restart.push("SET PERSIST event_scheduler=OFF".to_owned());
         }
         let (recipient, stall_detector) = (recipient.clone(), self.stall_detector.clone());
-        Ok(CloneSession { session, recipient, account, stall_detector, for_restart })
+        Ok(CloneSession { session, recipient, login, stall_detector, for_restart })
     }
 
     /// Runs `N` read-only statements over a new connection.
@@ -333,14 +365,14 @@ impl CloneSession {
             literal(&executed.to_string())
         );
         let mut statements = vec![guard(&is_unchanged)];
-        statements.extend(self.for_restart.iter().cloned());
+        statements.extend(self.for_restart.iter().cloned().chain(self.login.verify(donor)));
         statements.extend([
             // Clients may still use this address, and must not write to the copy when the server restarts.
             "SET PERSIST read_only=ON".to_owned(),
             allow_donor(donor),
             // CLONE is refused under `super_read_only`. `read_only` stays on.
             "SET GLOBAL super_read_only=OFF".to_owned(),
-            clone_statement(&self.account, donor, None),
+            clone_statement(&self.login.account, donor, None),
         ]);
         statements
     }
@@ -350,11 +382,9 @@ impl CloneTrial {
     /// Returns why CLONE would refuse to copy from `donor`, if it would. An error means that the result is unknown.
     pub async fn run(&mut self, permit: &Permit, donor: &Address) -> Result<Option<String>, String> {
         self.check(permit)?;
-        let sql = format!(
-            "{}; {}",
-            allow_donor(donor),
-            clone_statement(&self.account, donor, Some(TRIAL_DIRECTORY))
-        );
+        let trial = clone_statement(&self.login.account, donor, Some(TRIAL_DIRECTORY));
+        let sql = Vec::from_iter(self.login.verify(donor).into_iter().chain([allow_donor(donor), trial]))
+            .join("; ");
         let is_failed_check =
             |code: u16| FAILED_CHECKS.contains(&code) || OTHER_FAILED_CHECKS.contains(&code);
         match self.session.run(&sql, TRIAL_TIMEOUT).await {
@@ -364,10 +394,11 @@ impl CloneTrial {
         }
     }
 
-    /// Restores the recipient's list of donors, and closes the session.
+    /// Restores the recipient's list of donors and its CA, and closes the session.
     pub async fn finish(mut self, permit: &Permit) -> Result<(), String> {
         self.check(permit)?;
-        let result = self.session.run(&set_donor_list(&self.donor_list), QUERY_TIMEOUT).await;
+        let reset_ca = if self.login.without_ca.is_some() { "; SET GLOBAL clone_ssl_ca=DEFAULT" } else { "" };
+        let result = self.session.run(&(set_donor_list(&self.donor_list) + reset_ca), QUERY_TIMEOUT).await;
         self.session.close().await;
         result.map(drop).map_err(|error| describe_error(&error))
     }
@@ -386,7 +417,8 @@ fn clone_statement(account: &Account, donor: &Address, directory: Option<&str>) 
         donor.port,
         literal(&account.password.expose()),
         directory.map(|path| format!(" DATA DIRECTORY={}", literal(path))).unwrap_or_default(),
-        if matches!(account.tls, Tls::Off) { "" } else { " REQUIRE SSL" }
+        // Without the clause, CLONE uses TLS if the donor offers it.
+        if matches!(account.tls, Tls::Required { .. }) { " REQUIRE SSL" } else { "" }
     )
 }
 

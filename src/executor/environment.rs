@@ -114,7 +114,9 @@ impl ExecutorContext {
     pub(super) fn new(options: ExecutorOptions, environment: Arc<dyn Environment>) -> Self {
         let ExecutorOptions { group, node, account, replication, channels, nodes } = options;
         let (channel_tls, channel_options) = (channels.tls, channels.options.clone());
-        let keyring = Keyring::single(Credentials { account, replication, channel_tls, channel_options });
+        let listed = Default::default();
+        let keyring =
+            Keyring::single(Credentials { account, replication, channel_tls, channel_options, listed });
         Self {
             group,
             node,

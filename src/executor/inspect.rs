@@ -10,6 +10,7 @@ use super::{Executor, NOT_POISONED};
 use quorate_model::{
     access::Access,
     address::Address,
+    facts::ServerFacts,
     replication_tls::{ReplicationTls, TlsOptions},
     server::ServerId,
 };
@@ -51,6 +52,12 @@ impl ChannelConfig {
         self.hinder.zip(self.known.get(address)).and_then(|(find_obstacle, access)| find_obstacle(&access))
     }
 
+    /// Adds to a reading what only the readings of other servers show.
+    pub(super) fn complete(&self, address: &Address, facts: &mut ServerFacts) {
+        self.inherited.add_to(address, facts);
+        self.known.mark_encrypted(facts);
+    }
+
     pub(super) fn tls_policy(&self, server: &ServerId) -> Option<ReplicationTls> {
         self.by_policy.as_ref().and_then(|lookup| lookup(server))
     }
@@ -60,6 +67,11 @@ impl Executor {
     /// Returns the inherited GTIDs that this executor adds to its readings.
     pub fn inherited(&self) -> InheritedGtids {
         self.options().channels.inherited.clone()
+    }
+
+    /// Adds the inherited GTIDs and the need for TLS to a reading of the server at `address`.
+    pub fn complete(&self, address: &Address, facts: &mut ServerFacts) {
+        self.options().channels.complete(address, facts);
     }
 
     pub fn last_inspection(&self, address: &Address) -> Option<Arc<Access>> {

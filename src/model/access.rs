@@ -7,6 +7,7 @@ use super::{
     channel_setup::ChannelSetup,
     grants::Grants,
     gtid::GtidSet,
+    replication_tls::{SSL_CA, TlsOptions, VERIFY_NAME},
     server::{Flavor, Version},
 };
 
@@ -32,6 +33,8 @@ pub struct Access {
     pub replication: Login,
     /// Whether the server offers TLS.
     pub offers_tls: bool,
+    /// How this node's own login was protected.
+    pub login_tls: LoginTls,
     /// `@@require_secure_transport`.
     pub demands_tls: bool,
     /// The configuration of the server's channels. For a primary, the last ones that this node saw while it was a
@@ -63,6 +66,20 @@ pub struct Access {
     /// Present if this node has seen the replica write heartbeats of its own: the last other transaction that it wrote,
     /// or the empty set.
     pub writes_beside_heartbeats: Option<GtidSet>,
+}
+
+/// How a node's login to a server is protected.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LoginTls {
+    /// The node's configuration turns TLS off.
+    Off,
+    /// The node has no CA, so it logs in only where an operator has sent it.
+    Unverified { is_encrypted: bool },
+    Verified {
+        checks_name: bool,
+        /// The root certificate that the server sent with its own. A server takes it from its `ssl_ca`.
+        root: Option<Vec<u8>>,
+    },
 }
 
 /// Who can write although `read_only` is on.
@@ -147,6 +164,7 @@ impl Access {
             grants: None,
             replication: Login::Unknown { why: String::new() },
             offers_tls: false,
+            login_tls: LoginTls::Off,
             demands_tls: false,
             channels: Vec::new(),
             has_events: false,
@@ -172,6 +190,19 @@ impl Access {
             Login::Refused { worked, code, .. } => *worked || *code == PASSWORD_TOO_LONG,
             Login::Unknown { .. } => false,
         }
+    }
+
+    /// Returns the options with which this server can verify `peer` by a CA that it already has. They are empty unless
+    /// this node has verified both servers, and both have shown the same root.
+    pub fn options_to_verify(&self, peer: &Self) -> TlsOptions {
+        let (LoginTls::Verified { checks_name, root: Some(_) }, Some(ca)) =
+            (&self.login_tls, self.setting("ssl_ca"))
+        else {
+            return TlsOptions::new();
+        };
+        let options = [(SSL_CA, ca)].into_iter().chain(checks_name.then_some((VERIFY_NAME, "1")));
+        let options = options.filter(|_| !ca.is_empty() && self.login_tls == peer.login_tls);
+        options.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
     /// Returns whether the server is MySQL before 8.0.

@@ -82,9 +82,25 @@ pub struct ServerFacts {
     /// How many commits have ended without a semi-sync acknowledgement (`Rpl_semi_sync_source_no_tx`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unacknowledged_commits: Option<u64>,
+    /// Whether the server's greeting offers TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offers_tls: Option<bool>,
+    /// Whether InnoDB stores the binlog (`binlog_storage_engine`, from MariaDB 12.3 on).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_innodb_binlog: bool,
 }
 
+/// Why a server with [`ServerFacts::has_innodb_binlog`] cannot be managed.
+pub const INNODB_BINLOG: &str = "its binlog is in InnoDB (binlog_storage_engine), which is not supported";
+
 impl ServerFacts {
+    /// Returns what Quorate does not support about the server, and the fix.
+    pub fn unsupported(&self) -> Option<(String, &'static str)> {
+        let version = self.identity.flavor.unsupported(&self.version).map(|why| (why, "upgrade the server"));
+        let fix = "remove binlog_storage_engine from my.cnf, then restart the server";
+        version.or_else(|| self.has_innodb_binlog.then(|| (INNODB_BINLOG.to_owned(), fix)))
+    }
+
     /// Returns whether ordinary clients can write, according to `read_only`, `super_read_only` and
     /// `offline_mode`.
     pub fn writable(&self) -> bool {
@@ -247,6 +263,10 @@ pub struct Channel {
     pub filtered: bool,
     /// Whether the receiver uses TLS.
     pub tls: bool,
+    /// Whether its source must offer TLS. A MariaDB receiver that verifies nothing would connect in clear text, so for
+    /// that it is set only once its present source is known to offer TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_tls: bool,
 }
 
 /// A row of `SHOW REPLICAS` or `SHOW SLAVE HOSTS`.

@@ -204,7 +204,7 @@ impl From<ReadError> for Outcome {
             SessionError::OfflineMode { .. } => Self::OfflineMode(text),
             SessionError::NotMySql(_) => Self::NotMySql(text),
             SessionError::Exhausted(resource) => Self::Exhausted(resource),
-            SessionError::Tls(_) | SessionError::NoTls => Self::Tls(text),
+            SessionError::Tls(_) | SessionError::NoTls | SessionError::Unnamed(_) => Self::Tls(text),
             SessionError::Server { .. } | SessionError::Protocol(_) | SessionError::Unsupported(_) => {
                 Self::Failed(text)
             }

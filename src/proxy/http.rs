@@ -2,12 +2,27 @@
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
 };
 
 use anyhow::Context;
-use axum::{Router, extract::State, http::StatusCode, routing::get};
-use tokio::{net::TcpListener, task::JoinHandle};
+use axum::{
+    Router,
+    extract::State,
+    http::{StatusCode, header::CONNECTION},
+    middleware::map_response,
+    response::Response,
+    routing::get,
+};
+use tokio::{
+    io::{DuplexStream, copy_bidirectional},
+    net::TcpListener,
+    sync::Semaphore,
+    task::JoinHandle,
+    time::timeout,
+};
 
 use super::{
     listener::Listener,
@@ -17,6 +32,37 @@ use super::{
 use quorate_model::address::Address;
 use quorate_wire::metrics::{CONTENT_TYPE, Scrape, unix_seconds};
 
+/// The most open connections. They must not take the files of the applications.
+const CONNECTIONS_MAX: usize = 8;
+/// How long a connection stays open, so that idle ones cannot keep a health check out for long.
+const CONNECTION_TIME: Duration = Duration::from_secs(2);
+
+/// The port, with few and short connections.
+struct Bounded {
+    socket: TcpListener,
+    room: Arc<Semaphore>,
+}
+
+impl axum::serve::Listener for Bounded {
+    type Io = DuplexStream;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (DuplexStream, SocketAddr) {
+        let permit = self.room.clone().acquire_owned().await;
+        let (mut stream, from) = axum::serve::Listener::accept(&mut self.socket).await;
+        let (served, mut relayed) = tokio::io::duplex(64 << 10);
+        tokio::spawn(async move {
+            let _permit = permit;
+            timeout(CONNECTION_TIME, copy_bidirectional(&mut stream, &mut relayed)).await
+        });
+        (served, from)
+    }
+
+    fn local_addr(&self) -> std::io::Result<SocketAddr> {
+        self.socket.local_addr()
+    }
+}
+
 /// Binds the port and serves it until the returned task is aborted.
 pub async fn serve(address: &Address, state: Arc<ProxyState>) -> anyhow::Result<JoinHandle<()>> {
     let socket = TcpListener::bind((address.host.as_str(), address.port)).await;
@@ -25,9 +71,12 @@ pub async fn serve(address: &Address, state: Arc<ProxyState>) -> anyhow::Result<
         .route("/health/live", get(|| async { "alive\n" }))
         .route("/health/ready", get(ready))
         .route("/metrics", get(metrics))
+        .layer(map_response(async |response: Response| ([(CONNECTION, "close")], response)))
         .with_state(state);
     Ok(tokio::spawn(async move {
-        if let Err(error) = axum::serve(socket, router).await {
+        if let Err(error) =
+            axum::serve(Bounded { socket, room: Arc::new(Semaphore::new(CONNECTIONS_MAX)) }, router).await
+        {
             tracing::error!("the HTTP server stopped: {error}");
         }
     }))

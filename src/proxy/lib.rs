@@ -78,6 +78,8 @@ pub struct Options {
     pub user: String,
     /// The file with its password. `None` means that the proxy has no account.
     pub password_file: Option<PathBuf>,
+    /// The CA with which that account verifies the servers.
+    pub server_ca: Option<PathBuf>,
 }
 
 /// A node's name and its gRPC channel.
@@ -101,7 +103,7 @@ async fn load_account(
     nodes: &Nodes,
 ) -> anyhow::Result<Option<Account>> {
     if let Some(file) = &options.password_file {
-        return Account::new(options.user.clone(), file.clone()).map(Some);
+        return Account::new(options.user.clone(), file.clone(), options.server_ca.clone()).map(Some);
     }
     let verifying = specs.iter().filter(|spec| spec.verify != Verify::Off).map(|spec| spec.cluster.as_str());
     match watch::find_verified(nodes.clone(), verifying.collect()).await {

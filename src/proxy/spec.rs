@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, anyhow, bail};
 
 use quorate_model::address::Address;
-use quorate_wire::pem;
+use quorate_wire::text_file;
 
 /// The address that applications connect to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,9 +119,7 @@ impl SessionSpec {
 pub fn load(arguments: &[String], file: Option<&Path>) -> anyhow::Result<Vec<ListenerSpec>> {
     let mut specs: Vec<ListenerSpec> = arguments.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
     if let Some(file) = file {
-        let bytes = pem::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-        let text =
-            String::from_utf8(bytes).with_context(|| format!("{} is not valid UTF-8", file.display()))?;
+        let text = text_file::read(file).with_context(|| format!("cannot read {}", file.display()))?;
         for (number, line) in text.lines().enumerate() {
             let line = line.split('#').next().unwrap_or_default().trim();
             if !line.is_empty() {

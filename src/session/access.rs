@@ -17,10 +17,11 @@ use super::{
     rows::{literal, normalize_name},
 };
 use quorate_model::{
-    access::{Access, ExternalFailover, Login, PASSWORD_TOO_LONG, Privileged},
+    access::{Access, ExternalFailover, Login, LoginTls, PASSWORD_TOO_LONG, Privileged},
     address::Address,
+    channel_setup::ChannelSetup,
+    facts::ServerFacts,
     grants::Grants,
-    replication_tls::TlsOptions,
     server::Flavor,
     text::sanitize_text,
 };
@@ -35,7 +36,7 @@ pub const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('requi
     'persisted_globals_load','replica_parallel_workers','slave_parallel_workers','slave_parallel_threads',\
     'replica_preserve_commit_order','slave_preserve_commit_order','replica_exec_mode','slave_exec_mode',\
     'replica_skip_errors','slave_skip_errors','sync_binlog','innodb_flush_log_at_trx_commit','binlog_format',\
-    'binlog_storage_engine','max_statement_time')";
+    'max_statement_time','ssl_ca','clone_ssl_ca')";
 
 /// Runs the access check on one server as `account`. If `replication` is given, also tests a login with that
 /// account.
@@ -79,12 +80,13 @@ async fn read_access(
     let channel_setups::Channels { setups, has_unused_relay_log } =
         channel_setups::read(&mut session, remaining()).await?;
     let too_long = replication.and_then(|replication| refuse_long_password(replication, session.flavor()));
-    let access = Access {
+    let mut access = Access {
         flavor: session.flavor(),
         version: session.version().clone(),
         account: quoted(user_row.and_then(|row| row.get("account")).unwrap_or(&account.user)),
         grants: grants(&mut session, remaining()).await?,
         offers_tls: session.offers_tls(),
+        login_tls: session.login_tls(account),
         demands_tls: settings.iter().any(|(name, value)| name == "require_secure_transport" && value == "ON"),
         channels: setups,
         has_events: !names(&mut session, EVENTS, remaining()).await?.is_empty(),
@@ -100,15 +102,15 @@ async fn read_access(
         // These two come from the binlogs, which the executor reads.
         has_marker: false,
         writes_beside_heartbeats: None,
-        replication: match (too_long, replication) {
-            (Some(refusal), _) => refusal,
-            (None, Some(replication)) => {
-                login(address, replication, session.offers_tls(), node, remaining()).await
-            }
-            (None, None) => Login::Unknown { why: "not tried".to_owned() },
-        },
+        replication: Login::Unknown { why: "not tried".to_owned() },
     };
     session.close().await;
+    if let Some(replication) = replication {
+        access.replication = match too_long {
+            Some(refusal) => refusal,
+            None => login(address, replication, node, remaining()).await,
+        };
+    }
     Ok(access)
 }
 
@@ -137,6 +139,7 @@ async fn check_binlog_server(
     let access = Access {
         account: quoted(&account.user),
         offers_tls: session.offers_tls(),
+        login_tls: session.login_tls(account),
         channels: channel_setups::read(&mut session, timeout).await?.setups,
         replication: Login::Unknown { why: "not tried on a binlog server".to_owned() },
         ..Access::new(session.flavor(), session.version().clone())
@@ -253,40 +256,29 @@ async fn grants(session: &mut Session, timeout: Duration) -> Result<Option<Grant
 /// certificate unless a CA is configured, because an account that requires TLS is otherwise refused with the
 /// same error as a wrong password (1045). It stops after one refusal, because accounts may lock after a few
 /// failed logins.
-async fn login(
-    address: &Address,
-    replication: &Account,
-    offers_tls: bool,
-    node: u64,
-    timeout: Duration,
-) -> Login {
-    let plain = replication.tls == Tls::Off;
-    let tls_attempts: &[bool] = if plain && offers_tls { &[true, false] } else { &[false] };
-    let mut why = String::new();
-    for any_tls in tls_attempts.iter().copied() {
-        let options =
-            SessionOptions { login_within: timeout, any_tls, ..SessionOptions::new(Purpose::Probe, node) };
-        match Session::open(address, replication, &options).await {
-            Ok(session) => {
-                if let Some(refusal) = refuse_long_password(replication, session.flavor()) {
-                    session.close().await;
-                    return refusal;
-                }
-                return describe_login(session, &replication.user, any_tls || !plain, timeout).await;
+async fn login(address: &Address, replication: &Account, node: u64, timeout: Duration) -> Login {
+    let tls = if replication.tls == Tls::Off { Tls::Preferred } else { replication.tls.clone() };
+    let account = Account { tls, ..replication.clone() };
+    let options = SessionOptions { login_within: timeout, ..SessionOptions::new(Purpose::Probe, node) };
+    match Session::open(address, &account, &options).await {
+        Ok(session) => {
+            if let Some(refusal) = refuse_long_password(&account, session.flavor()) {
+                session.close().await;
+                return refusal;
             }
-            Err(SessionError::AccessDenied { code, message }) => {
-                return Login::Refused { user: replication.user.clone(), code, why: message, worked: false };
-            }
-            // TLS may be the cause, so the next attempt, if any, goes without it.
-            Err(error) => why = error.to_string(),
+            let over_tls = session.login_tls(&account) != LoginTls::Unverified { is_encrypted: false };
+            describe_login(session, &account.user, over_tls, timeout).await
         }
+        Err(SessionError::AccessDenied { code, message }) => {
+            Login::Refused { user: account.user, code, why: message, worked: false }
+        }
+        Err(error) => Login::Unknown { why: error.to_string() },
     }
-    Login::Unknown { why }
 }
 
 /// Returns whether a replica could log in with this account and replicate, as far as this node can tell.
 pub async fn accepts_replication_login(address: &Address, replication: &Account, node: u64) -> bool {
-    login(address, replication, true, node, LOGIN_TIMEOUT).await.allows_replication()
+    login(address, replication, node, LOGIN_TIMEOUT).await.allows_replication()
 }
 
 async fn describe_login(mut session: Session, user: &str, over_tls: bool, timeout: Duration) -> Login {
@@ -391,6 +383,18 @@ impl AccessCache {
         self.all().get(address).map(|entry| entry.access.clone())
     }
 
+    /// Returns whether the server at `address` is known to offer TLS.
+    pub fn offers_tls(&self, address: &Address) -> bool {
+        self.all().get(address).is_some_and(|entry| entry.access.offers_tls)
+    }
+
+    /// Marks the channels that are encrypted although they would also connect without TLS.
+    pub fn mark_encrypted(&self, facts: &mut ServerFacts) {
+        for channel in facts.channels.iter_mut().filter(|channel| channel.tls) {
+            channel.needs_tls |= self.offers_tls(&channel.source);
+        }
+    }
+
     /// Returns whether the backoff after a refused replication login has expired.
     pub fn may_try(&self, address: &Address) -> bool {
         let refused = self.all().get(address).and_then(|entry| entry.refused);
@@ -439,14 +443,13 @@ impl AccessCache {
         access
     }
 
-    /// Returns the TLS options of the last channel of `server`. If it never had one, returns those of another
-    /// replica that replicates from `server` or from `source`.
-    pub fn tls_options(&self, server: &Address, source: &Address) -> Option<TlsOptions> {
+    /// Returns the last channel of `server`. If it never had one, returns that of another replica that replicates from
+    /// `server` or from `source`.
+    pub fn similar_channel(&self, server: &Address, source: &Address) -> Option<ChannelSetup> {
         let all = self.all();
-        if let Some(own) = all.get(server).and_then(|entry| entry.access.channels.first()) {
-            return own.tls.clone();
-        }
         let mut channels = all.values().flat_map(|entry| &entry.access.channels);
-        channels.find(|channel| channel.source == *source || channel.source == *server)?.tls.clone()
+        let own = all.get(server).and_then(|entry| entry.access.channels.first());
+        own.or_else(|| channels.find(|channel| channel.source == *source || channel.source == *server))
+            .cloned()
     }
 }

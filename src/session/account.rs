@@ -52,6 +52,8 @@ pub enum Tls {
     /// Plain TCP. `caching_sha2_password` then encrypts the password with the server's RSA key, which a
     /// man-in-the-middle can replace. Use this on trusted networks only.
     Off,
+    /// TLS if that works with the server, whose certificate is not verified.
+    Preferred,
     /// The login fails without TLS.
     Required {
         /// The PEM file of the CA that signed the servers' certificates. `None` means the public CAs.

@@ -158,7 +158,7 @@ fn add_options(setup: &mut ChannelSetup, row: &Row<'_>) {
     }
 }
 
-fn tls_options(row: &Row<'_>) -> TlsOptions {
+pub(super) fn tls_options(row: &Row<'_>) -> TlsOptions {
     let options = TLS_OPTIONS.iter().filter_map(|(column, option)| {
         let value = match *option {
             "SSL_VERIFY_SERVER_CERT" => u8::from(row.switch(column)?).to_string(),

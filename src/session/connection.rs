@@ -13,10 +13,11 @@ use super::{
     greeting::Greeting,
     old_tls, response,
     settings::settings,
-    tls::TlsClient,
+    tls::{Peer, TlsClient},
     transport::Transport,
 };
 use quorate_model::{
+    access::LoginTls,
     address::Address,
     server::{Flavor, Version},
 };
@@ -36,22 +37,12 @@ pub struct SessionOptions {
     pub node: u64,
     /// `lock_wait_timeout` of the session, seconds: how long one statement may wait for metadata or global locks.
     pub lock_wait_s: u32,
-    /// Whether to use TLS without certificate verification when the account has no TLS settings, as a replica
-    /// without a CA does.
-    pub any_tls: bool,
 }
 
 impl SessionOptions {
     /// Returns the default options for `purpose`.
     pub fn new(purpose: Purpose, node: u64) -> Self {
-        Self {
-            login_within: LOGIN_TIMEOUT,
-            dial_again: REDIAL_INTERVAL,
-            purpose,
-            node,
-            lock_wait_s: 1,
-            any_tls: false,
-        }
+        Self { login_within: LOGIN_TIMEOUT, dial_again: REDIAL_INTERVAL, purpose, node, lock_wait_s: 1 }
     }
 }
 
@@ -85,6 +76,7 @@ pub struct Session {
     connection: Option<Box<Connection>>,
     transport: TransportHandle,
     greeting: Greeting,
+    peer: Option<Box<Peer>>,
     /// The `SET SESSION` statement that is still to be sent, in the same round trip as the first query.
     settings: Option<String>,
     /// Whether queries bypass the driver (see [`Self::into_probing`]).
@@ -122,6 +114,14 @@ impl Connection {
 const MAY_REQUIRE_TLS: [u16; 2] = [INSECURE_TRANSPORT, 1045];
 const INSECURE_TRANSPORT: u16 = 3159;
 
+/// When one attempt to log in uses TLS.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Encrypt {
+    Never,
+    IfOffered,
+    Always,
+}
+
 impl Session {
     /// Connects, reads the greeting and logs in, all within `options.login_within`. If the server may have
     /// refused the login for lack of TLS, retries with TLS even though the account has no TLS settings.
@@ -147,29 +147,40 @@ impl Session {
         account: &Account,
         options: &SessionOptions,
     ) -> Result<Self, SessionError> {
-        let refused = match Box::pin(Self::log_in(address, account, options)).await {
-            Err(error) if account.tls == Tls::Off && !options.any_tls => error,
-            done => return done,
-        };
-        if !refused.code().is_some_and(|code| MAY_REQUIRE_TLS.contains(&code)) {
-            return Err(refused);
+        let log_in = |encrypt| Box::pin(Self::log_in(address, account, options, encrypt));
+        let may_require_tls =
+            |error: &SessionError| error.code().is_some_and(|code| MAY_REQUIRE_TLS.contains(&code));
+        match account.tls {
+            Tls::Required { .. } => log_in(Encrypt::Always).await,
+            Tls::Preferred => match log_in(Encrypt::IfOffered).await {
+                // Old servers offer only versions and ciphers that rustls does not implement.
+                Err(failed @ SessionError::Tls(_)) => log_in(Encrypt::Never)
+                    .await
+                    .map_err(|error| if may_require_tls(&error) { failed } else { error }),
+                done => done,
+            },
+            Tls::Off => match log_in(Encrypt::Never).await {
+                Err(refused) if may_require_tls(&refused) => {
+                    log_in(Encrypt::Always).await.map_err(|error| match error {
+                        SessionError::Tls(_) if refused.code() == Some(INSECURE_TRANSPORT) => error,
+                        SessionError::Exhausted(_) => error,
+                        _ => refused,
+                    })
+                }
+                done => done,
+            },
         }
-        let over_tls = SessionOptions { any_tls: true, ..options.clone() };
-        Box::pin(Self::log_in(address, account, &over_tls)).await.map_err(|error| match error {
-            SessionError::Tls(_) if refused.code() == Some(INSECURE_TRANSPORT) => error,
-            SessionError::Exhausted(_) => error,
-            _ => refused,
-        })
     }
 
     async fn log_in(
         address: &Address,
         account: &Account,
         options: &SessionOptions,
+        encrypt: Encrypt,
     ) -> Result<Self, SessionError> {
         let mut deadline = Deadline::new(Instant::now() + options.login_within);
-        let plain = account.tls == Tls::Off && !options.any_tls;
         let Greeted { socket, greeting, packet } = dial(address, &mut deadline, options.dial_again).await?;
+        let plain = encrypt == Encrypt::Never || encrypt == Encrypt::IfOffered && !greeting.tls;
         let handle = socket.handle();
         let login = async {
             let tls = if plain { None } else { Some(TlsClient::new(address, &account.tls).await?) };
@@ -179,11 +190,12 @@ impl Session {
             let login = Driver::log_in(socket, &packet, tls, account, options).await;
             login.map_err(|error| old_tls::explain(&error, &greeting).filter(|_| !plain).unwrap_or(error))
         };
-        let LoggedIn { transport, driver, capabilities } = match deadline.limit(Some(&handle), login).await {
-            Some(Ok(logged_in)) => logged_in,
-            Some(Err(error)) => return Err(error),
-            None => return Err(SessionError::Silent { awaited: "login", after: options.login_within }),
-        };
+        let LoggedIn { transport, driver, capabilities, peer } =
+            match deadline.limit(Some(&handle), login).await {
+                Some(Ok(logged_in)) => logged_in,
+                Some(Err(error)) => return Err(error),
+                None => return Err(SessionError::Silent { awaited: "login", after: options.login_within }),
+            };
         let Greeting { flavor, version, .. } = &greeting;
         // A binlog server has no session settings, and accepts only one statement at a time.
         let settings = (!version.is_binlog_server()).then(|| settings(*flavor, version, options));
@@ -193,6 +205,7 @@ impl Session {
             connection: Some(Box::new(connection)),
             transport: handle,
             greeting,
+            peer: peer.map(Box::new),
             settings,
             is_probing: false,
         })
@@ -202,7 +215,7 @@ impl Session {
     /// which takes one file and a fraction of the CPU time.
     pub fn into_probing(mut self) -> Self {
         self.release_driver();
-        self.is_probing = true;
+        (self.is_probing, self.peer) = (true, None);
         self
     }
 
@@ -239,6 +252,18 @@ impl Session {
     /// Returns whether the server offers TLS, according to its greeting.
     pub fn offers_tls(&self) -> bool {
         self.greeting.tls
+    }
+
+    /// Returns how the login as `account` was protected. A probing session has forgotten that.
+    pub(super) fn login_tls(&self, account: &Account) -> LoginTls {
+        match account.tls {
+            Tls::Off => LoginTls::Off,
+            Tls::Preferred => LoginTls::Unverified { is_encrypted: self.peer.is_some() },
+            Tls::Required { check_name, .. } => LoginTls::Verified {
+                checks_name: check_name,
+                root: self.peer.as_ref().and_then(|it| it.root.clone()),
+            },
+        }
     }
 
     /// Returns the connection id on the server.

@@ -16,7 +16,7 @@ use super::{
     relay::{Listener, Phase, Relay},
     resources::CountedFiles,
     socket::Socket,
-    tls::TlsClient,
+    tls::{Peer, TlsClient},
     transport::{Transport, stream_error},
 };
 
@@ -38,6 +38,8 @@ pub(super) struct LoggedIn {
     pub(super) driver: Driver,
     /// The capabilities that the server and the driver have agreed on.
     pub(super) capabilities: CapabilityFlags,
+    /// `None` without TLS.
+    pub(super) peer: Option<Peer>,
 }
 
 impl Driver {
@@ -65,21 +67,22 @@ impl Driver {
         };
         let capabilities = CapabilityFlags::from_bits_truncate(u32::from_le_bytes([a, b, c, d]));
         let handle = socket.handle();
-        let mut transport = match tls {
-            None => Transport::new(socket, handle),
+        let (mut transport, peer) = match tls {
+            None => (Transport::new(socket, handle), None),
             Some(tls) => {
                 let flags = u32::from_le_bytes([a, b, c, d]) | CapabilityFlags::CLIENT_SSL.bits();
                 response[4..8].copy_from_slice(&flags.to_le_bytes());
                 let request = [&[32, 0, 0, 1], &response[4..TLS_REQUEST_LENGTH]].concat();
                 socket.write_all(&request).await.map_err(|error| stream_error(&error))?;
                 (response[3], relay.phase) = (2, Phase::encrypted_login());
-                Transport::new(tls.handshake(socket).await?, handle)
+                let (stream, peer) = tls.handshake(socket).await?;
+                (Transport::new(stream, handle), Some(peer))
             }
         };
         transport.send(&response).await?;
         let conn = relay.run(&mut transport, login).await?;
         relay.phase = Phase::Statements;
-        Ok(LoggedIn { transport, driver: Self { conn, relay, _files: files }, capabilities })
+        Ok(LoggedIn { transport, driver: Self { conn, relay, _files: files }, capabilities, peer })
     }
 
     /// Creates a driver for a session that is logged in already. The server takes no part in this.

@@ -7,7 +7,10 @@ use mysql_async::{DriverError, Error, IoError, ServerError};
 use mysql_common::proto::codec::error::PacketCodecError;
 
 use super::Resource;
-use quorate_model::text::{redact_passwords, sanitize_text};
+use quorate_model::{
+    address::Address,
+    text::{redact_passwords, sanitize_text},
+};
 
 /// The longest server error message that is kept. Genuine messages have fewer than 512 characters.
 const MESSAGE_MAX: usize = 512;
@@ -41,6 +44,12 @@ pub enum SessionError {
     /// The server refused the login.
     #[error("access denied ({code}): {message}")]
     AccessDenied { code: u16, message: String },
+    /// The node has not connected, because it could not tell whether the server may have its password.
+    #[error(
+        "it gets no password, because no operator has named it and this node has no CA to verify it with. If it is \
+         yours, run `quorate discover {0}`"
+    )]
+    Unnamed(Address),
     /// The server is alive but has reached a connection limit.
     #[error("too many connections ({code}): {message}")]
     TooManyConnections { code: u16, message: String },
@@ -105,7 +114,12 @@ impl SessionError {
             }
             Self::Unsupported(_) => "upgrade the server",
             Self::Exhausted(resource) => resource.remedy(),
-            Self::Closed(_) | Self::Tls(_) | Self::NoTls | Self::Server { .. } | Self::Protocol(_) => {
+            Self::Unnamed(_)
+            | Self::Closed(_)
+            | Self::Tls(_)
+            | Self::NoTls
+            | Self::Server { .. }
+            | Self::Protocol(_) => {
                 return None;
             }
         })

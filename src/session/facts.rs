@@ -81,6 +81,8 @@ pub struct FactsReader {
     statements: Option<Arc<Statements>>,
     lacking: Vec<MissingGrant>,
     user: Arc<str>,
+    /// What the greeting of the last session said.
+    offers_tls: Option<bool>,
 }
 
 /// Returns whether the error (an unknown system variable or table) shows that the cached profile is outdated.
@@ -109,6 +111,7 @@ impl FactsReader {
         session: &mut (dyn Link + 'static),
         timeout: Duration,
     ) -> Result<(), SessionError> {
+        self.offers_tls = Some(session.offers_tls());
         let is_current = |p: &Profile| p.flavor == session.flavor() && &p.version == session.version();
         if session.version().is_binlog_server() {
             let profile = Profile::new(session.flavor(), session.version().clone(), &ResultSet::default());
@@ -142,7 +145,8 @@ impl FactsReader {
                 "the server's capabilities have not been read yet".to_owned(),
             ));
         };
-        parse::facts(&statements.profile, &statements.after_step(brief).parts, sets)
+        let facts = parse::facts(&statements.profile, &statements.after_step(brief).parts, sets)?;
+        Ok(ServerFacts { offers_tls: self.offers_tls, ..facts })
     }
 
     /// Reads the facts, including a full inventory if requested. This takes one round trip if the profile is
@@ -189,6 +193,7 @@ impl FactsReader {
             let response = session.run_all(&batch.sql, remaining()).await?;
             let Some(error) = response.error else {
                 let mut facts = parse::facts(profile, statements, &response.sets)?;
+                facts.offers_tls = self.offers_tls;
                 Box::pin(worker_errors::add(session, &mut facts, remaining())).await?;
                 let results = parse::PartResults::new(profile.flavor, statements, &response.sets);
                 let commits = commits::read(&results);

@@ -24,6 +24,7 @@ pub mod keyring;
 mod link;
 mod old_tls;
 mod pacing;
+mod password_mask;
 mod privileged;
 mod relay;
 mod resources;
@@ -54,6 +55,7 @@ pub use self::{
     dialect::{Profile, READ_ONLY_IS_OFF, SemiSyncNames},
     grants::lacks_privilege,
     pacing::{Pacer, next_tick, next_tick_since},
+    password_mask::MaskedStatement,
     resources::FileUsage,
     rows::{identity_condition, literal},
 };

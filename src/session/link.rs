@@ -14,6 +14,7 @@ pub type Disconnect = Box<dyn FnOnce() + Send>;
 pub trait Link: Send + Sync {
     fn flavor(&self) -> Flavor;
     fn version(&self) -> &Version;
+    fn offers_tls(&self) -> bool;
     fn is_open(&self) -> bool;
     fn run_all<'a>(
         &'a mut self,
@@ -57,6 +58,10 @@ impl Link for Session {
 
     fn version(&self) -> &Version {
         self.version()
+    }
+
+    fn offers_tls(&self) -> bool {
+        self.offers_tls()
     }
 
     fn is_open(&self) -> bool {

@@ -12,7 +12,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream, rustls::ClientConfig};
 use super::{Resource, SessionError, Tls, socket::Socket, transport::stream_error};
 use quorate_model::address::Address;
 use quorate_wire::{
-    certificates::earliest_expiry,
+    certificates::{earliest_expiry, root_of},
     client_tls::{ANY_NAME, Material, Verification},
     pem, server_certificates,
 };
@@ -25,10 +25,17 @@ pub(super) struct TlsClient {
     address: Address,
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
+    verifies: bool,
+}
+
+/// What a handshake has shown of the server.
+pub(super) struct Peer {
+    /// The root of its chain, if it has sent that.
+    pub(super) root: Option<Vec<u8>>,
 }
 
 impl TlsClient {
-    /// Reads the settings. With [`Tls::Off`], the client encrypts but verifies nothing. The files are read
+    /// Reads the settings. Unless TLS is required, the client encrypts but verifies nothing. The files are read
     /// again for each login, so that renewed certificates take effect.
     pub(super) async fn new(address: &Address, tls: &Tls) -> Result<Self, SessionError> {
         let mut material = Material { verification: Verification::Nothing, ca: None, identity: None };
@@ -48,18 +55,21 @@ impl TlsClient {
             }
         }
         let name = ServerName::try_from(name.to_owned()).map_err(tls_error)?;
-        Ok(Self { address: address.clone(), config: cached_config(material)?, name })
+        let verifies = material.verification != Verification::Nothing;
+        Ok(Self { address: address.clone(), config: cached_config(material)?, name, verifies })
     }
 
-    pub(super) async fn handshake(self, socket: Socket) -> Result<TlsStream<Socket>, SessionError> {
+    pub(super) async fn handshake(self, socket: Socket) -> Result<(TlsStream<Socket>, Peer), SessionError> {
         let stream = TlsConnector::from(self.config)
             .connect(self.name, socket)
             .await
             .map_err(|error| stream_error(&error))?;
-        if let Some(expiry) = stream.get_ref().1.peer_certificates().and_then(earliest_expiry) {
+        let chain = stream.get_ref().1.peer_certificates().filter(|_| self.verifies);
+        if let Some(expiry) = chain.and_then(earliest_expiry) {
             server_certificates::record(self.address.to_string(), expiry);
         }
-        Ok(stream)
+        let peer = Peer { root: chain.and_then(root_of) };
+        Ok((stream, peer))
     }
 }
 
@@ -83,14 +93,13 @@ fn tls_error(why: impl fmt::Display) -> SessionError {
 /// Reads a PEM file that must contain a block of type `what`. An error names the file.
 async fn read_pem(path: &Path, what: &str) -> Result<Vec<u8>, SessionError> {
     let named = |why: &dyn fmt::Display| SessionError::Tls(format!("{}: {why}", path.display()));
-    let pem = match tokio::fs::read(path).await {
-        Ok(bytes) => pem::normalize(bytes),
-        Err(error) => {
-            return Err(Resource::lacking_in(&error).map_or_else(|| named(&error), Resource::ran_out));
-        }
-    };
-    match String::from_utf8_lossy(&pem).contains(&format!("{what}-----")) {
-        true => Ok(pem),
+    let file = path.to_owned();
+    let text = async { tokio::task::spawn_blocking(move || pem::read(&file)).await? };
+    let text = text
+        .await
+        .map_err(|error| Resource::lacking_in(&error).map_or_else(|| named(&error), Resource::ran_out))?;
+    match text.contains(&format!("{what}-----")) {
+        true => Ok(text.into_bytes()),
         false => Err(named(&format!("the file has no PEM `{what}` block"))),
     }
 }

@@ -117,6 +117,8 @@ pub fn facts(server: usize, now: &Server) -> ServerFacts {
         identity: identity(flavor, server),
         version: version(flavor).parse::<Version>().expect("a version"),
         started_at_s: Some(1),
+        offers_tls: None,
+        has_innodb_binlog: false,
         uptime_s: Some(86_400),
         reports_as: None,
         read_only: now.read_only,
@@ -167,6 +169,7 @@ fn channel(now: &Server) -> Channel {
         heartbeat_age_ms: None,
         filtered: false,
         tls: false,
+        needs_tls: false,
     }
 }
 

@@ -351,7 +351,7 @@ impl Servers for SimServers {
     /// Not simulated: no server inherits GTIDs that its state does not name.
     fn set_inherited(&self, _: &Target, _: GtidSet) {}
 
-    fn add_inherited(&self, _: &Address, _: &mut ServerFacts) {}
+    fn complete(&self, _: &Address, _: &mut ServerFacts) {}
 
     fn only_observed(&self) -> bool {
         false

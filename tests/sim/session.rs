@@ -204,6 +204,10 @@ impl Link for SimSession {
         &self.greeting.1
     }
 
+    fn offers_tls(&self) -> bool {
+        false
+    }
+
     fn is_open(&self) -> bool {
         self.handle.end_reason().is_none()
     }

@@ -42,6 +42,9 @@ spec:
             {{- with .Values.proxy.user }}
             - {name: QUORATE_PROXY_USER, value: {{ quote . }}}
             - {name: QUORATE_PROXY_PASSWORD_FILE, value: /etc/quorate-secret/proxy.password}
+            {{- if $.Values.servers.tls }}
+            - {name: QUORATE_PROXY_SERVER_CA, value: /etc/quorate-secret/servers-ca.pem}
+            {{- end }}
             {{- end }}
           ports:
             - {name: metrics, containerPort: 7301}

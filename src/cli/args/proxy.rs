@@ -45,6 +45,9 @@ pub struct ProxyArgs {
     /// File with that account's password; required for a cluster with semi-sync.
     #[arg(long, value_name = "FILE", env = "QUORATE_PROXY_PASSWORD_FILE", hide_env_values = true)]
     pub password_file: Option<PathBuf>,
+    /// CA that must have issued the certificates of the servers to which that account logs in.
+    #[arg(long, value_name = "FILE", env = "QUORATE_PROXY_SERVER_CA", hide_env_values = true)]
+    pub server_ca: Option<PathBuf>,
     /// How long a new connection waits for a server, and an answer for its verification.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     pub hold: DurationArg,

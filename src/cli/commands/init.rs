@@ -65,7 +65,7 @@ fn generate(setup: &Setup) -> Result<NewFiles, CliError> {
     let mut files = NewFiles::new(&setup.dir);
     files.public("ca.pem", ca.certificate());
     files.secret("ca.key", &ca.key());
-    for (name, sql) in accounts.scripts("replication.password") {
+    for (name, sql) in accounts.scripts("replication.password", &setup.server_trust) {
         files.secret(name, &sql);
     }
     for (name, text) in server_config::fragments() {
@@ -76,6 +76,9 @@ fn generate(setup: &Setup) -> Result<NewFiles, CliError> {
         add_certificate(&mut files, Path::new(name), CLIENT_FILES, &ca, &issued);
     }
     files.secret(PROXY_PASSWORD_FILE, &format!("{}\n", accounts.proxy_password));
+    if setup.server_trust != ServerTrust::Off {
+        files.public("proxy/servers-ca.pem", servers_ca.as_deref().unwrap_or(ca.certificate()));
+    }
     for node in &setup.nodes {
         let dir = PathBuf::from(format!("node-{}", node.id));
         let issued = ca.issue(&Subject::Node(node.id, &setup.hosts_of(node))).map_err(CliError::local)?;
@@ -92,13 +95,12 @@ fn generate(setup: &Setup) -> Result<NewFiles, CliError> {
 
 fn read_servers_ca(file: &Path) -> Result<String, String> {
     let name = file.display();
-    let bytes = pem::read(file).map_err(|error| format!("cannot read {name}: {error}"))?;
-    let text = String::from_utf8_lossy(&bytes);
-    match certificates::chain(&bytes) {
+    let text = pem::read(file).map_err(|error| format!("cannot read {name}: {error}"))?;
+    match certificates::chain(text.as_bytes()) {
         Err(why) => Err(format!("{name} is {why}")),
         Ok(list) if list.is_empty() => Err(format!("{name} contains no PEM certificate")),
         Ok(_) if text.contains("PRIVATE KEY") => Err(format!("{name} contains a private key; remove it")),
-        Ok(_) => Ok(text.into_owned()),
+        Ok(_) => Ok(text),
     }
 }
 
@@ -126,7 +128,7 @@ fn next_steps(setup: &Setup) -> String {
     if setup.server_trust == ServerTrust::GroupCa {
         steps.push(
             "The nodes accept only servers with a certificate from the new CA. Issue\n   \
-             one for each server, and install it there:\n     quorate certificate server HOST --dir ."
+             one for each server, and install its files as ssl_ca, ssl_cert and ssl_key:\n     quorate certificate server HOST --dir ."
                 .to_owned(),
         );
     }

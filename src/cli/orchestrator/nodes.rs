@@ -37,10 +37,18 @@ struct WriteRequest(Vec<u8>);
 
 impl ApiRequest for ReadRequest {
     const FATE: RetrySafety = RetrySafety::Read;
+
+    fn size(&self) -> usize {
+        self.0.len()
+    }
 }
 
 impl ApiRequest for WriteRequest {
     const FATE: RetrySafety = RetrySafety::NonIdempotentWrite;
+
+    fn size(&self) -> usize {
+        self.0.len()
+    }
 }
 
 fn internal(error: impl ToString) -> ApiError {

@@ -182,6 +182,14 @@ fn failover(status: &Status<'_>, paint: Style) -> String {
             let (name, replicas) = (name(cluster), answer.unmatchable.join(", "));
             lines.push(((true, true), format!("{name}: {verdict}: {replicas}. Run `quorate check {name}`")));
         }
+        for warning in
+            cluster.readiness.iter().filter(|answer| answer.ready).flat_map(|answer| &answer.warnings)
+        {
+            lines.push((
+                (true, true),
+                format!("{}: {}: {warning}", name(cluster), paint.warn("ready, but at risk")),
+            ));
+        }
         let of_datacenter = cluster.datacenter_readiness.as_ref().filter(|_| !is_unready(cluster));
         let Some(readiness) = of_datacenter.or(cluster.readiness.as_ref()).filter(|answer| !answer.ready)
         else {

@@ -7,8 +7,8 @@ mod advice;
 mod divergence;
 pub mod features;
 pub mod grants;
-mod innodb_binlog;
 mod limits;
+pub mod logins;
 mod markers;
 mod replication;
 mod restarts;
@@ -119,13 +119,9 @@ impl Check {
             Self::Timeouts => settings::timeouts(server),
             Self::Durability => [settings::durability(server), restarts::starts_writable(server)].concat(),
             Self::Filters => settings::filters(server),
-            Self::Logging => [
-                settings::logging(server),
-                markers::unmatchable(server),
-                innodb_binlog::conflicts(server),
-                divergence::of(server),
-            ]
-            .concat(),
+            Self::Logging => {
+                [settings::logging(server), markers::unmatchable(server), divergence::of(server)].concat()
+            }
             Self::Clocks => settings::clock(server),
             Self::Disks | Self::Ports => Vec::new(),
         };
@@ -197,8 +193,8 @@ pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
         restarts::binlog_trimming,
     ];
     let found = found.into_iter().flat_map(|check| check(server)).map(|issue| (Check::Durability, issue));
-    let logging = markers::limits(server).into_iter().chain(innodb_binlog::limits(server));
-    let found = found.chain(logging.map(|issue| (Check::Logging, issue)));
+    let found = found.chain(markers::limits(server).into_iter().map(|issue| (Check::Logging, issue)));
+    let found = found.chain(replication::unverified(server).map(|issue| (Check::ReplicationTls, issue)));
     let found = found
         .chain(account_hosts::uncovered(server).into_iter().map(|issue| (Check::ReplicationAccount, issue)));
     found.map(|(check, (what, fix))| Finding { check, what, mend: fix }).collect()

@@ -198,6 +198,8 @@ codes! {
     CertificateExpires,
     /// An upgrade waits for an operator, because clusters would lose their failover.
     UpgradeAwaitsChoice,
+    /// A replica is not managed, because no operator has named it and the nodes cannot verify it.
+    UnnamedReplica,
 }
 
 impl Code {

@@ -21,7 +21,7 @@ pub const CODES: [CodeInfo; 2] = [
 ];
 
 /// The properties of the codes that each node finds when it lists problems. They are never stored.
-pub const LISTED: [CodeInfo; 10] = [
+pub const LISTED: [CodeInfo; 11] = [
     listed(Code::NodeLacksLog, Severity::Critical, "a node responds, but does not hold the Raft log"),
     listed(
         Code::OutsideChannelDown,
@@ -59,6 +59,11 @@ pub const LISTED: [CodeInfo; 10] = [
         Code::UpgradeAwaitsChoice,
         Severity::Warning,
         "an upgrade waits for an operator, because clusters would lose their failover",
+    ),
+    listed(
+        Code::UnnamedReplica,
+        Severity::Warning,
+        "a replica is not managed, because no operator has named it and the nodes cannot verify it",
     ),
 ];
 

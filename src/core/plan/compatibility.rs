@@ -16,6 +16,8 @@ pub(super) enum Incompatibility {
     OlderVersion { replica: Version, of_source: Version },
     #[error("the new source has replication filters and the replica has none, so it would miss transactions")]
     Filters,
+    #[error("its channel is encrypted, and the new source offers no TLS")]
+    Tls,
 }
 
 impl Incompatibility {
@@ -23,7 +25,7 @@ impl Incompatibility {
     /// a pair in which either server has the format `MIXED`.
     pub(crate) fn stops_replication(&self) -> bool {
         match self {
-            Self::GtidMode => true,
+            Self::GtidMode | Self::Tls => true,
             Self::Format { replica, of_source } => {
                 replica.eq_ignore_ascii_case("STATEMENT") && of_source.eq_ignore_ascii_case("ROW")
             }
@@ -37,6 +39,9 @@ pub(super) fn check(replica: &ServerFacts, source: &ServerFacts) -> Result<(), I
     let by_gtid = !replica.channels.is_empty() && replica.channels.iter().all(|channel| channel.by_gtid);
     if replica.gtid_on != source.gtid_on || by_gtid && !source.gtid_on {
         return Err(Incompatibility::GtidMode);
+    }
+    if lacks_tls_for(replica, source) {
+        return Err(Incompatibility::Tls);
     }
     // A server can log replicated events only if its format is at least as far right in this list as its
     // source's.
@@ -63,6 +68,14 @@ pub(super) fn check(replica: &ServerFacts, source: &ServerFacts) -> Result<(), I
     let is_filtered = |facts: &ServerFacts| facts.channels.iter().any(|channel| channel.filtered);
     let filters = (is_filtered(source) && !is_filtered(replica)).then_some(Incompatibility::Filters);
     format.or(filters).map_or(Ok(()), Err)
+}
+
+/// Returns whether `replica` could replicate from `source` only if its channel were weakened.
+pub(super) fn lacks_tls_for(replica: &ServerFacts, source: &ServerFacts) -> bool {
+    // Only one channel of a multi-source replica is moved, and the step refuses that itself.
+    source.offers_tls == Some(false)
+        && !replica.channels.is_empty()
+        && replica.channels.iter().all(|it| it.needs_tls)
 }
 
 /// Returns why replication from `source` is certain to stop on `replica`, if it is.

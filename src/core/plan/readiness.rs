@@ -23,6 +23,8 @@ pub use self::{
 };
 use super::{
     choose::{DecisionInputs, Setbacks},
+    compatibility::lacks_tls_for,
+    guard::{self, Chosen, Use},
     opening::{
         self,
         returned::{Opening, Returned},
@@ -81,6 +83,8 @@ pub struct Answer {
     pub obstacles: Vec<Obstacle>,
     /// The replicas without GTIDs that may be left stopped if they are behind the new primary.
     pub unmatchable: Vec<Address>,
+    /// A sentence for each replica whose promotion would leave others without a source.
+    pub warnings: Vec<String>,
 }
 
 impl Answer {
@@ -281,7 +285,11 @@ fn answer(
     causes.extend(stays_read_only(state, cluster, primary, probes));
     causes.sort_by_key(Cause::nature);
     let obstacle = |cause| Obstacle::new(cause, state, cluster, probes, datacenter);
-    Answer { obstacles: causes.into_iter().map(obstacle).collect(), unmatchable }
+    Answer {
+        obstacles: causes.into_iter().map(obstacle).collect(),
+        unmatchable,
+        warnings: stranding(state, cluster, probes),
+    }
 }
 
 /// Returns the obstacle if the primary is back and read-only, and can be neither made writable nor replaced.
@@ -324,6 +332,31 @@ fn decide_return(
         down_earlier: &BTreeSet::new(),
     };
     Some(returned.decide())
+}
+
+/// Describes the replicas that may be promoted although the encrypted channels of the others could not connect to them.
+fn stranding(state: &State, cluster: &Cluster, probes: &Probes) -> Vec<String> {
+    let replicas =
+        cluster.members.values().filter(|member| member.source.is_some() && member.source == cluster.primary);
+    let replicas = replicas
+        .filter_map(|member| Some((member, probes.observations.get(&member.server)?.facts.as_deref()?)));
+    let describe = |(candidate, facts): (&Member, &ServerFacts)| {
+        let stranded = replicas
+            .clone()
+            .filter(|(other, its)| other.server != candidate.server && lacks_tls_for(its, facts));
+        let stranded: Vec<String> = stranded.map(|(other, _)| other.address.to_string()).collect();
+        let may_be_promoted = || {
+            guard::may(state, cluster, (candidate, Some(facts)), Use::Promote, Chosen::Automatically).is_ok()
+        };
+        (!stranded.is_empty() && may_be_promoted()).then(|| {
+            format!(
+                "{} offers no TLS, so {} could not replicate from it if it were promoted",
+                candidate.address,
+                stranded.join(", ")
+            )
+        })
+    };
+    replicas.clone().filter_map(describe).collect()
 }
 
 /// Returns the replicas that may not be matched when their source dies. Any direct replica may be behind then, and any

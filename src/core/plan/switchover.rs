@@ -126,6 +126,13 @@ fn stopped_replicas(
     (primary, candidate): (&ServerFacts, &ServerFacts),
     inputs: &DecisionInputs,
 ) -> Option<String> {
+    // The old primary's channel is modelled on those of its replicas.
+    if compatibility::lacks_tls_for(candidate, candidate) {
+        return Some(format!(
+            "the old primary could not replicate from {}, which uses TLS as a replica but offers none",
+            decision.candidate.address
+        ));
+    }
     decision.siblings.iter().find_map(|sibling| {
         let facts = inputs.facts.get(&sibling.target.server);
         let working = facts.filter(|facts| compatibility::certain_failure(facts, primary).is_none())?;

@@ -54,7 +54,8 @@ pub fn entries(state: &State, cluster: &Cluster) -> Vec<(&'static str, String)> 
         let is_unused = |key: &&String| {
             let key =
                 if state.capitals() == Capitals::Ignored { key.to_ascii_lowercase() } else { (*key).clone() };
-            !names.contains(&key) && !names.iter().any(|name| matches_wildcard(name, &key))
+            !(names.contains(&key)
+                || key.contains('*') && names.iter().any(|name| matches_wildcard(name, &key)))
         };
         add("datacenters", &mut policy.datacenters.keys().filter(is_unused));
     }

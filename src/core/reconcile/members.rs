@@ -10,18 +10,21 @@ use super::{
 };
 use crate::{
     analysis::observation::ProbeResult,
-    plan::{binlog_gap, channels},
+    plan::{
+        binlog_gap, channels,
+        unrecorded::{self, Listed},
+    },
     replicated::{Change, EventKind, audit::EventSubject},
     structure::{
         Cluster, Member, MemberState,
-        listing::{externally_reachable, is_listed, member_of},
+        listing::{is_listed, member_of},
         ownership,
         recognise::{self, IdentityMatch},
     },
 };
 use quorate_model::{
     address::Address,
-    facts::{Channel, ListedReplica, Receiver, ServerFacts},
+    facts::{Channel, Receiver, ServerFacts},
     server::{Flavor, Identity, ServerId},
     site::Site,
     text::sanitize_text,
@@ -29,9 +32,6 @@ use quorate_model::{
 
 /// A member that has not answered for this long is looked for at other addresses.
 const MOVED_AFTER_MS: u64 = 10_000;
-/// The maximum number of listed addresses that are considered. A server's list of replicas may be arbitrarily
-/// long.
-const LISTED_MAX: usize = 1_000;
 /// The longest error text of a server that is kept.
 const ERROR_MAX: usize = 200;
 
@@ -213,46 +213,8 @@ pub(super) fn recognise(cx: &Context<'_>, subject: &str, response: Response) -> 
     }
 }
 
-/// A replica that a member lists in `SHOW REPLICAS` at an address that is not on record.
-struct Listed<'a> {
-    entry: &'a ListedReplica,
-    address: Address,
-    source: &'a Member,
-    source_facts: &'a ServerFacts,
-    /// The member with this identity, if it stopped answering at its recorded address.
-    moved: Option<&'a Member>,
-}
-
-/// Returns the listed replicas that are new or have moved. An entry that contradicts a member which still responds
-/// is left to `duplicates`.
 fn all_listed<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Listed<'a>> {
-    let entries = cx
-        .members()
-        .flat_map(|(source, facts)| facts.replicas.iter().flatten().map(move |entry| (source, facts, entry)));
-    let listed = entries.filter_map(move |(source, source_facts, entry)| {
-        let has_identity = |member: &&Member| match &entry.server_uuid {
-            Some(uuid) => member.identity.server_uuid.as_ref() == Some(uuid),
-            None => member.identity.server_id == entry.server_id,
-        };
-        let moved = cx.cluster.members.values().find(has_identity);
-        let is_wanted = match moved {
-            Some(member) => is_long_unreachable(cx, member),
-            None => {
-                let is_elsewhere = |uuid: &String| cx.state.cluster_of(&ServerId(uuid.clone())).is_some();
-                cx.cluster.members.values().all(|member| member.identity.server_id != entry.server_id)
-                    && !entry.server_uuid.as_ref().is_some_and(is_elsewhere)
-            }
-        };
-        let address = externally_reachable(entry.address.as_ref().filter(|_| is_wanted)?, &source.address);
-        cx.state.member_at(&address).is_none().then_some(Listed {
-            entry,
-            address,
-            source,
-            source_facts,
-            moved,
-        })
-    });
-    listed.take(LISTED_MAX)
+    unrecorded::listed((cx.state, cx.cluster), cx.members(), |member| is_long_unreachable(cx, member))
 }
 
 fn is_long_unreachable(cx: &Context<'_>, member: &Member) -> bool {
@@ -311,13 +273,8 @@ fn at_new_address(
     address: &Address,
     facts: &ServerFacts,
 ) -> Result<Task, NotAdopted> {
-    let is_same = recognise::identify_by_marker(&cx.cluster.id, &member.identity, facts)
-        != IdentityMatch::Another
-        && facts.channels.iter().any(|channel| cx.cluster.source_of(channel).is_some());
-    if !is_same {
-        return Err(NotAdopted::AnotherServer(member.address.clone()));
-    }
-    let now = Member { identity: facts.identity.clone(), address: address.clone(), ..member.clone() };
+    let now = unrecorded::at_new_address(cx.cluster, member, address, facts)
+        .ok_or_else(|| NotAdopted::AnotherServer(member.address.clone()))?;
     Ok(update(cx, vec![now], format!("{} is at {address} now", member.address)))
 }
 

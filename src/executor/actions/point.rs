@@ -1,6 +1,7 @@
 //! Points a server at a source.
 
 pub(super) mod change;
+mod tls;
 
 use std::time::Duration;
 

@@ -2,9 +2,7 @@
 
 use std::{
     collections::HashMap,
-    fmt,
-    fs::File,
-    io::{self, Read as _},
+    fmt, io,
     path::Path,
     sync::{
         Arc, Mutex, PoisonError,
@@ -26,11 +24,9 @@ use quorate_model::address::Address;
 use quorate_wire::{
     certificates::{self, CertificateFiles, Pems},
     client_tls::{ANY_NAME, Material, Verification},
-    pem,
+    pem, text_file,
 };
 
-/// The size of the largest passwords file.
-const FILE_MAX: u64 = 4 << 20;
 /// The minimum interval between a listener's warnings about sessions, which often fail together.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -61,12 +57,12 @@ impl ServerTls {
             ServerVerification::None => (Verification::Nothing, None),
             ServerVerification::Ca { file, check_name } => {
                 let text = pem::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-                let chain =
-                    certificates::chain(&text).map_err(|error| anyhow!("{}: {error}", file.display()))?;
+                let chain = certificates::chain(text.as_bytes())
+                    .map_err(|error| anyhow!("{}: {error}", file.display()))?;
                 ensure!(!chain.is_empty(), "{} has no PEM certificate", file.display());
                 (
                     if *check_name { Verification::AuthorityAndName } else { Verification::Authority },
-                    Some(text),
+                    Some(text.into_bytes()),
                 )
             }
         };
@@ -133,20 +129,15 @@ fn load_tls(spec: &TlsSpec) -> anyhow::Result<Tls> {
 }
 
 fn load_passwords(file: &Path) -> anyhow::Result<HashMap<Vec<u8>, Arc<str>>> {
-    let (name, mut bytes) = (file.display(), Vec::new());
-    let read = File::open(file).and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut bytes));
-    ensure!(
-        read.with_context(|| format!("cannot read {name}"))? as u64 <= FILE_MAX,
-        "{name} is larger than 4 MiB"
-    );
-    let text = String::from_utf8(pem::normalize(bytes)).map_err(|_| anyhow!("{name} is not valid UTF-8"))?;
+    let name = file.display();
+    let text = text_file::read(file).with_context(|| format!("cannot read {name}"))?;
     parse_passwords(&text).map_err(|error| anyhow!("{name}: {error}"))
 }
 
 /// Parses lines of `USER:PASSWORD`. An error never quotes the text, which may be a password.
 fn parse_passwords(text: &str) -> anyhow::Result<HashMap<Vec<u8>, Arc<str>>> {
     let mut passwords = HashMap::new();
-    for (index, line) in text.replace("\r\n", "\n").split(['\n', '\r']).enumerate() {
+    for (index, line) in text.lines().enumerate() {
         let (number, line) = (index + 1, line.trim_start_matches('\u{feff}').trim());
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -221,7 +212,7 @@ mod tests {
 
     #[test]
     fn passwords_are_read_from_untidy_lines() {
-        let passwords = parse_passwords("# shop\r\n\r\n app : a:b#c \r\nblank:\" x \"\rnone:").unwrap();
+        let passwords = parse_passwords("# shop\n\n app : a:b#c \nblank:\" x \"\nnone:").unwrap();
         let of = |user: &str| &*passwords[user.as_bytes()];
         assert_eq!((of("app"), of("blank"), of("none"), passwords.len()), ("a:b#c", " x ", "", 3));
     }

@@ -7,6 +7,7 @@ use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::{
     dial::{self, ServerConnection},
+    handshake,
     protocol::{
         handshake::{Greeting, Login},
         response::Format,
@@ -15,7 +16,7 @@ use crate::{
     spec::ServerVerification,
 };
 use quorate_model::address::Address;
-use quorate_wire::{pem, resolver::Resolver};
+use quorate_wire::{resolver::Resolver, text_file};
 
 pub const NO_ACCOUNT: &str = "the proxy has no database account; give it one with --password-file or \
      QUORATE_PROXY_PASSWORD_FILE, or add the listener option verify=off, with which a failover can lose writes that \
@@ -27,6 +28,8 @@ pub struct Account {
     /// It is read at every login, so a new password needs no reload.
     password_file: PathBuf,
     tls: ServerTls,
+    /// Whether the account logs in only to servers that it has verified.
+    verifies: bool,
 }
 
 impl fmt::Debug for Account {
@@ -36,14 +39,18 @@ impl fmt::Debug for Account {
 }
 
 impl Account {
-    /// Fails if the file cannot be read.
-    pub fn new(user: String, password_file: PathBuf) -> anyhow::Result<Self> {
+    /// Fails if a file cannot be read.
+    pub fn new(user: String, password_file: PathBuf, server_ca: Option<PathBuf>) -> anyhow::Result<Self> {
         anyhow::ensure!(!user.is_empty(), "--user is empty");
         read_password(password_file.clone())?;
+        let verifies = server_ca.is_some();
+        let verification = server_ca
+            .map_or(ServerVerification::None, |file| ServerVerification::Ca { file, check_name: false });
         Ok(Self {
             user,
             password_file,
-            tls: ServerTls::load(&ServerVerification::None).context("cannot set up TLS")?,
+            tls: ServerTls::load(&verification).context("cannot set up TLS")?,
+            verifies,
         })
     }
 
@@ -61,10 +68,17 @@ impl Account {
             }
             let mut link = Link::new(stream);
             let greeting = Greeting::parse(&timeout(LOGIN_TIMEOUT, link.read_packet()).await??.payload)?;
+            if self.verifies && !greeting.offers_tls() {
+                tokio::spawn(handshake::finish(link.into_stream()));
+                return Err(unverified("it offers no TLS"));
+            }
             let own = Login::own(&self.user, &greeting, tries_tls && greeting.offers_tls())?;
             let logging_in = login::authenticate(link, &greeting, &own, &password, server, &self.tls);
             match timeout(LOGIN_TIMEOUT, logging_in).await? {
                 Ok(link) => return Ok((link, greeting, own.format)),
+                Err(error) if self.verifies && error.kind() == io::ErrorKind::InvalidData => {
+                    return Err(unverified(error));
+                }
                 // Old servers offer only versions of TLS that the proxy does not.
                 Err(error) if own.uses_tls() && error.kind() == io::ErrorKind::InvalidData => {
                     tries_tls = false
@@ -78,12 +92,16 @@ impl Account {
     }
 }
 
+fn unverified(why: impl fmt::Display) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::PermissionDenied,
+        format!("the server cannot be verified with --server-ca: {why}"),
+    )
+}
+
 /// Reads the first line of the file.
 fn read_password(file: PathBuf) -> io::Result<String> {
-    let unusable = |why: String| {
-        io::Error::new(io::ErrorKind::PermissionDenied, format!("cannot read {}: {why}", file.display()))
-    };
-    let bytes = pem::read(&file).map_err(|error| unusable(error.to_string()))?;
-    let text = String::from_utf8(bytes).map_err(|_| unusable("it is not valid UTF-8".into()))?;
-    Ok(text.lines().next().unwrap_or_default().to_owned())
+    text_file::read_secret(&file).map_err(|error| {
+        io::Error::new(io::ErrorKind::PermissionDenied, format!("cannot read {}: {error}", file.display()))
+    })
 }

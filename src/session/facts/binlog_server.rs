@@ -41,6 +41,8 @@ fn facts(version: Version, sets: &[ResultSet]) -> Result<ServerFacts, SessionErr
         identity: Identity { flavor: Flavor::MariaDb, server_uuid: None, server_id, server_uid: None },
         version,
         started_at_s: None,
+        offers_tls: None,
+        has_innodb_binlog: false,
         uptime_s: None,
         reports_as: None,
         read_only: true,

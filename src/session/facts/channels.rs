@@ -5,6 +5,7 @@ use crate::{ResultSet, Row, SessionError, channel_setups, dialect::Part};
 use quorate_model::{
     address::Address,
     facts::{Channel, Receiver},
+    replication_tls::verifies,
     text::{is_printable, sanitize_text},
 };
 
@@ -74,6 +75,7 @@ fn channel(
     };
     let age_us: Option<i64> =
         heartbeat.and_then(|row| row.number("age_us")).filter(|us| *us >= -AHEAD_MAX_US);
+    let tls = row.switch("source_ssl_allowed") == Some(true);
     Ok(Channel {
         name: name.to_owned(),
         source,
@@ -100,7 +102,8 @@ fn channel(
         has_until_condition: row.non_empty("until_condition").is_some_and(|until| until != "None"),
         heartbeat_age_ms: age_us.map(|us| u64::try_from(us / 1000).unwrap_or(0)),
         filtered: FILTERS.iter().any(|name| row.non_empty(name).is_some()),
-        tls: row.switch("source_ssl_allowed") == Some(true),
+        tls,
+        needs_tls: tls && (!is_mariadb_status(row) || verifies(&channel_setups::tls_options(row))),
     })
 }
 

@@ -107,6 +107,8 @@ pub(super) fn facts(
             ownership_markers(set).into_iter().chain(by_sessions).collect()
         }),
         routine: None,
+        offers_tls: None,
+        has_innodb_binlog: profile.has_innodb_binlog,
         replica_connections: status.number("slave_connections"),
         unacknowledged_commits: status
             .semi(["source", "master"], "no_tx")

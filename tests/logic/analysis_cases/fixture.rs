@@ -190,6 +190,7 @@ fn channel(source: Address, name: &str) -> Channel {
         heartbeat_age_ms: None,
         filtered: false,
         tls: false,
+        needs_tls: false,
     }
 }
 
@@ -198,6 +199,8 @@ fn facts(identity: Identity, channels: Vec<Channel>) -> ServerFacts {
         identity,
         version: "9.7.4".parse().expect("a version"),
         started_at_s: Some(1),
+        offers_tls: None,
+        has_innodb_binlog: false,
         uptime_s: Some(86_400),
         reports_as: None,
         read_only: !channels.is_empty(),

@@ -66,6 +66,8 @@ impl SimServer {
             identity: self.spec.identity(),
             version: self.spec.version.clone(),
             started_at_s: Some(self.started_at_s()),
+            offers_tls: None,
+            has_innodb_binlog: false,
             uptime_s: None,
             reports_as: Some(self.spec.address.clone()),
             read_only: self.switches.read_only,
@@ -180,6 +182,7 @@ fn channel_facts(spec: &ServerSpec, channel: &Channel) -> facts::Channel {
         heartbeat_age_ms: None,
         filtered: false,
         tls: flavor == Flavor::MySql,
+        needs_tls: flavor == Flavor::MySql,
     }
 }
 

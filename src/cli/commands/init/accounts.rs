@@ -1,11 +1,15 @@
 //! The database accounts: their passwords, and the SQL that creates them.
 
 use rand::distr::{Alphanumeric, SampleString as _};
+use sha1::{Digest as _, Sha1};
 
+use super::setup::ServerTrust;
 use quorate_model::access::PROXY_USER;
 
 /// The file with the password of the proxies' account, below the directory of `init`.
 pub const PROXY_PASSWORD_FILE: &str = "proxy/proxy.password";
+
+const MARIADB_FILE: &str = "accounts-mariadb.sql";
 
 /// The file for each kind of server, its title, the grants that a failover needs, and the statements for
 /// scheduled events and for reseeds, in which `{user}` stands for Quorate's account.
@@ -36,7 +40,7 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
         ["GRANT EVENT ON *.* TO '{user}'@'%';", "-- MySQL 5.7 cannot be reseeded."],
     ),
     (
-        "accounts-mariadb.sql",
+        MARIADB_FILE,
         "MariaDB",
         &[
             "SLAVE MONITOR, BINLOG MONITOR, REPLICATION SLAVE, PROCESS, RELOAD ON *.*",
@@ -74,9 +78,15 @@ impl<'a> Accounts<'a> {
     }
 
     /// Returns the name and the content of each SQL file. `replication_file` holds the replication password on the nodes.
-    pub fn scripts(&self, replication_file: &str) -> [(&'static str, String); 3] {
+    pub fn scripts(&self, replication_file: &str, trust: &ServerTrust) -> [(&'static str, String); 3] {
         let Self { user, replication_user, quorate_password, replication_password, proxy_password } = self;
         SCRIPTS.map(|(file, title, grants, optional)| {
+            let require = if *trust == ServerTrust::Off { "" } else { " REQUIRE SSL" };
+            let [own, of_replicas, of_proxy] =
+                [quorate_password, replication_password, proxy_password].map(|password| match file {
+                    MARIADB_FILE => format!("IDENTIFIED BY PASSWORD '{}'{require}", native_hash(password)),
+                    _ => format!("IDENTIFIED BY '{password}'{require}"),
+                });
             let [events, reseeds] = optional.map(|sql| sql.replace("{user}", user));
             let grants = grants.iter().chain(&["ALL ON quorate.*"]);
             let grants: String = grants.map(|grant| format!("GRANT {grant} TO '{user}'@'%';\n")).collect();
@@ -85,11 +95,11 @@ impl<'a> Accounts<'a> {
                 "-- Quorate's accounts on {title}. Run this once on each primary.\n\n\
                  -- If this account exists, delete these two statements, and put its password\n\
                  -- into each node's {replication_file}.\n\
-                 CREATE USER '{replication_user}'@'%' IDENTIFIED BY '{replication_password}';\n\
+                 CREATE USER '{replication_user}'@'%' {of_replicas};\n\
                  GRANT REPLICATION SLAVE ON *.* TO '{replication_user}'@'%';\n\n\
-                 CREATE USER '{user}'@'%' IDENTIFIED BY '{quorate_password}';\n{grants}\n\
+                 CREATE USER '{user}'@'%' {own};\n{grants}\n\
                  -- `quorate proxy` verifies commits with this account. It needs no privileges.\n\
-                 CREATE USER IF NOT EXISTS '{PROXY_USER}'@'%' IDENTIFIED BY '{proxy_password}';\n\n\
+                 CREATE USER IF NOT EXISTS '{PROXY_USER}'@'%' {of_proxy};\n\n\
                  -- Optional: moves scheduled events to a new primary. With these grants, the\n\
                  -- account can run code as any other account.\n{events}\n\n\
                  -- Optional: `quorate reseed`, which copies and erases whole servers.\n{reseeds}\n"
@@ -97,6 +107,12 @@ impl<'a> Accounts<'a> {
             (file, sql)
         })
     }
+}
+
+/// Returns the hash of `mysql_native_password`. MariaDB writes `CREATE USER` to its binlog as it was typed, whereas MySQL
+/// logs a hash in any case.
+fn native_hash(password: &str) -> String {
+    Sha1::digest(Sha1::digest(password)).iter().fold("*".to_owned(), |hash, byte| format!("{hash}{byte:02X}"))
 }
 
 /// Returns a random password. A replication channel accepts at most 32 characters, and the servers' password
@@ -108,6 +124,36 @@ fn password() -> String {
         let has = |class: fn(&u8) -> bool| password.as_bytes().iter().any(class);
         if has(u8::is_ascii_lowercase) && has(u8::is_ascii_uppercase) && has(u8::is_ascii_digit) {
             return password;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mariadb_gets_only_hashes_and_every_account_requires_tls_unless_that_is_off() {
+        assert_eq!(native_hash("password"), "*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19");
+        let accounts = Accounts::generate("quorate", "repl");
+        for (trust, required) in [(ServerTrust::GroupCa, 3), (ServerTrust::Off, 0)] {
+            let scripts = accounts.scripts("replication.password", &trust);
+            assert!(scripts.iter().all(|(_, sql)| sql.matches("REQUIRE SSL").count() == required));
+            for password in
+                [&accounts.quorate_password, &accounts.replication_password, &accounts.proxy_password]
+            {
+                assert!(!scripts[2].1.contains(password) && scripts[2].1.contains(&native_hash(password)));
+            }
+        }
+    }
+
+    #[test]
+    fn the_manual_shows_every_grant() {
+        let manual = include_str!("../../../../docs/deploy/security.md");
+        for (_, sql) in Accounts::generate("quorate", "repl").scripts("", &ServerTrust::GroupCa) {
+            for grant in sql.lines().filter(|line| line.starts_with("GRANT ")) {
+                assert!(manual.lines().any(|line| line == grant), "{grant}");
+            }
         }
     }
 }

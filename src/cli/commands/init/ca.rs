@@ -64,12 +64,13 @@ impl Ca {
     /// Reads a CA that [`Ca::generate`] created from `ca.pem` and `ca.key` in `dir`.
     pub fn load(dir: &Path) -> Result<Self, String> {
         let (cert_file, key_file) = (dir.join("ca.pem"), dir.join("ca.key"));
-        let read = |file: &Path| match pem::read(file) {
-            Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-            Err(error) => Err(format!(
-                "cannot read {}: {error}; --dir must be the directory that `quorate init` wrote",
-                file.display()
-            )),
+        let read = |file: &Path| {
+            pem::read(file).map_err(|error| {
+                format!(
+                    "cannot read {}: {error}; --dir must be the directory that `quorate init` wrote",
+                    file.display()
+                )
+            })
         };
         let (certificate, key) = (read(&cert_file)?, read(&key_file)?);
         let (cert_file, key_file) = (cert_file.display(), key_file.display());

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{Printer, args::InitArgs, error::CliError};
 use quorate_model::access::DEFAULT_SET;
+use quorate_wire::text_file;
 
 /// The longest name of a set with which Quorate's account still has a valid name.
 const NAME_MAX: usize = USER_MAX - USER.len() - 1;
@@ -25,14 +26,17 @@ pub fn run(out: &Printer, args: &InitArgs, name: &str) -> Result<(), CliError> {
     let mut accounts = Accounts::generate(&user, &args.replication_user);
     let group_dir = args.dir.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_DIR));
     // A proxy has one account for all of its clusters.
-    let known = std::fs::read_to_string(group_dir.join(PROXY_PASSWORD_FILE)).unwrap_or_default();
-    if let Some(password) = known.lines().next().filter(|it| !it.is_empty() && !it.contains(['\'', '\\'])) {
-        password.clone_into(&mut accounts.proxy_password);
+    if let Ok(known) = text_file::read_secret(&group_dir.join(PROXY_PASSWORD_FILE))
+        && !known.is_empty()
+        && !known.contains(['\'', '\\'])
+    {
+        accounts.proxy_password = known;
     }
     // The directory keeps a set's files from replacing those of another set, whatever their names are.
     let [servers_file, replication_file, ca_file] = ["servers.password", "replication.password", "ca.pem"]
         .map(|file| format!("credentials/{name}/{file}"));
     let (replication_user, tls) = (accounts.replication_user, node_config::server_tls(&trust, &ca_file));
+    let replication_tls = node_config::replication_tls(&trust);
     let config = format!(
         r#"# Written by `quorate init --credentials {name}`. Relative paths start at the
 # directory of quorate.toml.
@@ -45,12 +49,12 @@ password_file = "{servers_file}"
 [credentials.{name}.replication]
 user = "{replication_user}"
 password_file = "{replication_file}"
-"#
+{replication_tls}"#
     );
 
     let dir = group_dir.join(format!("credentials-{name}"));
     let mut files = NewFiles::new(&dir);
-    for (file, sql) in accounts.scripts(&replication_file) {
+    for (file, sql) in accounts.scripts(&replication_file, &trust) {
         files.secret(file, &sql);
     }
     files.public(format!("node/conf.d/credentials-{name}.toml"), &config);

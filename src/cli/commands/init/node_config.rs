@@ -15,6 +15,7 @@ pub fn render(setup: &Setup, node: &Node) -> String {
     let peers: String = setup.peers().iter().map(|peer| format!("  {},\n", quoted(peer))).collect();
     let listen = listen(setup, node);
     let server_tls = server_tls(&setup.server_trust, "tls/servers-ca.pem");
+    let replication_tls = replication_tls(&setup.server_trust);
     let replication_user = quoted(&setup.replication_user);
     format!(
         r#"# Configuration of a Quorate node, written by `quorate init`. The manual's page
@@ -48,7 +49,7 @@ password_file = "servers.password"
 [replication]
 user = {replication_user}
 password_file = "replication.password"
-
+{replication_tls}
 # Only MariaDB needs this, for `quorate reseed`.
 [reseed]
 command = ["/usr/share/quorate/reseed/copy-mariadb"]
@@ -74,6 +75,19 @@ pub fn server_tls(trust: &ServerTrust, ca_file: &str) -> String {
             "tls = \"required\"\ntls_ca = \"{ca_file}\"\n\
              # Enable this if the servers' certificates contain their host names.\n#tls_check_names = true"
         ),
+    }
+}
+
+/// Returns the TLS keys of a `[replication]` section, as whole lines.
+pub fn replication_tls(trust: &ServerTrust) -> &'static str {
+    match trust {
+        ServerTrust::Off => "",
+        ServerTrust::GroupCa | ServerTrust::CaFile(_) => {
+            "tls = \"required\"\n\
+             # Replicas verify their source with their own ssl_ca if that has issued its\n\
+             # certificate. Otherwise copy the servers' CAs to each server, and name the file.\n\
+             #tls_ca = \"/etc/mysql/servers-ca.pem\"\n"
+        }
     }
 }
 

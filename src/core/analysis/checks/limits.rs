@@ -235,26 +235,6 @@ mod tests {
     }
 
     #[test]
-    fn the_innodb_based_binlog_is_a_warning_and_fails_the_check_if_semi_sync_is_wanted() {
-        fn logging(server: &ServerView<'_>) -> Vec<checks::Finding> {
-            checks::Check::Logging.run(server)
-        }
-        let with = |engine: &'static str, goal: SemiSyncGoal| {
-            move |case: &mut Case| {
-                case.protect();
-                case.cluster.desired.semi_sync = goal;
-                case.inspect("12.3.2", &[("binlog_storage_engine", engine)]);
-            }
-        };
-        let (on, off) = (SemiSyncGoal::On { acks: 1 }, SemiSyncGoal::Off);
-        assert_warns(Flavor::MariaDb, with("", off), &[]);
-        assert_warns(Flavor::MariaDb, with("innodb", on), &["it has the InnoDB-based binlog"]);
-        assert_finds(logging, Flavor::MariaDb, with("", on), &[]);
-        assert_finds(logging, Flavor::MariaDb, with("innodb", off), &[]);
-        assert_finds(logging, Flavor::MariaDb, with("innodb", on), &["the cluster uses semi-sync"]);
-    }
-
-    #[test]
     fn a_stalled_replica_gets_a_warning_only_if_it_acknowledges() {
         assert_warns(Flavor::MySql, Case::stall_replica, &[]);
         let stalled_acker = |case: &mut Case| {

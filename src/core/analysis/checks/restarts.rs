@@ -1,7 +1,7 @@
 //! Checks how a server of a semi-sync cluster would start: read-only, without acknowledging, and with its whole
 //! binlog.
 
-use super::{advice::Advice, innodb_binlog};
+use super::advice::Advice;
 use crate::{
     analysis::{checks::Issues, members::server::ServerView},
     structure::{boot_settings::TIMEOUT_MAX_MS, desired::SemiSyncGoal},
@@ -136,5 +136,5 @@ fn can_trim_binlog(access: &Access) -> bool {
         access.version.number,
         (10, 6, 19..) | (10, 11, 9..) | (11, 1, 6..) | (11, 2, 5..) | (11, 4, 3..)
     ) || access.version.at_least((11, 5, 2));
-    access.flavor == Flavor::MariaDb && is_recent && !innodb_binlog::is_used(access)
+    access.flavor == Flavor::MariaDb && is_recent
 }

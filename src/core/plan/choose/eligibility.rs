@@ -21,9 +21,8 @@ use crate::{
     structure::{Cluster, Member, Target},
 };
 use quorate_model::{
-    facts::{Channel, ServerFacts},
+    facts::{Channel, INNODB_BINLOG, ServerFacts},
     gtid::GtidSet,
-    server::Flavor,
 };
 
 /// Why a server cannot be promoted.
@@ -47,8 +46,8 @@ pub(super) enum Ineligible {
         "it does not write replicated transactions to its binlog (log_bin and log_replica_updates must be on)"
     )]
     NotLogging,
-    #[error("its InnoDB-based binlog does not support semi-sync, which the cluster uses")]
-    NoSemiSync,
+    #[error("{INNODB_BINLOG}")]
+    InnodbBinlog,
     #[error("it has replication filters, so its data is incomplete")]
     Filtered,
     #[error("its SQL thread has failed: error {number}, {text}")]
@@ -70,16 +69,8 @@ pub(super) enum Ineligible {
 const AS_DONOR: &str =
     "; if no other replica has the latest transactions, its delay is suspended until it has passed them on";
 
-/// Returns whether InnoDB stores the server's binlog. Nothing else takes the source side of semi-sync from MariaDB.
-fn has_innodb_binlog(facts: &ServerFacts) -> bool {
-    facts.identity.flavor == Flavor::MariaDb
-        && facts.version.at_least((12, 3, 0))
-        && facts.semi_sync.source_enabled.is_none()
-}
-
 /// Checks that a replica has, and passes on, everything that it receives.
 fn check_settings(
-    recovery: &Recovery,
     (facts, channel): (&ServerFacts, &Channel),
     is_by_position: bool,
 ) -> Result<(), Ineligible> {
@@ -89,8 +80,8 @@ fn check_settings(
     if !facts.log_bin || !facts.log_replica_updates {
         return Err(Ineligible::NotLogging);
     }
-    if recovery.semi_sync.is_some() && has_innodb_binlog(facts) {
-        return Err(Ineligible::NoSemiSync);
+    if facts.has_innodb_binlog {
+        return Err(Ineligible::InnodbBinlog);
     }
     if channel.filtered {
         return Err(Ineligible::Filtered);
@@ -187,7 +178,7 @@ fn check<'a>(
     if !is_direct && let Some(why) = second_tier::obstacle(cluster, recovery, member, inputs) {
         return Err(Ineligible::NotDirect(why));
     }
-    check_settings(recovery, (facts, channel), is_by_position)?;
+    check_settings((facts, channel), is_by_position)?;
     if let (RecoveryKind::Switchover, Some(why)) = (recovery.kind, inputs.held_off.get(&member.server)) {
         return Err(Ineligible::WritesBlocked(why.clone()));
     }

@@ -202,5 +202,6 @@ fn removed_channel(member: &Member, failed: &Decision, recovery: &Recovery) -> C
         heartbeat_age_ms: None,
         filtered: false,
         tls: false,
+        needs_tls: false,
     }
 }

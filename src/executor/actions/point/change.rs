@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use super::tls;
 use crate::{ExecutorContext, actions::filters::filter_statement, batch::StepRun};
 use quorate_core::step::{SourceOptions, StepEnd};
 use quorate_model::{
@@ -11,7 +12,7 @@ use quorate_model::{
     },
     facts::Channel,
     policy::Policy,
-    replication_tls::{self, ReplicationTls, TlsChoice, TlsContext, TlsOptions},
+    replication_tls::{NoTls, ReplicationTls, TlsChoice, TlsOptions, VERIFY_NAME},
     server::Flavor,
 };
 use quorate_session::{
@@ -46,11 +47,10 @@ pub(in crate::actions) struct ChannelSettings {
     account_fallback_tried: bool,
     tls: TlsChoice,
     tls_mode: ReplicationTls,
-    /// Whether the source is known to offer no TLS.
-    source_lacks_tls: bool,
+    /// Why the channel must not get this source.
+    refusal: Option<NoTls>,
     /// Whether an unencrypted channel may switch to TLS if the source rejects it.
     may_encrypt: bool,
-    was_encrypted: bool,
     /// The options that an existing channel has, or that a new one gets.
     setup: Option<ChannelSetup>,
     is_new: bool,
@@ -90,16 +90,9 @@ impl ChannelSettings {
         if let (None, Some(channel)) = (&setup, before) {
             setup = read_setup(run, &channel.name).await?;
         }
-        let options_before = match &setup {
-            Some(setup) => setup.tls.clone(),
-            None => channels.known.tls_options(address, &source.source),
-        };
-        let known = TlsContext { offered, in_use: before.map(|channel| channel.tls), before: options_before };
-        let was_encrypted = known.in_use.or(setup.as_ref().map(|setup| setup.tls.is_some()));
-        let stays_plain = was_encrypted == Some(false)
-            && tls_mode == ReplicationTls::Preferred
-            && credentials.channel_options.is_empty()
-            && source_access.as_ref().is_none_or(|access| !access.demands_tls);
+        let tls = tls::choose(run, &source.source, offered, (before, setup.as_ref())).await?;
+        let refusal = tls.as_ref().err().copied();
+        let tls = tls.unwrap_or(TlsChoice { on: true, ..TlsChoice::default() });
         let bind = executor.about_channels(address, |known, member| {
             known.bind_on_same_host(member).filter(|_| before.is_none())
         });
@@ -109,28 +102,23 @@ impl ChannelSettings {
             sets_credentials: before.is_none(),
             account_is_verified: proven,
             account_fallback_tried: false,
-            tls: match stays_plain {
-                true => TlsChoice { on: Some(false), ..TlsChoice::default() },
-                false => replication_tls::choose(tls_mode, &known, &credentials.channel_options),
-            },
-            may_encrypt: stays_plain && offered == Some(true),
-            was_encrypted: was_encrypted == Some(true),
+            may_encrypt: !tls.on && tls_mode == ReplicationTls::Preferred && offered == Some(true),
+            tls,
             setup,
             is_new: before.is_none(),
             bind: bind.map(|address| (address, false)),
             tls_mode,
-            source_lacks_tls: offered == Some(false),
+            refusal,
             source: source.clone(),
             executor,
             credentials,
         })
     }
 
-    /// Returns a reason to refuse if TLS is required and the source has none. MariaDB's receiver would
+    /// Returns a reason to refuse if the channel needs TLS and the source has none. MariaDB's receiver might
     /// silently connect in clear text.
-    pub(in crate::actions) fn refusal_reason(&self) -> Option<&'static str> {
-        let forbidden = self.source_lacks_tls && self.tls_mode == ReplicationTls::Required;
-        forbidden.then_some("replication_tls requires encryption, but the source does not offer TLS")
+    pub(in crate::actions) fn refusal_reason(&self) -> Option<String> {
+        self.refusal.map(|why| why.to_string())
     }
 
     /// Returns whether a running channel meets the TLS requirement.
@@ -166,21 +154,12 @@ impl ChannelSettings {
             }
         }
         if (is_denied || error == TLS_DEMANDED) && std::mem::take(&mut self.may_encrypt) {
-            self.tls = TlsChoice { on: Some(true), may_fall_back: true, ..TlsChoice::default() };
+            self.tls = TlsChoice::on_trial();
             return Some("the source rejected its unencrypted connection, so it now uses TLS");
         }
-        let encrypted = self.tls.on != Some(false);
-        if error != TLS_FAILED || !encrypted || self.tls_mode != ReplicationTls::Preferred {
-            return None;
-        }
-        // The cached information may predate the source's last restart.
-        let tls_is_gone = self.executor.offers_tls(&self.source.source).await == Some(false);
-        if !tls_is_gone && !self.tls.may_fall_back {
-            return None;
-        }
-        self.tls = TlsChoice { on: Some(false), ..TlsChoice::default() };
-        Some(match tls_is_gone {
-            true => "it replicates unencrypted, because the source does not offer TLS",
+        self.tls = *self.tls.fallback.take_if(|_| error == TLS_FAILED)?;
+        Some(match self.tls.on {
+            true => "it does not verify its source, as before, because that failed with the CA in its ssl_ca",
             false => "it replicates unencrypted, as it did before, because TLS with the source failed",
         })
     }
@@ -190,14 +169,10 @@ impl ChannelSettings {
     fn security_options(&self, profile: &Profile) -> Vec<String> {
         let prefix = option_prefix(profile);
         let account = &self.credentials.replication;
-        let mut parts = Vec::new();
-        if let Some(on) = self.tls.on {
-            parts.push(format!("{prefix}_SSL={}", u8::from(on)));
-        }
+        let mut parts = vec![format!("{prefix}_SSL={}", u8::from(self.tls.on))];
         parts.extend(tls_options(profile, &self.tls.options));
         // Without TLS `caching_sha2_password` needs the source's RSA key.
-        let needs_key = !self.tls.on.unwrap_or(self.was_encrypted)
-            || self.is_new && self.option(GET_PUBLIC_KEY).is_some();
+        let needs_key = !self.tls.on || self.is_new && self.option(GET_PUBLIC_KEY).is_some();
         if needs_key && has_rsa_keys(profile) {
             parts.push(format!("GET_{prefix}_PUBLIC_KEY=1"));
         }
@@ -312,7 +287,7 @@ pub(in crate::actions) fn tls_options(profile: &Profile, options: &TlsOptions) -
     let prefix = option_prefix(profile);
     let known = options.iter().filter(|(name, _)| has_rsa_keys(profile) || *name != "PUBLIC_KEY_PATH");
     let written = known.map(|(name, value)| match name.as_str() {
-        "SSL_VERIFY_SERVER_CERT" => format!("{prefix}_{name}={}", u8::from(value == "1")),
+        VERIFY_NAME => format!("{prefix}_{name}={}", u8::from(value == "1")),
         _ => format!("{prefix}_{name}={}", literal(value)),
     });
     written.collect()

@@ -69,20 +69,26 @@ fn a_mariadb_position_outside_the_old_primarys_history_implies_nothing() {
 }
 
 #[test]
-fn a_server_with_the_innodb_based_binlog_is_not_promoted_in_a_semi_sync_cluster() {
+fn a_server_with_the_innodb_based_binlog_is_not_promoted() {
     let mut case = Case::mariadb([2, 3, 4].map(|n| (n, "0-1-10", "0-1-10")));
-    case.inputs.old_primary = Some(maria("0-1-10"));
-    case.inputs.marks.values_mut().for_each(|mark| mark.held = maria("0-1-10"));
-    for n in 2..=4 {
-        let facts = case.facts(n);
-        facts.version = "12.3.2-MariaDB".parse().unwrap();
-        facts.semi_sync.replica_enabled = Some(true);
-        facts.semi_sync.source_enabled = (n != 2).then_some(false);
-    }
     assert_eq!(case.chosen(), id(2));
-    case.semi_sync(1, &[2, 3, 4]);
+    case.facts(2).has_innodb_binlog = true;
     assert_eq!(case.chosen(), id(3));
-    assert!(case.reason_for(2).contains("InnoDB-based binlog"), "{}", case.reason_for(2));
+    assert!(
+        case.reason_for(2).contains("in InnoDB (binlog_storage_engine), which is not supported"),
+        "{}",
+        case.reason_for(2)
+    );
+}
+
+#[test]
+fn a_server_without_tls_is_the_last_choice_for_encrypted_channels() {
+    let mut case = Case::mariadb([2, 3, 4].map(|n| (n, "0-1-10", "0-1-10")));
+    case.facts(2).offers_tls = Some(false);
+    assert_eq!(case.chosen(), id(2));
+    case.facts(4).channels[0].needs_tls = true;
+    assert_eq!(case.chosen(), id(3));
+    assert!(case.reason_for(2).contains("db4:3306 could not replicate from it"), "{}", case.reason_for(2));
 }
 
 #[test]
