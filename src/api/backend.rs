@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures::stream::BoxStream;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tonic::{
     Request, Status,
     service::{Interceptor, interceptor::InterceptedService},
@@ -80,6 +80,9 @@ pub enum Failure {
     /// This node has run out of files or ports. Nothing was done, and no server is at fault.
     #[error("{0}")]
     Exhausted(String),
+    /// Nothing was done, because too many requests wait for the same servers.
+    #[error("too many different requests wait for these servers (limit: {0}); nothing was done, try again")]
+    Overloaded(usize),
     /// The Raft group cannot be changed as requested.
     #[error("{why}")]
     Group {
@@ -317,12 +320,28 @@ pub struct CheckFinding {
     pub nodes: BTreeSet<u64>,
 }
 
+pub(crate) const REHEARSALS_MAX: usize = 4;
+pub(crate) const FLEET_LISTS_MAX: usize = 8;
+
 /// What the requests on all ports of one node share.
-#[derive(Default)]
 pub struct RequestState {
     /// Held from planning an operation until it is committed, so that the next plan takes it into account. Two
     /// plans that each leave enough semi-sync replicas could leave none when combined.
     pub planning: tokio::sync::Mutex<()>,
+    /// Held by each dry run of a drain, which has copies of the whole state.
+    pub(crate) rehearsals: Semaphore,
+    /// Held while a list of a large fleet is built.
+    pub(crate) fleet_lists: Semaphore,
+}
+
+impl Default for RequestState {
+    fn default() -> Self {
+        Self {
+            planning: Default::default(),
+            rehearsals: Semaphore::new(REHEARSALS_MAX),
+            fleet_lists: Semaphore::new(FLEET_LISTS_MAX),
+        }
+    }
 }
 
 /// The node's functions that the API uses. The implementation must put a timeout on every call.
@@ -394,7 +413,11 @@ pub trait Backend: Send + Sync + 'static {
     async fn binlog_position(&self, address: &Address) -> Option<String>;
 
     /// Returns the warnings of `check` about a cluster, or about one server of it.
-    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<CheckFinding>;
+    async fn check_warnings(
+        &self,
+        cluster: &ClusterId,
+        server: Option<&ServerId>,
+    ) -> Result<Vec<CheckFinding>, Failure>;
 
     /// Returns a sentence for each replica that receives nothing, or on which a lock blocks writes.
     async fn unready_replicas(&self, cluster: &ClusterId) -> Result<Vec<String>, Failure>;
@@ -414,6 +437,9 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns a cluster's problems for a reader of many clusters. In a large fleet, they may come from a
     /// recent evaluation if no server of the cluster has changed its status since.
     fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView>;
+
+    /// Returns the replicas that a cluster's members list, and to which this node may not log in, each with its source.
+    fn unnamed_replicas(&self, cluster: &ClusterId) -> Vec<(Address, Address)>;
 
     /// Returns whether a cluster's primary would be replaced if it failed now. In a large fleet, the answer is as
     /// recent as the problems that were last returned for the cluster.

@@ -9,13 +9,14 @@ pub mod request_id;
 
 use std::{error::Error as _, future::Future, sync::Arc, time::Duration};
 
-use tokio::sync::watch;
+use tokio::sync::{SemaphorePermit, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
 use super::{
-    backend::{Backend, Failure, GroupErrorKind, LeaderChannel, RequestState, read_state},
+    backend::{Backend, FLEET_LISTS_MAX, Failure, GroupErrorKind, LeaderChannel, RequestState, read_state},
     call::{Caller, Input, Port, Route},
+    limit::overloaded,
     readiness,
     status::{bad_field, error_info, leader_unreachable, no_leader, refused, status},
 };
@@ -26,7 +27,7 @@ use quorate_core::{
     replicated::{Change, Command, Outcome, State},
     structure::{Cluster, Member},
 };
-use quorate_proto::v1 as pb;
+use quorate_proto::{Rpc as _, v1 as pb};
 
 /// How long a node waits for a leader before it reports that there is none. A refusal must take at most 2 s
 /// (P7).
@@ -34,6 +35,15 @@ const LEADER_WAIT: Duration = Duration::from_millis(1_600);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum duration of a call, and the timeout if the client set none.
 const CALL_MAX: Duration = Duration::from_secs(60);
+/// The lists that may cover the whole fleet, the number of clusters up to which they are cheap, and their wait for a turn.
+const FLEET_LISTS: [&str; 4] = [
+    pb::GetSettingsRequest::PATH,
+    pb::ListAssessmentsRequest::PATH,
+    pb::ListClustersRequest::PATH,
+    pb::ListProblemsRequest::PATH,
+];
+const SMALL_FLEET_MAX: usize = 200;
+const LIST_WAIT: Duration = Duration::from_secs(2);
 
 /// Routes calls to the backend or to the leader.
 #[derive(Clone)]
@@ -96,13 +106,26 @@ impl Dispatcher {
         input.complete(&caller)?;
         self.read_state(|state| caller.authorize(&mut input, state))?;
         let time_limit = caller.timeout.unwrap_or(CALL_MAX).min(CALL_MAX);
-        let work = self.route(&caller, input, local, remote);
+        let work = async {
+            let _turn = self.wait_to_list(I::PATH).await?;
+            self.route(&caller, input, local, remote).await
+        };
         match timeout(time_limit, work).await {
             Ok(response) => response,
             Err(_) => {
                 Err(Failure::Unknown(format!("no response within {} ms", time_limit.as_millis())).into())
             }
         }
+    }
+
+    /// Makes a client's list of a large fleet wait for a turn, because each takes megabytes while it is built.
+    async fn wait_to_list(&self, path: &str) -> Result<Option<SemaphorePermit<'_>>, Status> {
+        let is_large = |state: &State| state.clusters.len() > SMALL_FLEET_MAX;
+        if self.port == Port::Nodes || !FLEET_LISTS.contains(&path) || !self.read_state(is_large) {
+            return Ok(None);
+        }
+        let turn = timeout(LIST_WAIT, self.requests.fleet_lists.acquire()).await;
+        turn.map(Result::ok).map_err(|_| overloaded(FLEET_LISTS_MAX, "lists", "on this node"))
     }
 
     async fn route<I, O, L, LF, R, RF>(
@@ -287,7 +310,9 @@ impl Dispatcher {
         let warnings = readiness::warnings_for_change(self, &change);
         let with_warnings = |effect| Effect { warnings, ..effect };
         if mutation.validate_only && !is_injected(Mutant::DryRunThatActs) {
-            return self.validate(change, mutation.by).map(with_warnings);
+            return self
+                .validate(&mut self.read_state(State::clone), u64::MAX, change, mutation.by)
+                .map(with_warnings);
         }
         let (index, outcome) = self
             .backend
@@ -311,10 +336,14 @@ impl Dispatcher {
         }
     }
 
-    /// Performs a dry run by applying the change to a copy of the state.
-    fn validate(&self, change: Change, by: &str) -> Result<Effect, Status> {
-        let mut copy = self.read_state(State::clone);
-        let index = u64::MAX;
+    /// Performs a dry run by applying the change to a copy of the state, at an index that no entry has.
+    pub(crate) fn validate(
+        &self,
+        copy: &mut State,
+        index: u64,
+        change: Change,
+        by: &str,
+    ) -> Result<Effect, Status> {
         let command = Command {
             at_ms: copy.log_time_ms,
             wall_ms: 0,
@@ -327,7 +356,7 @@ impl Dispatcher {
         match copy.apply_entry(index, &command) {
             Outcome::Refused(refusal) => Err(refused(&refusal)),
             Outcome::Done { acknowledged, .. } => {
-                Ok(Effect { index: 0, acknowledged, texts: audit_texts(&copy, index), ..Effect::default() })
+                Ok(Effect { index: 0, acknowledged, texts: audit_texts(copy, index), ..Effect::default() })
             }
             Outcome::None => Ok(Effect::default()),
         }
@@ -387,11 +416,12 @@ pub(crate) fn find_target<'a>(
     state: &'a State,
     name: &str,
 ) -> Result<(&'a Cluster, Option<&'a Member>), Refusal> {
-    let not_a_server = match state.find_server(name) {
-        Ok((cluster, member)) => return Ok((cluster, Some(member))),
-        Err(refusal) => refusal,
-    };
-    let cluster = state.find_cluster(name)?;
-    let is_cluster_name = cluster.id.0 == name || cluster.alias.as_deref() == Some(name);
-    if is_cluster_name { Ok((cluster, None)) } else { Err(not_a_server) }
+    match state.cluster_named(name) {
+        Some(cluster) => Ok((cluster, None)),
+        None => match state.find_server(name) {
+            Ok((cluster, member)) => Ok((cluster, Some(member))),
+            // The refusal for a cluster suggests the names of both.
+            Err(not_a_server) => Err(state.find_cluster(name).err().unwrap_or(not_a_server)),
+        },
+    }
 }

@@ -103,7 +103,7 @@ async fn start_or_follow(
         return record::start_or_follow(&dispatcher, &request, selection).await;
     }
     let targets = dispatcher.read_state(|state| selection.resolve(state))?;
-    Ok(dry_run::run(&dispatcher, &request, targets).await)
+    dry_run::run(&dispatcher, &request, targets).await
 }
 
 fn failure_status(failure: &DrainFailure, of: &pb::ClusterDrain) -> Status {

@@ -38,6 +38,8 @@ const KINDS_MAX: usize = 64;
 const KIND_MAX: usize = 64;
 /// The maximum total size of the cluster names that one proxy may register.
 const HOLD_NAMES_BYTES_MAX: usize = 64 << 10;
+/// The most faults that a proxy reports.
+const FAULTS_MAX: usize = 50;
 const FAULT_TEXT_MAX: usize = 300;
 
 pub struct Events {
@@ -82,7 +84,7 @@ service!(Events: events_server::Events, EventsClient<crate::backend::LeaderChann
         if input.encoded_len() > HOLD_NAMES_BYTES_MAX {
             return Err(bad_field("clusters", format!("at most {HOLD_NAMES_BYTES_MAX} bytes")));
         }
-        let faults = input.faults.into_iter().map(|fault| ProxyFault {
+        let faults = input.faults.into_iter().take(FAULTS_MAX).map(|fault| ProxyFault {
             proxy: sanitize_text(&fault.proxy, FAULT_TEXT_MAX),
             cluster: fault.cluster,
             server: fault.server.parse().ok(),

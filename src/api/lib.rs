@@ -14,6 +14,7 @@ mod drill;
 mod events;
 mod export;
 mod forward;
+mod forwarded;
 mod limit;
 mod listener;
 mod lists;
@@ -21,7 +22,6 @@ mod node_client;
 mod nodes;
 mod operations;
 mod pages;
-mod peer_lists;
 mod policy;
 mod readiness;
 mod recovery;
@@ -55,8 +55,7 @@ use quorate_proto::v1::{
     recovery_server::RecoveryServer, reseeds_server::ReseedsServer, topology_server::TopologyServer,
 };
 
-/// The maximum size of a request.
-pub const REQUEST_BYTES_MAX: usize = 1 << 20;
+pub use quorate_proto::REQUEST_BYTES_MAX;
 /// The maximum size of a response.
 pub const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
@@ -88,7 +87,7 @@ where
         port: Port::Nodes,
         rules: None,
     });
-    let routes = Routes::from(peer_lists::on_own_thread(routes.into_axum_router()));
+    let routes = Routes::from(forwarded::on_own_thread(routes.into_axum_router()));
     let limited = limit::limited(
         routes,
         limit::Guards { places: Some(limit::Permits::for_nodes()), ..Default::default() },

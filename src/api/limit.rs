@@ -41,6 +41,7 @@ const CLIENT_CONNECTION_SHARE: [(usize, usize); 3] = [(128, 64), (64, 8), (0, 1)
 const NODE_CONNECTION_SHARE: [(usize, usize); 1] = [(0, MAX_CONCURRENT_REQUESTS)];
 /// The maximum number of concurrent backups. Each holds a copy of the whole state.
 const MAX_CONCURRENT_BACKUPS: usize = 2;
+const MAX_CONCURRENT_EXPORTS: usize = 4;
 /// The sum of the sizes of the requests in progress, in bytes.
 const REQUEST_BYTES_IN_ALL: usize = 16 << 20;
 /// The first bytes of a request do not count towards that sum, so that large requests cannot lock out ordinary ones.
@@ -50,11 +51,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time within which the client must have read a response or a backup.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(300);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The delay after which a refused client is told to retry.
 const RETRY_AFTER_MS: u64 = 500;
 
 /// The methods that keep their connection for as long as the client likes.
-const STREAMS: [&str; 2] = [pb::WatchEventsRequest::PATH, pb::WatchHoldsRequest::PATH];
+const STREAMS: [&str; 3] =
+    [pb::WatchEventsRequest::PATH, pb::WatchHoldsRequest::PATH, "/grpc.health.v1.Health/Watch"];
 
 /// The class of a call. Each class has its own limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,6 +68,8 @@ enum CallClass {
     LongRunning,
     /// A stream of the whole state.
     Backup,
+    /// A stream of a server's binlogs.
+    Export,
 }
 
 impl CallClass {
@@ -76,9 +81,9 @@ impl CallClass {
             | "/quorate.v1.Recovery/WaitDrill"
             | "/quorate.v1.Arrange/WaitOperation"
             | "/quorate.v1.Reseeds/WaitReseed"
-            | "/quorate.v1.Arrange/ExportErrant"
             | "/grpc.health.v1.Health/Watch" => Self::LongRunning,
             "/quorate.v1.Nodes/Backup" => Self::Backup,
+            "/quorate.v1.Arrange/ExportErrant" => Self::Export,
             path if path.starts_with("/grpc.reflection.") => Self::LongRunning,
             _ => Self::Short,
         }
@@ -88,6 +93,7 @@ impl CallClass {
         match self {
             Self::Short => Some(RESPONSE_TIMEOUT),
             Self::Backup => Some(BACKUP_TIMEOUT),
+            Self::Export => Some(EXPORT_TIMEOUT),
             Self::LongRunning => None,
         }
     }
@@ -99,6 +105,7 @@ pub struct Permits {
     short: Arc<Semaphore>,
     long_running: Arc<Semaphore>,
     backups: Arc<Semaphore>,
+    exports: Arc<Semaphore>,
     request_bytes: Arc<Semaphore>,
     max_long_running: usize,
     connection_share: &'static [(usize, usize)],
@@ -122,6 +129,11 @@ pub struct ByteBudget {
 }
 
 impl ByteBudget {
+    /// Returns the share once the request has been handled, which for a stream is long before its end.
+    fn release(&self) {
+        self.used.lock().unwrap_or_else(PoisonError::into_inner).1 = None;
+    }
+
     /// Counts bytes that have arrived, or refuses the request.
     pub fn take(&self, bytes: usize) -> Result<(), Status> {
         let (received, permits) = &mut *self.used.lock().unwrap_or_else(PoisonError::into_inner);
@@ -167,6 +179,7 @@ impl Permits {
             short: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
             long_running: Arc::new(Semaphore::new(most_lasting)),
             backups: Arc::new(Semaphore::new(MAX_CONCURRENT_BACKUPS)),
+            exports: Arc::new(Semaphore::new(MAX_CONCURRENT_EXPORTS)),
             request_bytes: Arc::new(Semaphore::new(REQUEST_BYTES_IN_ALL)),
             max_long_running: most_lasting,
             connection_share: of_one,
@@ -179,6 +192,7 @@ impl Permits {
             CallClass::Short => (&self.short, MAX_CONCURRENT_REQUESTS, "requests"),
             CallClass::LongRunning => (&self.long_running, self.max_long_running, "streams and waits"),
             CallClass::Backup => (&self.backups, MAX_CONCURRENT_BACKUPS, "backups"),
+            CallClass::Export => (&self.exports, MAX_CONCURRENT_EXPORTS, "exports"),
         };
         let permit =
             semaphore.clone().try_acquire_owned().map_err(|_| overloaded(max, what, "on this node"))?;
@@ -272,7 +286,7 @@ impl Service<http::Request<AxumBody>> for Limited {
         let request = match kind {
             // Reflection is the only method whose requests are a stream.
             CallClass::LongRunning if request.uri().path().starts_with("/grpc.reflection.") => request,
-            CallClass::Short | CallClass::LongRunning | CallClass::Backup => {
+            CallClass::Short | CallClass::LongRunning | CallClass::Backup | CallClass::Export => {
                 request.map(|body| bounded(body, request_permit.bytes.clone()))
             }
         };
@@ -294,6 +308,7 @@ impl Service<http::Request<AxumBody>> for Limited {
             }
             let admitted = request.extensions().get::<Admitted>().cloned();
             let mut response = inner.call(request).await?;
+            request_permit.bytes.release();
             // The HTTP port, which calls the API in process, reads the caller's permissions from here.
             if let Some(admitted) = admitted {
                 response.extensions_mut().insert(admitted);

@@ -137,7 +137,11 @@ impl Backend for NodeClient {
         self.run_on_node(|node| async move { node.binlog_position(&address).await }).await
     }
 
-    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<CheckFinding> {
+    async fn check_warnings(
+        &self,
+        cluster: &ClusterId,
+        server: Option<&ServerId>,
+    ) -> Result<Vec<CheckFinding>, Failure> {
         let (cluster, server) = (cluster.clone(), server.cloned());
         self.run_on_node(|node| async move { node.check_warnings(&cluster, server.as_ref()).await }).await
     }
@@ -191,6 +195,10 @@ impl Backend for NodeClient {
 
     fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
         self.node.recent_problems(cluster)
+    }
+
+    fn unnamed_replicas(&self, cluster: &ClusterId) -> Vec<(Address, Address)> {
+        self.node.unnamed_replicas(cluster)
     }
 
     fn readiness(&self, cluster: &ClusterId) -> Option<Readiness> {

@@ -127,6 +127,9 @@ async fn set_promotion_rule(
 /// The maximum lengths of a tag's name and value.
 const TAG_MAX: usize = 100;
 const TAG_VALUE_MAX: usize = 500;
+/// The size of all tags, which must fit into one response, and what each adds to its text there.
+const TAGS_BYTES_MAX: usize = 16 << 20;
+const TAG_OVERHEAD: usize = 64;
 /// The maximum number of servers and clusters that one call can tag.
 const TARGETS_MAX: usize = 1_000;
 
@@ -163,6 +166,14 @@ async fn set_tag(dispatcher: Dispatcher, input: pb::SetTagRequest) -> Result<pb:
                 (_, Some(member)) => servers.insert(member.server.clone()),
                 (cluster, None) => clusters.insert(cluster.id.clone()),
             };
+        }
+        let size = |(tag, value): (&String, &String)| tag.len() + value.len() + TAG_OVERHEAD;
+        let stored = state.tags.values().chain(state.cluster_tags.values()).flatten().map(size);
+        if !remove && stored.sum::<usize>() + targets.len() * size((&tag, &tag_value)) > TAGS_BYTES_MAX {
+            return Err(bad_field(
+                "tag",
+                format!("all tags together may take {} MiB; remove some first", TAGS_BYTES_MAX >> 20),
+            ));
         }
         Ok(Change::SetTag { servers, clusters, tag, value: (!remove).then_some(tag_value) })
     });

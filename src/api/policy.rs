@@ -18,6 +18,8 @@ use quorate_proto::v1::{self as pb, policy_client::PolicyClient, policy_server};
 
 /// The maximum number of settings in one call. It exceeds the number of keys.
 const SETTINGS_MAX: usize = 100;
+/// The size of the policies of all clusters together. A snapshot may have four times as much.
+const POLICIES_BYTES_MAX: usize = 64 << 20;
 
 pub struct PolicyService {
     pub dispatcher: Dispatcher,
@@ -49,6 +51,7 @@ async fn set_policy(
     let mut wanted = None;
     let effect = dispatcher.mutate(mutation, |state| {
         let policy = merged(&state.policy, &settings)?;
+        check_change(state, &policy, &state.policy)?;
         wanted = Some(policy.clone());
         let version = if version == 0 { state.policy_version } else { version };
         Ok(Change::SetPolicy { version, policy: Box::new(policy) })
@@ -120,7 +123,7 @@ fn with_changes(
     for setting in &input.settings {
         overrides.insert(setting.key.clone(), checked_value(&known, setting)?.to_string());
     }
-    group.with_overrides(&overrides).map_err(invalid)?;
+    check_change(state, &group.with_overrides(&overrides).map_err(invalid)?, state.policy_of(&cluster.id))?;
     Ok(overrides)
 }
 
@@ -144,8 +147,15 @@ fn checked_value(known: &Map<String, Value>, setting: &pb::Setting) -> Result<Va
     if !known.contains_key(key) {
         return Err(unknown_key(key, known.keys()));
     }
-    let value: Value = serde_json::from_str(&setting.value)
-        .map_err(|error| bad_field(key, format!("`{}` is not valid JSON: {error}", setting.value)))?;
+    let value: Value = serde_json::from_str(&setting.value).map_err(|error| {
+        bad_field(
+            key,
+            format!(
+                "`{}` is not valid JSON: {error}",
+                quorate_model::text::sanitize_text(&setting.value, 200)
+            ),
+        )
+    })?;
     // The key is parsed alone, on top of the defaults, so that a type error can only come from this key.
     Policy::from_keys(Map::from_iter([(key.to_owned(), value.clone())]))
         .map_err(|error| bad_field(key, format!("{error}{}", unit_of(key))))?;
@@ -165,8 +175,31 @@ fn merged(policy: &Policy, settings: &[pb::Setting]) -> Result<Policy, Status> {
         all.insert(setting.key.clone(), value);
     }
     let policy = Policy::from_keys(all).map_err(|error| bad_field("settings", error))?;
-    policy.check().and_then(|()| publish::check(&policy.sinks)).map_err(invalid)?;
+    publish::check(&policy.sinks).map_err(invalid)?;
     Ok(policy)
+}
+
+/// Validates a policy of the group or of a cluster that is to replace `before`.
+fn check_change(state: &State, policy: &Policy, before: &Policy) -> Result<(), Status> {
+    let new_filters = policy.check_change(before).map_err(invalid)?;
+    // A node of that release would refuse the entry that the others apply.
+    if let Some(filter) = new_filters.iter().find(|it| state.feature_level < 14 && !it.suits_release_0_5()) {
+        return Err(invalid(format!(
+            "`{}` is too large for release 0.5.0; finish the upgrade first",
+            filter.text()
+        )));
+    }
+    // Each cluster with overrides has a copy of the whole policy.
+    let size = |policy: &Policy| serde_json::to_vec(policy).map_or(0, |bytes| bytes.len());
+    let (bytes, copies) = (size(policy), state.cluster_policies.len() + 2);
+    if bytes * copies > POLICIES_BYTES_MAX {
+        return Err(invalid(format!(
+            "the policy has {} KiB, and with a copy for each cluster that overrides a key it would exceed {} MiB",
+            bytes >> 10,
+            POLICIES_BYTES_MAX >> 20
+        )));
+    }
+    Ok(())
 }
 
 fn unit_of(key: &str) -> &'static str {

@@ -34,6 +34,7 @@ pub fn messages(
             ready: answer.is_ready(),
             obstacles: answer.obstacles.iter().map(obstacle).collect(),
             datacenter: datacenter.to_owned(),
+            warnings: answer.warnings.clone(),
             unmatchable: answer.unmatchable.iter().map(ToString::to_string).collect(),
         }
     };

@@ -136,6 +136,7 @@ impl From<Failure> for Status {
                 status(code, reason, text, vec![], None)
             }
             Failure::Exhausted(_) => status(Code::ResourceExhausted, "OUT_OF_RESOURCES", text, vec![], None),
+            Failure::Overloaded(most) => super::limit::overloaded(most, "requests", "for these servers"),
             Failure::NotYet(_) => status(Code::Unimplemented, "NOT_IMPLEMENTED", text, vec![], None),
             Failure::Incomplete(_) => status(Code::Aborted, "NOT_SUCCEEDED", text, vec![], None),
             Failure::Internal(_) => status(Code::Internal, "INTERNAL", text, vec![], None),

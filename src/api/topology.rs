@@ -68,7 +68,7 @@ async fn check(dispatcher: Dispatcher, input: pb::CheckRequest) -> Result<pb::Ch
     }
     let mut warnings = match own {
         true => Vec::new(),
-        false => dispatcher.backend.check_warnings(&cluster, server.as_ref()).await,
+        false => dispatcher.backend.check_warnings(&cluster, server.as_ref()).await?,
     };
     warnings.extend(missing_roles(&dispatcher));
     if !own {

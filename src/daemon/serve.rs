@@ -4,3 +4,4 @@ pub mod backend;
 pub(crate) mod formation;
 pub(crate) mod listed_servers;
 pub mod observe_mode;
+pub mod readings;

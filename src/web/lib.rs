@@ -28,6 +28,9 @@ use tonic::{service::Routes, transport::Server};
 use quorate_api::{BoundedListener, Connections, backend::Backend};
 use quorate_wire::{CertificateFiles, TlsIncoming};
 
+/// The most requests at a time on one HTTP/2 connection.
+const STREAMS_MAX: u32 = 128;
+
 /// The HTTP port, bound but not yet served.
 pub struct Port {
     pub listener: std::net::TcpListener,
@@ -82,8 +85,10 @@ impl Port {
             last_scrape,
         };
         let routes = routes(Arc::new(state));
-        let server =
-            Server::builder().accept_http1(true).add_routes(bounded.track_requests(Routes::from(routes)));
+        let server = Server::builder()
+            .accept_http1(true)
+            .max_concurrent_streams(STREAMS_MAX)
+            .add_routes(bounded.track_requests(Routes::from(routes)));
         match tls.map(certificates::reloading_config).transpose()? {
             Some(tls_config) => server.serve_with_incoming(TlsIncoming::new(bounded, tls_config)).await?,
             None => server.serve_with_incoming(bounded).await?,

@@ -6,11 +6,12 @@ mod phases;
 mod servers;
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, PoisonError},
     time::{Duration, UNIX_EPOCH},
 };
 
 use axum::{
+    body::Bytes,
     extract::{Query, State as Extracted},
     http::{HeaderName, header},
 };
@@ -65,37 +66,54 @@ pub struct Gauges {
 /// A function that returns the current [`Gauges`]. It may block on disk I/O.
 pub type Gauge = Arc<dyn Fn() -> Gauges + Send + Sync>;
 
-/// The last rendered response and the time when it was rendered.
+/// The last rendered responses, with and without the servers' series. Scrapes that arrive together render once.
 #[derive(Default)]
-pub struct ScrapeCache(Mutex<Option<(Instant, String)>>);
+pub struct ScrapeCache {
+    without_servers: Rendered,
+    whole: Rendered,
+}
+
+#[derive(Default)]
+struct Rendered(tokio::sync::Mutex<Option<(Instant, Bytes)>>);
+
+impl Rendered {
+    async fn get(&self, render: impl Future<Output = Bytes>) -> Bytes {
+        let mut last = self.0.lock().await;
+        match last.as_ref().filter(|(at, _)| at.elapsed() < CACHE_TTL) {
+            Some((_, text)) => text.clone(),
+            None => {
+                let text = render.await;
+                last.insert((Instant::now(), text)).1.clone()
+            }
+        }
+    }
+}
 
 /// Handles `/metrics`.
 pub(super) async fn handle(
     Extracted(http): Extracted<Arc<HttpState>>,
     Query(options): Query<Vec<(String, String)>>,
-) -> ([(HeaderName, &'static str); 1], String) {
-    let mut text = without_servers(&http).await;
-    if !options.iter().any(|(name, value)| name == "servers" && value == "false") {
-        text += &servers::collect(http.node.as_ref()).await.into_text();
-    }
+) -> ([(HeaderName, &'static str); 1], Bytes) {
+    let ScrapeCache { without_servers: short, whole } = &http.last_scrape;
+    let text = match options.iter().any(|(name, value)| name == "servers" && value == "false") {
+        true => short.get(async { without_servers(&http).await.into() }).await,
+        false => {
+            let render = async {
+                without_servers(&http).await + &servers::collect(http.node.as_ref()).await.into_text()
+            };
+            whole.get(async { render.await.into() }).await
+        }
+    };
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], text)
 }
 
 async fn without_servers(http: &HttpState) -> String {
-    let last = || http.last_scrape.0.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some((at, text)) = &*last()
-        && at.elapsed() < CACHE_TTL
-    {
-        return text.clone();
-    }
     let mut text = collect(http.node.as_ref(), http.gauge.clone()).await;
     read_state(http.node.as_ref(), |state| {
         http.phases.lock().unwrap_or_else(PoisonError::into_inner).track_clusters(state);
     });
     http.phases.lock().unwrap_or_else(PoisonError::into_inner).write_metrics(&mut text);
-    let text = text.into_text();
-    *last() = Some((Instant::now(), text.clone()));
-    text
+    text.into_text()
 }
 
 /// Returns the current values of the node and its clusters, without the histograms of recoveries.

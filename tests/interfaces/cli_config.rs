@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 
-use quorate_config::{Config, Secret, ServerTls};
+use quorate_config::{Config, Secret};
 use tempfile::TempDir;
 
 const CANARY: &str = "canary-7f3a";
@@ -67,7 +67,7 @@ fn a_minimal_file_is_accepted() {
     assert_eq!(config.data_dir, folder.path().join("data"));
     assert_eq!(config.servers.password, Secret::new(CANARY));
     assert_eq!(config.replication.password, Secret::new(format!("{CANARY}-2")));
-    assert_eq!(config.servers.tls, ServerTls::Off);
+    assert_eq!(config.servers.tls, None);
     assert_eq!(config.listen.node_advertised().to_string(), "127.0.0.1:7101");
     assert!(config.tls.node().is_none());
 }

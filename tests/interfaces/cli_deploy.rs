@@ -12,7 +12,7 @@ fn shipped(file: &str) -> String {
 fn the_sample_configuration_is_valid() {
     let config = Config::parse(Path::new("deploy/quorate.toml"), &shipped("quorate.toml")).unwrap();
     assert_eq!((config.node_id, config.group.as_str(), config.profile), (1, "main", Profile::Lan));
-    assert_eq!(config.servers.tls, ServerTls::Required);
+    assert_eq!(config.servers.tls, Some(ServerTls::Required));
 }
 
 /// Uncomments the sample's settings one at a time. The file must stay valid, or fail only because that key

@@ -4,7 +4,11 @@
 //! A caller is identified by a certificate, a password, a header from a trusted proxy or, over loopback, the
 //! local account that owns the other end of the connection.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use rustls_pki_types::CertificateDer;
@@ -23,6 +27,7 @@ use quorate_authorization::{ActiveRules, Grant, Port, Principal, Role, SharedRul
 
 /// The maximum number of concurrent password checks. Each takes milliseconds of CPU time.
 const MAX_PASSWORD_CHECKS: usize = 2;
+const MAX_ACCOUNT_LOOKUPS: usize = 4;
 /// The delay before a wrong password is reported.
 const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(500);
 /// Headers that proxies add. If one is present, the owner of the connection is acting for another user.
@@ -33,6 +38,9 @@ pub struct Authenticator {
     port: Port,
     rules: SharedRules,
     password_checks: Arc<Semaphore>,
+    account_lookups: Arc<Semaphore>,
+    /// The last error of the users file that was logged.
+    logged: Mutex<String>,
 }
 
 /// A request extension that is added once the request has been admitted.
@@ -67,7 +75,9 @@ pub struct CallerEvidence {
 
 impl Authenticator {
     pub fn new(port: Port, rules: SharedRules) -> Self {
-        Self { port, rules, password_checks: Arc::new(Semaphore::new(MAX_PASSWORD_CHECKS)) }
+        let [password_checks, account_lookups] =
+            [MAX_PASSWORD_CHECKS, MAX_ACCOUNT_LOOKUPS].map(|most| Arc::new(Semaphore::new(most)));
+        Self { port, rules, password_checks, account_lookups, logged: Mutex::default() }
     }
 
     /// Extracts the evidence of the caller's identity from a request.
@@ -148,7 +158,13 @@ impl Authenticator {
                 Err(evidence.unauthenticated("wrong user name or password"))
             }
             Err(why) => {
-                tracing::warn!(why, "cannot read the users file (`rights.users_file`)");
+                if std::mem::replace(
+                    &mut *self.logged.lock().unwrap_or_else(PoisonError::into_inner),
+                    why.clone(),
+                ) != why
+                {
+                    tracing::warn!(why, "cannot read the users file (`rights.users_file`)");
+                }
                 Err(evidence.unauthenticated("the users file cannot be read; see this node's log"))
             }
         }
@@ -166,9 +182,10 @@ impl Authenticator {
         if let Some(is_valid) = users.verify_cached(name, password).map_err(|error| error.to_string())? {
             return Ok(is_valid);
         }
-        let _permit = self.password_checks.acquire().await;
+        // The hashing goes on if the client hangs up, so it holds the permit itself.
+        let permit = self.password_checks.clone().acquire_owned().await;
         let (name, password) = (name.to_owned(), password.to_owned());
-        let compared = spawn_blocking(move || users.verify(&name, &password)).await;
+        let compared = spawn_blocking(move || (users.verify(&name, &password), drop(permit)).0).await;
         compared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
@@ -176,7 +193,8 @@ impl Authenticator {
     /// proxy. A system account counts only if a rule lists it.
     async fn account(&self, evidence: &CallerEvidence) -> Option<Principal> {
         let (from, to) = evidence.from.filter(|_| !evidence.has_proxy_headers && !evidence.is_proxy())?;
-        let account = spawn_blocking(move || accounts::find(from, to)).await.ok()??;
+        let permit = self.account_lookups.clone().acquire_owned().await;
+        let account = spawn_blocking(move || (accounts::find(from, to), drop(permit)).0).await.ok()??;
         let name = Principal::Account(sanitize_name(account.name));
         (!account.is_system || evidence.active.rules.lists(&name)).then_some(name)
     }

@@ -1,7 +1,7 @@
 //! The dry run of a drain or a return. It takes the real drain's first steps on a copy of the state, and then asks
 //! the planners that the real drain asks.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::{StreamExt as _, stream};
 use tonic::Status;
@@ -9,9 +9,10 @@ use tonic::Status;
 use super::{Request, Target, fail, failure_status};
 use crate::{
     arrange::read_servers,
-    backend::RoleChange,
+    backend::{REHEARSALS_MAX, RoleChange},
     convert::{arrange::planned, counted_down, plan::plan},
-    dispatcher::{Dispatcher, Mutation, or_status},
+    dispatcher::{Dispatcher, or_status},
+    limit::overloaded,
     readiness,
     status::{refused, status_as_message},
 };
@@ -27,21 +28,28 @@ use quorate_proto::v1 as pb;
 /// How many clusters are planned at a time.
 const CLUSTERS_AT_ONCE: usize = 32;
 
-pub(super) async fn run(dispatcher: &Dispatcher, request: &Request, targets: Vec<Target>) -> pb::DrainStatus {
+pub(super) async fn run(
+    dispatcher: &Dispatcher,
+    request: &Request,
+    targets: Vec<Target>,
+) -> Result<pb::DrainStatus, Status> {
+    let turn = dispatcher.requests.rehearsals.try_acquire();
+    let _turn = turn.map_err(|_| overloaded(REHEARSALS_MAX, "dry runs of drains", "on this node"))?;
     let mut copy = dispatcher.read_state(State::clone);
+    let for_moves = Mutex::new((copy.clone(), u64::MAX / 2));
     let mut rehearsed = Vec::new();
     for target in targets {
         let rehearsal =
             rehearse(&mut copy, request.goal.clone(), (target.cluster.clone(), target.servers.clone()));
         rehearsed.push((rehearsal.map_err(|failure| failure_status(&failure, &target.initial)), target));
     }
-    let planner = Planner { dispatcher, request, copy: Arc::new(copy) };
+    let planner = Planner { dispatcher, request, copy: Arc::new(copy), for_moves };
     let plans: Vec<_> =
         rehearsed.into_iter().map(|(rehearsal, target)| planner.plan(rehearsal, target)).collect();
-    pb::DrainStatus {
+    Ok(pb::DrainStatus {
         running: false,
         clusters: stream::iter(plans).buffered(CLUSTERS_AT_ONCE).collect().await,
-    }
+    })
 }
 
 struct Planner<'a> {
@@ -49,6 +57,8 @@ struct Planner<'a> {
     request: &'a Request,
     /// The state once the servers are in downtime.
     copy: Arc<State>,
+    /// The state on which the moves of all clusters are tried, and the last index that was used for that.
+    for_moves: Mutex<(State, u64)>,
 }
 
 impl Planner<'_> {
@@ -104,8 +114,14 @@ impl Planner<'_> {
         notes.extend(readiness::warnings_for_operation(self.dispatcher, &start));
         let operation = pb::Operation { notes, ..planned(&self.copy, &start) };
         if !start.stages.is_empty() {
-            let mutation = Mutation { request_id: "", validate_only: true, by: &self.request.by };
-            self.dispatcher.mutate(mutation, |_| Ok(Change::StartOperation(Box::new(start)))).await?;
+            let (state, index) = &mut *self.for_moves.lock().unwrap_or_else(PoisonError::into_inner);
+            *index += 1;
+            self.dispatcher.validate(
+                state,
+                *index,
+                Change::StartOperation(Box::new(start)),
+                &self.request.by,
+            )?;
         }
         Ok(operation)
     }

@@ -23,7 +23,7 @@ use quorate_core::{
     },
     replicated::State,
 };
-use quorate_model::{lag::LagBy, server::ClusterId};
+use quorate_model::{address::Address, lag::LagBy, server::ClusterId};
 use quorate_proto::v1 as pb;
 
 /// The problem that a node reports until it has probed a server. It describes the node, so it is not taken
@@ -35,6 +35,9 @@ const UNREACHABLE_CODES: [&str; 3] =
 
 /// The longest outage that is no problem while it is expected to end.
 const WRITE_PAUSE_MS: u64 = 2_000;
+
+/// The most unnamed replicas that are shown for one cluster.
+const UNNAMED_MAX: usize = 20;
 
 /// The clusters whose problems are collected.
 #[derive(Clone, Copy)]
@@ -87,6 +90,7 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
         joined.retain(|problem| node::LISTED.iter().all(|listed| listed.code.to_string() != problem.code));
         joined.extend(dispatcher.read_state(|state| channel_problems(state, id)).unwrap_or_default());
         joined.extend(unmeasured_lag(dispatcher, id));
+        joined.extend(unnamed_replicas(dispatcher, id));
         joined.extend(conditional_protection(dispatcher, id).unwrap_or_default());
         if !joined.iter().any(|problem| rank(&problem.severity) == 0) {
             joined.extend(writes_down(dispatcher, id));
@@ -132,6 +136,9 @@ pub(super) async fn as_warnings(dispatcher: &Dispatcher, id: &ClusterId) -> Vec<
     let certificates = all.into_iter().map(|it| ("certificates", "renew it with `quorate certificate`", it));
     let lag = unmeasured_lag(dispatcher, id)
         .map(|it| ("lag", "correct policy `lag_by`, or grant what it reads", it));
+    let unnamed = unnamed_replicas(dispatcher, id)
+        .into_iter()
+        .map(|it| ("replicas", "see `quorate explain UnnamedReplica`", it));
     let warning = |(check, mend, problem): (&str, &str, pb::Problem)| CheckFinding {
         check: check.into(),
         server: String::new(),
@@ -139,7 +146,7 @@ pub(super) async fn as_warnings(dispatcher: &Dispatcher, id: &ClusterId) -> Vec<
         mend: mend.into(),
         nodes: problem.nodes.into_iter().collect(),
     };
-    certificates.chain(lag).map(warning).collect()
+    certificates.chain(lag).chain(unnamed).map(warning).collect()
 }
 
 fn of_primary(dispatcher: &Dispatcher, id: &ClusterId, code: Code, text: String) -> Option<pb::Problem> {
@@ -178,6 +185,18 @@ fn unmeasured_lag(dispatcher: &Dispatcher, id: &ClusterId) -> Option<pb::Problem
     let why = failures.collect::<Option<Vec<_>>>()?.first().copied()?;
     let text = format!("policy `lag_by` works on no replica, so each one's own figure is used: {why}");
     of_primary(dispatcher, id, Code::LagNotMeasured, text)
+}
+
+/// Returns one problem for each listed replica to which this node sends no password.
+fn unnamed_replicas(dispatcher: &Dispatcher, id: &ClusterId) -> Vec<pb::Problem> {
+    let describe = |(replica, source): (Address, Address)| {
+        let text = format!(
+            "{replica} replicates from {source}, but is not managed: no operator has named it, and the nodes have no CA \
+             to verify it with, so it gets no password. If it is yours, run `quorate discover {replica}`"
+        );
+        Some(pb::Problem { server: String::new(), ..of_primary(dispatcher, id, Code::UnnamedReplica, text)? })
+    };
+    dispatcher.backend.unnamed_replicas(id).into_iter().take(UNNAMED_MAX).filter_map(describe).collect()
 }
 
 /// Returns one problem for each unmet condition of a semi-sync cluster.

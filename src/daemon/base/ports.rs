@@ -326,9 +326,9 @@ pub trait Servers: Send + Sync + 'static {
     /// Remembers which GTIDs a MariaDB server holds although its own GTID state may not name them, as after a
     /// restore from a backup.
     fn set_inherited(&self, target: &Target, inherited: GtidSet);
-    /// Adds the inherited GTIDs to the result of a probe. [`Self::read`] and [`Self::run`] add them
-    /// automatically.
-    fn add_inherited(&self, address: &Address, facts: &mut ServerFacts);
+    /// Adds to the result of a MariaDB probe what only other servers show: the inherited GTIDs, and whether a channel is
+    /// encrypted. [`Self::read`] and [`Self::run`] do that themselves.
+    fn complete(&self, address: &Address, facts: &mut ServerFacts);
     /// Keeps an executor session to the server open from now on, as far as the limit on files allows.
     fn prepare(&self, target: &Target);
     /// Closes the executor session to a server and stops reopening it.

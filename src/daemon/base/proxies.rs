@@ -13,6 +13,8 @@ use quorate_model::server::ClusterId;
 
 /// Maximum number of requests queued for one proxy.
 const QUEUE_CAPACITY: usize = 64;
+/// The most faults that a node keeps track of, and sends to the others every second.
+const FAULTS_MAX: usize = 500;
 
 /// A request to hold the clients of a cluster's primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +66,7 @@ impl Proxies {
     pub(crate) fn local_faults(&self) -> Vec<ProxyFault> {
         let registry = self.lock();
         let connected = registry.subscribers.iter().filter(|subscriber| !subscriber.requests.is_closed());
-        connected.flat_map(|subscriber| subscriber.faults.clone()).collect()
+        connected.flat_map(|subscriber| &subscriber.faults).take(FAULTS_MAX).cloned().collect()
     }
 
     pub(crate) fn set_faults_elsewhere(&self, node: u64, faults: Vec<ProxyFault>) {

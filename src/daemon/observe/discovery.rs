@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, MutexGuard};
 
 use crate::base::ports::Ports;
 use quorate_api::WorkerThread;
@@ -27,7 +27,7 @@ use quorate_model::{
     ownership::OwnershipMarker,
     server::{ClusterId, Flavor, ReplicationGroup, ServerId},
 };
-use quorate_session::{FileUsage, ReadError, SessionError};
+use quorate_session::{FileUsage, ReadError, SessionError, keyring::as_named};
 
 pub use history::add_inherited_gtids;
 pub use name::externally_reachable;
@@ -47,8 +47,9 @@ const SESSION_CLOSE_DELAY: Duration = Duration::from_secs(1);
 pub struct Discovery {
     ports: Ports,
     thread: WorkerThread,
+    /// One lock for each connection. An address always takes the same one, so a server gets one connection at a time.
     /// Sized on first use, when the node has raised its limit on open files.
-    connections: LazyLock<Semaphore>,
+    connections: LazyLock<Vec<Mutex<()>>>,
 }
 
 /// The result of a discovery.
@@ -196,12 +197,21 @@ enum Via {
     GroupPeer,
 }
 
+/// A server that the crawl has yet to read.
+struct Queued {
+    address: Address,
+    via: Via,
+    /// An operator who discovers a new tree names all of it. One who adds a server to a cluster names nothing else that the
+    /// members report.
+    is_named: bool,
+}
+
 impl Discovery {
     pub fn new(ports: Ports) -> Self {
-        let connections: fn() -> Semaphore = || {
-            Semaphore::new(
-                (FileUsage::now().reserve() / RESERVED_FILES_PER_CONNECTION).clamp(1, CONNECTIONS_MAX),
-            )
+        let connections: fn() -> Vec<Mutex<()>> = || {
+            let count =
+                (FileUsage::now().reserve() / RESERVED_FILES_PER_CONNECTION).clamp(1, CONNECTIONS_MAX);
+            (0..count).map(|_| Mutex::new(())).collect()
         };
         Self { ports, thread: WorkerThread::new("discovery"), connections: LazyLock::new(connections) }
     }
@@ -214,16 +224,24 @@ impl Discovery {
         self.thread.run(reads).await
     }
 
-    /// Reads one server in full.
+    async fn connection_for(&self, address: &Address) -> MutexGuard<'_, ()> {
+        self.connections[address.scrambled() as usize % self.connections.len()].lock().await
+    }
+
+    /// Reads in full one server that an operator has named, or that belongs to a new tree.
     pub async fn read(&self, address: &Address) -> Result<ServerFacts, ReadError> {
-        let _permit = self.connections.acquire().await;
+        as_named(self.read_reported(address)).await
+    }
+
+    async fn read_reported(&self, address: &Address) -> Result<ServerFacts, ReadError> {
+        let _connection = self.connection_for(address).await;
         self.ports.servers.read(address).await
     }
 
-    /// Reads one server's grants and accounts.
+    /// Reads the grants and accounts of a server that has been read.
     pub(crate) async fn inspect(&self, address: &Address) -> Result<Option<Arc<Access>>, SessionError> {
-        let _permit = self.connections.acquire().await;
-        self.ports.servers.inspect(address).await
+        let _connection = self.connection_for(address).await;
+        as_named(self.ports.servers.inspect(address)).await
     }
 
     /// Crawls the topology from `seed`. Fails if another group manages the servers.
@@ -255,8 +273,7 @@ impl Discovery {
                     Err(why) => crawl.record_unreadable(address, &via, why)?,
                 }
             }
-            let reads: Vec<_> =
-                crawl.queue.drain(..).map(|(address, via)| self.read_queued(address, via)).collect();
+            let reads: Vec<_> = crawl.queue.drain(..).map(|queued| self.read_queued(queued)).collect();
             readings = join_all(reads).await;
         }
         let group = self.ports.log.read(|state| state.group_id.clone()).unwrap_or_default();
@@ -292,10 +309,9 @@ impl Discovery {
 
     async fn read_queued(
         &self,
-        address: Address,
-        via: Via,
+        Queued { address, via, is_named }: Queued,
     ) -> (Address, Via, Result<ServerFacts, ReadError>) {
-        let reading = self.read(&address).await;
+        let reading = if is_named { self.read(&address).await } else { self.read_reported(&address).await };
         (address, via, reading)
     }
 
@@ -375,7 +391,7 @@ fn foreign_markers(group: &str, read: &[ServerReading]) -> Vec<(Address, Ownersh
 
 /// The state of a running discovery.
 struct Crawl {
-    queue: VecDeque<(Address, Via)>,
+    queue: VecDeque<Queued>,
     /// Addresses that were read or are queued. A server may list any number of replicas, so this set is
     /// bounded.
     visited: BTreeSet<Address>,
@@ -485,6 +501,7 @@ impl Crawl {
             _ => None,
         };
         let channel = channel.or_else(|| preferred_channel(&facts)).cloned();
+        let is_named = known_cluster.is_none();
         if let Some(cluster) =
             known_cluster.filter(|c| Some(c) != self.seed_cluster.as_ref() && facts.channels.len() > 1)
         {
@@ -501,29 +518,29 @@ impl Crawl {
                 foreign.source, foreign.name
             ));
         }
-        if let Some(unsupported) = facts.identity.flavor.unsupported(&facts.version) {
+        if let Some((unsupported, _)) = facts.unsupported() {
             self.remarks.push(format!("{address}: {unsupported}, so a failover may fail"));
         }
         if let Some(channel) = &channel {
             let above = Via::Source { replica: Some(address.clone()) };
-            self.enqueue(externally_reachable(&channel.source, &address), above)?;
+            self.enqueue(externally_reachable(&channel.source, &address), above, is_named)?;
         }
         for peer in facts.replication_group.iter().flat_map(|replication_group| &replication_group.members) {
-            self.enqueue(externally_reachable(peer, &address), Via::GroupPeer)?;
+            self.enqueue(externally_reachable(peer, &address), Via::GroupPeer, is_named)?;
         }
         let lister = self.read.len();
         for listed in facts.replicas.iter().flatten() {
             let Some(reported) = &listed.address else { continue };
             let below = Via::Replica { lister, listed: listed.clone() };
-            self.enqueue(externally_reachable(reported, &address), below)?;
+            self.enqueue(externally_reachable(reported, &address), below, is_named)?;
         }
         self.read.push((address, facts));
         Ok(())
     }
 
-    fn enqueue(&mut self, address: Address, via: Via) -> Result<(), DiscoverError> {
+    fn enqueue(&mut self, address: Address, via: Via, is_named: bool) -> Result<(), DiscoverError> {
         if self.visited.insert(address.clone()) {
-            self.queue.push_back((address, via));
+            self.queue.push_back(Queued { address, via, is_named });
         }
         match self.visited.len() > SERVERS_MAX {
             true => Err(DiscoverError::TooLarge),

@@ -29,10 +29,12 @@ fn set_of(cluster: &Cluster) -> &str {
 }
 
 fn sets(config: &Config) -> BTreeMap<String, Arc<Credentials>> {
+    let listed = |name: &str| config.credentials.get(name).map_or(&config.discover, |set| &set.discover);
     let convert = |(name, servers, replication): (&str, &config::Servers, &config::Replication)| {
-        let tls = match servers.tls {
-            config::ServerTls::Off => Tls::Off,
-            config::ServerTls::Required => Tls::Required {
+        let tls = match (servers.tls, &servers.tls_ca) {
+            (Some(config::ServerTls::Off), _) => Tls::Off,
+            (None, None) => Tls::Preferred,
+            _ => Tls::Required {
                 ca: servers.tls_ca.clone(),
                 identity: servers.tls_cert.clone().zip(servers.tls_key.clone()),
                 host_name: None,
@@ -48,6 +50,7 @@ fn sets(config: &Config) -> BTreeMap<String, Arc<Credentials>> {
             replication: Account::plain(&replication.user, replication.password.reveal()),
             channel_tls: replication.tls,
             channel_options: replication.tls_options(),
+            listed: listed(name).iter().map(|entry| entry.server.clone()).collect(),
         };
         (name.to_owned(), Arc::new(credentials))
     };

@@ -27,7 +27,7 @@ use crate::{
     },
     exchange::peer::{PeerHandler, service::PeerApi},
     observe::node_health,
-    serve::{backend::NodeBackend, formation, listed_servers, observe_mode},
+    serve::{backend::NodeBackend, formation, listed_servers, observe_mode, readings::Readings},
 };
 use quorate_api as api;
 use quorate_authorization as authorization;
@@ -87,6 +87,7 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
         leader: actors.leader.clone(),
         discovery: actors.discovery.clone(),
         leader_id: follow_leader(&raft),
+        readings: Arc::new(Readings::on_current_runtime()),
     });
     actors.context.start_on_fleet_thread(backend.clone().refresh_problems());
     actors.context.start_on_fleet_thread(backend.clone().record_problems());

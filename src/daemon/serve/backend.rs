@@ -6,12 +6,14 @@ mod binding;
 mod checking;
 mod discovering;
 mod group_health;
+mod group_view;
 mod membership;
 mod outside;
 mod problem_history;
 mod problems;
 mod reach;
 mod readiness;
+mod sharing;
 mod upgrade;
 mod warnings;
 
@@ -22,12 +24,13 @@ use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Interceptor;
 
+use super::readings::{self, Line};
 use crate::{
     act::{driver::proxies::Hold, publisher::store_health},
     base::context::NodeContext,
     lead::{
         leader::LeaderHandle,
-        procedure::reseed::readings,
+        procedure::reseed::readings::read_for_request,
         role_changes::{RoleChanges, submit_failure},
     },
     observe::{
@@ -37,8 +40,8 @@ use crate::{
 };
 use quorate_api::backend::{
     Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
-    GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, LogHealth, NodeRole, NodeView,
-    PlanView, ProblemView, Program, RequestState, RoleChange, StateHash, UNKNOWN_AGE,
+    GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, LogHealth, PlanView,
+    ProblemView, RequestState, RoleChange, UNKNOWN_AGE,
 };
 use quorate_core::{
     agreement::DatedVerdict,
@@ -46,12 +49,12 @@ use quorate_core::{
     plan::{
         declared_primary::LastSeen,
         proxies::ProxyFault,
-        readiness::{Probes, Readiness, assessment::Writes, outlook::Outlook},
+        readiness::{Probes, Readiness, assessment::Writes},
         reseed::Readings,
         watermarks,
     },
     refusal::Refusal,
-    replicated::{Change, Outcome, RecoveryKind, State},
+    replicated::{Change, Outcome, State},
     structure::Cluster,
 };
 use quorate_model::{
@@ -60,25 +63,16 @@ use quorate_model::{
     binlog_transaction::BinlogTransaction,
     facts::ServerFacts,
     gtid::GtidSet,
-    server::{ClusterId, ServerId},
-    upgrade::Release,
+    server::{ClusterId, Flavor, ServerId, Version},
 };
-use quorate_proto::{
-    node::v1::{HelloRequest, HelloResponse, peer_client::PeerClient},
-    v1 as pb,
-};
-use quorate_raft::{InitError, PeerStatus, Raft, ReadError};
+use quorate_proto::v1 as pb;
+use quorate_raft::{InitError, Raft, ReadError};
 
-/// Timeout for asking another node for its version.
-const HELLO_TIMEOUT: Duration = Duration::from_millis(300);
-/// Timeout for asking a node that has just responded for its state hash.
-const STATE_HASH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time within which a leader with a quorum can confirm its leadership, even just after an election.
-const CONFIRM_LEADER_TIMEOUT: Duration = Duration::from_millis(700);
-/// Interval between two attempts to confirm the leader.
-const CONFIRM_LEADER_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a status waits for the holders of a lock, which it can do without.
+const LOCK_HOLDERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The [`Backend`] of a real node.
+#[derive(Clone)]
 pub struct NodeBackend {
     /// This node's Raft instance, used for membership, status, backups and the connection to the leader.
     pub raft: Raft,
@@ -92,6 +86,7 @@ pub struct NodeBackend {
     pub discovery: Arc<Discovery>,
     /// The current leader's id.
     pub leader_id: watch::Receiver<Option<u64>>,
+    pub readings: Arc<readings::Readings>,
 }
 
 impl NodeBackend {
@@ -108,111 +103,6 @@ impl NodeBackend {
         found.ok_or_else(|| {
             Failure::Refused(Refusal::Unknown { what: "cluster".into(), name: id.0.clone(), near: vec![] })
         })
-    }
-
-    /// Returns the leader if a quorum confirms it now. Without that check, a partitioned node would report
-    /// its last leader forever.
-    async fn confirmed_leader(&self) -> Option<u64> {
-        let raft = &self.raft;
-        if raft.membership().nodes.is_empty() {
-            return None;
-        }
-        let confirmed = async {
-            while raft.read_barrier().await.is_err() {
-                tokio::time::sleep(CONFIRM_LEADER_INTERVAL).await;
-            }
-        };
-        match tokio::time::timeout(CONFIRM_LEADER_TIMEOUT, confirmed).await {
-            Ok(()) => raft.leadership().borrow().leader,
-            // This node may hear a leader that it cannot call.
-            Err(_) => raft.heard_leader(),
-        }
-    }
-
-    /// Returns this node's view of the group.
-    async fn group_view(&self, with_hashes: bool) -> GroupView {
-        let raft = &self.raft;
-        let me = raft.node_id();
-        let members = raft.membership().nodes;
-        let (versions, leader) =
-            tokio::join!(self.node_versions(members.keys().copied(), with_hashes), self.confirmed_leader());
-        let status = raft.status();
-        let nodes = status
-            .membership
-            .nodes
-            .iter()
-            .map(|(id, info)| {
-                let mut peer = status.peers.get(id).cloned().unwrap_or_default();
-                if *id == me && raft.is_behind() {
-                    peer.lacks_log = raft.doubt_about_log().map(str::to_owned);
-                }
-                let voter = status.membership.voters.contains(id);
-                let applied = if *id == me { status.applied } else { peer.matched };
-                NodeView {
-                    id: *id,
-                    address: info.node_addr.clone(),
-                    client_address: info.client_addr.clone(),
-                    role: role(*id, voter, &peer, leader, me),
-                    voter,
-                    applied,
-                    incarnation: info.incarnation.clone(),
-                    program: versions.get(id).cloned(),
-                    datacenter: info.datacenter.clone().unwrap_or_default(),
-                    heard_ms: peer.answered.map(|age| age.as_millis() as u64),
-                }
-            })
-            .collect::<Vec<_>>();
-        GroupView {
-            group: raft.group().to_owned(),
-            node: me,
-            leader,
-            term: status.leadership.term,
-            log_index: status.last_log.unwrap_or(0),
-            initialised: !nodes.is_empty(),
-            wiped: raft.wiped().map(ToString::to_string),
-            nodes,
-        }
-    }
-
-    /// Returns the version and feature level of each of `nodes` that responds in time, and optionally its state
-    /// hash.
-    async fn node_versions(
-        &self,
-        nodes: impl Iterator<Item = u64>,
-        with_hashes: bool,
-    ) -> BTreeMap<u64, Program> {
-        let raft = &self.raft;
-        let program = |Release { version, level, holds }, state| Program {
-            version,
-            feature_level: level,
-            holds_upgrade: holds,
-            state,
-        };
-        let query = async |node: u64| {
-            if node == raft.node_id() {
-                let hash = if with_hashes { raft.state_hash().await } else { None };
-                let state = hash.map(|(index, hash)| StateHash { index, hash });
-                return Some((node, program(self.context.own_release(), state)));
-            }
-            let peer = PeerClient::new(raft.peer_channel(node).ok()?);
-            let greet = |with_state, timeout| {
-                let (mut peer, request) =
-                    (peer.clone(), HelloRequest { with_state, ..HelloRequest::default() });
-                async move {
-                    Some(tokio::time::timeout(timeout, peer.hello(request)).await.ok()?.ok()?.into_inner())
-                }
-            };
-            // Hashing a large state takes longer than a caller should wait for a node that is down.
-            let mut hello = greet(false, HELLO_TIMEOUT).await?;
-            if with_hashes && let Some(with_hash) = greet(true, STATE_HASH_TIMEOUT).await {
-                hello = with_hash;
-            }
-            let release = crate::base::ports::peers::release_of(&hello);
-            let HelloResponse { state_hash: hash, state_index: index, .. } = hello;
-            let state = (!hash.is_empty()).then_some(StateHash { index, hash });
-            Some((node, program(release, state)))
-        };
-        futures::future::join_all(nodes.map(query)).await.into_iter().flatten().collect()
     }
 }
 
@@ -314,8 +204,11 @@ impl Backend for NodeBackend {
         executed: GtidSet,
         wanted: GtidSet,
     ) -> Result<Vec<BinlogTransaction>, String> {
-        let transactions = self.context.ports.servers.read_transactions(address, executed, wanted).await;
-        transactions.map_err(|error| error.to_string())
+        let (at, what) = (address.clone(), format!("transactions {wanted}"));
+        let read = self.shared(Line::Queries(address.clone()), what, async move |node| {
+            node.context.ports.servers.read_transactions(&at, executed, wanted).await
+        });
+        read.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
     fn export_transactions(
@@ -323,24 +216,30 @@ impl Backend for NodeBackend {
         address: &Address,
         selection: ExportSelection,
     ) -> BoxStream<'static, Result<ExportPart, String>> {
-        let parts = self.context.ports.servers.export_transactions(address, selection);
-        parts.map(|part| part.map_err(|error| error.to_string())).boxed()
+        self.export_in_turn(address, selection)
     }
 
     async fn read_for_reseed(&self, cluster: &ClusterId, recipient: &Address) -> Result<Readings, Failure> {
-        let (cluster, servers) = (self.cluster(cluster)?, &self.context.ports.servers);
-        let copier = servers.copier().ok_or(Failure::NotYet("a reseed"))?;
-        let readings = readings::read_for_request(&**servers, &copier, &cluster, recipient).await;
-        readings.map_err(|why| Failure::Refused(Refusal::Invalid(why)))
+        let (id, recipient) = (cluster.clone(), recipient.clone());
+        self.shared(Line::Checks(id.clone()), format!("reseed {recipient}"), async move |node| {
+            let (cluster, servers) = (node.cluster(&id)?, &node.context.ports.servers);
+            let copier = servers.copier().ok_or(Failure::NotYet("a reseed"))?;
+            let readings = read_for_request(&**servers, &copier, &cluster, &recipient).await;
+            readings.map_err(|why| Failure::Refused(Refusal::Invalid(why)))
+        })
+        .await?
     }
 
     async fn binlog_position(&self, address: &Address) -> Option<String> {
-        let servers = &self.context.ports.servers;
-        // MySQL 8.2 renamed the statement; MariaDB and older versions of MySQL know only the old name.
-        let row = match servers.query(address, "SHOW BINARY LOG STATUS").await {
-            Ok(row) => row,
-            Err(_) => servers.query(address, "SHOW MASTER STATUS").await.ok()?,
-        };
+        // MySQL 8.2 renamed the statement.
+        let member = self.raft.read(|state| Some(state.member_at(address)?.1.clone()))?;
+        let is_renamed = member.identity.flavor == Flavor::MySql
+            && member.version.parse::<Version>().ok()?.at_least((8, 2, 0));
+        let sql = if is_renamed { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
+        let read = self.shared(Line::Queries(address.clone()), sql.to_owned(), async move |node| {
+            node.context.ports.servers.query(&member.address, sql).await
+        });
+        let row = read.await.ok()?.ok()?;
         Some(format!("{}:{}", row.first()?.as_ref()?, row.get(1)?.as_ref()?))
     }
 
@@ -363,7 +262,9 @@ impl Backend for NodeBackend {
     }
 
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
-        self.observer.facts_now(&self.context, cluster).await
+        let id = cluster.clone();
+        let read = async move |node: Self| node.observer.facts_now(&node.context, &id).await;
+        self.shared(Line::Probes(cluster.clone()), String::new(), read).await.unwrap_or_default()
     }
 
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
@@ -372,6 +273,10 @@ impl Backend for NodeBackend {
 
     fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
         self.recent_local_problems(cluster)
+    }
+
+    fn unnamed_replicas(&self, cluster: &ClusterId) -> Vec<(Address, Address)> {
+        self.list_unnamed_replicas(cluster)
     }
 
     fn readiness(&self, cluster: &ClusterId) -> Option<Readiness> {
@@ -384,7 +289,10 @@ impl Backend for NodeBackend {
     }
 
     async fn lock_holders(&self, server: &Address) -> Option<String> {
-        self.describe_lock_holders(server).await
+        let address = server.clone();
+        let read = async move |node: Self| node.describe_lock_holders(&address).await;
+        let holders = self.shared(Line::Queries(server.clone()), "lock holders".to_owned(), read);
+        self.context.within(LOCK_HOLDERS_TIMEOUT, holders).await?.ok()?
     }
 
     async fn group_problems(&self) -> Vec<(Code, String)> {
@@ -462,7 +370,8 @@ impl Backend for NodeBackend {
     }
 
     async fn test_credentials(&self, cluster: ClusterId, name: String) -> Result<(), Failure> {
-        self.try_credentials(&cluster, &name).await
+        let (line, what) = (Line::Checks(cluster.clone()), format!("credentials {name}"));
+        self.shared(line, what, async move |node| node.try_credentials(&cluster, &name).await).await?
     }
 
     async fn check(
@@ -476,33 +385,40 @@ impl Backend for NodeBackend {
         Ok(report)
     }
 
-    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<CheckFinding> {
-        self.warnings(cluster, server).await
+    async fn check_warnings(
+        &self,
+        cluster: &ClusterId,
+        server: Option<&ServerId>,
+    ) -> Result<Vec<CheckFinding>, Failure> {
+        let (id, only, what) = (cluster.clone(), server.cloned(), format!("warnings {server:?}"));
+        self.shared(Line::Checks(id.clone()), what, async move |node| node.warnings(&id, only.as_ref()).await)
+            .await
     }
 
     async fn unready_replicas(&self, cluster: &ClusterId) -> Result<Vec<String>, Failure> {
-        self.role_changes().unready_replicas(cluster).await
+        let id = cluster.clone();
+        let read = async move |node: Self| node.role_changes().unready_replicas(&id).await;
+        self.shared(Line::Plans(cluster.clone()), "unready replicas".to_owned(), read).await?
     }
 
     async fn plan_in(&self, state: Arc<State>, request: &RoleChange) -> Result<PlanView, Failure> {
-        Ok(self.role_changes().plan_in(Some(&state), request).await?.0)
+        let (request, what) = (request.clone(), format!("{request:?} in {state:p}"));
+        self.shared(Line::Plans(request.cluster.clone()), what, async move |node| {
+            Ok(node.role_changes().plan_in(Some(&state), &request).await?.0)
+        })
+        .await?
     }
 
     async fn plan(&self, request: &RoleChange) -> Result<PlanView, Failure> {
-        let (mut plan, decision) = self.role_changes().plan(request).await?;
-        plan.warnings.extend(checking::recovery_obstacles(&self.local_problems(&request.cluster)));
-        if let (RecoveryKind::Switchover, Some(decision)) = (request.kind, decision) {
-            let probes = self.local_probes(&request.cluster);
-            if let Some(mut outlook) = self.raft.read(|state| Outlook::new(state, &request.cluster, probes)) {
-                outlook.switch_over(&decision);
-                plan.warnings.extend(outlook.warnings());
-            }
-        }
-        Ok(plan)
+        let (request, what) = (request.clone(), format!("{request:?}"));
+        self.shared(Line::Plans(request.cluster.clone()), what, async move |node| {
+            node.plan_with_warnings(&request).await
+        })
+        .await?
     }
 
     async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
-        self.role_changes().start(request, None, by, request_id).await
+        self.start_in_turn(request, by, request_id).await
     }
 
     async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure> {
@@ -543,25 +459,13 @@ impl Backend for NodeBackend {
         let index = *raft.applied().borrow();
         // Encoding takes time in proportion to the fleet.
         let encoder = raft.clone();
-        let encoded = tokio::task::spawn_blocking(move || encoder.backup()).await;
+        // It goes on if the client leaves, and until then no other backup begins.
+        let turn = self.readings.turn(Line::Backups).await?;
+        let encoded = tokio::task::spawn_blocking(move || (encoder.backup(), drop(turn)).0).await;
         let encoded = encoded.map_err(|error| Failure::Internal(error.to_string()))?;
         let bytes = encoded.map_err(|error| Failure::Internal(error.to_string()))?;
         let chunks: Vec<Result<Vec<u8>, Failure>> = bytes.chunks(64 * 1024).map(|c| Ok(c.to_vec())).collect();
         Ok((index, futures::stream::iter(chunks).boxed()))
-    }
-}
-
-fn role(id: u64, voter: bool, peer: &PeerStatus, leader: Option<u64>, me: u64) -> NodeRole {
-    if leader == Some(id) {
-        return NodeRole::Leader;
-    }
-    if peer.is_failing() {
-        return NodeRole::Unreachable;
-    }
-    match (id == me || peer.answered.is_some(), voter) {
-        (false, _) => NodeRole::Unknown,
-        (true, true) => NodeRole::Follower,
-        (true, false) => NodeRole::Learner,
     }
 }
 

@@ -4,7 +4,12 @@
 //! one over from another group. The task shares no queue with the leader's other work, so an unreachable server
 //! cannot delay a failover.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
@@ -28,6 +33,8 @@ const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of different failures that are logged for one entry.
 const FAILURES_MAX: usize = 10;
+/// Maximum number of failures that are logged within [`BACKOFF_MAX`]. The others are counted.
+const LOGGED_MAX: usize = 20;
 /// Maximum number of entries that are adopted at once.
 const CONCURRENT_ADOPTIONS_MAX: usize = 32;
 /// The check for forgotten clusters lets other tasks run after this many entries.
@@ -40,8 +47,36 @@ struct Progress {
     cluster: Option<ClusterId>,
     backoff: Duration,
     retry_at: Option<Instant>,
-    /// The failures that have been logged.
-    failures: BTreeSet<String>,
+    /// The hashes of the failures that have been reported.
+    failures: BTreeSet<u64>,
+}
+
+/// Limits the log lines about entries that fail.
+struct FailureLog(Mutex<(Instant, usize)>);
+
+impl FailureLog {
+    /// Counts a failure, and returns whether it gets a line.
+    fn admits(&self) -> bool {
+        self.summarize();
+        let (_, count) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *count += 1;
+        *count <= LOGGED_MAX
+    }
+
+    /// Logs the number of failures without a line, once their period is over.
+    fn summarize(&self) {
+        let (since, count) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if since.elapsed() >= BACKOFF_MAX {
+            if *count > LOGGED_MAX {
+                tracing::warn!(
+                    "{} more entries of `discover` were not adopted, and will be tried again. `quorate discover SERVER` \
+                     says why",
+                    *count - LOGGED_MAX
+                );
+            }
+            (*since, *count) = (Instant::now(), 0);
+        }
+    }
 }
 
 /// An entry of `discover`, with the name of the credentials under which it is listed.
@@ -58,7 +93,8 @@ impl Progress {
     fn record_failure(&mut self, why: &str, now: Instant) -> bool {
         self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
         self.retry_at = Some(now + self.backoff);
-        self.failures.len() < FAILURES_MAX && self.failures.insert(why.to_owned())
+        self.failures.len() < FAILURES_MAX
+            && self.failures.insert(BuildHasherDefault::<DefaultHasher>::new().hash_one(why))
     }
 }
 
@@ -88,7 +124,7 @@ async fn keep_adopted(backend: &NodeBackend, servers: &[Listed]) {
     backend.context.group.await_level().await;
     let mut applied = backend.raft.applied();
     let mut entries: Vec<Entry<'_>> = servers.iter().map(|listed| (listed, Progress::default())).collect();
-    let mut checked_index = 0;
+    let (mut checked_index, log) = (0, FailureLog(Mutex::new((Instant::now(), 0))));
     loop {
         let index = *applied.borrow_and_update();
         if std::mem::replace(&mut checked_index, index) != index {
@@ -96,8 +132,9 @@ async fn keep_adopted(backend: &NodeBackend, servers: &[Listed]) {
         }
         let (with_alias, without) =
             entries.split_at_mut(servers.partition_point(|(listed, _)| listed.alias.is_some()));
-        adopt_due(backend, with_alias).await;
-        adopt_due(backend, without).await;
+        adopt_due(backend, with_alias, &log).await;
+        adopt_due(backend, without, &log).await;
+        log.summarize();
         sleep(CHECK_INTERVAL).await;
     }
 }
@@ -120,7 +157,7 @@ async fn reset_forgotten(backend: &NodeBackend, entries: &mut [Entry<'_>]) {
 }
 
 /// Tries each entry that has no cluster and whose backoff has passed.
-async fn adopt_due(backend: &NodeBackend, entries: &mut [Entry<'_>]) {
+async fn adopt_due(backend: &NodeBackend, entries: &mut [Entry<'_>], log: &FailureLog) {
     let now = Instant::now();
     // The barrier ensures that a new leader has applied the adoptions of earlier ones.
     if !entries.iter().any(|(_, progress)| progress.is_due(now)) || backend.barrier().await.is_err() {
@@ -132,14 +169,19 @@ async fn adopt_due(backend: &NodeBackend, entries: &mut [Entry<'_>]) {
             running.next().await;
         }
         if progress.is_due(now) {
-            running.push(attempt(backend, listed, progress));
+            running.push(attempt(backend, listed, progress, log));
         }
         consume_budget().await;
     }
     while running.next().await.is_some() {}
 }
 
-async fn attempt(backend: &NodeBackend, (listed, credentials): &Listed, progress: &mut Progress) {
+async fn attempt(
+    backend: &NodeBackend,
+    (listed, credentials): &Listed,
+    progress: &mut Progress,
+    log: &FailureLog,
+) {
     let server = &listed.server;
     match find_or_adopt(backend, listed, credentials.as_deref()).await {
         Ok(cluster) => {
@@ -149,7 +191,7 @@ async fn attempt(backend: &NodeBackend, (listed, credentials): &Listed, progress
             progress.cluster = Some(cluster);
         }
         Err(why) => {
-            if progress.record_failure(&why, Instant::now()) {
+            if progress.record_failure(&why, Instant::now()) && log.admits() {
                 tracing::warn!("{server} from `discover` was not adopted, and will be tried again: {why}");
             }
         }
@@ -238,5 +280,13 @@ mod tests {
         let expected = [(true, 1), (false, 2), (true, 4), (false, 8), (false, 16), (false, 30), (false, 30)];
         assert_eq!(outcomes, expected);
         assert_eq!(progress.retry_at, Some(now + BACKOFF_MAX));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_failures_get_few_lines() {
+        let log = FailureLog(Mutex::new((Instant::now(), 0)));
+        assert_eq!((0..100_000).filter(|_| log.admits()).count(), LOGGED_MAX);
+        sleep(BACKOFF_MAX).await;
+        assert!(log.admits());
     }
 }

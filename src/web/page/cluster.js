@@ -194,6 +194,7 @@ export function Cluster({ name: requested }) {
     ${reseeded.length > 0 && html`<${ReseedCards} cluster=${info.cluster} members=${reseeded} />`}
     <${Problems} problems=${info.problems} members=${info.members} needsOperator=${needsOperator} />
     ${Boolean(info.readiness?.unmatchable?.length) && html`<article class="card note"><p>A failover leaves these replicas stopped if they are behind: ${info.readiness?.unmatchable.join(', ')}.</p></article>`}
+    ${info.readiness?.warnings?.map((warning) => html`<article class="card note"><p>${warning}.</p></article>`)}
     ${info.readiness?.ready && isUnready(info.datacenter_readiness) && html`<article class="card note"><p>${withCode(describeReadiness(info.datacenter_readiness))}</p></article>`}
     ${!needsOperator && html`<${SuspensionCards} info=${info} name=${name} />`}
     <${Topology} branches=${branches} label=${`Servers of ${name}`} hold=${hold} editable=${mayOperate(info)}

@@ -393,7 +393,15 @@ impl Backend for Fake {
         None
     }
 
-    async fn check_warnings(&self, _: &ClusterId, _: Option<&ServerId>) -> Vec<CheckFinding> {
+    async fn check_warnings(
+        &self,
+        _: &ClusterId,
+        _: Option<&ServerId>,
+    ) -> Result<Vec<CheckFinding>, Failure> {
+        Ok(Vec::new())
+    }
+
+    fn unnamed_replicas(&self, _: &ClusterId) -> Vec<(Address, Address)> {
         Vec::new()
     }
 

@@ -332,11 +332,14 @@ fn facts(n: u32, source: Option<u32>) -> ServerFacts {
         heartbeat_age_ms: None,
         filtered: false,
         tls: false,
+        needs_tls: false,
     });
     ServerFacts {
         identity: identity(n),
         version: "8.4.2".parse().unwrap(),
         started_at_s: None,
+        offers_tls: None,
+        has_innodb_binlog: false,
         uptime_s: None,
         reports_as: None,
         read_only: source.is_some(),

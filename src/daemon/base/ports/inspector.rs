@@ -13,7 +13,7 @@ use std::{
 };
 
 use tokio::{
-    sync::{Notify, Semaphore, mpsc, watch},
+    sync::{Mutex, Notify, Semaphore, mpsc, watch},
     task::AbortHandle,
     time::Instant,
 };
@@ -62,6 +62,11 @@ impl Inspections {
         self.factor.store(servers.div_ceil(SERVERS_PER_STEP).clamp(1, MAX_FACTOR) as u32, Ordering::Relaxed);
     }
 
+    /// Waits until the server with this `turn` has no other connection of its inspector, and the node has room for one.
+    async fn admit<'a>(&'a self, turn: &'a Mutex<()>) -> impl Sized + use<'a> {
+        (turn.lock().await, self.permits.acquire().await)
+    }
+
     /// Waits for `interval` times the factor, which may grow meanwhile.
     async fn wait(&self, interval: Duration) {
         let began = Instant::now();
@@ -93,7 +98,7 @@ async fn take_checkpoints(
     executor: Arc<Executor>,
     inspections: Arc<Inspections>,
     target: ProbeTarget,
-    inspect: Arc<Notify>,
+    (inspect, turn): (Arc<Notify>, Arc<Mutex<()>>),
 ) {
     loop {
         let is_wanted = target.server.as_ref().is_some_and(|server| executor.wants_checkpoints(server));
@@ -102,7 +107,7 @@ async fn take_checkpoints(
             inspections.wait(CHECKPOINT_POLICY_INTERVAL).await;
             continue;
         }
-        let Ok(permit) = inspections.permits.acquire().await else { return };
+        let permit = inspections.admit(&turn).await;
         if Box::pin(executor.take_checkpoint(&target.address, TIMEOUT)).await {
             inspect.notify_one();
         }
@@ -116,7 +121,7 @@ async fn examine_own_writes(
     executor: Arc<Executor>,
     inspections: Arc<Inspections>,
     target: ProbeTarget,
-    (finding, inspect): (watch::Sender<Option<GtidSet>>, Arc<Notify>),
+    (finding, inspect, turn): (watch::Sender<Option<GtidSet>>, Arc<Notify>, Arc<Mutex<()>>),
 ) {
     let (mut known, mut interval) = (OwnWrites::default(), CHECKPOINT_POLICY_INTERVAL);
     loop {
@@ -127,7 +132,7 @@ async fn examine_own_writes(
             }
             Some(_) if !FileUsage::now().has_room_for_failover() => WRITER_INTERVAL,
             Some(table) => {
-                let Ok(_permit) = inspections.permits.acquire().await else { return };
+                let _permit = inspections.admit(&turn).await;
                 let examination = executor.examine_own_writes(&target.address, &table, &mut known, TIMEOUT);
                 match Box::pin(examination).await {
                     true => WRITER_INTERVAL,
@@ -166,20 +171,24 @@ impl Inspector {
     ) -> Self {
         let (interval, mut interval_updates) = watch::channel(interval);
         let trigger = Arc::new(Notify::new());
-        let triggered = trigger.clone();
-        let checkpoints =
-            take_checkpoints(executor.clone(), inspections.clone(), target.clone(), trigger.clone());
+        let (triggered, turn) = (trigger.clone(), Arc::new(Mutex::new(())));
+        let checkpoints = take_checkpoints(
+            executor.clone(),
+            inspections.clone(),
+            target.clone(),
+            (trigger.clone(), turn.clone()),
+        );
         let (finding, beside_heartbeats) = watch::channel(None);
         let own_writes = examine_own_writes(
             executor.clone(),
             inspections.clone(),
             target.clone(),
-            (finding, trigger.clone()),
+            (finding, trigger.clone(), turn.clone()),
         );
         let work = async move {
             let (mut is_requested, mut timed_out, mut is_first) = (false, false, true);
             loop {
-                let Ok(permit) = inspections.permits.acquire().await else { return };
+                let permit = inspections.admit(&turn).await;
                 let began = Instant::now();
                 let found = Box::pin(inspect(&executor, &target.address, is_requested, timed_out)).await;
                 timed_out = matches!(found, Err(SessionError::Silent { awaited: "answer", .. }));

@@ -195,7 +195,7 @@ impl Servers for SqlServers {
                 READ_TIMEOUT,
             )
             .await?;
-            self.add_inherited(&address, &mut reading.facts);
+            self.complete(&address, &mut reading.facts);
             self.executor.hide_outside_channel(&address, &mut reading.facts);
             Ok(reading.facts)
         }
@@ -215,8 +215,8 @@ impl Servers for SqlServers {
         self.executor.inherited().set(target, inherited);
     }
 
-    fn add_inherited(&self, address: &Address, facts: &mut ServerFacts) {
-        self.executor.inherited().add_to(address, facts);
+    fn complete(&self, address: &Address, facts: &mut ServerFacts) {
+        self.executor.complete(address, facts);
     }
 
     fn inspect(&self, address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, SessionError>> {

@@ -394,6 +394,14 @@ impl RoleChanges {
 
     /// Runs a step that changes nothing, so leadership need not be confirmed first.
     pub(super) async fn read_only_step(&self, step: Step, within: Duration) -> StepEnd {
+        // The step would need the session of that recovery.
+        let is_recovering = |state: &State| {
+            let recovery = state.recoveries.get(&state.cluster_of(&step.target.server)?.active_recovery?)?;
+            Some(!recovery.is_rolling_back())
+        };
+        if self.node.read(is_recovering) == Some(true) {
+            return StepEnd::Refused { why: "a recovery is running".to_owned() };
+        }
         let (servers, until) = (&self.node.ports.servers, Instant::now() + within);
         if let Err(error) = servers.open(&step.target, within).await {
             return error.into();

@@ -29,11 +29,11 @@ pub(crate) fn add_inherited_gtids(
         return;
     };
     let reported = facts.executed.clone();
-    servers.add_inherited(&member.address, facts);
+    servers.complete(&member.address, facts);
     if let Some(inherited) = inherited(cluster, observations, server, facts, &reported) {
         servers.set_inherited(&member.target(), inherited);
         facts.executed = reported;
-        servers.add_inherited(&member.address, facts);
+        servers.complete(&member.address, facts);
     }
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::NodeBackend;
-use crate::lead::leader::ownership;
+use crate::{lead::leader::ownership, serve::readings::Line};
 use quorate_api::backend::Failure;
 use quorate_core::{
     refusal::Refusal,
@@ -31,7 +31,9 @@ impl NodeBackend {
             Some((cluster.generation, cluster.members.get(server)?.clone()))
         });
         let Some((generation, member)) = found else { return Ok(()) };
+        let turn = self.readings.turn(Line::Plans(cluster.clone())).await?;
         let read = self.context.within(READ_TIMEOUT, self.context.ports.servers.read(&member.address)).await;
+        drop(turn);
         let facts = match read {
             Some(Ok(facts)) => facts,
             // Without its new identity, the member would be marked as changed again right after the

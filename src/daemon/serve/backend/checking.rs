@@ -6,7 +6,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::NodeBackend;
-use crate::observe::observer::ProbeSnapshot;
+use crate::{observe::observer::ProbeSnapshot, serve::readings::Line};
 use quorate_api::backend::{CheckFinding, CheckReport, Failure, GROUP_CHECK, PROBLEMS_CHECK, ProblemView};
 use quorate_core::{
     analysis::{
@@ -70,14 +70,17 @@ impl NodeBackend {
             }
         };
         let local = async {
-            let mut findings = match &cluster {
-                Some(cluster) => self.check_locally(cluster, &selected).await,
-                None => Vec::new(),
-            };
+            let mut findings = Vec::new();
+            if let Some(cluster) = cluster.clone() {
+                let members: Vec<Member> = selected.iter().copied().cloned().collect();
+                let check =
+                    async move |node: Self| node.check_locally(&cluster, &Vec::from_iter(&members)).await;
+                findings = self.shared(Line::Checks(id.clone()), format!("check {server:?}"), check).await?;
+            }
             findings.extend(self.undefined_hooks().await);
-            findings
+            Ok::<_, Failure>(findings)
         };
-        let (local, others) = tokio::join!(local, others);
+        let (local, others) = tokio::try_join!(local, async { Ok(others.await) })?;
         let me = self.raft.node_id();
         let mut nodes = vec![me];
         let mut findings = local;
@@ -262,14 +265,13 @@ impl NodeBackend {
                 let address = member.address.to_string();
                 let too_old = too_old.get(&member.server).cloned();
                 let unreached = unreachable_reason(&server).filter(|_| too_old.is_none());
-                let version = too_old.or_else(|| {
-                    server.facts.and_then(|facts| facts.identity.flavor.unsupported(&facts.version))
-                });
-                let unsupported = version.map(|text| CheckFinding {
+                let version =
+                    too_old.map(|why| (why, "upgrade the server")).or_else(|| server.facts?.unsupported());
+                let unsupported = version.map(|(text, fix)| CheckFinding {
                     check: "version".to_owned(),
                     server: address.clone(),
                     text,
-                    mend: "upgrade the server".to_owned(),
+                    mend: fix.to_owned(),
                     nodes: [me].into(),
                 });
                 let unreached = unreached.map(|what| {

@@ -15,6 +15,7 @@ use quorate_api::backend::{Backend, DiscoveryRequest, DiscoveryResult, Failure, 
 use quorate_core::structure::Cluster;
 use quorate_core::{
     analysis::checks::grants,
+    plan::unrecorded,
     refusal::Refusal,
     replicated::{Change, Outcome, State},
     structure::{
@@ -176,7 +177,8 @@ impl NodeBackend {
         request: &DiscoveryRequest,
     ) -> Result<Option<String>, Failure> {
         let cluster = self.cluster(id)?;
-        let members = self.raft.read(|state| found.members_missing_from(state, &cluster));
+        let mut members = self.raft.read(|state| found.members_missing_from(state, &cluster));
+        members.extend(self.moved_to(&cluster, found, &request.address).await);
         if members.is_empty() {
             return Ok(None);
         }
@@ -197,6 +199,24 @@ impl NodeBackend {
             }
             _ => why,
         }))
+    }
+
+    /// Returns the new record of a member that no longer responds at its address, and has been found at `address`.
+    async fn moved_to(
+        &self,
+        cluster: &Cluster,
+        found: &DiscoveredTopology,
+        address: &Address,
+    ) -> Option<Member> {
+        let seed = found.members.iter().find(|member| member.address == *address)?;
+        let member =
+            cluster.members.values().find(|member| member.identity.server_id == seed.identity.server_id)?;
+        self.raft.read(|state| state.member_at(address).is_none()).then_some(())?;
+        let at_old_address = self.discovery.read(&member.address).await;
+        at_old_address.err().filter(|why| !why.is_access_denied())?;
+        let facts =
+            keyring::on_behalf_of(cluster.credentials.as_deref(), self.discovery.read(address)).await.ok()?;
+        unrecorded::at_new_address(cluster, member, address, &facts)
     }
 
     /// Replaces the markers of other groups, and returns the warnings for the operator.
@@ -255,7 +275,8 @@ impl NodeBackend {
         });
         let outside = match fed {
             Some(primary) => {
-                Some(keyring::on_behalf_of(credentials, self.read_outside_channel(&found, &primary)).await?)
+                let read = keyring::as_named(self.read_outside_channel(&found, &primary));
+                Some(keyring::on_behalf_of(credentials, read).await?)
             }
             None => None,
         };

@@ -14,12 +14,14 @@ use quorate_api::backend::ProblemView;
 use quorate_core::{
     analysis::{
         Class, Code, Repair, Severity, members,
+        observation::{Observation, ProbeResult},
         problem::{Problem, View},
         repairable,
     },
     plan::{
         arrange::rules,
         readiness::{Answer, Cause},
+        unrecorded,
     },
     reconcile::problem_history,
     refusal::Refusal,
@@ -27,6 +29,8 @@ use quorate_core::{
     structure::Cluster,
 };
 use quorate_model::{
+    access::LoginTls,
+    address::Address,
     policy::{Ackers, Policy},
     server::{ClusterId, ServerId},
 };
@@ -82,6 +86,35 @@ impl NodeBackend {
             let of_members = self.current_cache(state).get(id, fingerprint, self.context.now_ms())?;
             let of_primary = primary_problems(me, state, id, &of_primary);
             Some(of_primary.chain(of_members).collect())
+        })
+    }
+
+    /// Returns the listed replicas to which this node sends no password, each with its source.
+    pub(super) fn list_unnamed_replicas(&self, id: &ClusterId) -> Vec<(Address, Address)> {
+        let seen = self.views.with_observations(id, |observations| {
+            let of_member = |(server, seen): (&ServerId, &Observation)| {
+                let is_unverified = seen
+                    .access
+                    .as_ref()
+                    .is_some_and(|it| matches!(it.login_tls, LoginTls::Unverified { .. }));
+                let facts = seen
+                    .facts
+                    .clone()
+                    .filter(|_| matches!(seen.last_attempt, Some((_, ProbeResult::Answered))))?;
+                Some((server.clone(), (facts, is_unverified)))
+            };
+            observations.iter().filter_map(of_member).collect::<BTreeMap<_, _>>()
+        });
+        let responding = seen.unwrap_or_default();
+        self.raft.read(|state| {
+            let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
+            let sources = responding.iter().filter(|(_, (_, is_unverified))| *is_unverified);
+            let sources =
+                sources.filter_map(|(server, (facts, _))| Some((cluster.members.get(server)?, &**facts)));
+            let listed = unrecorded::listed((state, cluster), sources, |member| {
+                !responding.contains_key(&member.server)
+            });
+            listed.map(|it| (it.address, it.source.address.clone())).collect()
         })
     }
 

@@ -2,14 +2,14 @@
 
 use super::{NodeBackend, problems::is_large_fleet};
 use crate::observe::observer::{ProbeSnapshot, readiness::probes_from};
-use quorate_api::backend::{CheckFinding, ProblemView};
+use quorate_api::backend::{CheckFinding, Failure, PlanView, ProblemView, RoleChange};
 use quorate_core::{
     analysis::{Class, Code, Severity},
     plan::{
         proxies::{ProxyFault, Verification},
-        readiness::{self, Answer, Nature, Probes, Readiness},
+        readiness::{self, Answer, Nature, Probes, Readiness, outlook::Outlook},
     },
-    replicated::State,
+    replicated::{RecoveryKind, State},
     structure::Cluster,
 };
 use quorate_model::server::{ClusterId, ServerId};
@@ -66,6 +66,20 @@ impl NodeBackend {
             nodes: [self.raft.node_id()].into(),
         };
         faults.map(finding).collect()
+    }
+
+    /// Plans a change of the primary, and adds what could go wrong during it and after it.
+    pub(super) async fn plan_with_warnings(&self, request: &RoleChange) -> Result<PlanView, Failure> {
+        let (mut plan, decision) = self.role_changes().plan(request).await?;
+        plan.warnings.extend(super::checking::recovery_obstacles(&self.local_problems(&request.cluster)));
+        if let (RecoveryKind::Switchover, Some(decision)) = (request.kind, decision) {
+            let probes = self.local_probes(&request.cluster);
+            if let Some(mut outlook) = self.raft.read(|state| Outlook::new(state, &request.cluster, probes)) {
+                outlook.switch_over(&decision);
+                plan.warnings.extend(outlook.warnings());
+            }
+        }
+        Ok(plan)
     }
 
     pub(super) fn local_probes(&self, id: &ClusterId) -> Probes {

@@ -8,7 +8,7 @@ use super::NodeBackend;
 use quorate_api::backend::CheckFinding;
 use quorate_core::{
     analysis::{
-        checks::{self, Check, Finding, features, setups, versions},
+        checks::{self, Check, Finding, features, logins, setups, versions},
         members::server::ServerView,
         problem::View,
     },
@@ -75,16 +75,24 @@ impl NodeBackend {
                 recoveries_running: cluster.active_recovery.is_some(),
                 moving: &snapshot.moving,
             };
-            let setup =
-                setups::warning(&view, state.outside_channel(id).is_some()).filter(|_| only.is_none());
-            let setup = setup.map(|(text, mend)| CheckFinding {
-                check: "setup".to_owned(),
-                server: String::new(),
-                text,
-                mend,
-                nodes: [node].into(),
+            let of_cluster = [
+                (
+                    "setup",
+                    setups::warning(&view, state.outside_channel(id).is_some()).filter(|_| only.is_none()),
+                ),
+                ("tls", logins::warning(&view)),
+            ];
+            let of_cluster = of_cluster.into_iter().filter_map(|(check, warning)| {
+                let (text, mend) = warning?;
+                Some(CheckFinding {
+                    check: check.to_owned(),
+                    server: String::new(),
+                    text,
+                    mend,
+                    nodes: [node].into(),
+                })
             });
-            warnings.splice(..0, setup);
+            warnings.splice(..0, of_cluster);
             for member in
                 cluster.members.values().filter(|member| only.is_none_or(|only| *only == member.server))
             {

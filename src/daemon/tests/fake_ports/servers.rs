@@ -177,7 +177,7 @@ impl Servers for FakePorts {
 
     fn set_inherited(&self, _: &Target, _: GtidSet) {}
 
-    fn add_inherited(&self, _: &Address, _: &mut ServerFacts) {}
+    fn complete(&self, _: &Address, _: &mut ServerFacts) {}
 
     fn note_response(&self, _: &ServerId, _: bool) {}
 

@@ -82,10 +82,14 @@ async fn read_with_errors(
     }
     for address in inspected {
         inspections.push(async move {
-            (address.clone(), keyring::on_behalf_of(credentials, copier.executor.copy_access(address)).await)
+            (
+                address.clone(),
+                keyring::on_behalf_of(credentials, keyring::as_named(copier.executor.copy_access(address)))
+                    .await,
+            )
         });
     }
-    let (members, access) = tokio::join!(join_all(member_reads), join_all(inspections));
+    let (access, members) = (join_all(inspections).await, join_all(member_reads).await);
     let mut readings = Readings {
         recipient: Err("it was not read".into()),
         members: members.into_iter().flatten().collect(),
@@ -99,7 +103,7 @@ async fn read_with_errors(
         readings.clone = copier.executor.clone_status(&member.target()).await.ok();
     }
     if matches!(scope, ReadScope::Cluster | ReadScope::Tables | ReadScope::Recipient) {
-        readings.recipient = keyring::on_behalf_of(credentials, servers.read(recipient))
+        readings.recipient = keyring::on_behalf_of(credentials, keyring::as_named(servers.read(recipient)))
             .await
             .map_err(|error| error.to_string());
         if let Some(primary) = cluster.primary_member() {

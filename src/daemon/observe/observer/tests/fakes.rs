@@ -227,7 +227,7 @@ impl Servers for Fakes {
         unreachable!()
     }
     fn set_inherited(&self, _: &Target, _: GtidSet) {}
-    fn add_inherited(&self, _: &Address, _: &mut ServerFacts) {}
+    fn complete(&self, _: &Address, _: &mut ServerFacts) {}
     fn note_response(&self, _: &ServerId, _: bool) {}
     fn open_for(&self, _: &Step, _: Duration) -> BoxFuture<'static, Result<Instant, OpenError>> {
         unreachable!()

@@ -1,5 +1,5 @@
-//! Serves the lists that other nodes request on a thread of their own. The node port runs on the thread of
-//! Raft, which must not do work in proportion to the fleet.
+//! Serves the calls that other nodes forward on a thread of their own. The node port runs on the thread of Raft, which
+//! must do no work in proportion to the fleet or to a request.
 
 use std::{
     collections::VecDeque,
@@ -22,25 +22,21 @@ use http_body::{Body as _, Frame};
 use super::WorkerThread;
 use quorate_proto::{Rpc as _, v1 as pb};
 
-/// The methods whose cost grows with the fleet.
-const LISTS: [&str; 8] = [
-    pb::GetSettingsRequest::PATH,
-    pb::ListClustersRequest::PATH,
-    pb::ListDrillsRequest::PATH,
-    pb::ListEventsRequest::PATH,
-    pb::ListObservationsRequest::PATH,
-    pb::ListOperationsRequest::PATH,
-    pb::ListProblemsRequest::PATH,
-    pb::ListRecoveriesRequest::PATH,
+/// The methods whose responses are too long to be encoded at once.
+const STREAMS: [&str; 4] = [
+    pb::BackupRequest::PATH,
+    pb::ExportErrantRequest::PATH,
+    pb::WatchEventsRequest::PATH,
+    pb::WatchHoldsRequest::PATH,
 ];
 
-/// Moves the lists among `routes` to their own thread.
+/// Moves `routes` to their own thread.
 pub fn on_own_thread(routes: Router) -> Router {
-    routes.layer(middleware::from_fn_with_state(Arc::new(WorkerThread::new("peer-lists")), handle))
+    routes.layer(middleware::from_fn_with_state(Arc::new(WorkerThread::new("forwarded")), handle))
 }
 
 async fn handle(State(thread): State<Arc<WorkerThread>>, request: Request, next: Next) -> Response {
-    if !LISTS.contains(&request.uri().path()) {
+    if STREAMS.contains(&request.uri().path()) {
         return next.run(request).await;
     }
     let respond = async move {
