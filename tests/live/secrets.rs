@@ -6,10 +6,12 @@
 //! (which holds only a snapshot), and the event stream. As a positive control, the same search must find the
 //! cluster's alias in each of these places (in the logs, which do not contain the alias, a server's address).
 //!
-//! The servers' own files are not searched. Whether they log the password of `CHANGE ... SOURCE_PASSWORD` is
-//! up to them (MySQL and MariaDB mask it in their general log).
+//! [`wiretap`] searches the servers' files and the traffic.
 
+mod recorder;
 mod search;
+mod unnamed;
+mod wiretap;
 
 use crate::servers as live;
 use std::{

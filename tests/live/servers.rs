@@ -210,6 +210,10 @@ impl Server {
         tokio::task::spawn_blocking(move || child.wait()).await.unwrap().unwrap();
     }
 
+    pub fn has_exited(&mut self) -> bool {
+        self.child.as_mut().is_none_or(|child| child.try_wait().unwrap().is_some())
+    }
+
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();

@@ -200,6 +200,10 @@ impl Link for DirectLink {
         &self.greeting.1
     }
 
+    fn offers_tls(&self) -> bool {
+        false
+    }
+
     fn is_open(&self) -> bool {
         self.is_in_sync && self.servers.shared.lock().unwrap().fleet.accepts_statements(self.session)
     }
