@@ -87,7 +87,7 @@ impl StoreProcess {
             return None;
         };
         let running = Self { kind, process, url, _data: data };
-        while !running.put("x").await {
+        while !running.put(KEY, "x").await {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Some(running)
@@ -102,12 +102,12 @@ impl StoreProcess {
             .ok()
     }
 
-    /// Overwrites the key as another program would. Returns whether that succeeded.
-    async fn put(&self, value: &str) -> bool {
-        let body = json!({"key": BASE64_STANDARD.encode(KEY), "value": BASE64_STANDARD.encode(value)});
+    /// Writes a key as another program would. Returns whether that succeeded.
+    async fn put(&self, key: &str, value: &str) -> bool {
+        let body = json!({"key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(value)});
         let response = match self.kind {
             Kind::Etcd => self.call(Method::POST, "v3/kv/put", body.to_string().into_bytes()).await,
-            Kind::Consul => self.call(Method::PUT, &format!("v1/kv/{KEY}"), value.into()).await,
+            Kind::Consul => self.call(Method::PUT, &format!("v1/kv/{key}"), value.into()).await,
         };
         response.is_some()
     }
@@ -145,6 +145,10 @@ async fn check_store_keeps_the_newest_primary(kind: Kind) {
         epoch,
         address: format!("127.0.0.1:{port}").parse().unwrap(),
     };
+    // Together, the keys of clusters with longer aliases exceed the limit of a response.
+    for n in 0..4 {
+        assert!(running.put(&format!("{KEY}{n}"), &"x".repeat(400_000)).await);
+    }
     assert_eq!(store.publish(&primary(1, 3306)).await, Ok(true));
     assert_eq!(store.publish(&primary(1, 3306)).await, Ok(false));
     assert_eq!(running.get().await, "127.0.0.1:3306");
@@ -152,7 +156,7 @@ async fn check_store_keeps_the_newest_primary(kind: Kind) {
     // A deposed leader that missed the change must not overwrite the newer epoch.
     assert_eq!(store.publish(&primary(1, 3306)).await, Ok(false));
     assert_eq!(running.get().await, "127.0.0.1:3307");
-    assert!(running.put("elsewhere").await);
+    assert!(running.put(KEY, "elsewhere").await);
     assert_eq!(store.publish(&primary(2, 3307)).await, Ok(true));
     assert_eq!(running.get().await, "127.0.0.1:3307");
 }

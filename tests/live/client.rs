@@ -7,6 +7,7 @@ mod copy_command;
 mod credentials;
 mod do_no_harm;
 mod examples;
+mod floods;
 mod former_primary;
 mod on_call;
 mod take_over;

@@ -182,10 +182,8 @@ impl Authenticator {
         if let Some(is_valid) = users.verify_cached(name, password).map_err(|error| error.to_string())? {
             return Ok(is_valid);
         }
-        // The hashing goes on if the client hangs up, so it holds the permit itself.
-        let permit = self.password_checks.clone().acquire_owned().await;
         let (name, password) = (name.to_owned(), password.to_owned());
-        let compared = spawn_blocking(move || (users.verify(&name, &password), drop(permit)).0).await;
+        let compared = in_turn(&self.password_checks, move || users.verify(&name, &password)).await;
         compared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
@@ -193,8 +191,7 @@ impl Authenticator {
     /// proxy. A system account counts only if a rule lists it.
     async fn account(&self, evidence: &CallerEvidence) -> Option<Principal> {
         let (from, to) = evidence.from.filter(|_| !evidence.has_proxy_headers && !evidence.is_proxy())?;
-        let permit = self.account_lookups.clone().acquire_owned().await;
-        let account = spawn_blocking(move || (accounts::find(from, to), drop(permit)).0).await.ok()??;
+        let account = in_turn(&self.account_lookups, move || accounts::find(from, to)).await.ok()??;
         let name = Principal::Account(sanitize_name(account.name));
         (!account.is_system || evidence.active.rules.lists(&name)).then_some(name)
     }
@@ -284,4 +281,33 @@ fn sanitize_name(mut name: String) -> String {
     name.truncate(name.floor_char_boundary(NAME_MAX));
     name.retain(|c| !c.is_control());
     name
+}
+
+/// Runs blocking work with a permit. The work goes on if the client hangs up, so it holds the permit itself.
+async fn in_turn<T: Send + 'static>(
+    permits: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, tokio::task::JoinError> {
+    let permit = permits.clone().acquire_owned().await;
+    spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_hangs_up_frees_no_permit_while_its_work_goes_on() {
+        let (permits, (end, ended)) = (Arc::new(Semaphore::new(1)), std::sync::mpsc::channel::<()>());
+        assert!(in_turn(&permits, move || ended.recv()).now_or_never().is_none());
+        assert_eq!(permits.available_permits(), 0);
+        drop(end);
+        assert!(permits.acquire().await.is_ok());
+    }
 }

@@ -27,6 +27,7 @@ servers = { user = "q", password_file = "password" }
 replication = { user = "r", password_file = "password" }
 "#;
 const OK: (&str, &str) = ("200 OK", "{}");
+const MISSING: (&str, &str) = ("404 Not Found", "");
 const WRITTEN: (&str, &str) = ("200 OK", r#"{"succeeded": true}"#);
 
 fn load(definitions: &str, files: &[(&str, &str)]) -> Result<(SinkEndpoints, TempDir), String> {
@@ -199,7 +200,7 @@ async fn the_etcd_token_is_reused_until_it_expires() {
 #[tokio::test]
 async fn a_transaction_that_consul_denies_is_a_permission_error() {
     let denied = ("409 Conflict", r#"{"Errors": [{"OpIndex": 0, "What": "Permission denied"}]}"#);
-    let mock = Mock::start(&[("404 Not Found", ""), denied]).await;
+    let mock = Mock::start(&[MISSING, MISSING, denied]).await;
     let definition =
         format!("stores.kv = {{ consul = ['{}'], prefix = '/db', endpoint_timeout_ms = 60000 }}", mock.url);
     let why = publish(&load(&definition, &[]).unwrap().0).await.unwrap_err();
@@ -211,7 +212,8 @@ async fn a_transaction_that_consul_denies_is_a_permission_error() {
 async fn a_higher_epoch_is_replaced_and_nothing_is_written_without_a_confirmation() {
     // The value is `c 2`.
     let newer = r#"[{"Key": "mysql/master/orders/epoch", "Value": "YyAy", "ModifyIndex": 9}]"#;
-    let mock = Mock::start(&[("200 OK", newer), ("404 Not Found", ""), ("200 OK", newer), OK]).await;
+    let mock =
+        Mock::start(&[("200 OK", newer), MISSING, MISSING, MISSING, ("200 OK", newer), MISSING, OK]).await;
     let definition = format!("stores.kv = {{ consul = ['{}'], endpoint_timeout_ms = 60000 }}", mock.url);
     let (outlets, _folder) = load(&definition, &[]).unwrap();
     for confirmation in [Err("no quorum".to_owned()), Err("no quorum".to_owned()), Ok(())] {
@@ -222,7 +224,7 @@ async fn a_higher_epoch_is_replaced_and_nothing_is_written_without_a_confirmatio
         let result = outlets.keep(&sink(json!({"store": "kv"})), primary, confirm).await;
         assert_eq!(result, expected);
     }
-    assert_eq!(mock.requests().len(), 4);
+    assert_eq!(mock.requests().len(), 7);
 }
 
 #[tokio::test]

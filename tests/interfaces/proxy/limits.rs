@@ -13,8 +13,8 @@ use crate::proxy::{
 };
 
 /// Starts a proxy that may open 64 files.
-fn with_few_files(node: &Node, listen: &str, hold: &str) -> Proxy {
-    let program = command(&[node], &["--listen", listen, "--hold", hold, "--threads", "2"]);
+fn with_few_files(node: &Node, listen: &str, more: &[&str]) -> Proxy {
+    let program = command(&[node], &[&["--listen", listen, "--threads", "2"], more].concat());
     let mut shell = Command::new("sh");
     shell
         .args(["-c", "ulimit -n 64 && exec \"$0\" \"$@\""])
@@ -27,7 +27,7 @@ fn with_few_files(node: &Node, listen: &str, hold: &str) -> Proxy {
 async fn more_clients_than_files_are_served_in_turn() {
     let (primary, node, at) = (Server::start("primary").await, Node::start().await, free_address());
     node.set_cluster(10, 1, primary.at, vec![]);
-    let proxy = with_few_files(&node, &format!("{at}=orders"), "10s");
+    let proxy = with_few_files(&node, &format!("{at}=orders"), &["--hold", "10s"]);
     routed_to(at, "primary").await;
     proxy.signal(Signal::STOP);
     let clients = join_all((0..100).map(|_| connect(at))).await;
@@ -40,7 +40,7 @@ async fn more_clients_than_files_are_served_in_turn() {
 async fn a_client_for_which_no_file_becomes_free_gets_an_error() {
     let (primary, node, at) = (Server::start("primary").await, Node::start().await, free_address());
     node.set_cluster(10, 1, primary.at, vec![]);
-    let _proxy = with_few_files(&node, &format!("{at}=orders"), "1s");
+    let _proxy = with_few_files(&node, &format!("{at}=orders"), &["--hold", "1s"]);
     let mut open = vec![routed_to(at, "primary").await];
     while open.len() < 32 {
         let mut client = connect(at).await;
@@ -104,4 +104,19 @@ async fn both_sides_of_a_connection_have_keepalive_times() {
         }
     };
     tokio::time::timeout(DEADLINE, both).await.expect("keep-alive timers of at most a minute");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_connections_to_the_http_port_take_no_files_from_clients() {
+    let (primary, node) = (Server::start("primary").await, Node::start().await);
+    let (at, http) = (free_address(), free_address());
+    node.set_cluster(10, 1, primary.at, vec![]);
+    let _proxy =
+        with_few_files(&node, &format!("{at}=orders"), &["--hold", "1s", "--http", &http.to_string()]);
+    routed_to(at, "primary").await;
+    let _idle = join_all((0..100).map(|_| connect(http))).await;
+    let mut clients = join_all((0..5).map(|_| connect(at))).await;
+    for client in &mut clients {
+        assert_eq!(client.read_line().await, "primary");
+    }
 }

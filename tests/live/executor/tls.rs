@@ -11,7 +11,7 @@ use super::{
 use crate::servers::my_cnf::because;
 
 on_both! {
-    a_new_channel_is_encrypted_where_the_source_offers_it,
+    a_channel_is_encrypted_where_the_source_offers_it_and_stays_so,
     a_former_primary_gets_its_earlier_tls_settings_back,
     a_replica_that_verifies_certificates_rejects_a_source_of_another_ca,
     a_new_channel_connects_with_the_default_certificate,
@@ -72,24 +72,27 @@ fn pointed_at(source: &Server) -> Action {
     Action::Point { channel: channel(), options: source.as_source(), semi_sync_replica: None, wait: true }
 }
 
-async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install) {
+async fn a_channel_is_encrypted_where_the_source_offers_it_and_stays_so(install: Install) {
     let certificates = ServerCertificates::new(&install);
     let (with, without) = (certificates.start(&install, 1).await, start_without_tls(&install, 2).await);
     let replica = Server::start(&install, 3, &[]).await;
     let executor = executor(1);
     let target = replica.target().await;
     with.sql("ALTER USER repl REQUIRE SSL").await;
-    for (source, encrypted) in [(&with, true), (&without, false), (&with, true)] {
+    for (source, encrypted) in [(&without, false), (&with, true)] {
         let facts = done(run(&executor, &target, pointed_at(source)).await).facts.expect("facts");
         assert_eq!(facts.channels[0].tls, encrypted);
         assert_eq!(facts.channels[0].receiver, Receiver::Running);
     }
-    // Required TLS never falls back to an unencrypted channel.
-    let mut options = options(1);
-    options.channels.tls = ReplicationTls::Required;
-    let step = Step::new(target.clone(), pointed_at(&without));
-    let end = run_within(&Executor::new(options), &step, Duration::from_secs(3)).await;
-    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("does not offer TLS")), "{end}");
+    for mode in [ReplicationTls::Preferred, ReplicationTls::Required] {
+        let mut options = options(1);
+        options.channels.tls = mode;
+        let step = Step::new(target.clone(), pointed_at(&without));
+        let end = run_within(&Executor::new(options), &step, WAIT_TIMEOUT).await;
+        assert!(matches!(&end, StepEnd::Refused { why } if why.contains("does not offer TLS")), "{end}");
+        let channel = replica.facts().await.channels.remove(0);
+        assert_eq!((channel.tls, channel.source), (true, with.address()));
+    }
 }
 
 async fn a_former_primary_gets_its_earlier_tls_settings_back(install: Install) {

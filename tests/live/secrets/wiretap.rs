@@ -5,6 +5,7 @@
 
 use std::{
     fs,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
@@ -261,6 +262,8 @@ async fn no_password_is_recorded(flavor: Flavor) {
     until("the cluster is whole after the reseed", is_whole);
     all[1].assert_verifies_its_source().await;
     write(3).await;
+
+    assert_eq!(fs::metadata(setup.join("node-1/data")).unwrap().mode() & 0o777, 0o700);
 
     let joined = |part: &dyn Fn(&Tapped) -> Vec<u8>| all.iter().map(part).collect::<Vec<_>>().join(&0);
     let logs = |extension: &str| {
