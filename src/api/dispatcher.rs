@@ -416,7 +416,7 @@ pub(crate) fn find_target<'a>(
     state: &'a State,
     name: &str,
 ) -> Result<(&'a Cluster, Option<&'a Member>), Refusal> {
-    match state.cluster_named(name) {
+    match state.cluster_named(name).filter(|_| state.server_named(name).is_none()) {
         Some(cluster) => Ok((cluster, None)),
         None => match state.find_server(name) {
             Ok((cluster, member)) => Ok((cluster, Some(member))),

@@ -372,7 +372,7 @@ impl CloneSession {
             allow_donor(donor),
             // CLONE is refused under `super_read_only`. `read_only` stays on.
             "SET GLOBAL super_read_only=OFF".to_owned(),
-            clone_statement(&self.login.account, donor, None),
+            clone_statements(&self.login.account, donor, None),
         ]);
         statements
     }
@@ -382,7 +382,7 @@ impl CloneTrial {
     /// Returns why CLONE would refuse to copy from `donor`, if it would. An error means that the result is unknown.
     pub async fn run(&mut self, permit: &Permit, donor: &Address) -> Result<Option<String>, String> {
         self.check(permit)?;
-        let trial = clone_statement(&self.login.account, donor, Some(TRIAL_DIRECTORY));
+        let trial = clone_statements(&self.login.account, donor, Some(TRIAL_DIRECTORY));
         let sql = Vec::from_iter(self.login.verify(donor).into_iter().chain([allow_donor(donor), trial]))
             .join("; ");
         let is_failed_check =
@@ -408,10 +408,11 @@ impl CloneTrial {
     }
 }
 
-/// Returns the statement that copies the donor's data into `directory`, or else over the server's own.
-fn clone_statement(account: &Account, donor: &Address, directory: Option<&str>) -> String {
+/// Returns the statements that copy the donor's data into `directory`, or else over the server's own. The slow log would
+/// get the password, so the session's threshold is first raised to its maximum.
+fn clone_statements(account: &Account, donor: &Address, directory: Option<&str>) -> String {
     format!(
-        "CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {}{}{}",
+        "SET SESSION long_query_time=31536000; CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {}{}{}",
         literal(&account.user),
         literal(&donor.host),
         donor.port,

@@ -205,7 +205,7 @@ impl Link for SimSession {
     }
 
     fn offers_tls(&self) -> bool {
-        false
+        true
     }
 
     fn is_open(&self) -> bool {

@@ -179,10 +179,7 @@ impl State {
     /// Finds a member by server id, by address, or by a host name that only one member has. The refusal
     /// suggests similar names.
     pub fn find_server(&self, name: &str) -> Result<(&Cluster, &Member), Refusal> {
-        let id = ServerId(name.to_owned());
-        let by_id = self.cluster_of(&id).and_then(|c| c.members.get(&id).map(|m| (c, m)));
-        let by_address = || name.parse().ok().and_then(|address| self.member_by_short_address(&address));
-        if let Some(found) = by_id.or_else(by_address) {
+        if let Some(found) = self.server_named(name) {
             return Ok(found);
         }
         // Some commands take a server or a cluster. A host must not hide the cluster of the same name from
@@ -198,6 +195,13 @@ impl State {
             }),
             _ => Err(ambiguous_host("server", name, &on_host)),
         }
+    }
+
+    /// Returns the member with this id or address. Unlike [`Self::find_server`], it looks for no similar names.
+    pub fn server_named(&self, name: &str) -> Option<(&Cluster, &Member)> {
+        let id = ServerId(name.to_owned());
+        let by_id = self.cluster_of(&id).and_then(|c| c.members.get(&id).map(|m| (c, m)));
+        by_id.or_else(|| self.member_by_short_address(&name.parse().ok()?))
     }
 
     /// Returns the members on a host that is given without a port. If there is no exact match, the name may

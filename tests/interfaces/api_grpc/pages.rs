@@ -101,5 +101,5 @@ async fn a_token_of_another_list_or_a_damaged_one_is_refused() {
 async fn the_node_port_serves_lists_on_a_thread_of_their_own() {
     let (leader, channel) = serve(Log::with_clusters(1..=2)).await;
     clusters(&channel, 0, "").await;
-    assert_eq!(leader.problem_thread.lock().unwrap().as_deref(), Some("peer-lists"));
+    assert_eq!(leader.problem_thread.lock().unwrap().as_deref(), Some("forwarded"));
 }

@@ -69,8 +69,9 @@ async fn every_node_gets_a_valid_configuration_and_certificate() {
     ] {
         let password = read(dir, file).trim().to_owned();
         assert!(
-            read(dir, "accounts-mariadb.sql").contains(&format!("'{user}'@'%' IDENTIFIED BY '{password}'"))
+            read(dir, "accounts-mysql.sql").contains(&format!("'{user}'@'%' IDENTIFIED BY '{password}'"))
         );
+        assert!(!read(dir, "accounts-mariadb.sql").contains(&password));
         assert!(!output.out.contains(&password));
     }
 }
@@ -111,6 +112,7 @@ async fn a_further_set_of_credentials_needs_no_editing() {
     let config = Config::load(&dir.join("node-1/quorate.toml")).unwrap();
     let billing = &config.credentials["billing"];
     assert_eq!([&billing.servers.user, &billing.replication.user], ["quorate_billing", "repl_billing"]);
+    let hashes = regex::Regex::new(r"\*[0-9A-F]{40}").unwrap();
     for script in ["accounts-mysql.sql", "accounts-mysql57.sql", "accounts-mariadb.sql"] {
         let mut expected = read(dir, script)
             .replace("'quorate'@", "'quorate_billing'@")
@@ -122,7 +124,7 @@ async fn a_further_set_of_credentials_needs_no_editing() {
             assert!(!output.out.contains(password.trim()));
             expected = expected.replace(read(dir, &format!("node-1/{file}")).trim(), password.trim());
         }
-        assert_eq!(read(&set, script), expected);
+        assert_eq!(hashes.replace_all(&read(&set, script), "*"), hashes.replace_all(&expected, "*"));
     }
     assert!(run_in(dir, &line).await.err.contains("already exists"));
 }

@@ -12,6 +12,8 @@ async fn a_replica_that_reports_a_host_is_left_alone_until_it_is_named() {
     let _guard = one_at_a_time().await;
     let Some(install) = Install::find(Flavor::MariaDb) else { return };
     let primary = Server::start(&install, 1, &[]).await;
+    let member = Server::start(&install, 3, &[]).await;
+    member.replicate_from(&primary).await;
     let group = Group::with_passwords(1, PASSWORD, REPL_PASSWORD);
     assert!(!fs::read_to_string(group.nodes[0].config()).unwrap().contains("tls ="));
     group.init();
@@ -34,6 +36,6 @@ async fn a_replica_that_reports_a_host_is_left_alone_until_it_is_named() {
     assert_eq!(recorder.bytes(), [0_u8; 0], "a node has connected to it");
 
     group.json(1, &["discover", &address]);
-    require_eventually("it is a member", || group.json(1, &["clusters"])[0]["members"] == 2);
+    require_eventually("it is a member", || group.json(1, &["clusters"])[0]["members"] == 3);
     require_eventually("the problem is gone", || !group.at(1, &["problems"]).out.contains("UnnamedReplica"));
 }

@@ -4,6 +4,7 @@
 //! every statement to their general and slow logs.
 
 use std::{
+    collections::BTreeSet,
     fs,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
@@ -31,6 +32,7 @@ struct Tapped {
     recorders: Vec<Recorder>,
     /// The files that a restart or a reseed has replaced.
     earlier_files: Vec<u8>,
+    statements: BTreeSet<Vec<u8>>,
 }
 
 impl Tapped {
@@ -47,9 +49,8 @@ impl Tapped {
         options.extend(["--general-log=ON", "--slow-query-log=ON", "--long-query-time=0"].map(String::from));
         options.extend((install.flavor == Flavor::MySql).then(|| "--plugin-load-add=mysql_clone.so".into()));
         let server = Server::start(install, number, &because(RECORDED, options)).await;
-        server.sql("SET sql_log_bin=0; DROP USER 'quorate'@'%'").await;
         let recorders = vec![Recorder::start(port, server.port).await];
-        Self { server, port, recorders, earlier_files: Vec::new() }
+        Self { server, port, recorders, earlier_files: Vec::new(), statements: BTreeSet::new() }
     }
 
     fn address(&self) -> String {
@@ -63,6 +64,21 @@ impl Tapped {
             |file: &PathBuf| file.extension().is_some_and(|it| it.to_string_lossy().starts_with("000"));
         let logs = files.filter(is_numbered).filter_map(|file| fs::read(file).ok());
         logs.chain([self.server.log().into_bytes()]).collect::<Vec<_>>().join(&0)
+    }
+
+    /// Records the statements that the server shows to a monitoring account now, if it is up.
+    async fn record_statements(&mut self) {
+        let Ok(mut session) = self.server.try_root().await else { return };
+        for sql in [
+            "SELECT info FROM information_schema.processlist",
+            "SELECT processlist_info FROM performance_schema.threads",
+            "SELECT sql_text FROM performance_schema.events_statements_current",
+            "SELECT sql_text FROM performance_schema.events_statements_history",
+            "SELECT query_sample_text FROM performance_schema.events_statements_summary_by_digest",
+        ] {
+            let texts: Vec<Option<Vec<u8>>> = session.query(sql).await.unwrap_or_default();
+            self.statements.extend(texts.into_iter().flatten());
+        }
     }
 
     async fn kill(&mut self) {
@@ -141,7 +157,8 @@ async fn reseed(group: &Group, tapped: &mut Tapped, setup: &Path) {
     command
         .args(["--endpoint", &format!("127.0.0.1:{}", group.nodes[0].client_port)])
         .args(&group.client_args);
-    let mut reseeding = command.args(["reseed", &tapped.address(), "--yes"]).spawn().unwrap();
+    let mut reseeding =
+        command.args(["reseed", &tapped.address(), "--yes"]).stdout(Stdio::null()).spawn().unwrap();
     let deadline = Instant::now() + 3 * WAIT_TIMEOUT;
     while reseeding.try_wait().unwrap().is_none() {
         assert!(Instant::now() < deadline, "DEADLINE MISSED: the reseed ends");
@@ -150,6 +167,7 @@ async fn reseed(group: &Group, tapped: &mut Tapped, setup: &Path) {
             tapped.kill().await;
             tapped.boot().await;
         }
+        tapped.record_statements().await;
         sleep(Duration::from_millis(50)).await;
     }
     assert!(reseeding.wait().unwrap().success());
@@ -169,7 +187,9 @@ async fn no_password_is_recorded(flavor: Flavor) {
     ));
     run(&format!("certificate server 127.0.0.1 --dir {dir} --out {dir}/db"));
     fs::create_dir(setup.join("logs")).unwrap();
-    let tools = install.program.ancestors().nth(3).unwrap().join("mariadb-backup/bin");
+    let tools = std::env::var_os("CARGO_TARGET_DIR")
+        .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("target"), PathBuf::from)
+        .join("servers/mariadb-backup/bin");
     fs::write(setup.join("ssh"), format!("PATH={}:$PATH exec sh -c \"$2\"", tools.display())).unwrap();
 
     let mut all: Vec<Tapped> = Vec::new();
@@ -196,6 +216,7 @@ async fn no_password_is_recorded(flavor: Flavor) {
     let script = fs::read_to_string(setup.join(file)).unwrap();
     let script: String = script.lines().filter(|line| !line.starts_with("--")).collect();
     let mut admin = all[0].server.root().await;
+    admin.query_drop("DROP USER 'quorate'@'%'").await.unwrap();
     for statement in script.split_terminator(';') {
         admin.query_drop(statement).await.unwrap();
     }
@@ -265,11 +286,19 @@ async fn no_password_is_recorded(flavor: Flavor) {
 
     assert_eq!(fs::metadata(setup.join("node-1/data")).unwrap().mode() & 0o777, 0o700);
 
+    for tapped in &mut all {
+        tapped.record_statements().await;
+    }
     let joined = |part: &dyn Fn(&Tapped) -> Vec<u8>| all.iter().map(part).collect::<Vec<_>>().join(&0);
     let logs = |extension: &str| {
         (1..=3).flat_map(|n| fs::read(setup.join(format!("logs/{n}.{extension}"))).unwrap()).collect()
     };
-    let places: [(&str, &str, Vec<u8>); 7] = [
+    let places: [(&str, &str, Vec<u8>); 8] = [
+        (
+            "the process lists",
+            "processlist",
+            joined(&|it| Vec::from_iter(it.statements.iter().cloned()).join(&0)),
+        ),
         (
             "the servers' traffic",
             CONTROL,
@@ -302,7 +331,7 @@ async fn no_password_is_recorded(flavor: Flavor) {
     // A login without TLS would show its user name, and give away the password to whoever has the server's RSA key.
     let logins =
         ["quorate\0", "copier\0", "quorate_proxy\0"].map(|user| [&[0; 19][..], user.as_bytes()].concat());
-    let traffic = &places[0].2;
+    let traffic = &places[1].2;
     assert!(!logins.iter().any(|login| contains(traffic, login)), "a login is not encrypted");
 }
 
