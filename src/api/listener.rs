@@ -172,6 +172,7 @@ pub async fn serve_reloadable(
     };
     let (mut done, ended) = oneshot::channel();
     let work = move || {
+        crate::worker_thread::give_way();
         let served = runtime.block_on(async {
             tokio::select! {
                 served = port.serve(listener, stop) => Some(served),

@@ -19,6 +19,17 @@ pub struct WorkerThread {
     running: Mutex<Option<(Handle, oneshot::Sender<()>)>>,
 }
 
+/// Lowers the calling thread's priority, so that requests leave a busy CPU to Raft, the probes and recoveries.
+pub(crate) fn give_way() {
+    const NICENESS: i32 = 5;
+    // Only Linux has a niceness for each thread.
+    if cfg!(target_os = "linux")
+        && let Err(error) = rustix::process::nice(NICENESS)
+    {
+        tracing::debug!(%error, "cannot lower a thread's priority");
+    }
+}
+
 impl WorkerThread {
     pub fn new(name: &'static str) -> Self {
         Self { name, running: Mutex::default() }
@@ -45,6 +56,7 @@ impl WorkerThread {
         let (stop, stopped) = oneshot::channel();
         // The thread builds its own runtime, because an asynchronous caller must not drop one.
         std::thread::Builder::new().name(self.name.to_owned()).spawn(move || {
+            give_way();
             match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {
                     let _ = started.send(Ok(runtime.handle().clone()));
