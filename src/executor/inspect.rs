@@ -22,6 +22,8 @@ use quorate_session::{
 /// Returns the `replication_tls` policy of a server's cluster, if one is set.
 pub type TlsPolicyLookup = Arc<dyn Fn(&ServerId) -> Option<ReplicationTls> + Send + Sync>;
 
+pub type TlsOffLookup = Arc<dyn Fn(&Address) -> bool + Send + Sync>;
+
 /// The TLS configuration of replication channels, and what is known about access to each server.
 #[derive(Clone, Default)]
 pub struct ChannelConfig {
@@ -36,6 +38,8 @@ pub struct ChannelConfig {
     pub hinder: Option<fn(&Access) -> Option<String>>,
     /// The per-cluster override of the TLS mode.
     pub by_policy: Option<TlsPolicyLookup>,
+    /// Whether that override is `off` for the member at an address, so that it can follow any source.
+    pub is_tls_off: Option<TlsOffLookup>,
     /// GTIDs that restored MariaDB servers have executed but do not report.
     pub inherited: InheritedGtids,
 }
@@ -56,6 +60,9 @@ impl ChannelConfig {
     pub(super) fn complete(&self, address: &Address, facts: &mut ServerFacts) {
         self.inherited.add_to(address, facts);
         self.known.mark_encrypted(facts);
+        if self.is_tls_off.as_ref().is_some_and(|is_off| is_off(address)) {
+            facts.channels.iter_mut().for_each(|channel| channel.needs_tls = false);
+        }
     }
 
     pub(super) fn tls_policy(&self, server: &ServerId) -> Option<ReplicationTls> {

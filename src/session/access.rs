@@ -120,11 +120,14 @@ fn refuse_long_password(replication: &Account, flavor: Flavor) -> Option<Login> 
         Flavor::MySql => 32,
         Flavor::MariaDb => 96,
     };
-    (replication.password.expose().len() > max).then(|| Login::Refused {
+    let password = replication.password.expose();
+    let has_wide_character = flavor == Flavor::MariaDb && password.chars().any(|c| c.len_utf8() == 4);
+    (password.len() > max || has_wide_character).then(|| Login::Refused {
         user: replication.user.clone(),
         code: PASSWORD_TOO_LONG,
         why: format!(
-            "a replication channel accepts a password of at most {max} characters (bytes, if it is not ASCII)"
+            "a replication channel accepts a password of at most {max} characters (bytes, if it is not ASCII){}",
+            if has_wide_character { ", and none of four bytes, such as an emoji" } else { "" }
         ),
         worked: false,
     })

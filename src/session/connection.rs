@@ -256,12 +256,15 @@ impl Session {
 
     /// Returns how the login as `account` was protected. A probing session has forgotten that.
     pub(super) fn login_tls(&self, account: &Account) -> LoginTls {
-        match account.tls {
+        match &account.tls {
             Tls::Off => LoginTls::Off,
             Tls::Preferred => LoginTls::Unverified { is_encrypted: self.peer.is_some() },
-            Tls::Required { check_name, .. } => LoginTls::Verified {
-                checks_name: check_name,
-                root: self.peer.as_ref().and_then(|it| it.root.clone()),
+            Tls::Required { check_name, ca, .. } => LoginTls::Verified {
+                checks_name: *check_name,
+                root: self.peer.as_ref().and_then(|it| it.root.clone()).filter(|root| {
+                    ca.as_deref()
+                        .is_some_and(|file| quorate_wire::certificates::is_only_lasting_root(file, root))
+                }),
             },
         }
     }

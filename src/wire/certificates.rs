@@ -69,6 +69,21 @@ pub fn root_of(chain: &[CertificateDer<'_>]) -> Option<Vec<u8>> {
     CertificateFields::parse(last).filter(|fields| fields.subject == fields.issuer).map(|_| last.to_vec())
 }
 
+/// Returns whether every server that `file` admits, now or later, can be expected to have this root. MySQL generates another
+/// one for each new server.
+pub fn is_only_lasting_root(file: &Path, root: &[u8]) -> bool {
+    let (trusted, Some(root)) =
+        (pem::read(file).ok().and_then(|text| chain(text.as_bytes()).ok()), CertificateFields::parse(root))
+    else {
+        return false;
+    };
+    let has_this_root = |other: &CertificateDer<'_>| {
+        CertificateFields::parse(other).is_some_and(|it| it.issuer == root.subject)
+    };
+    !String::from_utf8_lossy(root.subject.value()).contains("_Auto_Generated_CA_")
+        && trusted.is_some_and(|trusted| trusted.iter().all(has_this_root))
+}
+
 impl CertificateFiles {
     /// Reads all the files. An error names the file.
     pub fn read(&self) -> io::Result<Pems> {
@@ -293,5 +308,21 @@ jwd8Vy0wCgYIKoZIzj0EAwIDSAAwRQIgOfrDfMv7zuL+AsEqvVMdJgeXv1Bi7asG
         }
         let unrelated = vec![all[2].clone(), issue("other", "other")];
         assert_eq!(in_order(unrelated.clone()), unrelated);
+    }
+
+    #[test]
+    fn a_root_lasts_unless_mysql_has_generated_it_or_another_is_trusted() {
+        let file = std::env::temp_dir().join(format!("quorate-roots-{}.pem", std::process::id()));
+        let root = |name| {
+            params(name, (2033, 5, 18)).self_signed(&KeyPair::generate().expect("key")).expect("signed")
+        };
+        let [ours, other, generated] =
+            ["ours", "other", "MySQL_Server_9.7_Auto_Generated_CA_Certificate"].map(root);
+        for (trusted, lasts) in [(vec![&ours], true), (vec![&ours, &other], false), (vec![&generated], false)]
+        {
+            std::fs::write(&file, trusted.iter().map(|it| it.pem()).collect::<String>()).expect("written");
+            assert_eq!(is_only_lasting_root(&file, trusted[0].der()), lasts);
+        }
+        std::fs::remove_file(file).expect("removed");
     }
 }

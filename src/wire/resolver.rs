@@ -191,12 +191,27 @@ impl Resolver {
 /// I/O and the exit of the process.
 async fn query_system(host: String) -> io::Result<Vec<SocketAddr>> {
     let permit = LOOKUP_THREADS.acquire().await.expect("the semaphore is never closed");
-    let (sender, result) = oneshot::channel();
+    let ((sender, result), name) = (oneshot::channel(), host.clone());
     thread::Builder::new().name("lookup".to_owned()).spawn(move || {
         let _permit = permit;
         drop(sender.send(look_up(&host)));
     })?;
-    result.await.map_err(io::Error::other)?
+    match result.await.map_err(io::Error::other)? {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !is_denied_by_name_server(&name).await => {
+            Err(io::Error::other(error))
+        }
+        result => result,
+    }
+}
+
+/// Returns whether a name server says that the name has no address. With a source after `dns` in nsswitch.conf, the system's
+/// resolver says the same while every name server is down.
+async fn is_denied_by_name_server(host: &str) -> bool {
+    let Ok(Ok(resolver)) = hickory_resolver::Resolver::builder_tokio().map(|builder| builder.build()) else {
+        return false;
+    };
+    let answer = tokio::time::timeout(Duration::from_secs(2), resolver.lookup_ip(host)).await;
+    matches!(answer, Ok(Err(error)) if error.is_no_records_found())
 }
 
 fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {

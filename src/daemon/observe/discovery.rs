@@ -261,6 +261,21 @@ impl Discovery {
         let mut crawl =
             Crawl::new(seed.clone(), self.ports.log.read(|state| recorded_cluster(state, &seed, &facts)));
         crawl.outside_sources = self.ports.log.read(|state| state.policy.outside_sources.clone());
+        // A new replica of a dead member leads to no other member by itself.
+        let siblings = self.ports.log.read(|state| {
+            let (cluster, source) = state.member_at(&preferred_channel(&facts)?.source)?;
+            let siblings = cluster.replicas_of(&source.server).map(|member| member.address.clone());
+            Some((cluster.id.clone(), source.address.clone(), Vec::from_iter(siblings)))
+        });
+        if let Some((cluster, source, siblings)) = siblings.filter(|_| crawl.seed_cluster.is_none())
+            && self.read(&source).await.is_err()
+            && !siblings.is_empty()
+        {
+            crawl.seed_cluster = Some(cluster);
+            siblings
+                .into_iter()
+                .try_for_each(|sibling| crawl.enqueue(sibling, Via::Source { replica: None }, false))?;
+        }
         let mut readings = vec![(seed.clone(), Via::Source { replica: None }, Ok(facts))];
         while !readings.is_empty() {
             for (address, via, reading) in readings {

@@ -8,23 +8,27 @@ use quorate_api as api;
 use quorate_authorization as authorization;
 use quorate_config::{self as config, Config};
 use quorate_core::analysis::checks::grants;
+use quorate_core::{replicated::State, structure::Cluster};
 use quorate_executor::{ChannelConfig, HeartbeatTableLookup, MarkerPolicyLookup};
+use quorate_model::{address::Address, replication_tls::ReplicationTls};
 use quorate_model::{lag::LagSource, server::ServerId};
 use quorate_raft::{NodeTls, Options, Profile, Raft};
 
 /// Returns the TLS settings for replication channels, from the per-cluster `replication_tls` policy.
 pub(super) fn channels(raft: &Raft) -> ChannelConfig {
-    let raft = raft.clone();
-    let by_policy = move |server: &ServerId| {
-        raft.read(|state| {
-            let cluster = state.cluster_of(server)?;
-            let tls_by_cluster = &state.policy.replication_tls;
-            tls_by_cluster.get(cluster.name()).or_else(|| tls_by_cluster.get(&cluster.id.0)).copied()
-        })
+    let mode = |state: &State, cluster: &Cluster| {
+        let tls_by_cluster = &state.policy.replication_tls;
+        tls_by_cluster.get(cluster.name()).or_else(|| tls_by_cluster.get(&cluster.id.0)).copied()
+    };
+    let (raft, log) = (raft.clone(), raft.clone());
+    let by_policy = move |server: &ServerId| raft.read(|state| mode(state, state.cluster_of(server)?));
+    let is_tls_off = move |address: &Address| {
+        log.read(|state| mode(state, state.member_at(address)?.0)) == Some(ReplicationTls::Off)
     };
     ChannelConfig {
         hinder: Some(grants::missing_for_promotion),
         by_policy: Some(Arc::new(by_policy)),
+        is_tls_off: Some(Arc::new(is_tls_off)),
         ..ChannelConfig::default()
     }
 }

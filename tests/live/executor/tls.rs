@@ -88,7 +88,9 @@ async fn a_channel_is_encrypted_where_the_source_offers_it_and_stays_so(install:
         let mut options = options(1);
         options.channels.tls = mode;
         let step = Step::new(target.clone(), pointed_at(&without));
-        let end = run_within(&Executor::new(options), &step, WAIT_TIMEOUT).await;
+        let executor = Executor::new(options);
+        executor.inspect(&with.address(), false, WAIT_TIMEOUT).await.expect("an inspection");
+        let end = run_within(&executor, &step, WAIT_TIMEOUT).await;
         assert!(matches!(&end, StepEnd::Refused { why } if why.contains("does not offer TLS")), "{end}");
         let channel = replica.facts().await.channels.remove(0);
         assert_eq!((channel.tls, channel.source), (true, with.address()));

@@ -53,6 +53,12 @@ pub(super) fn tls(server: &ServerView<'_>) -> Issues {
              encrypted channel could replicate from it";
         return vec![(what.to_owned(), fix)];
     }
+    // MariaDB then connects in clear text without a word.
+    if server.channel.is_some_and(|channel| channel.tls) && access.offers_tls && server.source_lacks_tls {
+        let fix =
+            "set ssl_cert, ssl_key and ssl_ca in its source's my.cnf and restart that server".to_owned();
+        return vec![("its channel is set to use TLS, but its source offers none".to_owned(), fix)];
+    }
     if server.channel.is_some_and(|channel| !channel.tls) && server.source_offers_tls {
         let name = server.channel.map(|channel| channel.name.as_str()).unwrap_or_default();
         let fix = Advice::of(server).change_receiver(name, "SSL=1");

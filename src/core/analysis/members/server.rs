@@ -68,6 +68,8 @@ pub struct ServerView<'a> {
     pub source_answers: bool,
     /// Whether the source is known to offer TLS.
     pub source_offers_tls: bool,
+    /// Whether it is known not to.
+    pub source_lacks_tls: bool,
     /// The primary's facts, if it responds.
     pub primary: Option<&'a ServerFacts>,
     /// The number of recorded direct replicas.
@@ -116,6 +118,9 @@ impl<'a> ServerView<'a> {
             source,
             source_answers: source.is_none_or(|source| current_facts(view, source).is_some()),
             source_offers_tls: source.and_then(|source| access(view, source)).is_some_and(|a| a.offers_tls),
+            source_lacks_tls: source
+                .and_then(|source| current_facts(view, source))
+                .is_some_and(|it| it.offers_tls == Some(false)),
             primary: primary.and_then(|primary| current_facts(view, primary)),
             replicas: cluster.replicas_of(&member.server).count(),
             followers: responding_replicas(view, member),

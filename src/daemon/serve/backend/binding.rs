@@ -31,7 +31,7 @@ impl NodeBackend {
             Some((cluster.generation, cluster.members.get(server)?.clone()))
         });
         let Some((generation, member)) = found else { return Ok(()) };
-        let turn = self.readings.turn(Line::Plans(cluster.clone())).await?;
+        let turn = self.readings.turn(Line::Changes { cluster: cluster.clone(), is_failover: false }).await?;
         let read = self.context.within(READ_TIMEOUT, self.context.ports.servers.read(&member.address)).await;
         drop(turn);
         let facts = match read {
