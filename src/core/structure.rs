@@ -4,12 +4,12 @@
 pub mod boot_settings;
 pub mod desired;
 pub mod duplicates;
+pub mod history_losses;
 pub mod listing;
 pub mod ownership;
 pub mod recognise;
 pub mod rejoin_tasks;
 pub mod retirement;
-pub mod rewinds;
 pub mod starts;
 
 use std::{
@@ -20,7 +20,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use self::{
-    desired::Desired, duplicates::Duplicate, retirement::RetirementCause, rewinds::Rewind, starts::Starts,
+    desired::Desired, duplicates::Duplicate, history_losses::HistoryLoss, retirement::RetirementCause,
+    starts::Starts,
 };
 use quorate_model::{
     address::Address,
@@ -256,8 +257,8 @@ pub struct Cluster {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub duplicates: BTreeMap<ServerId, Duplicate>,
     /// The members that have lost transactions while they were the primary.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub rewinds: BTreeMap<ServerId, Rewind>,
+    #[serde(rename = "rewinds", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub history_losses: BTreeMap<ServerId, HistoryLoss>,
     /// The name of the accounts in the nodes' configuration files. `None` stands for the default ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<String>,
@@ -308,7 +309,7 @@ impl Cluster {
             starts: Starts::default(),
             retired: BTreeMap::new(),
             duplicates: BTreeMap::new(),
-            rewinds: BTreeMap::new(),
+            history_losses: BTreeMap::new(),
             credentials: None,
             unconfirmed: BTreeMap::new(),
         }

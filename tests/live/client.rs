@@ -229,8 +229,8 @@ mod mysql {
         super::configuration::the_outside_channel_follows_the_primary(super::Flavor::MySql).await;
     }
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_rewound_primary_stays_a_problem() {
-        super::do_no_harm::a_rewound_primary_stays_a_problem(super::Flavor::MySql).await;
+    async fn a_primary_with_lost_history_stays_a_problem() {
+        super::do_no_harm::a_primary_with_lost_history_stays_a_problem(super::Flavor::MySql).await;
     }
     #[tokio::test(flavor = "multi_thread")]
     async fn a_stopped_applier_outlasts_a_switchover() {
@@ -305,8 +305,8 @@ mod mariadb {
         super::configuration::the_outside_channel_follows_the_primary(super::Flavor::MariaDb).await;
     }
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_rewound_primary_stays_a_problem() {
-        super::do_no_harm::a_rewound_primary_stays_a_problem(super::Flavor::MariaDb).await;
+    async fn a_primary_with_lost_history_stays_a_problem() {
+        super::do_no_harm::a_primary_with_lost_history_stays_a_problem(super::Flavor::MariaDb).await;
     }
     #[tokio::test(flavor = "multi_thread")]
     async fn a_stopped_applier_outlasts_a_switchover() {

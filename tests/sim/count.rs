@@ -81,7 +81,7 @@ pub const MODEL_STATES: &[&str] = &[
     "automatic reseed announced",
     "errant transactions saved",
     "stalled primary replaced",
-    "rewind recorded",
+    "history loss recorded",
     "datacenter exempt",
     "upgrade finished mid-recovery",
 ];
@@ -237,7 +237,7 @@ impl World {
                 "stalled primary replaced"
             }
             Change::RaiseLevel { .. } if self.is_recovery_running() => "upgrade finished mid-recovery",
-            Change::RecordRewind { .. } => "rewind recorded",
+            Change::RecordHistoryLoss { .. } => "history loss recorded",
             Change::RecordOutage { .. } => "datacenter exempt",
             _ => return None,
         })

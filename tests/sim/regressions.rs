@@ -165,7 +165,7 @@ const COMPLETE: &[(u64, &str)] = &[
     (2109197, "a MySQL primary whose commits had stalled is not reseeded automatically"),
     (1300272, "semi-sync stays off while it would depend on a drained replica"),
     (1102800, "the only acker is started again although its applier failed during a cancelled failover"),
-    (1100642, "a rewind that holds up a rollback is recorded before the primary dies again"),
+    (1100642, "a history loss that holds up a rollback is recorded before the primary dies again"),
     (
         1000605,
         "a cancelled switchover does not make Quorate forget the receivers that a failed failover stopped",
@@ -192,12 +192,12 @@ const COMPLETE: &[(u64, &str)] = &[
     (306948, "an old primary that has reused a GTID after the failover is not shown as healthy"),
     (307637, "a cancelled step is not blamed for a reseed's copy"),
     (308658, "a failover leaves a replica alone whose stop is still on record"),
-    (306219, "two probes that are answered out of order are not taken for a rewind"),
+    (306219, "two probes that are answered out of order are not taken for a history loss"),
     (305667, "a node that first reads a stalled primary does not assume that its commits are listed"),
     (107798, "the verdicts of a node count although it restarted with an old log and an earlier wall clock"),
     (
         107235,
-        "a rewind is noticed although only a replica with a dead connection shows the lost transactions",
+        "a history loss is noticed although only a replica with a dead connection shows the lost transactions",
     ),
     (102868, "a reseed saves the transactions with which a replaced primary has reused GTIDs"),
     (101667, "a resumed rollback does not start a replica that an operator has stopped"),

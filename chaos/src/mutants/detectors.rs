@@ -275,7 +275,7 @@ pub const MUTANTS: &[MutantEntry] = &[
     entry("incomplete-transaction-unseen", &[Detector::Sim]),
     entry("waiting-commits-not-fenced", &[Detector::Sim]),
     entry("fenced-before-decision", &[Detector::Sim]),
-    entry("rewind-not-recorded", &[Detector::Sim]),
+    entry("history-loss-not-recorded", &[Detector::Sim]),
     entry("stopped-replica-started", &[Detector::Sim]),
     entry("outage-without-evidence", &[Detector::Sim]),
     entry("breaker-ignored", &[Detector::Sim]),
@@ -318,8 +318,10 @@ pub const MUTANTS: &[MutantEntry] = &[
         &[unit("daemon", "tests::delegations::the_fence_is_lifted_for_the_leader_only_in_a_rollback")],
     ),
     entry(
-        "rollback-crosses-rewind",
-        &[core("operation::promotion::tests::setbacks::a_rollback_attaches_no_replica_across_a_rewind")],
+        "rollback-crosses-history-loss",
+        &[core(
+            "operation::promotion::tests::setbacks::a_rollback_attaches_no_replica_across_a_history_loss",
+        )],
     ),
     entry(
         "followers-not-checked",

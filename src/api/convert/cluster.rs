@@ -402,7 +402,7 @@ impl MemberView<'_> {
             }
             _ => None,
         };
-        // After a rewind, the primary may have given the same GTIDs to other transactions.
+        // After a history loss, the primary may have given the same GTIDs to other transactions.
         let disputed = primary.and_then(|primary| self.cluster.disputed(&member.server, facts, primary));
         let ahead = ahead.into_iter().chain(disputed).reduce(|mut all, more| {
             all.merge(&more);

@@ -30,7 +30,7 @@ pub fn plan(cluster: &Cluster, change_kind: RecoveryKind, view: &PlanView, log_i
         generation: cluster.generation,
         primary_epoch: cluster.epoch,
         log_index,
-        loss_doubt: cluster.rewind_warning().unwrap_or_default(),
+        loss_doubt: cluster.history_loss_warning().unwrap_or_default(),
     }
 }
 

@@ -67,7 +67,7 @@ rules! {
     /// A promotion that has failed can be resumed.
     UnfinishedPromotions = 12,
     /// A rewound server that rejoins a holder adopts its history.
-    RewoundServerAdoptsHistory = 12,
+    TrimmedServerAdoptsHistory = 12,
     /// The recipient of a reseed stays in service until the copy begins, and returns if it is untouched.
     RecipientStaysInService = 12,
     /// A return keeps a promotion rule that was set after the drain.

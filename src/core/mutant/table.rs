@@ -155,7 +155,7 @@ table! {
         "a server with a commit that waits for its acknowledgement is never fenced";
     FencedBeforeDecision "fenced-before-decision" "P14" ["core/plan/live_primary.rs"]
         "a live primary is fenced before it is known that a replica has all its transactions";
-    RewindNotRecorded "rewind-not-recorded" "P15" ["core/reconcile/rewinds.rs"]
+    HistoryLossNotRecorded "history-loss-not-recorded" "P15" ["core/reconcile/history_losses.rs"]
         "a primary that has lost transactions and reuses their GTIDs goes unnoticed";
     StoppedReplicaStarted "stopped-replica-started" "P17" ["core/plan/manual.rs"]
         "a recovery starts the applier that an operator has stopped";
@@ -187,7 +187,7 @@ table! {
         "writes stay off although the candidate of a failed promotion is back with everything";
     OnlyLeaderUnfences "only-leader-unfences" "P16" ["daemon/exchange/peer.rs"]
         "a rollback lifts its fence only through the leader, which may not reach the primary";
-    RollbackCrossesRewind "rollback-crosses-rewind" "P15" ["core/operation/promotion/undo.rs"]
+    RollbackCrossesHistoryLoss "rollback-crosses-history-loss" "P15" ["core/operation/promotion/undo.rs"]
         "a rollback attaches a replica to a primary that has reused its GTIDs";
     FollowersNotChecked "followers-not-checked" "P16" ["core/plan/choose/followers.rs"]
         "a candidate is chosen although the other replicas cannot replicate from it";

@@ -272,7 +272,7 @@ pub(crate) fn decide_after(
         name: recovery.cluster.0.clone(),
         near: vec![],
     })?;
-    if let Some(why) = cluster.rewind_warning().filter(|_| recovery.kind == RecoveryKind::Switchover) {
+    if let Some(why) = cluster.history_loss_warning().filter(|_| recovery.kind == RecoveryKind::Switchover) {
         return Err(Refusal::PossibleDataLoss { why });
     }
     let resumed = resumed::as_replicas(state, cluster, recovery, inputs);
@@ -393,7 +393,7 @@ pub(crate) fn decide_after(
             ahead: Vec::new(),
             candidate_in_downtime: state.downtimes.contains_key(&best.member.server),
             left_alone,
-            is_history_rewritten: cluster.unresolved_rewind().is_some(),
+            is_history_rewritten: cluster.unresolved_history_loss().is_some(),
             ..SpecialCases::default()
         },
     };

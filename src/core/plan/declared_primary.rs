@@ -138,7 +138,7 @@ pub fn plan_with_history(
             skipped_errant: Some(skipped).filter(|skipped| !skipped.is_empty() && by_position.is_none()),
             harmless_runs,
             by_position: by_position.map(Box::new),
-            is_history_rewritten: cluster.unresolved_rewind().is_some(),
+            is_history_rewritten: cluster.unresolved_history_loss().is_some(),
             ..SpecialCases::default()
         },
     };
@@ -331,7 +331,7 @@ fn plan_with_loss(
         return refuse(format!("{old} is writable too. Run `quorate read-only on {old}` first"));
     }
     let (lost, mut warnings) = given_up(cluster, (old, new), new_facts, (facts, last_seen), accepts_loss)?;
-    warnings.extend(cluster.rewind_warning());
+    warnings.extend(cluster.history_loss_warning());
     let stays_behind = |member: &&Member| {
         member.is_in_service() && member.server != new.server
             && member.source.as_ref() == Some(&old.server)

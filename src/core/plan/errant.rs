@@ -99,7 +99,8 @@ pub(crate) fn of(
         }
     }
     // A dump brings the GTIDs of a server that the primary has never heard of, unless it has lost its history.
-    let of_primary = of_primary.filter(|known| !known.is_empty() && cluster.unresolved_rewind().is_none());
+    let of_primary =
+        of_primary.filter(|known| !known.is_empty() && cluster.unresolved_history_loss().is_none());
     let is_comparable = cluster.flavor == Flavor::MySql && primary.channels == 0 && facts.channels.len() == 1;
     if let Some(known) = of_primary.filter(|_| is_comparable && state.outside_channel(&cluster.id).is_none())
     {

@@ -108,7 +108,7 @@ pub(crate) fn in_service(member: &Member) -> Result<(), Hold> {
     }
 }
 
-/// Checks that no rewind separates `server` from `source`, from which it is about to receive.
+/// Checks that no history loss separates `server` from `source`, from which it is about to receive.
 pub(crate) fn shares_history(
     cluster: &Cluster,
     (server, facts): (&ServerId, Option<&ServerFacts>),
@@ -116,7 +116,7 @@ pub(crate) fn shares_history(
 ) -> Result<(), Hold> {
     let disputed = match facts {
         Some(facts) => cluster.disputed(server, facts, source).map(Some),
-        None => cluster.rewinds_between(server, source).next().map(|_| None),
+        None => cluster.history_losses_between(server, source).next().map(|_| None),
     };
     disputed.map_or(Ok(()), |disputed| Err(Hold::Disputed(disputed)))
 }

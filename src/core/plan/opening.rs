@@ -34,7 +34,7 @@ pub(crate) enum Obstacle {
     #[error("an operator has made it read-only")]
     Requested,
     #[error("it has lost transactions, and would reuse their GTIDs (see the problem HistoryRewritten)")]
-    Rewind,
+    HistoryLoss,
     #[error(
         "recovery {recovery} failed after it may have made {candidate} writable, which may hold later writes"
     )]
@@ -133,9 +133,9 @@ fn check_record(
     if cluster.is_read_only_by_request() {
         return Err(Obstacle::Requested);
     }
-    let rewind = cluster.primary.as_ref().and_then(|primary| cluster.rewinds.get(primary));
-    if rewind.is_some_and(|rewind| !rewind.is_accepted) {
-        return Err(Obstacle::Rewind);
+    let loss = cluster.primary.as_ref().and_then(|primary| cluster.history_losses.get(primary));
+    if loss.is_some_and(|loss| !loss.is_accepted) {
+        return Err(Obstacle::HistoryLoss);
     }
     // An operator can forget a candidate that cannot be compared.
     let is_settled = |decision: &Decision| {
@@ -192,7 +192,7 @@ fn check_own_writes<'a>(
     read: impl Fn(&ServerId) -> Option<&'a ServerFacts>,
     watermarks: &Watermarks,
 ) -> Result<(), Obstacle> {
-    // An operator has accepted the loss of what the holders of a rewind have.
+    // An operator has accepted the loss of what the holders of a history loss have.
     let counts = |server: &ServerId| guard::shares_history(cluster, (server, None), &primary.server).is_ok();
     let mut written = GtidSet::empty(cluster.flavor);
     for (server, watermark) in watermarks.iter().filter(|(server, _)| counts(server)) {
@@ -333,7 +333,7 @@ pub(crate) fn may_unfence(state: &State, cluster: &Cluster) -> bool {
         WriteMode::Writable => !cluster.is_read_only_by_request(),
         WriteMode::SetReadOnly if is_in_downtime => false,
         WriteMode::SetReadOnly | WriteMode::LeftReadOnly => {
-            cluster.unresolved_rewind().is_none() && check_record(state, cluster, |_| false).is_ok()
+            cluster.unresolved_history_loss().is_none() && check_record(state, cluster, |_| false).is_ok()
         }
     }
 }

@@ -37,7 +37,7 @@ impl PrimaryState {
     /// Classifies the primary by its facts, which are `None` if it does not respond.
     pub fn of(cluster: &Cluster, facts: Option<&ServerFacts>) -> Self {
         let Some(facts) = facts else { return Self::Unreachable };
-        let may_have_lost_commits = cluster.unresolved_rewind().is_some()
+        let may_have_lost_commits = cluster.unresolved_history_loss().is_some()
             || opening::has_returned(cluster, facts) && opening::wrote_unsynced(cluster);
         let is_quiet = facts.read_only && facts.semi_sync.source_waiting.unwrap_or(0) == 0;
         if is_quiet && !may_have_lost_commits { Self::Fenced } else { Self::Running }

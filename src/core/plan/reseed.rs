@@ -94,7 +94,7 @@ pub fn plan(
     let empty = GtidSet::empty(cluster.flavor);
     // A replica that is receiving can be ahead of a MySQL primary for a moment.
     let is_receiving = |facts: &&ServerFacts| facts.channels.iter().any(|c| c.receiver == Receiver::Running);
-    let compared = facts.filter(|facts| !is_receiving(facts) || cluster.unresolved_rewind().is_some());
+    let compared = facts.filter(|facts| !is_receiving(facts) || cluster.unresolved_history_loss().is_some());
     if let Some(why) = compared.and_then(|facts| holds_only_copy(cluster, &member, facts, primary_facts)) {
         return Err(Refusal::PossibleDataLoss { why });
     }
@@ -404,10 +404,10 @@ pub(crate) fn holds_only_copy(
     primary: &ServerFacts,
 ) -> Option<String> {
     let primary_member = cluster.primary_member()?;
-    let mut rewinds = cluster.rewinds_between(&member.server, &primary_member.server);
-    let lost = match rewinds.find(|rewind| rewind.holders.contains(&member.server)) {
-        Some(rewind) if rewind.is_accepted => return None,
-        Some(rewind) => rewind.disputed_on(facts),
+    let mut history_losses = cluster.history_losses_between(&member.server, &primary_member.server);
+    let lost = match history_losses.find(|loss| loss.holders.contains(&member.server)) {
+        Some(loss) if loss.is_accepted => return None,
+        Some(loss) => loss.disputed_on(facts),
         None => primary.executed.lost_since(&facts.executed_or_received().written_by(&primary.identity)),
     };
     (!lost.is_empty()).then(|| {
@@ -423,7 +423,7 @@ fn unnoticed_reuse(cluster: &Cluster, start: &StartReseed) -> Option<String> {
     let member = &start.member;
     let may_have_reused = cluster.starts.servers.get(&member.server)?.wrote_unsynced
         && (member.is_quarantined() || !start.errant.written_by(&member.identity).is_empty())
-        && !cluster.rewinds.contains_key(&member.server);
+        && !cluster.history_losses.contains_key(&member.server);
     may_have_reused.then(|| {
         format!(
             "{} did not sync every commit. If it took writes after a power failure, the first ones may have reused \

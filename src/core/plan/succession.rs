@@ -67,7 +67,7 @@ pub(crate) fn is_due(
     let is_intact = |failed: &Decision| failed.special.by_position.is_none() || facts.channels.is_empty();
     let is_resumable = state.unfinished_promotion(cluster, member).is_some_and(is_intact)
         && !is_injected(Mutant::FailedPromotionNotResumed)
-        && cluster.unresolved_rewind().is_none()
+        && cluster.unresolved_history_loss().is_none()
         && facts.read_only;
     let may_lose = may_lose(state, cluster, member);
     if !facts.gtid_on {

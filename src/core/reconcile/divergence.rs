@@ -82,7 +82,7 @@ fn lacked_by_primary(cx: &Context<'_>, facts: &ServerFacts) -> Option<GtidSet> {
     let (state, cluster) = (cx.state, cx.cluster);
     let (_, primary) = cx.primary().filter(|(_, primary)| primary.writable())?;
     let is_settled = cluster.active_recovery.is_none()
-        && cluster.unresolved_rewind().is_none()
+        && cluster.unresolved_history_loss().is_none()
         && cluster.members.values().all(|member| state.unfinished_promotion(cluster, member).is_none());
     let is_fed = primary.channels.iter().any(|it| it.replicates());
     let mut lacked = errant::unshared(state, cluster, facts, Some(&primary.executed_or_received()));

@@ -246,8 +246,8 @@ pub(super) fn replication_group(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds a primary that needs Pseudo-GTID markers, because policy enables them and a replica replicates by
 /// file and position.
 pub(super) fn pseudo_gtid(cx: &Context<'_>) -> Vec<Finding> {
-    // After a rewind, the marker would reuse a GTID.
-    let is_on = cx.policy.binlog_marks_ms > 0 && cx.cluster.unresolved_rewind().is_none();
+    // After a history loss, the marker would reuse a GTID.
+    let is_on = cx.policy.binlog_marks_ms > 0 && cx.cluster.unresolved_history_loss().is_none();
     let Some((primary, _)) = cx.primary().filter(|_| is_on) else {
         return Vec::new();
     };
@@ -267,8 +267,8 @@ pub(super) fn pseudo_gtid(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds an idle primary, on which only a write of Quorate's own can show that commits have stalled.
 pub(super) fn write_probe(cx: &Context<'_>) -> Vec<Finding> {
     let interval_ms = cx.policy.write_probe_interval_ms;
-    // After a rewind, the write would reuse a GTID.
-    let is_on = interval_ms > 0 && cx.cluster.unresolved_rewind().is_none();
+    // After a history loss, the write would reuse a GTID.
+    let is_on = interval_ms > 0 && cx.cluster.unresolved_history_loss().is_none();
     let primary = cx.primary().filter(|_| is_on && write_probe::is_wanted(&cx.analysis()));
     let finding = |(primary, _)| {
         let task = cx.run(primary, Action::Tend(ServerCommand::WriteProbe), AfterStep::Nothing);

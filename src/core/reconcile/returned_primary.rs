@@ -70,8 +70,8 @@ pub(super) fn read_only(cx: &Context<'_>) -> Vec<Finding> {
     let Some((primary, facts)) = read_only_primary(cx) else { return Vec::new() };
     let task = match (repair::plan(cx.state, &cx.topology(), Code::ReadOnlyPrimary), decision(cx)) {
         (Some(_), _) | (None, Some(Ok(Opening::Reopen))) => cx.ask_nodes(),
-        // A rewind has a problem of its own.
-        (None, Some(Err(obstacle))) if obstacle != Obstacle::Rewind && !is_being_removed(&obstacle) => {
+        // A history loss has a problem of its own.
+        (None, Some(Err(obstacle))) if obstacle != Obstacle::HistoryLoss && !is_being_removed(&obstacle) => {
             refusal(primary, &obstacle)
         }
         (None, _) => return Vec::new(),

@@ -3,10 +3,10 @@
 use super::{
     ackers_record, aliases, connection_limit,
     context::{Context, FRESH_MS, GroupContext},
-    dead_connections, divergence, duplicates, exposure, group, housekeeping,
+    dead_connections, divergence, duplicates, exposure, group, history_losses, housekeeping,
     intent::{Response, Task},
     lazy_redo, members, prepared_xa, primary, repairs, replacements, replica_records, retirement,
-    returned_primary, rewinds, semi_sync, starts, stopped, stopping_primary,
+    returned_primary, semi_sync, starts, stopped, stopping_primary,
 };
 
 /// One place where a rule applies.
@@ -236,17 +236,23 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         retirement::forgotten,
     ),
     // Transactions that the primary has lost. Their loss holds up a rollback, and a second crash would erase the evidence.
-    Rule::always(Pacing::record("record the primary's lost transactions"), rewinds::shrunk)
+    Rule::always(Pacing::record("record the primary's lost transactions"), history_losses::shrunk)
         .also_in_rollback(),
     Rule::always(
         Pacing { recheck_ms: u64::MAX, ..Pacing::record("check the binlog of a restarted primary") },
-        rewinds::restarted,
+        history_losses::restarted,
     )
-    .then(rewinds::compare_binlog_start)
+    .then(history_losses::compare_binlog_start)
     .also_in_rollback(),
-    Rule::always(Pacing::record("compare the primary with a replica that is ahead"), rewinds::replica_ahead)
-        .then(rewinds::record_if_ahead),
-    Rule::always(Pacing::record("record which replicas hold lost transactions"), rewinds::cleared_holders),
+    Rule::always(
+        Pacing::record("compare the primary with a replica that is ahead"),
+        history_losses::replica_ahead,
+    )
+    .then(history_losses::record_if_ahead),
+    Rule::always(
+        Pacing::record("record which replicas hold lost transactions"),
+        history_losses::cleared_holders,
+    ),
     Rule::always(
         Pacing::record("record the binlog of a server with a lazy redo log"),
         lazy_redo::unknown_binlog,
@@ -288,7 +294,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         repairs::rejoin,
     ),
     Rule::repairs(
-        // The wait lets a rewind of the returned primary be recorded first.
+        // The wait lets a history loss of the returned primary be recorded first.
         Pacing::repair("start a receiver that a recovery left stopped").after(GRACE_MS),
         repairs::stopped_by_recovery,
     ),

@@ -5,8 +5,8 @@
 
 use super::{
     context::Context,
+    history_losses::{binlog_end, binlog_status},
     intent::{Response, Task},
-    rewinds::{binlog_end, binlog_status},
 };
 use crate::{
     plan::durability::{self, Progress},

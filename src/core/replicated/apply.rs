@@ -17,6 +17,7 @@ pub(crate) mod desired;
 mod divergence;
 mod drains;
 mod drills;
+mod history_losses;
 mod invariants;
 mod levels;
 mod locks;
@@ -34,7 +35,6 @@ mod rejoin_tasks;
 mod reseeds;
 mod retention;
 mod returns;
-mod rewinds;
 mod rollback;
 mod scope;
 mod sessions;
@@ -320,8 +320,8 @@ impl State {
                 self.record_duplicate(context, cluster, server, duplicate.as_ref())
             }
             Change::RecordUnprotectedWrites { task } => self.record_unprotected_writes(context, *task),
-            Change::RecordRewind { cluster, generation, server, rewind } => {
-                self.record_rewind(context, (cluster, *generation), server, rewind)
+            Change::RecordHistoryLoss { cluster, generation, server, loss } => {
+                self.record_history_loss(context, (cluster, *generation), server, loss)
             }
             Change::RecordJunction { recovery, found, must_hold, lost } => {
                 self.record_junction(context, *recovery, found, (must_hold, lost))

@@ -37,9 +37,9 @@ use crate::{
         Durability, Member,
         desired::Desired,
         duplicates::Duplicate,
+        history_losses::HistoryLoss,
         rejoin_tasks::{RejoinCause, RejoinTaskStage},
         retirement::RetirementCause,
-        rewinds::Rewind,
         starts::{PrimaryRun, ServerStart},
     },
 };
@@ -418,7 +418,14 @@ pub enum Change {
     /// Announces a reseed that the policy asks for. It waits for the announced time.
     StartAutomaticReseed(Box<StartReseed>),
     /// Records that the primary has lost transactions, or updates the members that may hold them.
-    RecordRewind { cluster: ClusterId, generation: u64, server: ServerId, rewind: Box<Rewind> },
+    #[serde(rename = "record_rewind")]
+    RecordHistoryLoss {
+        cluster: ClusterId,
+        generation: u64,
+        server: ServerId,
+        #[serde(rename = "rewind")]
+        loss: Box<HistoryLoss>,
+    },
     /// Records transactions that the old primary of a switchover accepted behind its fence.
     RecordLateWrites { recovery: u64, late: GtidSet },
     /// Completes the decision of a promotion by position with what is known once a relay log is applied.

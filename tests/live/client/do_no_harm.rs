@@ -66,7 +66,7 @@ fn unwrapped(text: &str) -> String {
 }
 
 /// The primary comes back from an older copy of its disk, and reuses the GTIDs of what it lost.
-pub async fn a_rewound_primary_stays_a_problem(flavor: Flavor) {
+pub async fn a_primary_with_lost_history_stays_a_problem(flavor: Flavor) {
     let _turn = one_at_a_time().await;
     let Some(mut env) = TestEnv::start(flavor).await else { return };
     env.adopt();

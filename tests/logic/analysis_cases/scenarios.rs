@@ -22,7 +22,7 @@
 //! - Replica: `running connecting stopped error heard noticed lost idle missing heartbeat heartbeat_age
 //!   applier_stopped`
 //!   `applier_error lag delay from elsewhere second_channel`.
-//! - A primary that has lost transactions, which `r1` holds: `rewound=INTERVAL accepted`.
+//! - A primary that has lost transactions, which `r1` holds: `with_lost_history=INTERVAL accepted`.
 //! - GTID sets: `executed received`, by originating server (`r1:1-5`; join several with `+`).
 //! - Any member: `writable downtime quarantined replaced unseen galera`, `marked=CLUSTER` (an ownership
 //!   marker) and
@@ -35,7 +35,7 @@ use quorate_core::analysis::node;
 use quorate_core::{
     analysis::{Code, Finding, observation::ProbeResult, receiver::ReceiverIdle},
     refusal::Refusal,
-    structure::{MemberState, rewinds::Rewind},
+    structure::{MemberState, history_losses::HistoryLoss},
 };
 use quorate_model::{
     address::Address,
@@ -261,16 +261,16 @@ fn apply_server_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str
             state(fleet, MemberState::Quarantined { errant: "x:1".into(), why: "returned".into() });
         }
         "replaced" => state(fleet, MemberState::Replaced),
-        "rewound" => {
-            let rewind = Rewind {
+        "lost-history" => {
+            let loss = HistoryLoss {
                 lost: gtid_set(&format!("{name}:{value}")),
                 kept: GtidSet::empty(Flavor::MySql),
                 holders: [ServerId("r1".into())].into(),
                 is_accepted: false,
             };
-            fleet.cluster.rewinds.insert(ServerId(name.into()), rewind);
+            fleet.cluster.history_losses.insert(ServerId(name.into()), loss);
         }
-        "accepted" => fleet.cluster.rewinds.values_mut().for_each(|rewind| rewind.is_accepted = true),
+        "accepted" => fleet.cluster.history_losses.values_mut().for_each(|loss| loss.is_accepted = true),
         "order" => fleet.add_rejoin_task(name, value),
         "from" => {}
         _ if access::apply_keyword(fleet, name, word, value)

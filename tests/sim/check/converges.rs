@@ -54,7 +54,7 @@ impl Check for Converges {
             return Err(format!("the primary, server {}, is not writable", primary.0));
         }
         others_are_read_only(world, primary)?;
-        if awaits_decision_on_rewind(world) {
+        if awaits_decision_on_history_loss(world) {
             return Ok(());
         }
         // An acknowledgement that was lost on a flapping link at every attempt is retransmitted after up to
@@ -106,21 +106,22 @@ fn needs_operator(world: &World) -> bool {
 
 /// Returns whether Quorate reports that a primary has lost transactions, and a power failure has really caused that.
 /// An operator must then decide which history to keep.
-pub fn awaits_decision_on_rewind(world: &World) -> bool {
-    let rewound = world
+pub fn awaits_decision_on_history_loss(world: &World) -> bool {
+    let with_lost_history = world
         .group
         .state
         .clusters
         .values()
-        .filter_map(|cluster| cluster.members.get(cluster.unresolved_rewind()?.0));
-    let mut servers =
-        rewound.filter_map(|member| world.server_at(&member.address)).map(|no| world.fleet.server(no));
+        .filter_map(|cluster| cluster.members.get(cluster.unresolved_history_loss()?.0));
+    let mut servers = with_lost_history
+        .filter_map(|member| world.server_at(&member.address))
+        .map(|no| world.fleet.server(no));
     servers.any(|server| server.spec.sync_binlog == 0 && server.power_failed_ms.is_some())
-        || has_unrecorded_rewind(world) && world.shows_critical_problem()
+        || has_unrecorded_history_loss(world) && world.shows_critical_problem()
 }
 
 /// Returns whether a power failure has cost the primary transactions that a replica has, without GTIDs.
-pub fn has_unrecorded_rewind(world: &World) -> bool {
+pub fn has_unrecorded_history_loss(world: &World) -> bool {
     let Some(primary) = world.primary().map(|no| world.fleet.server(no)) else { return false };
     let is_ahead = |server: &SimServer| {
         let written = server.log.executed_as_read().written_by(&primary.spec.identity());

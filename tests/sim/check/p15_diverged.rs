@@ -6,7 +6,7 @@ use quorate_core::{
     structure::MemberState,
 };
 
-use super::{Check, converges::has_unrecorded_rewind};
+use super::{Check, converges::has_unrecorded_history_loss};
 use crate::{
     fleet::{
         ServerNo,
@@ -44,10 +44,10 @@ impl Check for Diverged {
             let is_shown = shown.any(|problem| {
                 problem.subject == member.server
                     || problem.code == Code::ReplicaLostItsOwn && problem.text.contains(&address)
-            }) || cluster.unresolved_rewind().is_some()
+            }) || cluster.unresolved_history_loss().is_some()
                 || world.group.state.downtimes.contains_key(&member.server)
                 || has_only_hidden_local_writes(world, no, primary)
-                || has_unrecorded_rewind(world) && world.shows_critical_problem();
+                || has_unrecorded_history_loss(world) && world.shows_critical_problem();
             if !is_shown {
                 return Err(format!(
                     "server {} has rows that the primary lacks, and no problem is shown for it",

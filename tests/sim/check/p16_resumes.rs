@@ -106,7 +106,7 @@ impl World {
             let dumps = &self.fleet.server(self.server_at(&channel.options.source)?).dumps;
             if member.state != MemberState::Normal
                 || dumps.iter().all(|dump| Some(dump.stream) != channel.receiver.stream())
-                || cluster.rewinds.contains_key(&member.server)
+                || cluster.history_losses.contains_key(&member.server)
                     && self.fleet.server(no).may_have_lost_writes()
                 || has_diverged(self, no, primary)
                 || channel.relay.len() > BACKLOG_MAX

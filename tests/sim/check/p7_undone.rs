@@ -7,7 +7,7 @@ use quorate_core::{
 };
 use quorate_model::server::{Flavor, ServerId};
 
-use super::{Check, converges::awaits_decision_on_rewind};
+use super::{Check, converges::awaits_decision_on_history_loss};
 use crate::{
     fleet::{
         ServerNo,
@@ -55,10 +55,10 @@ impl Check for Undone {
             let mut open = state.operations.values().filter(|operation| !operation.status.ended());
             let is_moving =
                 open.any(|operation| operation.changed_servers().any(|changed| *changed == target.server));
-            let holds_lost_transactions = awaits_decision_on_rewind(world)
+            let holds_lost_transactions = awaits_decision_on_history_loss(world)
                 && cluster
-                    .unresolved_rewind()
-                    .is_some_and(|(_, rewind)| rewind.holders.contains(&target.server));
+                    .unresolved_history_loss()
+                    .is_some_and(|(_, loss)| loss.holders.contains(&target.server));
             let must_be_running =
                 is_direct_replica(cluster, &target.server) && !holds_lost_transactions && !is_moving;
             if must_be_running

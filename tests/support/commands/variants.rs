@@ -27,9 +27,9 @@ use quorate_core::{
     structure::{
         Cluster, Member,
         desired::{Desired, SemiSyncGoal},
+        history_losses::HistoryLoss,
         rejoin_tasks::RejoinCause,
         retirement::RetirementCause,
-        rewinds::Rewind,
         starts::{PrimaryRun, ServerStart, WriteMode},
     },
 };
@@ -118,8 +118,8 @@ generators! {
     RecordUnconfirmed => Change::RecordUnconfirmed(Box::new(quorate_core::structure::rejoin_tasks::Unconfirmed {
         task: last(&i.state.rejoin_tasks), errant: i.gtids(), shared: i.gtids(), last_binlog: "binlog.000001".into() })),
     RecordUnprotectedWrites => Change::RecordUnprotectedWrites { task: last(&i.state.rejoin_tasks) },
-    RecordRewind => Change::RecordRewind { cluster: i.id(), generation: i.cluster.generation, server:
-        i.server(), rewind: Box::new(Rewind { lost: i.gtids(), kept: i.gtids(), holders:
+    RecordHistoryLoss => Change::RecordHistoryLoss { cluster: i.id(), generation: i.cluster.generation, server:
+        i.server(), loss: Box::new(HistoryLoss { lost: i.gtids(), kept: i.gtids(), holders:
         i.cluster.members.keys().take(2).cloned().collect(), is_accepted: false }) },
     RecordJunction => Change::RecordJunction { recovery: i.recovery(), found: Box::default(), must_hold: i.gtids(),
         lost: i.gtids() },

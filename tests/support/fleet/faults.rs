@@ -34,7 +34,7 @@ impl Fleet {
             if server.spec.sync_binlog != 1 && server.process != Process::Down {
                 server.log.lose_after(now_ms.saturating_sub(lost_ms));
                 let positions = server.channels.iter_mut().filter_map(|channel| channel.positions.as_mut());
-                positions.for_each(|positions| positions.rewind(server.log.entries().len()));
+                positions.for_each(|positions| positions.loss(server.log.entries().len()));
             }
         }
         server.machine_off = how != Kill::Process;

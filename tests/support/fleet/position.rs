@@ -77,7 +77,7 @@ impl Positions {
 
     /// Moves the executed position back after the server's history has shrunk to this length. The relay log is
     /// discarded at the next start.
-    pub(super) fn rewind(&mut self, history_length: usize) {
+    pub(super) fn loss(&mut self, history_length: usize) {
         let lost = self.received[..self.applied].iter().find(|it| it.applied_at >= history_length);
         self.executed = lost.map_or(self.executed, |lost| lost.start);
     }

@@ -23,7 +23,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Critical,
         repair: Repair::Nothing,
         describes: "a primary has lost transactions, and may have reused their GTIDs",
-        applies: |s| s.cluster.rewinds.get(&s.member.server).is_some_and(|rewind| !rewind.is_accepted),
+        applies: |s| s.cluster.history_losses.get(&s.member.server).is_some_and(|loss| !loss.is_accepted),
         says: rewritten,
     },
     MemberRow {
@@ -170,18 +170,18 @@ fn writable(s: &ServerView<'_>) -> String {
 }
 
 fn rewritten(s: &ServerView<'_>) -> String {
-    let Some(rewind) = s.cluster.rewinds.get(&s.member.server) else { return s.title() };
-    let holders = rewind.holders.iter().filter_map(|holder| s.cluster.members.get(holder));
+    let Some(loss) = s.cluster.history_losses.get(&s.member.server) else { return s.title() };
+    let holders = loss.holders.iter().filter_map(|holder| s.cluster.members.get(holder));
     let holders: Vec<String> = holders.map(|holder| holder.address.to_string()).collect();
     let copies = match holders.is_empty() {
         true => "no other server has them".to_owned(),
         false => format!("do not rebuild {}, which may hold the only copy", holders.join(" or ")),
     };
-    format!("{} has lost {}, and may reuse these GTIDs; {copies}", s.title(), rewind.lost)
+    format!("{} has lost {}, and may reuse these GTIDs; {copies}", s.title(), loss.lost)
 }
 
 /// Returns the transactions that the server has executed and the primary lacks. Those that originate on the
-/// primary count only after a rewind, because the primary's probe result may simply be older.
+/// primary count only after a history loss, because the primary's probe result may simply be older.
 fn errant(s: &ServerView<'_>) -> GtidSet {
     let nothing = GtidSet::empty(s.cluster.flavor);
     let (Some(facts), Some(primary)) = (s.facts, s.primary) else { return nothing };

@@ -102,7 +102,7 @@ impl PromotionMachine {
         match guard::may(context.state, cluster, (member, None), attach, Chosen::ByOperator) {
             // Its rejoin task compares it with the primary first.
             Err(Hold::NotRejoined) => return None,
-            Err(hold @ Hold::Disputed(_)) if !is_injected(Mutant::RollbackCrossesRewind) => {
+            Err(hold @ Hold::Disputed(_)) if !is_injected(Mutant::RollbackCrossesHistoryLoss) => {
                 self.undo.not_undone.push(format!("{} stays stopped, because {hold}", member.address));
                 return None;
             }
@@ -131,9 +131,9 @@ impl PromotionMachine {
     /// Returns whether the old primary is read-only, and still lacks transactions whose loss is on record.
     fn lacks_recorded_loss(&self, end: &StepEnd, context: &Context<'_>) -> bool {
         let cluster = context.state.clusters.get(&self.recovery.cluster);
-        let rewind = cluster.and_then(|cluster| cluster.rewinds.get(&self.recovery.old_primary.server));
-        rewind.zip(end.facts()).is_some_and(|(rewind, facts)| {
-            !rewind.is_accepted && watermarks::reason_to_stay_read_only(facts, &rewind.lost).is_some()
+        let loss = cluster.and_then(|cluster| cluster.history_losses.get(&self.recovery.old_primary.server));
+        loss.zip(end.facts()).is_some_and(|(loss, facts)| {
+            !loss.is_accepted && watermarks::reason_to_stay_read_only(facts, &loss.lost).is_some()
         })
     }
 
@@ -228,10 +228,10 @@ impl PromotionMachine {
         let watermarks =
             self.inputs.marks.iter().chain(&context.known.marks).filter(|(server, _)| in_service(server));
         // The server may have become read-only since the reading that `lacks_recorded_loss` was given.
-        let rewind =
-            cluster.and_then(|cluster| cluster.rewinds.get(old)).filter(|rewind| !rewind.is_accepted);
+        let loss =
+            cluster.and_then(|cluster| cluster.history_losses.get(old)).filter(|loss| !loss.is_accepted);
         let seen = held
-            .chain(rewind.map(|rewind| rewind.lost.clone()))
+            .chain(loss.map(|loss| loss.lost.clone()))
             .chain(watermarks.map(|(_, watermark)| watermark.held.clone()))
             .chain(self.inputs.old_primary.clone());
         seen.map(|set| set.written_by(identity))

@@ -80,12 +80,12 @@ pub fn unshared_selection(
 ) -> ExportSelection {
     let mut selection =
         errant_selection(if is_injected(Mutant::ErrantErasedUnsaved) { primary } else { facts }, primary);
-    for rewind in cluster.primary.iter().flat_map(|primary| cluster.rewinds_between(server, primary)) {
-        let disputed = rewind.disputed_on(facts);
+    for loss in cluster.primary.iter().flat_map(|primary| cluster.history_losses_between(server, primary)) {
+        let disputed = loss.disputed_on(facts);
         selection.wanted.merge(&disputed);
         // The record has only the loss that a node saw, so any later GTID of that writer may have been reused too.
-        selection.wanted.merge(&facts.executed.of_origins_in(&disputed).subtract(&rewind.kept));
-        selection.shared = selection.shared.intersection(&rewind.kept);
+        selection.wanted.merge(&facts.executed.of_origins_in(&disputed).subtract(&loss.kept));
+        selection.shared = selection.shared.intersection(&loss.kept);
     }
     let is_apart =
         facts.channels.is_empty() || cluster.members.get(server).is_some_and(|it| !it.is_in_service());
@@ -101,8 +101,8 @@ pub fn unshared_selection(
     selection
 }
 
-/// Returns why a replica must not receive from `source` after a rewind.
-pub(super) fn rewind_obstacle(
+/// Returns why a replica must not receive from `source` after a history loss.
+pub(super) fn history_loss_obstacle(
     cluster: &Cluster,
     replica: &TopologyEntry<'_>,
     source: &ServerId,
@@ -148,7 +148,7 @@ pub(super) fn check_move_in_order<'a>(
             .map(|why| why.to_string()),
         lag_obstacle(topology, replica, source, replica_facts, upstream),
         purge_obstacle(replica_facts, upstream),
-        rewind_obstacle(topology.cluster, replica, &source.member.server),
+        history_loss_obstacle(topology.cluster, replica, &source.member.server),
         errant_obstacle(topology, replica, source, replica_facts, upstream),
     ];
     let obstacles: Vec<String> = checks.into_iter().flatten().collect();

@@ -88,7 +88,8 @@ pub fn plan(
             | ServerRequest::Delay(_)
     );
     let source = entry.source.filter(|_| reattaches);
-    if let Some(why) = source.and_then(|source| rules::rewind_obstacle(topology.cluster, entry, source)) {
+    if let Some(why) = source.and_then(|source| rules::history_loss_obstacle(topology.cluster, entry, source))
+    {
         return Err(Refusal::Invalid(format!("{name} must not reconnect: {why}")));
     }
     if !(*request == ServerRequest::Start && awaits_new_source(state, topology, entry)) {

@@ -210,12 +210,12 @@ fn check<'a>(
     if let Some(lost) = lost.as_ref().filter(|_| !accepts_loss || is_emptied()) {
         return Err(Ineligible::LostTransactions(lost.to_string()));
     }
-    if let Some(rewind) = cluster
-        .rewinds
+    if let Some(loss) = cluster
+        .history_losses
         .get(&member.server)
-        .filter(|rewind| rewind.holders.contains(&recovery.old_primary.server))
+        .filter(|loss| loss.holders.contains(&recovery.old_primary.server))
     {
-        return Err(Ineligible::LostTransactions(rewind.lost.to_string()));
+        return Err(Ineligible::LostTransactions(loss.lost.to_string()));
     }
     let mut held = reported.clone();
     held.merge(&implied);

@@ -56,7 +56,7 @@ impl Returned<'_> {
     pub fn decide(&self) -> Result<Opening, Obstacle> {
         match self.check_history().and_then(|()| self.check_unread()) {
             Ok(()) => check_ackers(self.cluster, self.primary, self.read()).map(|()| Opening::Reopen),
-            Err(Obstacle::Rewind) if self.has_only_lost_its_tail() => self.replace(),
+            Err(Obstacle::HistoryLoss) if self.has_only_lost_its_tail() => self.replace(),
             // The unread replica may have trimmed transactions. A new primary writes other GTIDs, which shows that.
             Err(Obstacle::UnreadReplica(_)) if self.may_be_replaced() && self.has_all_confirmed() => {
                 self.replace()
@@ -75,8 +75,8 @@ impl Returned<'_> {
     /// so that does not count.
     pub(crate) fn check_request(&self) -> Result<(), Obstacle> {
         let cluster = self.cluster;
-        if cluster.rewinds.get(&self.primary.0.server).is_some_and(|rewind| !rewind.is_accepted) {
-            return Err(Obstacle::Rewind);
+        if cluster.history_losses.get(&self.primary.0.server).is_some_and(|loss| !loss.is_accepted) {
+            return Err(Obstacle::HistoryLoss);
         }
         super::check_own_writes(cluster, self.primary, self.read(), self.watermarks)?;
         // Without GTIDs, a loss shows in a replica whose position the primary has rejected.
@@ -188,7 +188,7 @@ impl Returned<'_> {
         // The setting of the run that has crashed counts.
         let syncs_after_commit =
             self.is_known_to_trim() && self.state.replica_record(&member.server).synced_after_commit;
-        let lost = self.cluster.rewinds.get(&member.server).map(|rewind| &rewind.lost);
+        let lost = self.cluster.history_losses.get(&member.server).map(|loss| &loss.lost);
         self.syncs()
             && syncs_after_commit
             && (self.has_proving_replica() || self.was_read_before())
@@ -205,12 +205,16 @@ impl Returned<'_> {
             && self.facts.values().all(|facts| !facts.writable())
     }
 
-    /// Returns whether a crash explains the primary's rewind, and the primary has reused no GTID.
+    /// Returns whether a crash explains the primary's history loss, and the primary has reused no GTID.
     fn has_only_lost_its_tail(&self) -> bool {
         let (member, facts) = self.primary;
         (self.is_known_to_trim() || wrote_unsynced(self.cluster))
             && self.may_be_replaced()
-            && self.cluster.rewinds.get(&member.server).is_some_and(|it| it.kept.contains(&facts.executed))
+            && self
+                .cluster
+                .history_losses
+                .get(&member.server)
+                .is_some_and(|it| it.kept.contains(&facts.executed))
     }
 
     fn replace(&self) -> Result<Opening, Obstacle> {

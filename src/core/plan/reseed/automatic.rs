@@ -5,7 +5,7 @@
 //!
 //! 1. It is still the same server, and nobody has given it a source.
 //! 2. It has no further transactions, and the primary still has all those that they shared.
-//! 3. No GTID is ambiguous after a rewind.
+//! 3. No GTID is ambiguous after a history loss.
 //! 4. Its binlog left nothing out, and its replicas were never told to skip some of its transactions.
 //! 5. It wrote the errant transactions before its next restart. A server starts without semi-sync, and `read_only`
 //!    lets privileged accounts through.
@@ -34,7 +34,7 @@ pub enum Doubt {
     #[error("the primary has since lost {0}, which clients may have seen commit")]
     LostSince(GtidSet),
     #[error("a primary has lost transactions, so its GTIDs prove nothing")]
-    Rewound,
+    HistoryLost,
     #[error("it may have binlog filters, and so data that was never replicated")]
     Filtered,
     #[error("its replicas skipped transactions that it had purged")]
@@ -112,9 +112,12 @@ pub(crate) fn doubt(
         Doubt::LostSince(lost)
     } else if !more.is_empty() {
         Doubt::NewErrant(more)
-    } else if cluster.primary.iter().any(|primary| cluster.rewinds_between(server, primary).next().is_some())
+    } else if cluster
+        .primary
+        .iter()
+        .any(|primary| cluster.history_losses_between(server, primary).next().is_some())
     {
-        Doubt::Rewound
+        Doubt::HistoryLost
     } else if facts.routine.as_ref().is_none_or(|found| !found.unlogged.is_empty()) {
         Doubt::Filtered
     } else if decisions.any(|made| made.candidate.server == *server && made.special.skipped_errant.is_some())

@@ -8,7 +8,7 @@ use crate::{
     analysis::Code,
     plan::watermarks::Watermark,
     samples::{self, id},
-    structure::{Durability, desired::StoppedThreads, rewinds::Rewind, starts::WriteMode},
+    structure::{Durability, desired::StoppedThreads, history_losses::HistoryLoss, starts::WriteMode},
 };
 use quorate_model::{
     facts::{Receiver, ServerFacts},
@@ -54,17 +54,17 @@ fn replica_ahead(w: &mut World) {
     w.facts(2).channels[0].receiver = Receiver::Stopped;
 }
 
-fn rewound(w: &mut World) {
+fn with_lost_history(w: &mut World) {
     let (kept, holders) = (primary_gtids(10), [id(2), id(3)].into());
-    let rewind = Rewind { lost: primary_gtids(12).subtract(&kept), kept, holders, is_accepted: false };
-    w.cluster().rewinds.insert(id(1), rewind);
+    let loss = HistoryLoss { lost: primary_gtids(12).subtract(&kept), kept, holders, is_accepted: false };
+    w.cluster().history_losses.insert(id(1), loss);
 }
 
 /// Makes the primary restart read-only without the transactions that the replicas have.
 fn trimmed(w: &mut World) {
     let (kept, holders) = (primary_gtids(10), [id(2), id(3)].into());
-    let rewind = Rewind { lost: primary_gtids(12).subtract(&kept), kept, holders, is_accepted: false };
-    w.cluster().rewinds.insert(id(1), rewind);
+    let loss = HistoryLoss { lost: primary_gtids(12).subtract(&kept), kept, holders, is_accepted: false };
+    w.cluster().history_losses.insert(id(1), loss);
     w.set_read_only(1, true);
     w.restart(1);
     w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::LeftReadOnly;
@@ -147,36 +147,36 @@ pub(super) const TABLES: &[Table] = &[
         ("it has kept all that it confirmed", |w| { trimmed(w); with_all_confirmed(w) }, "RecordReturnedPrimary"),
         ("it syncs after commits only since its restart", |w| { trimmed(w); with_all_confirmed(w); w.replica_record(1).synced_after_commit = false }, "Forced"),
         ("it lacks more than a crash trims", |w| { trimmed(w); with_all_confirmed(w); w.facts(1).connections = Some((0, 0)) }, "Forced"),
-        ("an unreachable replica may have what it trimmed", |w| { trimmed(w); with_all_confirmed(w); w.cluster().rewinds.clear(); w.kill(3) }, "RecordReturnedPrimary"),
+        ("an unreachable replica may have what it trimmed", |w| { trimmed(w); with_all_confirmed(w); w.cluster().history_losses.clear(); w.kill(3) }, "RecordReturnedPrimary"),
         ("it lost them in another way", |w| { trimmed(w); w.inspect(1, "USAGE", &[]); }, NOTHING),
         ("it has written since", |w| { trimmed(w); w.facts(1).executed = primary_gtids(11); }, NOTHING),
         ("it started writable", |w| { trimmed(w); w.observation(1).boot.as_mut().unwrap().read_only = false; }, NOTHING),
         ("it is in downtime", |w| { trimmed(w); w.downtime(1); }, NOTHING),
     ]),
     ("record the primary's lost transactions", &[
-        ("its set has shrunk", |w| restarted_with(w, 7), "RecordRewind"),
-        ("the numbers have caught up since", |w| { restarted_with(w, 7); w.facts(1).executed = primary_gtids(20) }, "RecordRewind"),
-        ("it sent more after its last probe", |w| { w.observation(1).sent_before_outage = Some(Box::new(primary_gtids(12))); restarted_with(w, 10) }, "RecordRewind"),
+        ("its set has shrunk", |w| restarted_with(w, 7), "RecordHistoryLoss"),
+        ("the numbers have caught up since", |w| { restarted_with(w, 7); w.facts(1).executed = primary_gtids(20) }, "RecordHistoryLoss"),
+        ("it sent more after its last probe", |w| { w.observation(1).sent_before_outage = Some(Box::new(primary_gtids(12))); restarted_with(w, 10) }, "RecordHistoryLoss"),
         ("it has lost nothing", |w| restarted_with(w, 10), NOTHING),
         ("MariaDB has rolled back what it had only shown", rolled_back_in_crash, NOTHING),
-        ("a replica has that", replica_has_it, "RecordRewind"),
+        ("a replica has that", replica_has_it, "RecordHistoryLoss"),
         ("the replica has it from after the reopening", |w| { replica_has_it(w); w.set_read_only(1, false) }, NOTHING),
         ("an operator has confirmed it since", |w| { restarted_with(w, 7); w.state.confirmed.insert(id(1), 9); }, NOTHING),
     ]),
     ("check the binlog of a restarted primary", &[
-        ("it reused the GTIDs before the first probe", |w| { restarted_with(w, 20); w.binlog_start = primary_gtids(7) }, "RecordRewind"),
-        ("its predecessor has just returned with a reused GTID", |w| replaced_and_restarted(w, 0), "RecordRewind"),
+        ("it reused the GTIDs before the first probe", |w| { restarted_with(w, 20); w.binlog_start = primary_gtids(7) }, "RecordHistoryLoss"),
+        ("its predecessor has just returned with a reused GTID", |w| replaced_and_restarted(w, 0), "RecordHistoryLoss"),
         ("that server rejoined long ago", |w| replaced_and_restarted(w, 61_000), NOTHING),
         ("its binlog begins where it was", |w| restarted_with(w, 20), NOTHING),
     ]),
     ("compare the primary with a replica that is ahead", &[
-        ("a replica has what the primary wrote and lacks", replica_ahead, "RecordRewind"),
+        ("a replica has what the primary wrote and lacks", replica_ahead, "RecordHistoryLoss"),
         ("the replica is receiving", |w| w.facts(2).executed = primary_gtids(12), NOTHING),
         ("the commits wait for an acknowledgement", |w| { replica_ahead(w); w.semi_sync_of(1).source_waiting = Some(2) }, NOTHING),
     ]),
     ("record which replicas hold lost transactions", &[
-        ("one has none of them", |w| { rewound(w); replica_ahead(w) }, "RecordRewind"),
-        ("that one cannot be read", |w| { rewound(w); replica_ahead(w); w.kill(3) }, NOTHING),
+        ("one has none of them", |w| { with_lost_history(w); replica_ahead(w) }, "RecordHistoryLoss"),
+        ("that one cannot be read", |w| { with_lost_history(w); replica_ahead(w); w.kill(3) }, NOTHING),
     ]),
     ("make the primary writable", &[
         ("it syncs every commit", |w| { restarted_with(w, 10); restarted_read_only(w); w.kill(3) }, "StartOperation"),
@@ -192,7 +192,7 @@ pub(super) const TABLES: &[Table] = &[
         ("the nodes have restarted too, and a replica had kept up", |w| { restarted_read_only(w); w.kill(3) }, "StartOperation"),
         ("it may have been restored unseen", |w| { restarted_read_only(w); w.replica_record(2).keeps_up = false; w.kill(3) }, "may have lost data"),
         ("it did not before the restart", |w| { restarted_with(w, 10); restarted_read_only(w); w.kill(3); w.start(1).wrote_unsynced = true }, "may have lost data"),
-        ("it has lost transactions", |w| { restarted_read_only(w); rewound(w) }, NOTHING),
+        ("it has lost transactions", |w| { restarted_read_only(w); with_lost_history(w) }, NOTHING),
         ("without GTIDs, its replicas have reconnected", |w| restarted_unsynced(w, "binlog.2"), "StartOperation"),
         ("one of them has not", |w| restarted_unsynced(w, "binlog.1"), "has not reconnected"),
         ("a stopped one stands at the end of a file", |w| stopped_at(w, "binlog.1", 500), "StartOperation"),

@@ -264,7 +264,7 @@ impl State {
         cluster.starts.servers.remove(server);
         cluster.retired.retain(|retired, _| retired != server || may_be_counted);
         cluster.duplicates.remove(server);
-        cluster.forget_rewinds_of(server);
+        cluster.forget_history_losses_of(server);
         if cluster.canary.as_ref().is_some_and(|check| check.target.server == *server) {
             cluster.canary = None;
         }

@@ -214,8 +214,8 @@ impl State {
         let Some(cluster) = self.clusters.get_mut(&task.cluster) else { return };
         if *stage == RejoinTaskStage::Rejoined {
             // A primary that had lost transactions rejoins a holder only after it has got them back.
-            let own = cluster.rewinds.get(&task.target.server).zip(cluster.primary.as_ref());
-            match ApplyRule::RewoundServerAdoptsHistory.holds_at(self.feature_level)
+            let own = cluster.history_losses.get(&task.target.server).zip(cluster.primary.as_ref());
+            match ApplyRule::TrimmedServerAdoptsHistory.holds_at(self.feature_level)
                 && own.is_some_and(|(it, to)| it.holders.contains(to))
             {
                 true => cluster.adopt_primary_history(&task.target.server),

@@ -32,7 +32,7 @@ impl State {
             | Change::RetireAcker { cluster, .. }
             | Change::EndRetirement { cluster, .. }
             | Change::RecordDuplicate { cluster, .. }
-            | Change::RecordRewind { cluster, .. }
+            | Change::RecordHistoryLoss { cluster, .. }
             | Change::ReplacePrimary { cluster, .. }
             | Change::DeclarePrimary { cluster, .. }
             | Change::RecordBaselines { cluster, .. }

@@ -121,7 +121,7 @@ impl Change {
             Self::RecordUnprotectedWrites { .. } => ("record_unprotected_writes", OLDEST_LEVEL),
             Self::RecordUnconfirmed(_) => ("record_unconfirmed", OLDEST_LEVEL),
             Self::StartAutomaticReseed(_) => ("start_automatic_reseed", OLDEST_LEVEL),
-            Self::RecordRewind { .. } => ("record_rewind", OLDEST_LEVEL),
+            Self::RecordHistoryLoss { .. } => ("record_rewind", OLDEST_LEVEL),
             Self::RecordLateWrites { .. } => ("record_late_writes", OLDEST_LEVEL),
             Self::RecordJunction { .. } => ("record_junction", OLDEST_LEVEL),
             Self::SetCredentials { .. } => ("set_credentials", OLDEST_LEVEL),

@@ -48,7 +48,7 @@ pub struct SpecialCases {
     /// Replicas that keep their source, each with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub left_alone: Vec<(ServerId, String)>,
-    /// Whether the cluster had an unresolved rewind, so that its GTID sets could not show a loss.
+    /// Whether the cluster had an unresolved history loss, so that its GTID sets could not show a loss.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_history_rewritten: bool,
     /// The binlog that the old primary of a semi-sync cluster was sending to the candidate.

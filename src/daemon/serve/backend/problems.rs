@@ -290,8 +290,9 @@ fn crashed_primary(node: u64, state: &State, cluster: &Cluster) -> Option<Proble
 fn is_only_fed(state: &State, view: &View<'_>, server: &ServerId) -> bool {
     let facts = |server: &ServerId| view.observations.get(server)?.facts.as_deref();
     let both = facts(server).zip(view.cluster.primary.as_ref().and_then(facts));
-    let both =
-        both.filter(|_| view.cluster.rewinds.is_empty() && state.outside_channel(&view.cluster.id).is_some());
+    let both = both.filter(|_| {
+        view.cluster.history_losses.is_empty() && state.outside_channel(&view.cluster.id).is_some()
+    });
     both.is_some_and(|(replica, primary)| {
         let ahead = rules::errant(replica, primary);
         state.from_outside(view.cluster, primary, &ahead) == ahead

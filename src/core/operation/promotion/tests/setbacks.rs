@@ -1,7 +1,7 @@
 //! Tests of the rule that a step which has failed changes the next decision, and of the guard on each path.
 
 use super::*;
-use crate::{operation::promotion::stages, structure::rewinds::Rewind};
+use crate::{operation::promotion::stages, structure::history_losses::HistoryLoss};
 use quorate_model::policy::TooFewAckers;
 
 fn fail(world: &mut World, actions: &[&'static str], n: u32) {
@@ -121,7 +121,7 @@ fn the_successor_of_a_primary_that_is_read_only_by_request_never_opens() {
 }
 
 /// Returns a rollback that a new leader takes over. The old primary has lost a transaction that only db2 holds.
-fn rollback_after_a_rewind() -> World {
+fn rollback_after_a_history_loss() -> World {
     let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     world.state.policy.on_too_few_ackers = TooFewAckers::Refuse;
     world.facts.insert(id(2), up_to(2, 11));
@@ -130,8 +130,8 @@ fn rollback_after_a_rewind() -> World {
     assert!(!world.run(false));
 
     let (lost, kept) = (set(&format!("{OLD}:11")), set(&format!("{OLD}:1-10")));
-    let rewind = Rewind { lost, kept, holders: [id(2)].into(), is_accepted: false };
-    cluster(&mut world).rewinds.insert(id(1), rewind);
+    let loss = HistoryLoss { lost, kept, holders: [id(2)].into(), is_accepted: false };
+    cluster(&mut world).history_losses.insert(id(1), loss);
     let recovery = world.recovery().id;
     world.commit(Change::BeginUndo { recovery, why: "it is back".into(), fence_unknown: false });
     world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
@@ -141,8 +141,8 @@ fn rollback_after_a_rewind() -> World {
 }
 
 #[test]
-fn a_rewound_primary_that_becomes_read_only_during_the_rollback_stays_so() {
-    let mut world = rollback_after_a_rewind();
+fn a_primary_with_lost_history_that_becomes_read_only_during_the_rollback_stays_so() {
+    let mut world = rollback_after_a_history_loss();
     let writable =
         ServerFacts { read_only: false, super_read_only: Some(false), ..world.facts[&id(1)].clone() };
     let earlier = StepEnd::Done(StepReport { facts: Some(Box::new(writable)), ..StepReport::default() });
@@ -158,8 +158,8 @@ fn a_rewound_primary_that_becomes_read_only_during_the_rollback_stays_so() {
 }
 
 #[test]
-fn a_rollback_attaches_no_replica_across_a_rewind() {
-    let mut world = rollback_after_a_rewind();
+fn a_rollback_attaches_no_replica_across_a_history_loss() {
+    let mut world = rollback_after_a_history_loss();
     assert!(world.run(true));
     assert!(world.trace.contains(&"point db3".to_owned()), "{:?}", world.trace);
     for step in ["point db2", "start_receiver db2", "unfence db1"] {

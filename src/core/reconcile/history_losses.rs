@@ -1,4 +1,4 @@
-//! Rules that notice when the primary has lost transactions (`core::structure::rewinds`). Any of three findings
+//! Rules that notice when the primary has lost transactions (`core::structure::history_losses`). Any of three findings
 //! proves that:
 //!
 //! - Its GTID set has shrunk between two probes.
@@ -19,7 +19,7 @@ use crate::{
     plan::rejoin::FATAL_SOURCE_ERRORS,
     replicated::Change,
     step::{Coordinates, position::next_binlog_name},
-    structure::{Member, rewinds::Rewind},
+    structure::{Member, history_losses::HistoryLoss},
 };
 use quorate_model::{
     facts::{Receiver, ServerFacts},
@@ -31,11 +31,11 @@ use quorate_model::{
 /// operator may have reset its binlogs.
 const REJOINED_CHECK_MS: u64 = 60_000;
 
-/// Returns the primary, unless its rewind is on record already.
+/// Returns the primary, unless its history loss is on record already.
 fn unsuspected_primary<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts)> {
-    let (primary, facts) = cx.primary().filter(|_| !is_injected(Mutant::RewindNotRecorded))?;
-    let recorded = cx.cluster.rewinds.get(&primary.server);
-    recorded.is_none_or(|rewind| rewind.is_accepted).then_some((primary, facts))
+    let (primary, facts) = cx.primary().filter(|_| !is_injected(Mutant::HistoryLossNotRecorded))?;
+    let recorded = cx.cluster.history_losses.get(&primary.server);
+    recorded.is_none_or(|loss| loss.is_accepted).then_some((primary, facts))
 }
 
 fn discontinuity<'a>(cx: &Context<'a>, primary: &Member) -> Option<&'a Discontinuity> {
@@ -44,12 +44,12 @@ fn discontinuity<'a>(cx: &Context<'a>, primary: &Member) -> Option<&'a Discontin
     (seen.epoch == cx.cluster.epoch && seen.confirmed == confirmed).then_some(seen)
 }
 
-fn propose(cx: &Context<'_>, server: &Member, rewind: Rewind) -> Task {
-    Task::Propose(Change::RecordRewind {
+fn propose(cx: &Context<'_>, server: &Member, loss: HistoryLoss) -> Task {
+    Task::Propose(Change::RecordHistoryLoss {
         cluster: cx.cluster.id.clone(),
         generation: cx.cluster.generation,
         server: server.server.clone(),
-        rewind: Box::new(rewind),
+        loss: Box::new(loss),
     })
 }
 
@@ -58,14 +58,14 @@ fn record(cx: &Context<'_>, primary: &Member, mut lost: GtidSet, kept: &GtidSet)
     // The last transactions before a crash may have reached a replica, but no probe of the primary.
     let cut_off = cx.members().filter(|(member, facts)| is_cut_off(cx, member, facts));
     cut_off.for_each(|(_, facts)| lost.merge(&written_and_lost(primary, kept, facts)));
-    let mut rewind = Rewind { lost, kept: kept.clone(), holders: Default::default(), is_accepted: false };
+    let mut loss = HistoryLoss { lost, kept: kept.clone(), holders: Default::default(), is_accepted: false };
     let others = cx.cluster.members.keys().filter(|server| **server != primary.server);
-    rewind.holders = others.filter(|server| may_hold(cx.fresh.get(*server), &rewind)).cloned().collect();
-    propose(cx, primary, rewind)
+    loss.holders = others.filter(|server| may_hold(cx.fresh.get(*server), &loss)).cloned().collect();
+    propose(cx, primary, loss)
 }
 
-fn may_hold(facts: Option<&Arc<ServerFacts>>, rewind: &Rewind) -> bool {
-    facts.is_none_or(|facts| !rewind.disputed_on(facts).is_empty())
+fn may_hold(facts: Option<&Arc<ServerFacts>>, loss: &HistoryLoss) -> bool {
+    facts.is_none_or(|facts| !loss.disputed_on(facts).is_empty())
 }
 
 /// Returns the task that records the loss if the primary had only `kept` after the discontinuity.
@@ -100,7 +100,7 @@ pub(super) fn shrunk(cx: &Context<'_>) -> Vec<Finding> {
     task.map(|task| Finding::new(task).version(cx.cluster.generation)).into_iter().collect()
 }
 
-/// Returns the servers that restarted as the primary and have no rewind on record: the primary itself, and its
+/// Returns the servers that restarted as the primary and have no history loss on record: the primary itself, and its
 /// predecessors once they are fenced.
 fn restarted_servers<'a>(cx: &'a Context<'_>) -> Vec<(&'a Member, &'a ServerFacts, &'a Discontinuity)> {
     let primary = unsuspected_primary(cx)
@@ -115,7 +115,7 @@ fn restarted_servers<'a>(cx: &'a Context<'_>) -> Vec<(&'a Member, &'a ServerFact
             && !facts.writable()
             && seen.epoch < cx.cluster.epoch
             && seen.confirmed == cx.state.confirmed.get(server).copied()
-            && !cx.cluster.rewinds.contains_key(server)
+            && !cx.cluster.history_losses.contains_key(server)
             // It has fetched what it had trimmed, after a check that it has written nothing since its start.
             && (facts.channels.is_empty() || !cx.has_restarted_trimming(server));
         is_suspect.then_some((member, facts, seen))
@@ -141,11 +141,11 @@ pub(super) fn restarted(cx: &Context<'_>) -> Vec<Finding> {
 /// would otherwise look healthy, and a reseed would take those transactions for shared ones and not save them.
 fn record_if_reused(cx: &Context<'_>, member: &Member, before: &GtidSet, kept: GtidSet) -> Option<Task> {
     let holders = cx.cluster.members.keys().filter(|server| **server != member.server).cloned().collect();
-    let rewind = Rewind { lost: kept.lost_since(before), kept, holders, is_accepted: false };
+    let loss = HistoryLoss { lost: kept.lost_since(before), kept, holders, is_accepted: false };
     let is_reused = [&member.server, cx.cluster.primary.as_ref()?]
         .iter()
-        .all(|server| may_hold(cx.fresh.get(*server), &rewind));
-    (is_reused && !rewind.lost.is_empty()).then(|| propose(cx, member, rewind))
+        .all(|server| may_hold(cx.fresh.get(*server), &loss));
+    (is_reused && !loss.lost.is_empty()).then(|| propose(cx, member, loss))
 }
 
 /// Returns the task that reads the end of a server's binlogs.
@@ -256,12 +256,12 @@ pub(super) fn record_if_ahead(cx: &Context<'_>, _subject: &str, response: Respon
     Some(record(cx, primary, lost, &primary_facts.executed))
 }
 
-/// Finds holders that could not be read when the rewind was recorded, and that turn out to have none of the
+/// Finds holders that could not be read when the history loss was recorded, and that turn out to have none of the
 /// lost transactions.
 pub(super) fn cleared_holders(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((server, recorded)) = cx.cluster.unresolved_rewind() else { return Vec::new() };
-    let mut rewind = recorded.clone();
-    rewind.holders.retain(|holder| may_hold(cx.fresh.get(holder), recorded));
-    let member = cx.cluster.members.get(server).filter(|_| rewind != *recorded && cx.is_primary(server));
-    member.map(|member| Finding::new(propose(cx, member, rewind))).into_iter().collect()
+    let Some((server, recorded)) = cx.cluster.unresolved_history_loss() else { return Vec::new() };
+    let mut loss = recorded.clone();
+    loss.holders.retain(|holder| may_hold(cx.fresh.get(holder), recorded));
+    let member = cx.cluster.members.get(server).filter(|_| loss != *recorded && cx.is_primary(server));
+    member.map(|member| Finding::new(propose(cx, member, loss))).into_iter().collect()
 }

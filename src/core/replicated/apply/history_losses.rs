@@ -5,7 +5,7 @@ use super::{Applied, Context, members::unknown, recoveries::wrong_phase};
 use crate::{
     refusal::Refusal,
     replicated::{EventKind, Phase, State, recovery::ByPosition},
-    structure::rewinds::Rewind,
+    structure::history_losses::HistoryLoss,
 };
 use quorate_model::{
     gtid::GtidSet,
@@ -13,18 +13,18 @@ use quorate_model::{
 };
 
 impl State {
-    pub(super) fn record_rewind(
+    pub(super) fn record_history_loss(
         &mut self,
         context: &mut Context<'_>,
         (id, generation): (&ClusterId, u64),
         server: &ServerId,
-        rewind: &Rewind,
+        loss: &HistoryLoss,
     ) -> Result<Applied, Refusal> {
         let member = self.cluster_at_generation(id, generation)?.members.get(server);
         let address = member.ok_or_else(|| unknown("server", &server.0))?.address.to_string();
-        let before = self.cluster_mut(id)?.rewinds.insert(server.clone(), rewind.clone());
+        let before = self.cluster_mut(id)?.history_losses.insert(server.clone(), loss.clone());
         if before.is_none_or(|before| before.is_accepted) {
-            let text = format!("primary {address} has lost {}, and may reuse these GTIDs", rewind.lost);
+            let text = format!("primary {address} has lost {}, and may reuse these GTIDs", loss.lost);
             self.audit(context, EventKind::Alert, Some(id), Some(address), None, text);
         }
         Ok(Applied::default())
