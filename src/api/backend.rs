@@ -409,6 +409,9 @@ pub trait Backend: Send + Sync + 'static {
     /// Reads the members of a cluster and the server at `recipient`, for the plan of a reseed.
     async fn read_for_reseed(&self, cluster: &ClusterId, recipient: &Address) -> Result<Readings, Failure>;
 
+    /// Reads the members of a cluster and the tail of one of them, for the plan of a rewind.
+    async fn read_for_rewind(&self, cluster: &ClusterId, server: &Address) -> Result<Readings, Failure>;
+
     /// Returns the end of a server's binlog as `FILE:POSITION`, if it can be read.
     async fn binlog_position(&self, address: &Address) -> Option<String>;
 

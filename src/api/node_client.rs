@@ -189,6 +189,11 @@ impl Backend for NodeClient {
         self.run_on_node(|node| async move { node.read_for_reseed(&cluster, &recipient).await }).await
     }
 
+    async fn read_for_rewind(&self, cluster: &ClusterId, server: &Address) -> Result<Readings, Failure> {
+        let (cluster, server) = (cluster.clone(), server.clone());
+        self.run_on_node(|node| async move { node.read_for_rewind(&cluster, &server).await }).await
+    }
+
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
         self.node.problems(cluster)
     }

@@ -10,7 +10,7 @@ use super::{
     status::{bad_field, refused},
 };
 use quorate_core::{
-    plan::reseed::{ReseedRequest, plan},
+    plan::reseed::{ReseedPlan, ReseedRequest, plan, rewind},
     refusal::Refusal,
     replicated::{Change, Outcome, State, reseed::ReseedUpdate},
 };
@@ -23,6 +23,7 @@ pub struct Reseeds {
 
 service!(Reseeds: reseeds_server::Reseeds, ReseedsClient<crate::backend::LeaderChannel> {
     start_reseed(StartReseedRequest) -> Reseed;
+    start_rewind(StartRewindRequest) -> Reseed;
     cancel_reseed(CancelReseedRequest) -> Reseed;
     list_reseeds(ListReseedsRequest) -> ListReseedsResponse;
     wait_reseed(WaitReseedRequest) -> Reseed;
@@ -34,22 +35,61 @@ async fn start_reseed(dispatcher: Dispatcher, input: pb::StartReseedRequest) -> 
     }
     let (cluster, request) = dispatcher.read_state(|state| resolve(state, &input))?;
     let readings = dispatcher.backend.read_for_reseed(&cluster, &request.address).await?;
-    let (plan, mut as_planned) = dispatcher.read_state(|state| {
-        let plan = or_status(plan(state, or_status(state.find_cluster(&cluster.0))?, &request, &readings))?;
-        let as_planned = planned(state, &plan);
-        Ok::<_, Status>((plan, as_planned))
+    let plan = dispatcher.read_state(|state| {
+        or_status(plan(state, or_status(state.find_cluster(&cluster.0))?, &request, &readings))
     })?;
-    as_planned.warnings.extend(super::readiness::warnings_for_reseed(
+    start(
         &dispatcher,
-        &cluster,
-        &plan.start.member.server,
-    ));
-    let mutation =
-        Mutation { request_id: &input.request_id, validate_only: input.validate_only, by: &input.by };
+        plan,
+        Mutation { request_id: &input.request_id, validate_only: input.validate_only, by: &input.by },
+    )
+    .await
+}
+
+async fn start_rewind(dispatcher: Dispatcher, input: pb::StartRewindRequest) -> Result<pb::Reseed, Status> {
+    if let Some(replayed) = replay(&dispatcher, &input.request_id) {
+        return replayed;
+    }
+    let (cluster, address) = dispatcher.read_state(|state| {
+        or_status(state.find_server(&input.server))
+            .map(|(cluster, member)| (cluster.id.clone(), member.address.clone()))
+    })?;
+    let readings = dispatcher.backend.read_for_rewind(&cluster, &address).await?;
+    let plan = dispatcher.read_state(|state| {
+        let (cluster, member) = or_status(state.find_server(&address.to_string()))?;
+        or_status(
+            rewind::plan(state, cluster, member, &readings, None)
+                .map_err(|obstacle| obstacle.into_refusal(member)),
+        )
+    })?;
+    if !input.errant.is_empty() && input.errant != plan.start.errant.to_string() {
+        let why = format!(
+            "the errant transactions of {address} are now {}; read its plan again",
+            plan.start.errant
+        );
+        return Err(refused(&Refusal::Invalid(why)));
+    }
+    start(
+        &dispatcher,
+        plan,
+        Mutation { request_id: &input.request_id, validate_only: input.validate_only, by: &input.by },
+    )
+    .await
+}
+
+/// Starts a plan, or returns it for a dry run.
+async fn start(
+    dispatcher: &Dispatcher,
+    plan: ReseedPlan,
+    mutation: Mutation<'_>,
+) -> Result<pb::Reseed, Status> {
+    let mut as_planned = dispatcher.read_state(|state| planned(state, &plan));
+    let (cluster, server) = (&plan.start.cluster, &plan.start.member.server);
+    as_planned.warnings.extend(super::readiness::warnings_for_reseed(dispatcher, cluster, server));
     let change = Change::StartReseed(Box::new(plan.start));
-    match input.validate_only {
+    match mutation.validate_only {
         true => dispatcher.mutate(mutation, |_| Ok(change)).await.map(|_| as_planned),
-        false => find_reseed(&dispatcher, lists::start_record(&dispatcher, mutation, change).await?),
+        false => find_reseed(dispatcher, lists::start_record(dispatcher, mutation, change).await?),
     }
 }
 

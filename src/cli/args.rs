@@ -30,7 +30,7 @@ pub use self::{
     pages::PageArgs,
     policy::PolicyCommand,
     proxy::ProxyArgs,
-    reseed::{ReseedArgs, ReseedsArgs},
+    reseed::{ReseedArgs, ReseedsArgs, RewindArgs},
     values::{Color, LogFormat, RecoveryMode, Rule, SwitchoverWaive, Waive},
 };
 use super::duration::{DurationArg, parse_duration};
@@ -374,10 +374,13 @@ pub enum Command {
         /// NAME of a `[credentials.NAME]` in the nodes' configuration, or `default`.
         name: Option<String>,
     },
+    /// Undo a server's errant transactions, without a copy.
+    #[command(after_help = reseed::REWIND_HELP)]
+    Rewind(RewindArgs),
     /// Replace a server's data by a copy from another member.
     #[command(after_help = reseed::RESEED_HELP)]
     Reseed(ReseedArgs),
-    /// List reseeds, newest first.
+    /// List reseeds and rewinds, newest first.
     Reseeds(ReseedsArgs),
     /// Accept a replaced server, or end a quarantine.
     Confirm {

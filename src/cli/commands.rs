@@ -157,6 +157,7 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
         Command::SupportBundle { file } => support_bundle::run(&cli.connect, out, &file).await,
         Command::Drill(args) => drill::run(session, out, args).await,
         Command::Drills(args) => drill::list(session, out, args).await,
+        Command::Rewind(args) => reseed::rewind(session, out, args).await,
         Command::Reseed(args) => reseed::run(session, out, args).await,
         Command::Reseeds(args) => reseed::list(session, out, args).await,
         Command::Policy(PolicyCommand::Apply { file, dry_run }) => {

@@ -259,6 +259,9 @@ pub struct Cluster {
     /// The members that have lost transactions while they were the primary.
     #[serde(rename = "rewinds", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub history_losses: BTreeMap<ServerId, HistoryLoss>,
+    /// The quarantined members that are to be rewound automatically.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub due_rewinds: BTreeMap<ServerId, rejoin_tasks::DueRewind>,
     /// The name of the accounts in the nodes' configuration files. `None` stands for the default ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<String>,
@@ -310,6 +313,7 @@ impl Cluster {
             retired: BTreeMap::new(),
             duplicates: BTreeMap::new(),
             history_losses: BTreeMap::new(),
+            due_rewinds: BTreeMap::new(),
             credentials: None,
             unconfirmed: BTreeMap::new(),
         }

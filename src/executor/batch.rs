@@ -268,6 +268,16 @@ impl<'a> StepRun<'a> {
         }
     }
 
+    /// Sends statements as they are, on a session whose server this step has identified. Unlike a lost session or permit, an
+    /// error of the server does not end the step.
+    pub(super) async fn send_unguarded(
+        &mut self,
+        sql: &str,
+    ) -> Result<Result<Vec<ResultSet>, SessionError>, StepEnd> {
+        let BatchResult { sets, error } = self.send(sql).await?;
+        Ok(error.map_or(Ok(sets), Err))
+    }
+
     /// Runs the identity guard and `statements`, then reads the facts, all in one round trip.
     pub(super) async fn change(&mut self, statements: &[String]) -> Result<ServerFacts, BatchError> {
         Ok(self.change_and_read(statements).await?.0)

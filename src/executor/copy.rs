@@ -447,6 +447,6 @@ fn variables(result: &ResultSet) -> BTreeMap<String, String> {
 }
 
 /// Returns a statement that ends its batch with [`GUARD_ERROR`] unless `condition` holds.
-fn guard(condition: &str) -> String {
+pub(super) fn guard(condition: &str) -> String {
     format!("SELECT ~0 + IF({condition},0,1) AS quorate_identity")
 }

@@ -18,6 +18,7 @@ mod keepalive;
 mod open_transactions;
 mod permit;
 mod records;
+mod rewind;
 mod session_cache;
 mod session_lock;
 mod stall_detector;

@@ -23,6 +23,7 @@ pub mod ownership;
 pub mod policy;
 pub mod query;
 pub mod replication_tls;
+pub mod rewind;
 pub mod server;
 pub mod shell;
 pub mod sinks;

@@ -189,6 +189,8 @@ keys::declare! {
         /// partition](../deploy/datacenters.md#when-a-datacenter-is-cut-off). `silence_ms` must be at least 500 ms
         /// longer; 0: never.
         demote_isolated_ms: u64 = 0, millis(0), Cluster;
+        /// [Rewind](../operate/rewind.md) a server that a protected failover has left with extra transactions.
+        auto_rewind: bool = true, any, Cluster, since 14;
         /// [Reseed a quarantined old primary automatically](../operate/reseed.md#automatic-reseeds), this long
         /// after announcing it, if it holds no confirmed write that the primary lacks; 0: never.
         auto_reseed_after_ms: u64 = 0, millis(0), Cluster;

@@ -2,13 +2,17 @@
 
 mod examine;
 mod filter;
+mod inverse;
 mod statement;
+mod tail;
+mod undo;
 
 use std::time::Duration;
 
 use futures::{Stream, stream};
 
 use self::filter::EventFilter;
+pub use self::undo::binlog_state_variable;
 use super::{Link, Session, SessionError, binlog_dump::BinlogDump, literal};
 use quorate_model::{
     binlog_export::{EXPORT_BYTES_MAX, ExportPart, ExportSelection},

@@ -39,7 +39,7 @@ pub use self::facts::inventory as scheduled_events;
 
 pub use self::{
     account::{Account, Purpose, Secret, Tls},
-    binlog_export::BinlogError,
+    binlog_export::{BinlogError, binlog_state_variable},
     connection::{BatchResult, Session, SessionOptions},
     dial::{REDIAL_INTERVAL, REDIAL_INTERVAL_FAST},
     error::SessionError,

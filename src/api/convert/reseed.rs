@@ -3,13 +3,27 @@
 use super::alias_of;
 use quorate_core::{
     plan::reseed::ReseedPlan,
-    replicated::{State, reseed::Reseed},
+    replicated::{
+        State,
+        reseed::{Reseed, rewind::Rewind},
+    },
 };
-use quorate_model::server::Flavor;
+use quorate_model::{rewind::TableRows, server::Flavor};
 use quorate_proto::v1::{self as pb, reseed as parts};
 
-fn method(flavor: Flavor) -> String {
+fn tables(rewind: Option<&Rewind>) -> Vec<parts::Table> {
+    let table = |rows: &TableRows| parts::Table {
+        name: format!("{}.{}", rows.schema, rows.table),
+        inserted: rows.inserted,
+        updated: rows.updated,
+        deleted: rows.deleted,
+    };
+    rewind.iter().flat_map(|rewind| &rewind.tail.tables).map(table).collect()
+}
+
+fn method(flavor: Flavor, rewind: Option<&Rewind>) -> String {
     match flavor {
+        _ if rewind.is_some() => "rewind",
         Flavor::MySql => "clone",
         Flavor::MariaDb => "command",
     }
@@ -31,8 +45,9 @@ pub fn reseed(state: &State, reseed: &Reseed, now_ms: u64) -> pb::Reseed {
         alias: alias_of(state, &reseed.cluster),
         server: reseed.server.0.clone(),
         address: reseed.address.to_string(),
-        donor: reseed.donor.address.to_string(),
-        method: method(reseed.donor.identity.flavor),
+        donor: if reseed.rewind.is_some() { String::new() } else { reseed.donor.address.to_string() },
+        method: method(reseed.donor.identity.flavor, reseed.rewind.as_ref()),
+        tables: tables(reseed.rewind.as_ref()),
         status: reseed.ending.map_or("running", |ending| ending.name()).to_owned(),
         stage: reseed.stage.name().to_owned(),
         message: reseed.message.clone(),
@@ -64,7 +79,8 @@ pub fn planned(state: &State, plan: &ReseedPlan) -> pb::Reseed {
         server: member.server.0.clone(),
         address: member.address.to_string(),
         donor: donor.unwrap_or_default(),
-        method: method(member.identity.flavor),
+        method: method(member.identity.flavor, start.rewind.as_ref()),
+        tables: tables(start.rewind.as_ref()),
         status: "planned".to_owned(),
         errant: start.errant.to_string(),
         unsaved: plan.unsaved.to_string(),

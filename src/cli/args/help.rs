@@ -14,7 +14,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Fail over and switch over", &["switchover", "failover", "set-primary", "recoveries", "recovery", "ack"]),
     ("Control automatic recovery", &["recoveries-enabled", "downtime", "maintenance", "observations", "settings", "policy"]),
     ("Change the replication topology", &["move", "regroup", "swap", "pair", "arrange", "detach", "attach", "operations"]),
-    ("Maintain and repair servers", &["drain", "evacuate", "return", "retire", "replica", "errant", "reseed", "reseeds", "confirm", "read-only", "delay", "flush-logs", "purge-logs"]),
+    ("Maintain and repair servers", &["drain", "evacuate", "return", "retire", "replica", "errant", "rewind", "reseed", "reseeds", "confirm", "read-only", "delay", "flush-logs", "purge-logs"]),
     ("Add, name and remove clusters", &["discover", "import", "take-over", "alias", "credentials", "tag", "forget"]),
     ("Run Quorate", &["init", "certificate", "serve", "proxy", "nodes", "support-bundle", "completions", "manpages"]),
 ];
@@ -25,7 +25,7 @@ const EVERYDAY: &[(&str, &[&str])] = &[
     ("Monitor clusters", &["status", "topology", "problems", "explain", "events"]),
     ("Prepare for a failure", &["check", "plan", "semi-sync", "drill"]),
     ("Fail over and switch over", &["switchover", "failover", "recoveries", "recovery", "ack"]),
-    ("Maintain and repair servers", &["drain", "return", "errant", "reseed"]),
+    ("Maintain and repair servers", &["drain", "return", "errant", "rewind", "reseed"]),
     ("Set up", &["init", "discover", "policy", "nodes"]),
 ];
 
@@ -137,6 +137,7 @@ const EXAMPLES: &[&str] = &[
     "regroup db2:3306 --dry-run",
     "replica stop db3:3306",
     "replica skip db3:3306 --dry-run",
+    "rewind db1:3306 --dry-run",
     "reseed db1:3306 --dry-run",
     "reseed db1:3306 --from db3:3306",
     "reseed db5:3306 --cluster orders",

@@ -1,4 +1,4 @@
-//! The arguments of `quorate reseed` and `quorate reseeds`.
+//! The arguments of `quorate reseed`, `quorate rewind` and `quorate reseeds`.
 
 use clap::{ArgGroup, Args};
 
@@ -45,6 +45,27 @@ pub struct ReseedArgs {
     /// Stop the server's running reseed; a half-copied server stays out of service.
     #[arg(long, group = "existing")]
     pub cancel: bool,
+}
+
+pub(super) const REWIND_HELP: &str = "\
+Saves the transactions that only this server has, undoes them, and starts
+replication, without a copy. What cannot be undone exactly is refused, and
+needs `quorate reseed`, which also shows, follows and cancels a rewind.";
+
+/// Arguments of `quorate rewind`.
+#[derive(Debug, Args)]
+pub struct RewindArgs {
+    /// Member whose errant transactions are undone.
+    pub server: String,
+    /// Show the plan, with its tables and rows; change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Return as soon as the rewind has started.
+    #[arg(long)]
+    pub no_wait: bool,
 }
 
 /// Arguments of `quorate reseeds`.

@@ -1,4 +1,4 @@
-//! `quorate reseed` and `quorate reseeds`. The leader runs a reseed; this module starts, follows, shows or cancels
+//! `quorate reseed`, `quorate rewind` and `quorate reseeds`. The leader runs a reseed; this module starts, follows, shows or cancels
 //! it.
 
 use std::io::IsTerminal;
@@ -12,12 +12,16 @@ use super::{
 };
 use crate::{
     Printer,
-    args::{ReseedArgs, ReseedsArgs},
+    args::{ReseedArgs, ReseedsArgs, RewindArgs},
     confirm::{confirm, declined},
     connect::Session,
     error::{CliError, EXIT_FAILED},
     json,
-    show::{self, reseed::Progress, style::sanitize},
+    show::{
+        self,
+        reseed::{Progress, noun},
+        style::sanitize,
+    },
 };
 use quorate_model::address::Address;
 use quorate_proto::v1::{self as pb, reseeds_client::ReseedsClient};
@@ -42,16 +46,50 @@ pub async fn run(session: &mut Session, out: &Printer, args: ReseedArgs) -> Resu
         reseed = follow(session, out, reseed).await?;
     }
     out.print_verbatim(|| json::derive(&reseed), || show::reseed::details(&reseed, args.show, out.paint))?;
+    if args.show || args.cancel { Ok(()) } else { check_success(&reseed) }
+}
+
+fn check_success(reseed: &pb::Reseed) -> Result<(), CliError> {
     let ending = match reseed.status.as_str() {
-        "failed" if !args.show && !args.cancel => "did not succeed",
-        "cancelled" if !args.show && !args.cancel => "was cancelled",
+        "failed" => "did not succeed",
+        "cancelled" => "was cancelled",
         _ => return Ok(()),
     };
     Err(CliError::new(
         EXIT_FAILED,
         "NOT_SUCCEEDED",
-        format!("reseed {} of {} {ending}", reseed.id, reseed.address),
+        format!("{} {} of {} {ending}", noun(reseed), reseed.id, reseed.address),
     ))
+}
+
+/// Runs `quorate rewind`.
+pub async fn rewind(session: &mut Session, out: &Printer, args: RewindArgs) -> Result<(), CliError> {
+    let request = pb::StartRewindRequest {
+        server: args.server,
+        errant: String::new(),
+        request_id: session.request_id.clone(),
+        validate_only: true,
+        by: session.by.clone(),
+    };
+    let mut rewind = ask!(session, client, start_rewind, request.clone())?;
+    // A repeated request id returns the rewind that it started.
+    if !args.dry_run && rewind.id == 0 {
+        if !(args.yes && out.json) {
+            eprint!("{}", sanitize(&show::reseed::plan(&rewind), false));
+        }
+        if !args.yes
+            && !confirm(&format!("Undo these transactions on {}?", sanitize(&rewind.address, false)))?
+        {
+            return Err(declined());
+        }
+        let confirmed = pb::StartRewindRequest { validate_only: false, errant: rewind.errant, ..request };
+        rewind = ask!(session, client, start_rewind, confirmed)?;
+    }
+    if !args.no_wait && rewind.status == "running" {
+        rewind = follow(session, out, rewind).await?;
+    }
+    out.print_verbatim(|| json::derive(&rewind), || show::reseed::details(&rewind, false, out.paint))?;
+    check_success(&rewind)
 }
 
 /// Returns the plan of a dry run, or the reseed that was started after the user has confirmed its plan.
@@ -131,12 +169,17 @@ async fn follow(
     out: &Printer,
     mut reseed: pb::Reseed,
 ) -> Result<pb::Reseed, CliError> {
-    let advice = format!("reseed {} continues; see `quorate reseed {} --follow`", reseed.id, reseed.address);
+    let advice = format!(
+        "{} {} continues; see `quorate reseed {} --follow`",
+        noun(&reseed),
+        reseed.id,
+        reseed.address
+    );
     let mut follower = Follower::new(advice);
     let terminal_columns = std::io::stderr().is_terminal().then(|| out.columns.unwrap_or(80));
     let mut progress = Progress::new(terminal_columns);
     if !out.json {
-        eprintln!("reseed {} is running; it continues if you interrupt this command", reseed.id);
+        eprintln!("{} {} is running; it continues if you interrupt this command", noun(&reseed), reseed.id);
     }
     loop {
         if !out.json {

@@ -24,10 +24,24 @@ fn status(reseed: &pb::Reseed, paint: Style) -> String {
     }
 }
 
+/// Returns what users call it.
+pub fn noun(reseed: &pb::Reseed) -> &'static str {
+    if reseed.method == "rewind" { "rewind" } else { "reseed" }
+}
+
+/// Returns the server, with its donor if it has one.
+fn subject(reseed: &pb::Reseed) -> String {
+    if reseed.donor.is_empty() {
+        reseed.address.clone()
+    } else {
+        format!("{} from {}", reseed.address, reseed.donor)
+    }
+}
+
 /// Formats the steps of a planned reseed, and what to know before confirming it.
 pub fn plan(plan: &pb::Reseed) -> String {
     let cluster = cluster_name(&plan.alias, &plan.cluster);
-    let mut text = format!("{cluster}: plan for reseeding {} from {}\n", plan.address, plan.donor);
+    let mut text = format!("{cluster}: plan for {}ing {}\n", noun(plan), subject(plan));
     for (index, step) in plan.steps.iter().enumerate() {
         text += &format!("  {}. {step}\n", index + 1);
     }
@@ -41,12 +55,11 @@ pub fn plan(plan: &pb::Reseed) -> String {
 
 /// Formats a plan, or the state of a reseed. `with_history` adds its events.
 pub fn details(reseed: &pb::Reseed, with_history: bool, paint: Style) -> String {
-    let pb::Reseed { id, address, donor, .. } = reseed;
-    if *id == 0 {
+    if reseed.id == 0 {
         return plan(reseed) + "dry run: nothing has been changed\n";
     }
     let (status, took) = (status(reseed, paint), format_duration(reseed.took_ms));
-    let mut text = format!("reseed {id} of {address} from {donor}: {status} after {took}\n");
+    let mut text = format!("{} {} of {}: {status} after {took}\n", noun(reseed), reseed.id, subject(reseed));
     let activity = current_activity(reseed);
     // The last message repeats the status.
     text += &format!("  {}\n", activity.strip_prefix(&format!("{}: ", reseed.status)).unwrap_or(&activity));
@@ -169,7 +182,7 @@ pub fn list(reseeds: &[pb::Reseed], paint: Style) -> String {
             reseed.id.to_string(),
             format_utc(reseed.started_unix_ms).chars().take("2026-01-31 12:34".len()).collect(),
             reseed.address.clone(),
-            reseed.donor.clone(),
+            if reseed.donor.is_empty() { "(rewind)".to_owned() } else { reseed.donor.clone() },
             state,
             format_duration(reseed.took_ms),
         ]

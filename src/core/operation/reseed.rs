@@ -6,10 +6,12 @@ mod automatic;
 mod copy;
 mod join;
 mod prepare;
+mod rewind;
 #[cfg(test)]
 mod tests;
 mod untouched;
 
+pub use self::rewind::needs_tail;
 use crate::{
     plan::reseed::Readings,
     replicated::{
@@ -46,6 +48,8 @@ pub enum ReseedStep {
     ResetPersisted,
     /// Disables the scheduled events that a MySQL server has got from its donor, as replication would have.
     DisableEvents,
+    /// Drops the table that has shown whether a rewind has committed.
+    DropRewindMark,
 }
 
 impl ReseedStep {
@@ -57,6 +61,7 @@ impl ReseedStep {
             Self::StopClone => "stop_clone",
             Self::ResetPersisted => "reset_persisted",
             Self::DisableEvents => "disable_events",
+            Self::DropRewindMark => "drop_rewind_mark",
         }
     }
 }
@@ -74,6 +79,8 @@ pub enum NextAction {
     Rebind(Identity),
     /// Commit the attempt and start it. `executed` is what the recipient held when it was last checked.
     Copy { start: CopyStart, executed: GtidSet },
+    /// Complete the rewind if its rows are undone. Otherwise undo them first, or end the rewind for the reason `give_up`.
+    Rewind { give_up: Option<String> },
     /// Read again soon. The text says what the reseed waits for; it is empty if the record says so already.
     Wait(String),
 }
@@ -89,6 +96,8 @@ pub enum ReadScope {
     Clone,
     /// Everything that the choice of a donor needs.
     Cluster,
+    /// The recipient and the members in service.
+    Members,
     Nothing,
 }
 
@@ -115,6 +124,8 @@ pub struct ReseedMachine {
     has_requested_once: bool,
     /// The latest log time that was seen, and when. An idle log does not advance it.
     log_time: Option<(u64, u64)>,
+    /// How often an action has failed in this stage.
+    failures: u32,
 }
 
 /// The inputs of one turn.
@@ -140,12 +151,14 @@ fn fail(why: impl Into<String>) -> NextAction {
 
 /// Returns what the next turn needs to know.
 pub fn read_scope(state: &State, reseed: &Reseed) -> ReadScope {
-    let is_clone = reseed.donor.identity.flavor == Flavor::MySql;
+    let is_clone = reseed.donor.identity.flavor == Flavor::MySql && reseed.rewind.is_none();
     match reseed.stage {
+        ReseedStage::Rewinding => ReadScope::Recipient,
         _ if reseed.cancelled_by.is_some() && state.attempt_in_doubt(reseed).is_none() => ReadScope::Nothing,
         ReseedStage::Saving if !state.has_saved_errant(reseed) => ReadScope::Nothing,
         ReseedStage::Copying if reseed.current_attempt().is_some() && is_clone => ReadScope::Clone,
         ReseedStage::Copying if reseed.current_attempt().is_some() => ReadScope::Nothing,
+        ReseedStage::Saving if reseed.rewind.is_some() => ReadScope::Members,
         ReseedStage::Saving | ReseedStage::Copying => ReadScope::Cluster,
         ReseedStage::Checking if is_clone => ReadScope::Tables,
         _ => ReadScope::Recipient,
@@ -165,7 +178,7 @@ impl ReseedMachine {
             return fail("the server is no longer a member");
         };
         let turn = Turn { state, cluster, reseed, member, readings, now_ms };
-        if reseed.cancelled_by.is_some() {
+        if reseed.cancelled_by.is_some() && reseed.stage != ReseedStage::Rewinding {
             return self.cancel(&turn).unwrap_or_else(|action| action);
         }
         if let Err(action) = self.check_automatic(&turn) {
@@ -174,6 +187,11 @@ impl ReseedMachine {
         let decision = match reseed.stage {
             ReseedStage::LeavingSemiSync => self.leave_semi_sync(&turn),
             ReseedStage::Isolating => self.isolate(&turn),
+            ReseedStage::Saving if reseed.rewind.is_some() => {
+                prepare::wait_for_files(&turn).and_then(|()| rewind::begin(&turn))
+            }
+            // Only the server can say whether it was rewound, so it is waited for without a limit.
+            ReseedStage::Rewinding => return self.rewind(&turn).unwrap_or_else(|action| action),
             ReseedStage::Saving => prepare::wait_for_files(&turn).and_then(|()| self.begin_copy(&turn)),
             ReseedStage::Copying => self.follow_copy(&turn),
             ReseedStage::Checking => self.check_copy(&turn),
@@ -198,6 +216,7 @@ impl ReseedMachine {
     /// Notes the result of the last action, other than a wait.
     pub fn on_result(&mut self, result: Result<(), String>) {
         self.has_requested_once &= result.is_ok();
+        self.failures += u32::from(result.is_err());
         self.failure = result.err();
     }
 
@@ -205,7 +224,10 @@ impl ReseedMachine {
         let timeout_ms = match turn.reseed.stage {
             ReseedStage::LeavingSemiSync | ReseedStage::Isolating => PREPARE_TIMEOUT_MS,
             ReseedStage::Saving => SAVE_TIMEOUT_MS,
-            ReseedStage::Copying | ReseedStage::Checking | ReseedStage::CatchingUp => COPY_TIMEOUT_MS,
+            ReseedStage::Copying
+            | ReseedStage::Rewinding
+            | ReseedStage::Checking
+            | ReseedStage::CatchingUp => COPY_TIMEOUT_MS,
         };
         let why = match (&action, &self.failure) {
             _ if turn.now_ms.saturating_sub(self.progress_ms) < timeout_ms => return action,
@@ -244,6 +266,7 @@ impl<'a> Turn<'a> {
             return Ok(facts);
         }
         let is_copy = self.reseed.is_incomplete
+            && self.reseed.rewind.is_none()
             && recorded.matches_ignoring_uid(&facts.identity)
             && (self.has_marker(facts) || self.reseed.stage == ReseedStage::Checking);
         Err(match is_copy {
@@ -252,6 +275,10 @@ impl<'a> Turn<'a> {
                 fail(format!("a different server runs at {address}: {}, not {recorded}", facts.identity))
             }
         })
+    }
+
+    fn is_clone(&self) -> bool {
+        self.cluster.flavor == Flavor::MySql && self.reseed.rewind.is_none()
     }
 
     fn has_marker(&self, facts: &ServerFacts) -> bool {

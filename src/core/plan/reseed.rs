@@ -2,6 +2,7 @@
 
 pub mod automatic;
 pub mod donor;
+pub mod rewind;
 mod settings;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -26,6 +27,7 @@ use quorate_model::{
     copy::{CloneSettings, CloneState, CloneStatus, CopyAccess},
     facts::{Receiver, ServerFacts},
     gtid::GtidSet,
+    rewind::{Tail, TailError},
     server::{Flavor, ServerId},
 };
 
@@ -42,6 +44,8 @@ pub struct Readings {
     pub clone: Option<CloneStatus>,
     /// Whether this node's configuration lists a copy command.
     pub has_command: bool,
+    /// What a rewind of the recipient would undo, if that was read.
+    pub tail: Option<Result<Tail, TailError>>,
 }
 
 impl Readings {
@@ -114,17 +118,10 @@ pub fn plan(
         "the reseed of {} would erase its donor or the primary (P13)",
         member.address
     );
-    let earlier = state.reseeds.values().rev().find(|earlier| earlier.server == member.server);
-    // After an unfinished reseed the server has no channel, or that of its donor.
-    let earlier =
-        earlier.filter(|earlier| earlier.ending != Some(ReseedEnding::Done) && !member.is_in_service());
-    let current_delay_s = facts.and_then(|facts| facts.channels.first()).map(|channel| channel.delay_s);
-    let has_replica_side = facts.is_some_and(durability::has_replica_side);
     let options = ReseedOptions {
         is_donor_fixed: request.donor.is_some(),
         discard_unsaved: request.discard_unsaved,
-        delay_s: earlier.map(|earlier| earlier.options.delay_s).or(current_delay_s).unwrap_or(0),
-        acknowledges: cluster.desired.ackers.get(&member.server).copied().unwrap_or(has_replica_side),
+        ..settings_to_keep(state, cluster, &member, facts)
     };
     let start = StartReseed {
         cluster: cluster.id.clone(),
@@ -133,6 +130,7 @@ pub fn plan(
         donor: donor.server.clone(),
         options,
         errant,
+        rewind: None,
     };
     let (steps, mut warnings) =
         (steps(cluster, &start, donor, primary), warnings(&start, donor, primary, facts, &unsaved));
@@ -158,6 +156,26 @@ pub fn plan(
     }));
     warnings.extend(unnoticed_reuse(cluster, &start));
     Ok(ReseedPlan { start, is_new_server: known.is_none(), unsaved, donors: considered, steps, warnings })
+}
+
+/// Returns the options with the recipient's delay, and whether it acknowledges.
+fn settings_to_keep(
+    state: &State,
+    cluster: &Cluster,
+    member: &Member,
+    facts: Option<&ServerFacts>,
+) -> ReseedOptions {
+    let earlier = state.reseeds.values().rev().find(|earlier| earlier.server == member.server);
+    // After an unfinished reseed the server has no channel, or that of its donor.
+    let earlier =
+        earlier.filter(|earlier| earlier.ending != Some(ReseedEnding::Done) && !member.is_in_service());
+    let current_delay_s = facts.and_then(|facts| facts.channels.first()).map(|channel| channel.delay_s);
+    let has_replica_side = facts.is_some_and(durability::has_replica_side);
+    ReseedOptions {
+        delay_s: earlier.map(|earlier| earlier.options.delay_s).or(current_delay_s).unwrap_or(0),
+        acknowledges: cluster.desired.ackers.get(&member.server).copied().unwrap_or(has_replica_side),
+        ..ReseedOptions::default()
+    }
 }
 
 /// Returns the recipient as a member, with its facts. It may lack facts only if an earlier copy command has

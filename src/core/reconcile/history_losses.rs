@@ -17,14 +17,14 @@ use crate::mutant::{Mutant, is_injected};
 use crate::{
     analysis::observation::{Discontinuity, is_earlier_binlog},
     plan::rejoin::FATAL_SOURCE_ERRORS,
-    replicated::Change,
+    replicated::{Change, reseed::rewind},
     step::{Coordinates, position::next_binlog_name},
     structure::{Member, history_losses::HistoryLoss},
 };
 use quorate_model::{
     facts::{Receiver, ServerFacts},
     gtid::GtidSet,
-    server::Flavor,
+    server::{Flavor, ServerId},
 };
 
 /// How long after its return a replaced primary is still checked once it has rejoined, in milliseconds. Later, an
@@ -259,9 +259,23 @@ pub(super) fn record_if_ahead(cx: &Context<'_>, _subject: &str, response: Respon
 /// Finds holders that could not be read when the history loss was recorded, and that turn out to have none of the
 /// lost transactions.
 pub(super) fn cleared_holders(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((server, recorded)) = cx.cluster.unresolved_history_loss() else { return Vec::new() };
-    let mut loss = recorded.clone();
-    loss.holders.retain(|holder| may_hold(cx.fresh.get(holder), recorded));
-    let member = cx.cluster.members.get(server).filter(|_| loss != *recorded && cx.is_primary(server));
-    member.map(|member| Finding::new(propose(cx, member, loss))).into_iter().collect()
+    let cleared = |(server, recorded): (&ServerId, &HistoryLoss)| {
+        let may_change = match recorded.is_accepted {
+            true => cx.state.feature_level >= rewind::LEVEL,
+            false => cx.is_primary(server),
+        };
+        // One that is out of service leaves when it rejoins.
+        let stays = |holder: &ServerId| {
+            may_hold(cx.fresh.get(holder), recorded)
+                || recorded.is_accepted
+                    && cx.cluster.members.get(holder).is_some_and(|it| !it.is_in_service())
+        };
+        let loss = HistoryLoss {
+            holders: recorded.holders.iter().filter(|it| stays(it)).cloned().collect(),
+            ..recorded.clone()
+        };
+        let member = cx.cluster.members.get(server).filter(|_| may_change && loss != *recorded)?;
+        Some(Finding::new(propose(cx, member, loss)))
+    };
+    cx.cluster.history_losses.iter().find_map(cleared).into_iter().collect()
 }

@@ -35,6 +35,7 @@ mod rejoin_tasks;
 mod reseeds;
 mod retention;
 mod returns;
+mod rewinds;
 mod rollback;
 mod scope;
 mod sessions;
@@ -309,6 +310,8 @@ impl State {
             Change::RecordDrill { cluster, change } => self.record_drill(context, cluster, change),
             Change::StartReseed(start) => self.start_reseed(context, start, None),
             Change::StartAutomaticReseed(start) => self.start_automatic_reseed(context, start),
+            Change::RecordDueRewind(due) => self.record_due_rewind(due),
+            Change::DeclineRewind { task, why } => self.decline_rewind(context, *task, why),
             Change::RecordUnconfirmed(evidence) => self.record_unconfirmed(evidence),
             Change::UpdateReseed { reseed, update } => self.update_reseed(context, *reseed, update),
             Change::UnlockServer { server, lock } => self.unlock_server(context, server, *lock),

@@ -415,6 +415,10 @@ pub enum Change {
     },
     /// Records that no client saw the errant transactions of a replaced primary commit.
     RecordUnconfirmed(Box<crate::structure::rejoin_tasks::Unconfirmed>),
+    /// Records that a quarantined server is to be rewound automatically.
+    RecordDueRewind(Box<crate::structure::rejoin_tasks::DueRewind>),
+    /// Records why the server of a rejoin task cannot be rewound.
+    DeclineRewind { task: u64, why: String },
     /// Announces a reseed that the policy asks for. It waits for the announced time.
     StartAutomaticReseed(Box<StartReseed>),
     /// Records that the primary has lost transactions, or updates the members that may hold them.

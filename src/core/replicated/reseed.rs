@@ -8,13 +8,17 @@
 //! every rule that protects the cluster from a diverged server applies to it. From `Copying` on its data is
 //! *incomplete*, and only a successful reseed returns it to service, unless every attempt is shown to have left
 //! the data *untouched*.
+//!
+//! A *rewind* is a reseed with the stage `Rewinding` in the place of `Copying`. It has no donor, and names the primary there.
 
 pub mod automatic;
+pub mod rewind;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use self::rewind::Rewind;
 use super::State;
 use crate::{
     agreement::majority,
@@ -26,6 +30,7 @@ use quorate_model::{
     address::Address,
     copy::{CloneSettings, CopyProgress},
     gtid::GtidSet,
+    rewind::Tail,
     server::{ClusterId, ServerId},
 };
 
@@ -41,6 +46,8 @@ pub enum ReseedStage {
     /// Every node saves the recipient's errant transactions to a file.
     Saving,
     Copying,
+    /// The recipient undoes the tail of its binlogs.
+    Rewinding,
     /// The copy is verified before it replicates.
     Checking,
     /// The recipient replicates from the primary and is verified again.
@@ -55,6 +62,7 @@ impl ReseedStage {
             Self::Isolating => "isolating",
             Self::Saving => "saving",
             Self::Copying => "copying",
+            Self::Rewinding => "rewinding",
             Self::Checking => "checking",
             Self::CatchingUp => "catching_up",
         }
@@ -94,6 +102,8 @@ pub struct StartReseed {
     pub options: ReseedOptions,
     /// The recipient's errant transactions when the reseed was planned.
     pub errant: GtidSet,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewind: Option<Rewind>,
 }
 
 /// What the operator allowed, and the recipient's settings that must survive the copy.
@@ -203,6 +213,12 @@ pub enum ReseedUpdate {
     CopyRefused { token: u64, why: String },
     /// Records that the attempt with this token has copied all data.
     Copied { token: u64 },
+    /// Allows the leader to undo this tail. The `holders` may have its errant transactions too.
+    BeginRewind { tail: Box<Tail>, holders: BTreeSet<ServerId> },
+    /// Ends a rewind that has left the recipient's data untouched.
+    RewindRefused { why: String },
+    /// Records that the recipient has only the transactions that it was to keep.
+    Rewound,
     /// Records that the copy is verified and may replicate.
     CatchUp,
     /// Replaces the description of what the reseed is doing.
@@ -253,6 +269,9 @@ pub struct Reseed {
     /// Present if the policy started the reseed, and no operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic: Option<automatic::Automatic>,
+    /// Present if the recipient is rewound instead of copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewind: Option<Rewind>,
     /// The operator who asked to cancel the reseed.
     pub cancelled_by: Option<String>,
     pub ending: Option<ReseedEnding>,
@@ -282,15 +301,22 @@ impl Reseed {
         // The policy is a standing request, and is checked again before the copy.
         if self.attempts.is_empty()
             && self.automatic.is_none()
+            && !self.rewind.as_ref().is_some_and(|rewind| rewind.is_automatic)
             && wall_ms.saturating_sub(self.started_wall_ms) > FIRST_COPY_WITHIN_MS
         {
             return Err(Refusal::Invalid(format!(
-                "reseed {} was requested more than {} minutes ago, and erases nothing now; start it again",
+                "{} {} was requested more than {} minutes ago, and erases nothing now; start it again",
+                self.noun(),
                 self.id,
                 FIRST_COPY_WITHIN_MS / 60_000
             )));
         }
         Ok(())
+    }
+
+    /// Returns what users call it.
+    pub fn noun(&self) -> &'static str {
+        if self.rewind.is_some() { "rewind" } else { "reseed" }
     }
 
     pub fn is_running(&self) -> bool {
@@ -327,7 +353,8 @@ impl State {
 
     /// Returns a server's settings from before the first CLONE since a reseed last restored them.
     pub fn settings_before_clone(&self, server: &ServerId) -> Option<&CloneSettings> {
-        let of_server = self.reseeds.values().rev().filter(|reseed| reseed.server == *server);
+        let of_server =
+            self.reseeds.values().rev().filter(|reseed| reseed.server == *server && reseed.rewind.is_none());
         let has_restored = |reseed: &Reseed| {
             let is_untouched = reseed.attempts.last().is_some_and(CopyAttempt::is_untouched);
             reseed.ending.is_some_and(|ending| ending == ReseedEnding::Done || is_untouched)
@@ -385,9 +412,12 @@ impl State {
         let server = &member.server;
         let held = |by: String| Refusal::Held { server: member.address.to_string(), by };
         let reseed = self.running_reseeds().find_map(|other| {
-            let is_donor = other.donor.server == *server && other.stage <= ReseedStage::Copying;
+            let is_donor = other.donor.server == *server
+                && other.stage <= ReseedStage::Copying
+                && other.rewind.is_none();
             let role = if is_donor { " (as its donor)" } else { "" };
-            (other.server == *server || is_donor).then(|| held(format!("reseed {}{role}", other.id)))
+            (other.server == *server || is_donor)
+                .then(|| held(format!("{} {}{role}", other.noun(), other.id)))
         });
         reseed
             .or_else(|| self.reseed_role_refusal(cluster, member))
@@ -417,7 +447,7 @@ impl State {
         let reseed = self.reseed_holding(server)?;
         let (id, address) = (reseed.id, &reseed.address);
         Some(match reseed.is_running() {
-            true => Refusal::Held { server: address.to_string(), by: format!("reseed {id}") },
+            true => Refusal::Held { server: address.to_string(), by: format!("{} {id}", reseed.noun()) },
             false => Refusal::Invalid(format!(
                 "{address} has incomplete data, because reseed {id} did not finish. Run `quorate reseed \
                  {address}` again. If you have restored it yourself, forget it and discover it again"

@@ -95,6 +95,17 @@ impl Cluster {
         quarantined
     }
 
+    /// Records that a server has undone transactions which the `holders` may have too. It issues their GTIDs again if it is
+    /// ever promoted.
+    pub(crate) fn record_undone(&mut self, server: &ServerId, undone: HistoryLoss) {
+        if !undone.holders.is_empty() {
+            let loss = self.history_losses.entry(server.clone()).or_insert_with(|| undone.clone());
+            loss.lost.merge(&undone.lost);
+            loss.kept = loss.kept.intersection(&undone.kept);
+            loss.holders.extend(undone.holders);
+        }
+    }
+
     /// Records that a server was rebuilt from the primary's data. That ends the server's own history loss.
     pub(crate) fn adopt_primary_history(&mut self, server: &ServerId) {
         self.end_history_loss_of(server);
@@ -139,7 +150,7 @@ impl Cluster {
         }
     }
 
-    fn drop_settled_history_losses(&mut self) {
+    pub(crate) fn drop_settled_history_losses(&mut self) {
         self.history_losses.retain(|_, loss| !loss.is_accepted || !loss.holders.is_empty());
     }
 }

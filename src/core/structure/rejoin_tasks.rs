@@ -120,6 +120,19 @@ impl RejoinTask {
     }
 }
 
+/// The evidence that a protected failover has left a quarantined server behind, which has taken no write since.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DueRewind {
+    /// The rejoin task in which the servers were compared. The evidence ends with it.
+    pub task: u64,
+    /// All that may be undone.
+    pub errant: GtidSet,
+    /// For a former primary, the binlog that it was sending when it failed.
+    pub last_binlog: Option<String>,
+    /// What shows that its direct clients saw some of these transactions commit.
+    pub released: Option<String>,
+}
+
 /// The evidence that semi-sync kept a quarantined old primary from confirming what the new primary lacks. Without a
 /// `last_binlog` it proves nothing, and only records what the server had when it was compared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

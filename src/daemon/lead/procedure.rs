@@ -10,6 +10,7 @@ mod drill;
 mod moves;
 pub(super) mod outside;
 pub mod reseed;
+mod rewinder;
 mod sessions;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -56,6 +57,8 @@ enum Task {
     Reseed(u64),
     /// The server of this rejoin task may be fit for an automatic reseed.
     AnnounceReseed(u64),
+    /// The server of this rejoin task is due for an automatic rewind.
+    StartRewind(u64),
     /// Every node saves the errant transactions of a reseed's recipient.
     SaveErrant(u64),
     /// This server was demoted at this log time.
@@ -124,6 +127,11 @@ fn due_tasks(state: &State, led_term: Option<u64>, only_observes: bool) -> Vec<(
             .values()
             .filter(|task| !only_observes && state.check_automatic_start(task).is_ok());
         let announcements = quarantined.map(|task| Task::AnnounceReseed(task.id));
+        let rewinds = state
+            .rejoin_tasks
+            .values()
+            .filter(|task| !only_observes && state.rewind_to_start(task).is_some());
+        let rewinds = rewinds.map(|task| Task::StartRewind(task.id));
         let demoted = state
             .demoted
             .iter()
@@ -134,6 +142,7 @@ fn due_tasks(state: &State, led_term: Option<u64>, only_observes: bool) -> Vec<(
                 .chain(drills)
                 .chain(reseeds)
                 .chain(announcements)
+                .chain(rewinds)
                 .chain(sessions)
                 .chain(state.fed_clusters().cloned().map(Task::OutsideChannel))
                 .map(|task| (task, led_term)),
@@ -154,6 +163,7 @@ fn spawn(leading: Leading, task: &Task) -> Option<AbortOnDrop> {
             node.start(run(node.clone(), worker))
         }
         Task::AnnounceReseed(id) => node.start(run(node.clone(), announcer::Announcer::new(leading, *id)?)),
+        Task::StartRewind(id) => node.start(run(node.clone(), rewinder::Rewinder::new(leading, *id)?)),
         Task::EndSessions(server, at_ms) => {
             node.start(run(node.clone(), sessions::Runner::new(leading, server.clone(), *at_ms)))
         }

@@ -230,6 +230,19 @@ impl Backend for NodeBackend {
         .await?
     }
 
+    async fn read_for_rewind(&self, cluster: &ClusterId, server: &Address) -> Result<Readings, Failure> {
+        let (id, server) = (cluster.clone(), server.clone());
+        self.shared(Line::Checks(id.clone()), format!("rewind {server}"), async move |node| {
+            let (cluster, servers) = (node.cluster(&id)?, &node.context.ports.servers);
+            let copier = servers.copier().ok_or(Failure::NotYet("a rewind"))?;
+            Ok(crate::lead::procedure::reseed::readings::read_for_rewind(
+                &**servers, &copier, &cluster, &server,
+            )
+            .await)
+        })
+        .await?
+    }
+
     async fn binlog_position(&self, address: &Address) -> Option<String> {
         // MySQL 8.2 renamed the statement.
         let member = self.raft.read(|state| Some(state.member_at(address)?.1.clone()))?;

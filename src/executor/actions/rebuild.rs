@@ -3,8 +3,14 @@
 use super::{applier, apply, channel::may_have_temporary_tables, receiver, sessions};
 use crate::batch::StepRun;
 use quorate_core::step::{StepEnd, StepReport};
-use quorate_model::gtid::GtidSet;
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
 use quorate_session::literal;
+
+/// Returns the statement that deletes all binlogs and their GTID state.
+pub(super) fn reset_binlogs(facts: &ServerFacts) -> &'static str {
+    let is_renamed = facts.identity.flavor == Flavor::MySql && facts.version.at_least((8, 2, 0));
+    if is_renamed { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" }
+}
 
 /// Removes `set` from the executed GTID set. On success the caller may start replication.
 pub(super) async fn remove_gtids(run: &mut StepRun<'_>, name: &str, set: &GtidSet) -> Result<(), StepEnd> {
@@ -40,8 +46,7 @@ pub(super) async fn remove_gtids(run: &mut StepRun<'_>, name: &str, set: &GtidSe
     }
     let restore = format!("SET GLOBAL gtid_purged={}", literal(&facts.executed.subtract(set).to_string()));
     tracing::warn!(server = %run.target().address, restore, "resetting the server's GTID set; if this is interrupted, run the `restore` statement");
-    let reset =
-        if facts.version.at_least((8, 2, 0)) { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" };
+    let reset = reset_binlogs(&facts);
     // One round trip, so that the server runs all statements even if this node dies. The relay log is reset
     // too, because it also remembers GTIDs.
     match run.change_all(&[syntax.reset(name), reset.to_owned(), restore]).await {

@@ -37,6 +37,7 @@ pub(crate) async fn run(
             vec!["SET GLOBAL super_read_only=ON".to_owned()]
         }
         ReseedStep::ResetPersisted => restore_statements(before),
+        ReseedStep::DropRewindMark => return super::rewind::drop_mark(run).await,
         ReseedStep::DisableEvents => return events::disable_on_copy(run).await,
     };
     Ok(done(run.change_all(&statements).await?))

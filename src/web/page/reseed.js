@@ -1,4 +1,4 @@
-// Reseeds: the dialogs that start and cancel one, its plan, and the card that shows its progress and its result.
+// Reseeds and rewinds: the dialogs that start and cancel one, its plan, and the card that shows its progress and its result.
 
 import { read } from './api.js'
 import { html } from './preact.js'
@@ -37,6 +37,17 @@ export const reseeds = {
     started: true,
     after: reseed => routeTo('server', nameOf(reseed), reseed.address),
   }),
+  rewind: ({ server }) => ({
+    title: `Rewind ${server}`,
+    about: 'Saves the transactions that only this server has, undoes them, and lets it replicate again without a copy.',
+    confirm: 'Undo and rejoin',
+    destructive: true,
+    fields: [], values: {},
+    call: ['Reseeds', 'StartRewind'],
+    body: () => ({ server }),
+    started: true,
+    after: rewind => routeTo('server', nameOf(rewind), rewind.address),
+  }),
   reseedCancel: ({ server, id = 0 }) => ({
     title: `Cancel the reseed of ${server}`,
     about: 'If the copy has begun, the server stays out of service until another reseed succeeds.',
@@ -57,14 +68,14 @@ function formatBytes(bytes) {
 
 /** Shows the plan of a reseed, or the state of one that is about to be cancelled. @param {{ plan: Reseed }} props */
 export const ReseedPlan = ({ plan }) => plan.id ? html`<p>${withCode(capitalize(plan.message))}</p>` : html`<div class="plan">
-  <p class="exchange"><span class="name">${plan.donor}</span> <span aria-label="is copied to">→</span> <span class="name">${plan.address}</span></p>
+  ${plan.donor && html`<p class="exchange"><span class="name">${plan.donor}</span> <span aria-label="is copied to">→</span> <span class="name">${plan.address}</span></p>`}
   ${plan.warnings.length > 0 && html`<ul class="warnings">${plan.warnings.map(text => html`<li>${withCode(text)}</li>`)}</ul>`}
   <ol class="stages">${plan.steps.map(text => html`<li>${withCode(text)}</li>`)}</ol>
-  <details><summary>Donors (${plan.donors.length} considered)</summary><ul class="candidates">
+  ${plan.donor && html`<details><summary>Donors (${plan.donors.length} considered)</summary><ul class="candidates">
     ${plan.donors.map(donor => html`<li class=${donor.chosen ? 'chosen' : ''}>
       <span class="name">${donor.address}</span> <span>${donor.chosen && html`<strong>chosen: </strong>`}${withCode(donor.why)}</span>
     </li>`)}
-  </ul></details>
+  </ul></details>`}
 </div>`
 
 /** @param {{ reseed: Reseed }} props */
@@ -78,13 +89,16 @@ const HEADINGS = {
   running: ['busy', 'Reseeding'], done: ['good', 'Reseeded'], failed: ['bad', 'Failed to reseed'], cancelled: ['warn', 'Cancelled the reseed of'],
 }
 
+/** @type {Record<string, string>} */
+const REWIND_HEADINGS = { running: 'Rewinding', done: 'Rewound', failed: 'Failed to rewind', cancelled: 'Cancelled the rewind of' }
+
 /** @param {{ reseed: Reseed, cancel?: () => void }} props */
 export function ReseedCard({ reseed, cancel }) {
   const running = reseed.status === 'running'
   const [tone, heading] = HEADINGS[reseed.status] ?? ['note', 'Reseed of']
   return html`<article class="card recovery-card ${tone}">
     <div>
-      <p><strong>${withCode(`${heading} ${reseed.address} from ${reseed.donor}`)}</strong>${' '}
+      <p><strong>${withCode(reseed.donor ? `${heading} ${reseed.address} from ${reseed.donor}` : `${REWIND_HEADINGS[reseed.status]} ${reseed.address}`)}</strong>${' '}
         <span class="quiet">started ${formatAgo(reseed.started_unix_ms)} by ${reseed.by}</span></p>
       <p>${withCode(capitalize(reseed.message))}</p>
       ${running && reseed.stage === 'copying' && html`<${CopyProgress} reseed=${reseed} />`}
@@ -96,6 +110,6 @@ export function ReseedCard({ reseed, cancel }) {
       </ol></details>
     </div>
     ${running && cancel && html`<p class="actions"><button class="destructive" disabled=${reseed.cancel_requested} onClick=${cancel}>
-      ${reseed.cancel_requested ? 'Stopping …' : 'Cancel reseed'}</button></p>`}
+      ${reseed.cancel_requested ? 'Stopping …' : `Cancel ${reseed.donor ? 'reseed' : 'rewind'}`}</button></p>`}
   </article>`
 }

@@ -389,6 +389,10 @@ impl Backend for Fake {
         Err(Failure::NotYet("a reseed"))
     }
 
+    async fn read_for_rewind(&self, _: &ClusterId, _: &Address) -> Result<Readings, Failure> {
+        Err(Failure::NotYet("a rewind"))
+    }
+
     async fn binlog_position(&self, _: &Address) -> Option<String> {
         None
     }

@@ -114,6 +114,8 @@ generators! {
         RetirementCause::Silent },
     EndRetirement => Change::EndRetirement { cluster: i.id(), server: i.server() },
     RecordDuplicate => Change::RecordDuplicate { cluster: i.id(), server: i.server(), duplicate: None },
+    RecordDueRewind => Change::RecordDueRewind(Box::new(quorate_core::structure::rejoin_tasks::DueRewind { task: last(&i.state.rejoin_tasks), errant: i.gtids(), last_binlog: None, released: i.flag().then(why) })),
+    DeclineRewind => Change::DeclineRewind { task: last(&i.state.rejoin_tasks), why: why() },
     StartAutomaticReseed => Change::StartAutomaticReseed(Box::new(i.reseed())),
     RecordUnconfirmed => Change::RecordUnconfirmed(Box::new(quorate_core::structure::rejoin_tasks::Unconfirmed {
         task: last(&i.state.rejoin_tasks), errant: i.gtids(), shared: i.gtids(), last_binlog: "binlog.000001".into() })),
@@ -296,6 +298,7 @@ impl Input<'_> {
                 acknowledges: self.flag(),
             },
             errant: self.gtids(),
+            rewind: None,
         }
     }
 

@@ -11,7 +11,7 @@ pub const PROXY_PASSWORD_FILE: &str = "proxy/proxy.password";
 
 const MARIADB_FILE: &str = "accounts-mariadb.sql";
 
-/// The file for each kind of server, its title, the grants that a failover needs, and the statements for
+/// The file for each kind of server, its title, the grants that a failover and a rewind need, and the statements for
 /// scheduled events and for reseeds, in which `{user}` stands for Quorate's account.
 const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
     (
@@ -21,20 +21,21 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
             "REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD ON *.*",
             "REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, PERSIST_RO_VARIABLES_ADMIN ON *.*",
             "SELECT ON performance_schema.*",
+            "BINLOG_ADMIN, REFERENCES ON *.*",
         ],
         [
             "GRANT EVENT, SYSTEM_USER ON *.* TO '{user}'@'%';\n\
              SET @definer = IF(0 /*!80200 + 1 */, 'SET_ANY_DEFINER', 'SET_USER_ID');\n\
              SET @grant = CONCAT('GRANT ', @definer, ' ON *.* TO `{user}`@`%`');\n\
              PREPARE grant_definer FROM @grant;\nEXECUTE grant_definer;",
-            "GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.* TO '{user}'@'%';",
+            "GRANT BACKUP_ADMIN, CLONE_ADMIN ON *.* TO '{user}'@'%';",
         ],
     ),
     (
         "accounts-mysql57.sql",
         "MySQL 5.7",
         &[
-            "REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD, SUPER ON *.*",
+            "REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD, SUPER, REFERENCES ON *.*",
             "SELECT ON performance_schema.*",
         ],
         ["GRANT EVENT ON *.* TO '{user}'@'%';", "-- MySQL 5.7 cannot be reseeded."],
@@ -45,10 +46,11 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
         &[
             "SLAVE MONITOR, BINLOG MONITOR, REPLICATION SLAVE, PROCESS, RELOAD ON *.*",
             "REPLICATION MASTER ADMIN, REPLICATION SLAVE ADMIN, READ_ONLY ADMIN, CONNECTION ADMIN ON *.*",
+            "BINLOG REPLAY, BINLOG ADMIN, REFERENCES ON *.*",
         ],
         [
-            "GRANT EVENT, SET USER, BINLOG ADMIN ON *.* TO '{user}'@'%';",
-            "GRANT REFERENCES ON *.* TO '{user}'@'%';\n\n\
+            "GRANT EVENT, SET USER ON *.* TO '{user}'@'%';",
+            "-- It needs no further grant.\n\n\
              -- Optional: shows which accounts can write through read_only. Without it, a\n\
              -- semi-sync cluster stays `conditional`. It also shows the password hashes.\n\
              GRANT SELECT ON mysql.* TO '{user}'@'%';",

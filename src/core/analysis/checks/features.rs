@@ -1,7 +1,7 @@
 //! Finds the optional features that a server is not set up for. A failover needs none of them.
 
 use super::{Issues, grants};
-use quorate_model::{access::Access, copy::CopyAccess};
+use quorate_model::{access::Access, copy::CopyAccess, rewind::lacking_grants};
 
 /// The first release of MySQL that has the CLONE plugin.
 pub(crate) const FIRST_CLONE_VERSION: (u16, u16, u16) = (8, 0, 17);
@@ -41,6 +41,16 @@ pub fn clone(access: &Access, copy: &CopyAccess) -> Issues {
         found.push(unavailable(&why, "convert these tables to InnoDB"));
     }
     found
+}
+
+/// Finds an account that could not rewind the server.
+pub fn rewind(access: &Access) -> Issues {
+    let lacking = access.grants.as_ref().map(|grants| lacking_grants(access.flavor, &access.version, grants));
+    lacks(
+        "`rewind` is unavailable, so a former primary may need a reseed",
+        access,
+        &lacking.unwrap_or_default(),
+    )
 }
 
 fn lacks(consequence: &str, access: &Access, privileges: &[&str]) -> Issues {

@@ -27,6 +27,7 @@ impl ReseedMachine {
         }
         // A copy of the primary has enabled events. On MariaDB, the fence disables them.
         self.once(match turn.cluster.flavor {
+            _ if turn.reseed.rewind.is_some() => NextAction::Change(ReseedStep::DropRewindMark),
             Flavor::MySql => NextAction::Change(ReseedStep::DisableEvents),
             Flavor::MariaDb => NextAction::Run(Action::Fence),
         })?;
@@ -40,7 +41,7 @@ impl ReseedMachine {
                 "the copy is at `{executed}`, but the donor had already reached `{position}`"
             )));
         }
-        if turn.cluster.flavor == Flavor::MySql {
+        if turn.is_clone() {
             let access = turn.readings.access.get(address);
             let access =
                 access.ok_or_else(|| wait(format!("waiting for the list of tables of {address}")))?;
@@ -65,7 +66,7 @@ impl ReseedMachine {
         // A marker that the replicas could not have applied is on the primary alone.
         let donor = turn.readings.members.get(&turn.reseed.donor.server);
         let is_expected = turn.has_marker(primary_facts) && donor.is_none_or(|donor| turn.has_marker(donor));
-        if is_expected && !turn.has_marker(facts) {
+        if is_expected && !turn.has_marker(facts) && turn.reseed.rewind.is_none() {
             return Err(fail(
                 "the copy lacks the cluster's ownership marker, so it is not the cluster's data",
             ));
@@ -78,7 +79,7 @@ impl ReseedMachine {
         if turn.member.source.as_ref() != Some(&primary.server) {
             return Err(wait(""));
         }
-        if turn.cluster.flavor == Flavor::MySql {
+        if turn.is_clone() {
             self.once(NextAction::Change(ReseedStep::ResetPersisted))?;
         }
         Ok(NextAction::Commit(ReseedUpdate::End { ending: ReseedEnding::Done, why: String::new() }))

@@ -51,8 +51,9 @@ impl ReseedMachine {
     fn ensure_no_writer(&mut self, turn: &Turn<'_>, facts: &ServerFacts) -> Decision<()> {
         let (address, has_written) =
             (&turn.member.address, !turn.reseed.errant.written_by(&facts.identity).is_empty());
-        // An automatic reseed has watched the server throughout its notice.
-        let is_watched = turn.reseed.automatic.is_some();
+        // An automatic reseed has watched the server throughout its notice, and an automatic rewind since its fence.
+        let is_watched =
+            turn.reseed.automatic.is_some() || turn.reseed.rewind.as_ref().is_some_and(|it| it.is_automatic);
         if turn.cluster.flavor != Flavor::MariaDb || !facts.read_only || !has_written || is_watched {
             return Ok(());
         }
@@ -88,6 +89,7 @@ impl ReseedMachine {
             Some(channel) if channel.applier_error.is_none() && self.failure.is_none() => {
                 Ok(NextAction::Run(Action::ApplyRelayLog { channel: channel.name.clone(), until: unapplied }))
             }
+            _ if turn.reseed.rewind.is_some() => super::rewind::save(turn, facts, selection),
             _ => Ok(NextAction::Commit(ReseedUpdate::Save {
                 errant: selection.wanted,
                 shared: selection.shared,

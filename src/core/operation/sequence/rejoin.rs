@@ -342,7 +342,11 @@ impl Rejoin {
             };
             let end = Change::AdvanceRejoinTask { task: self.task.id, stage };
             let evidence = evidence.map(Change::RecordUnconfirmed).or_else(|| self.baseline.clone());
-            record(evidence.into_iter().chain(comparison).chain([end]).collect())
+            let due = errant.and_then(|errant| {
+                origin::due_rewind(state, known_task, (returned, errant), possible_shutdown)
+            });
+            let due = due.map(Box::new).map(Change::RecordDueRewind);
+            record(evidence.into_iter().chain(comparison).chain(due).chain([end]).collect())
         };
         self.comparison = origin::comparison(state, known_task, returned, None);
         let doubt = self.doubt_about_tables(state, returned, &primary);

@@ -5,11 +5,16 @@
 
 use crate::{
     plan::{arrange::rules, durability},
-    replicated::{Change, Recovery, RecoveryKind, State, loss::Finding, recovery::Waiver},
+    replicated::{
+        Change, Recovery, RecoveryKind, State,
+        loss::Finding,
+        recovery::{StepRecord, Waiver},
+        reseed::rewind,
+    },
     step::Action,
     structure::{
-        Member, Target,
-        rejoin_tasks::{RejoinCause, RejoinTask, Unconfirmed},
+        Cluster, Member, Target,
+        rejoin_tasks::{DueRewind, RejoinCause, RejoinTask, Unconfirmed},
         starts::ServerStart,
     },
 };
@@ -29,6 +34,8 @@ pub(crate) struct Circumstances {
     pub was_candidate: bool,
     /// A replica that can acknowledge was not cut off from the server.
     pub missed_an_acker: bool,
+    /// Enough of them were not, so that its commits may have gone on.
+    pub could_still_commit: bool,
     /// Semi-sync is off on the server for a harmless reason: it restarted read-only, or the fence switched
     /// semi-sync off after it had disconnected the clients.
     pub is_off_harmlessly: bool,
@@ -51,7 +58,7 @@ impl Circumstances {
         let (Some(recovery), Some(cluster)) =
             (state.recoveries.get(&task.recovery), state.clusters.get(&task.cluster))
         else {
-            return Self { missed_an_acker: true, ..Self::default() };
+            return Self { missed_an_acker: true, could_still_commit: true, ..Self::default() };
         };
         let unread_retired = recovery.decision.iter().flat_map(|decision| &decision.special.unread_retired);
         let cannot_acknowledge = |member: &&Member| {
@@ -65,6 +72,7 @@ impl Circumstances {
             was_candidate: recovery.old_primary.server != task.target.server,
             missed_an_acker: unread_retired.count() > 0
                 || missed_a_replica(recovery, &task.target, &harmless),
+            could_still_commit: could_still_commit(recovery, cluster),
             is_off_harmlessly: is_off_harmlessly(state, recovery, start, returned),
             may_have_released: returned.identity.flavor == Flavor::MariaDb
                 && !state.has_all_committed(recovery.id, returned, primary),
@@ -167,6 +175,66 @@ pub(crate) fn evidence(
         shared,
         last_binlog,
     })
+}
+
+/// Returns the evidence for an automatic rewind, if a protected failover has left the server behind with `errant`, and it is
+/// not known to have taken writes since. `released` is what shows that waiting commits were confirmed.
+pub(crate) fn due_rewind(
+    state: &State,
+    (task, known): (&RejoinTask, &Circumstances),
+    (returned, errant): (&ServerFacts, &GtidSet),
+    released: Option<&str>,
+) -> Option<DueRewind> {
+    let (recovery, policy) = (state.recoveries.get(&task.recovery)?, state.policy_of(&task.cluster));
+    let special = &recovery.decision.as_ref()?.special;
+    let was_protected = task.semi_sync
+        && recovery.relies_on_semi_sync()
+        && !(special.is_history_rewritten || special.by_position.is_some())
+        && !(known.was_lost_later
+            || known.could_still_commit
+            || known.has_later_writes && task.cause == RejoinCause::Replaced);
+    let (is_explained, last_binlog) = match task.cause {
+        // The rewind reads from its binlogs that it wrote nothing after a restart.
+        RejoinCause::Replaced if !known.was_candidate => {
+            let kept_waiting = known.is_off_harmlessly
+                || durability::weakness(&returned.semi_sync).is_none()
+                || has_restarted(state, recovery, returned)?;
+            (kept_waiting, Some(special.last_binlog.clone()?))
+        }
+        RejoinCause::LeftBehind => {
+            let is_from_old_primary = errant.written_by(&recovery.old_primary.identity) == *errant;
+            (is_from_old_primary && !policy.failover_without_semi_sync, None)
+        }
+        RejoinCause::Replaced | RejoinCause::Writable => (false, None),
+    };
+    (was_protected && is_explained && policy.auto_rewind && state.feature_level >= rewind::LEVEL).then(|| {
+        DueRewind {
+            task: task.id,
+            errant: errant.clone(),
+            last_binlog,
+            released: released.map(str::to_owned),
+        }
+    })
+}
+
+/// Returns whether as many replicas as a commit waits for may have gone on acknowledging for the old primary. One whose receiver
+/// was stopped, or that was down, connects again only after a restart.
+fn could_still_commit(recovery: &Recovery, cluster: &Cluster) -> bool {
+    let Some((acks, ackers)) = &recovery.semi_sync else { return true };
+    let could_acknowledge = |member: &&Member| {
+        let address = member.address.to_string();
+        let steps = |name| {
+            recovery.steps.iter().filter(move |step| step.step == name).filter(|step| step.server == address)
+        };
+        let was_missed = steps("point").any(|step| !step.is_done())
+            || recovery.left_behind.iter().any(|(server, _)| *server == member.server);
+        let was_silenced =
+            !ackers.contains(&member.server) || steps("stop_receiver").any(StepRecord::is_done);
+        was_missed && !(was_silenced && cluster.starts_without_acknowledging(&member.server))
+    };
+    let replicas = cluster.members.values().filter(|member| member.server != recovery.old_primary.server);
+    let unread_retired = recovery.decision.iter().flat_map(|decision| &decision.special.unread_retired);
+    replicas.filter(could_acknowledge).count() + unread_retired.count() >= *acks as usize
 }
 
 /// Returns the record of what a server has, if it has lost transactions of its own. A later write on it reuses one of

@@ -47,6 +47,7 @@ impl Fixture {
             ..CopyAccess::default()
         };
         let readings = Readings {
+            tail: None,
             recipient: Ok(facts(4)),
             members: (1..=3).map(|n| (id(n), facts(n))).collect(),
             access: (1..=4).map(|n| (address(n), access.clone())).collect(),

@@ -23,7 +23,9 @@ impl State {
         let member = self.cluster_at_generation(id, generation)?.members.get(server);
         let address = member.ok_or_else(|| unknown("server", &server.0))?.address.to_string();
         let before = self.cluster_mut(id)?.history_losses.insert(server.clone(), loss.clone());
-        if before.is_none_or(|before| before.is_accepted) {
+        if loss.is_accepted {
+            self.cluster_mut(id)?.drop_settled_history_losses();
+        } else if before.is_none_or(|before| before.is_accepted) {
             let text = format!("primary {address} has lost {}, and may reuse these GTIDs", loss.lost);
             self.audit(context, EventKind::Alert, Some(id), Some(address), None, text);
         }

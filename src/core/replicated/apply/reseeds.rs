@@ -46,6 +46,7 @@ impl State {
             return Err(Refusal::Exists { what: "server".into(), name: address.to_string(), cluster });
         }
         self.reseed_refusal(cluster, &start.member).map_or(Ok(()), Err)?;
+        let alert = self.check_rewind_start(start)?;
         let is_acker = cluster.durability.ackers().contains(server);
         if is_acker {
             self.check_other_ackers(cluster, &start.member)?;
@@ -79,6 +80,7 @@ impl State {
             prior_role: (!is_incomplete && ApplyRule::PriorRoleRecorded.holds_at(self.feature_level))
                 .then_some(role),
             automatic,
+            rewind: start.rewind.clone(),
             cancelled_by: None,
             ending: None,
             message: String::new(),
@@ -92,14 +94,23 @@ impl State {
         let cluster = self.cluster_mut(&start.cluster)?;
         let member = cluster.members.entry(server.clone()).or_insert_with(|| start.member.clone());
         member.identity = start.member.identity.clone();
+        cluster.due_rewinds.remove(server);
         if start.options.acknowledges {
             // Otherwise the reconciler would switch the replica side of semi-sync on again.
             cluster.desired.ackers.insert(server.clone(), false);
         }
         self.release_reseeded(|earlier| earlier.server == *server);
-        let text =
-            format!("started: the data of {address} will be replaced by a copy of {}", reseed.donor.address);
+        let text = match start.rewind {
+            Some(_) => format!("started: {address} will undo {}, which the primary lacks", start.errant),
+            None => format!(
+                "started: the data of {address} will be replaced by a copy of {}",
+                reseed.donor.address
+            ),
+        };
         self.record_reseed_event(context, &mut reseed, EventKind::Maintenance, text);
+        alert
+            .into_iter()
+            .for_each(|text| self.record_reseed_event(context, &mut reseed, EventKind::Alert, text));
         if !stays_in_service {
             self.isolate(context, &mut reseed);
         }
@@ -140,7 +151,7 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let mut reseed = self.reseeds.get(&id).ok_or_else(|| unknown("reseed", &id.to_string()))?.clone();
         self.check_reseed_update(&reseed, update)?;
-        if matches!(update, ReseedUpdate::BeginCopy(_)) {
+        if matches!(update, ReseedUpdate::BeginCopy(_) | ReseedUpdate::BeginRewind { .. }) {
             reseed.check_not_expired(context.command.wall_ms)?;
         }
         let address = reseed.address.clone();
@@ -199,6 +210,20 @@ impl State {
                 self.confirmed.insert(reseed.server.clone(), context.index);
                 Some(format!("the copy has arrived on {address} and is being checked"))
             }
+            ReseedUpdate::BeginRewind { tail, holders } => {
+                Some(self.begin_rewind(context, &mut reseed, tail, holders))
+            }
+            ReseedUpdate::RewindRefused { why } => {
+                reseed.is_incomplete = false;
+                let ending = if reseed.cancelled_by.is_some() {
+                    ReseedEnding::Cancelled
+                } else {
+                    ReseedEnding::Failed
+                };
+                self.end_reseed(context, &mut reseed, ending, why);
+                None
+            }
+            ReseedUpdate::Rewound => Some(self.finish_rewinding(context, &mut reseed)),
             ReseedUpdate::CatchUp => {
                 reseed.stage = ReseedStage::CatchingUp;
                 Some(format!("{address} starts to replicate from the primary"))
@@ -209,8 +234,9 @@ impl State {
             }
             ReseedUpdate::Cancel => {
                 let is_first = reseed.cancelled_by.is_none();
+                let noun = reseed.noun();
                 let by = reseed.cancelled_by.get_or_insert_with(|| context.command.by.clone());
-                is_first.then(|| format!("{by} asked to cancel the reseed"))
+                is_first.then(|| format!("{by} asked to cancel the {noun}"))
             }
             ReseedUpdate::End { ending, why } => {
                 self.end_reseed(context, &mut reseed, *ending, why);
@@ -249,7 +275,15 @@ impl State {
                 matches!(stage, ReseedStage::Saving | ReseedStage::Copying)
                     && reseed.current_attempt().is_none()
                     && reseed.cancelled_by.is_none()
+                    && reseed.rewind.is_none()
             }
+            ReseedUpdate::BeginRewind { tail, .. } => {
+                stage == ReseedStage::Saving
+                    && reseed.rewind.is_some()
+                    && reseed.cancelled_by.is_none()
+                    && reseed.errant.contains(&tail.logged_errant)
+            }
+            ReseedUpdate::RewindRefused { .. } | ReseedUpdate::Rewound => stage == ReseedStage::Rewinding,
             ReseedUpdate::Progress { token, .. }
             | ReseedUpdate::CopyFailed { token, .. }
             | ReseedUpdate::Copied { token } => is_current(token),
@@ -267,7 +301,7 @@ impl State {
             self.check_automatic_step(cluster, reseed, self.log_time_ms)?;
         }
         match update {
-            ReseedUpdate::Isolate | ReseedUpdate::BeginCopy(_) => {
+            ReseedUpdate::Isolate | ReseedUpdate::BeginCopy(_) | ReseedUpdate::BeginRewind { .. } => {
                 let refusal = self.reseed_role_refusal(cluster, member);
                 refusal.or_else(|| self.busy_refusal(cluster, member)).map_or(Ok(()), Err)?;
                 if cluster.durability.ackers().contains(&reseed.server) {
@@ -297,6 +331,9 @@ impl State {
             Some(_) => format!(
                 "is due for automatic reseed {id}; follow it with `quorate reseed {address} --show`, or stop it with `--cancel`"
             ),
+            None if reseed.rewind.is_some() => {
+                format!("is being rewound (rewind {id}); follow it with `quorate reseeds`")
+            }
             None => format!("is being reseeded (reseed {id}); follow it with `quorate reseeds`"),
         };
         self.quarantine_recipient(context, reseed, String::new(), why);
@@ -306,7 +343,13 @@ impl State {
 
     /// Quarantines the recipient. Its rejoin task lets every node fence it whenever it restarts writable, and
     /// keeps operations away from it.
-    fn quarantine_recipient(&mut self, context: &Context<'_>, reseed: &Reseed, errant: String, why: String) {
+    pub(super) fn quarantine_recipient(
+        &mut self,
+        context: &Context<'_>,
+        reseed: &Reseed,
+        errant: String,
+        why: String,
+    ) {
         let Some(cluster) = self.clusters.get_mut(&reseed.cluster) else { return };
         let Some(member) = cluster.members.get_mut(&reseed.server) else { return };
         member.state = MemberState::Quarantined { errant: errant.clone(), why: why.clone() };
@@ -335,17 +378,20 @@ impl State {
     ) {
         (reseed.ending, reseed.ended_ms) = (Some(ending), Some(self.log_time_ms));
         let (id, address) = (reseed.id, reseed.address.clone());
-        let again = format!("run `quorate reseed {address}` again");
+        let again =
+            format!("run `quorate reseed {address}`{}", if reseed.rewind.is_some() { "" } else { " again" });
         let consequence = if ending == ReseedEnding::Done {
             reseed.is_incomplete = false;
             self.return_to_service(context, reseed);
             format!("{address} replicates from the primary and is back in service")
         } else if reseed.is_incomplete {
-            let why = format!("has incomplete data, because reseed {id} did not finish; {again}");
+            let why = format!("has incomplete data, because {} {id} did not finish; {again}", reseed.noun());
             self.quarantine_recipient(context, reseed, String::new(), why);
             format!("{address} has incomplete data and stays out of service; {again}")
         } else if reseed.stage == ReseedStage::LeavingSemiSync {
             format!("{address} keeps its data and stays in service")
+        } else if reseed.rewind.is_some() {
+            self.abandon_rewind(context, reseed, why)
         } else if (reseed.stage == ReseedStage::Copying
             || ApplyRule::RecipientStaysInService.holds_at(self.feature_level))
             && reseed.prior_role == Some(PriorRole::PlainReplica)
@@ -377,7 +423,7 @@ impl State {
     }
 
     /// Ends the quarantine of a recipient whose data is unchanged. A rejoin task compares it with the primary.
-    fn create_rejoin_task_after(&mut self, context: &Context<'_>, reseed: &Reseed) {
+    pub(super) fn create_rejoin_task_after(&mut self, context: &Context<'_>, reseed: &Reseed) {
         let Some(task) = self.rejoin_task_of(&reseed.server).cloned() else { return };
         let Some(cluster) = self.clusters.get_mut(&reseed.cluster) else { return };
         cluster.members.entry(reseed.server.clone()).and_modify(|member| member.state = MemberState::Normal);
@@ -439,7 +485,8 @@ impl State {
         kind: EventKind,
         text: String,
     ) {
-        let (address, event) = (reseed.address.to_string(), format!("reseed {}: {text}", reseed.id));
+        let (address, event) =
+            (reseed.address.to_string(), format!("{} {}: {text}", reseed.noun(), reseed.id));
         self.audit(context, kind, Some(&reseed.cluster), Some(address), None, event);
         reseed.message.clone_from(&text);
         reseed.events.push((self.log_time_ms, text));

@@ -54,6 +54,8 @@ impl State {
             Change::StartCanary(start) => Some(&start.cluster),
             Change::StartOperation(start) => Some(&start.cluster),
             Change::StartReseed(start) | Change::StartAutomaticReseed(start) => Some(&start.cluster),
+            Change::RecordDueRewind(due) => self.rejoin_tasks.get(&due.task).map(|task| &task.cluster),
+            Change::DeclineRewind { task, .. } => self.rejoin_tasks.get(task).map(|task| &task.cluster),
             Change::RecordUnconfirmed(evidence) => {
                 self.rejoin_tasks.get(&evidence.task).map(|task| &task.cluster)
             }

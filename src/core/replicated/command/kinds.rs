@@ -113,6 +113,11 @@ impl Change {
             Self::UnlockServer { .. } => ("unlock_server", OLDEST_LEVEL),
             Self::RecordOutage { .. } => ("record_outage", OLDEST_LEVEL),
             Self::RecordDrill { .. } => ("record_drill", OLDEST_LEVEL),
+            Self::StartReseed(start) if start.rewind.is_some() => {
+                ("start_rewind", crate::replicated::reseed::rewind::LEVEL)
+            }
+            Self::RecordDueRewind(_) => ("record_due_rewind", crate::replicated::reseed::rewind::LEVEL),
+            Self::DeclineRewind { .. } => ("decline_rewind", crate::replicated::reseed::rewind::LEVEL),
             Self::StartReseed(_) => ("start_reseed", OLDEST_LEVEL),
             Self::UpdateReseed { .. } => ("update_reseed", OLDEST_LEVEL),
             Self::RetireAcker { .. } => ("retire_acker", OLDEST_LEVEL),

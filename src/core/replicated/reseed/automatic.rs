@@ -38,6 +38,8 @@ pub enum Hold {
     Failed(u64),
     #[error("the group has reached its limit of automatic reseeds (auto_reseeds_at_once)")]
     GroupBusy,
+    #[error("a rewind is tried first")]
+    RewindFirst,
     #[error("the announced time has not come")]
     NotDue,
 }
@@ -61,6 +63,9 @@ impl State {
         };
         let evidence = cluster.unconfirmed.get(server).filter(is_valid).ok_or(Hold::Unproven)?;
         self.check_automatic_allowed(cluster, server)?;
+        if self.due_rewind(task).is_some() {
+            return Err(Hold::RewindFirst);
+        }
         let reseeds = self.reseeds.values().rev().filter(|reseed| reseed.cluster == cluster.id);
         if let Some(running) = reseeds.clone().find(|reseed| reseed.is_running()) {
             return Err(Hold::ClusterBusy(running.id));

@@ -159,6 +159,7 @@ impl NodeBackend {
                 .last_inspection(&member.address)
                 .filter(|_| only.is_none_or(|only| *only == member.server))?;
             let mut issues = if moves_events { features::scheduled_events(&access) } else { Vec::new() };
+            issues.extend(features::rewind(&access));
             if cluster.flavor == Flavor::MariaDb {
                 issues.extend(missing_copy_command(&copier.settings.command));
             } else if let Some(Ok(copy)) =

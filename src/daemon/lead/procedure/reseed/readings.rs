@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 
 use crate::base::ports::{Servers, copier::Copier};
+use quorate_api::WorkerThread;
 use quorate_core::{
     operation::reseed::ReadScope,
-    plan::reseed::Readings,
+    plan::reseed::{Readings, rewind},
     structure::{Cluster, Member},
 };
 use quorate_model::{
@@ -31,6 +32,33 @@ pub async fn read(
     let (readings, uninspected) = read_with_errors(servers, copier, cluster, addresses, scope).await;
     uninspected.iter().for_each(|(_, why)| tracing::info!(cluster = cluster.name(), "{why}"));
     readings
+}
+
+/// Reads the servers for the plan of a rewind.
+pub(crate) async fn read_for_rewind(
+    servers: &dyn Servers,
+    copier: &Copier,
+    cluster: &Cluster,
+    recipient: &Address,
+) -> Readings {
+    let mut readings = read(servers, copier, cluster, (recipient, None), ReadScope::Members).await;
+    add_tail(copier, cluster, recipient, &mut readings).await;
+    readings
+}
+
+/// Reads the recipient's tail on a thread of its own, if it has errant transactions.
+pub(super) async fn add_tail(
+    copier: &Copier,
+    cluster: &Cluster,
+    recipient: &Address,
+    readings: &mut Readings,
+) {
+    let selection =
+        cluster.member_at(recipient).and_then(|member| rewind::selection(cluster, &member.server, readings));
+    let (Some(selection), Ok(facts)) = (selection, &readings.recipient) else { return };
+    let (executor, address, executed) = (copier.executor.clone(), recipient.clone(), facts.executed.clone());
+    let read = async move { executor.read_tail(&address, selection, &executed).await };
+    readings.tail = Some(WorkerThread::new("rewind").run(read).await);
 }
 
 /// Reads the servers for an operator's request. Fails with the cause if the recipient or every other server responds
@@ -63,7 +91,9 @@ async fn read_with_errors(
     let is_primary = |member: &Member| cluster.primary.as_ref() == Some(&member.server);
     let others = || cluster.members.values().filter(|member| member.address != *recipient);
     let first: Vec<&Member> = match scope {
-        ReadScope::Cluster => others().filter(|m| m.is_in_service() && !is_primary(m)).collect(),
+        ReadScope::Cluster | ReadScope::Members => {
+            others().filter(|m| m.is_in_service() && !is_primary(m)).collect()
+        }
         ReadScope::Clone | ReadScope::Recipient => {
             others().filter(|member| Some(&member.address) == donor).collect()
         }
@@ -95,6 +125,7 @@ async fn read_with_errors(
         members: members.into_iter().flatten().collect(),
         access: BTreeMap::new(),
         clone: None,
+        tail: None,
         has_command: !copier.settings.command.is_empty(),
     };
     if let (true, ReadScope::Cluster | ReadScope::Clone, Some(member)) =
@@ -102,7 +133,7 @@ async fn read_with_errors(
     {
         readings.clone = copier.executor.clone_status(&member.target()).await.ok();
     }
-    if matches!(scope, ReadScope::Cluster | ReadScope::Tables | ReadScope::Recipient) {
+    if matches!(scope, ReadScope::Cluster | ReadScope::Members | ReadScope::Tables | ReadScope::Recipient) {
         readings.recipient = keyring::on_behalf_of(credentials, keyring::as_named(servers.read(recipient)))
             .await
             .map_err(|error| error.to_string());

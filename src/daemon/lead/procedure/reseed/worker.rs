@@ -8,6 +8,7 @@ use crate::{
     base::{group::SYSTEM_USER, pause_point},
     lead::procedure::{Procedure, Turn},
 };
+use quorate_api::WorkerThread;
 use quorate_core::{
     operation::{
         authorization::Authorization,
@@ -21,9 +22,14 @@ use quorate_core::{
     structure::{Cluster, Member, Target},
 };
 use quorate_executor::Permit;
-use quorate_model::{gtid::GtidSet, server::Flavor};
+use quorate_model::{
+    gtid::GtidSet,
+    rewind::{RewindEnd, Tail, TailError, Undo},
+    server::Flavor,
+};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
+const REWIND_TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval from which on the cause of a delay is recorded for operators.
 const REPORTED_INTERVAL: Duration = Duration::from_millis(400);
 
@@ -102,7 +108,10 @@ impl Worker {
         });
         let address = cluster.members.get(&reseed.server).map_or(&reseed.address, |member| &member.address);
         let addresses = (address, Some(&reseed.donor.address));
-        let readings = readings::read(&*node.ports.servers, copier, &cluster, addresses, scope).await;
+        let mut readings = readings::read(&*node.ports.servers, copier, &cluster, addresses, scope).await;
+        if reseed::needs_tail(&cluster, reseed, &readings) {
+            readings::add_tail(copier, &cluster, address, &mut readings).await;
+        }
         let now_ms = node.now_ms();
         let action = node.read(|state| {
             let is_current = state.reseeds.get(id).is_some_and(|now| now.revision == reseed.revision)
@@ -115,6 +124,7 @@ impl Worker {
     /// Returns whether the action would begin to take a recipient out of service before the copy tool has checked it.
     fn needs_trial(&self, reseed: &Reseed, action: &NextAction) -> bool {
         !self.has_passed_trial
+            && reseed.rewind.is_none()
             && reseed.stage == ReseedStage::LeavingSemiSync
             && matches!(action, NextAction::Run(_) | NextAction::Commit(ReseedUpdate::Isolate))
     }
@@ -168,6 +178,13 @@ impl Worker {
             }
             NextAction::Change(step) => self.run_reseed_step(member()?, step).await,
             NextAction::Commit(update) => {
+                let expired = reseed.check_not_expired(self.context.node.ports.host.wall_ms()).err();
+                let update = match expired.filter(|_| matches!(update, ReseedUpdate::BeginRewind { .. })) {
+                    Some(refusal) => {
+                        ReseedUpdate::End { ending: ReseedEnding::Failed, why: refusal.to_string() }
+                    }
+                    None => update,
+                };
                 let is_cloning = reseed.stage == ReseedStage::Copying && cluster.flavor == Flavor::MySql;
                 let stops_copy = matches!(update, ReseedUpdate::End { .. } | ReseedUpdate::CopyFailed { .. });
                 if let (true, Ok(member)) = (is_cloning && stops_copy, member()) {
@@ -191,8 +208,61 @@ impl Worker {
                 }
                 self.begin_copy(cluster, member()?, start, executed).await
             }
+            NextAction::Rewind { give_up } => {
+                let update = self.rewind(reseed, &member()?.target(), give_up).await?;
+                self.commit(update).await.map(drop)
+            }
             NextAction::Wait(_) => Ok(()),
         }
+    }
+
+    /// Completes or undoes what the record says, and returns the result.
+    async fn rewind(
+        &self,
+        reseed: &Reseed,
+        target: &Target,
+        give_up: Option<String>,
+    ) -> Result<ReseedUpdate, String> {
+        let tail = &reseed.rewind.as_ref().ok_or("it is no rewind")?.tail;
+        let mut end = self.run_rewind_step(reseed, target, tail, None).await?;
+        if end == RewindEnd::NotBegun && give_up.is_none() {
+            let (executor, address, known) =
+                (self.context.copier.executor.clone(), target.address.clone(), tail.clone());
+            end = match WorkerThread::new("rewind")
+                .run(async move { executor.read_undo(&address, &known).await })
+                .await
+            {
+                Ok(undo) => self.run_rewind_step(reseed, target, tail, Some(&undo)).await?,
+                Err(TailError::Inexact(why)) => RewindEnd::Untouched(why.to_string()),
+                Err(unread) => return Err(unread.to_string()),
+            };
+        }
+        tracing::info!(part_of = %Authorization::Reseed(self.context.id), server = %target.address, ?end, "rewind finished");
+        Ok(match end {
+            RewindEnd::Rewound => ReseedUpdate::Rewound,
+            RewindEnd::NotBegun => ReseedUpdate::RewindRefused { why: give_up.unwrap_or_default() },
+            RewindEnd::Untouched(why) => ReseedUpdate::RewindRefused { why },
+            RewindEnd::Diverged => ReseedUpdate::End {
+                ending: ReseedEnding::Failed,
+                why: "it has taken a write during the rewind".into(),
+            },
+        })
+    }
+
+    async fn run_rewind_step(
+        &self,
+        reseed: &Reseed,
+        target: &Target,
+        tail: &Tail,
+        undo: Option<&Undo>,
+    ) -> Result<RewindEnd, String> {
+        // The start time keeps the mark unique if the group is ever rebuilt.
+        let mark = format!("{}-{}", reseed.id, reseed.started_wall_ms);
+        let permit =
+            self.driver.permit_to_change(target, REWIND_TIMEOUT).await.map_err(|error| error.to_string())?;
+        let end =
+            self.context.copier.executor.rewind(&permit, target, (&mark, tail, undo), REWIND_TIMEOUT).await;
+        end.map_err(|end| end.to_string())
     }
 
     async fn run_reseed_step(&self, member: &Member, step: ReseedStep) -> Result<(), String> {

@@ -1,0 +1,49 @@
+//! The part of a reseed's record that only a rewind has, and what the log must show for an automatic one.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    replicated::State,
+    structure::rejoin_tasks::{DueRewind, RejoinTask, RejoinTaskStage},
+};
+use quorate_model::{rewind::Tail, server::ServerId};
+
+/// The feature level of rewinds.
+pub const LEVEL: u32 = 14;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Rewind {
+    /// Whether the policy started it, and no operator.
+    pub is_automatic: bool,
+    /// What is undone. It is final from the stage `Rewinding` on.
+    pub tail: Box<Tail>,
+    /// The other members that may have its errant transactions too.
+    pub holders: BTreeSet<ServerId>,
+}
+
+impl State {
+    /// Returns the evidence with which the server of a rejoin task is to be rewound, as soon as nothing holds it.
+    pub fn due_rewind(&self, task: &RejoinTask) -> Option<&DueRewind> {
+        let (cluster, server) = (self.clusters.get(&task.cluster)?, &task.target.server);
+        let policy = self.policy_of(&cluster.id);
+        cluster.due_rewinds.get(server).filter(|due| {
+            due.task == task.id
+                && task.semi_sync
+                && matches!(task.stage, RejoinTaskStage::Quarantined { .. })
+                && cluster.members.get(server).is_some_and(|member| member.is_quarantined())
+                && policy.auto_rewind
+                && policy.rejoin
+        })
+    }
+
+    /// Like [`Self::due_rewind`], unless an operator has asked that the server be left alone for now.
+    pub fn rewind_to_start(&self, task: &RejoinTask) -> Option<&DueRewind> {
+        let (cluster, server) = (self.clusters.get(&task.cluster)?, &task.target.server);
+        self.due_rewind(task).filter(|_| {
+            !self.downtimes.contains_key(server)
+                && self.suspension_refusal(cluster).or_else(|| self.lock_refusal(cluster, server)).is_none()
+        })
+    }
+}

@@ -1,0 +1,176 @@
+//! Undoes the tail of a server's binlogs, and sets its GTIDs back.
+//!
+//! The rows are undone in one unlogged transaction, together with a *mark*. A server finds a row by its key alone, so nothing
+//! else would show whether that transaction has committed. The binlogs are reset only once the mark is there.
+
+use super::{fence::admin_lockout, rebuild::reset_binlogs, sessions};
+use crate::{
+    batch::{GUARD_ERROR, StepRun, describe_error, done},
+    copy::guard,
+};
+use quorate_core::step::StepEnd;
+use quorate_model::{
+    facts::ServerFacts,
+    gtid::GtidSet,
+    rewind::{RewindEnd, TableRows, Tail, Undo},
+    server::Flavor,
+};
+use quorate_session::{READ_ONLY_IS_OFF, ResultSet, binlog_state_variable, literal};
+
+const MARKS: &str = "quorate.rewound";
+const UNLOGGED: &str = "SET SESSION sql_log_bin=0";
+const ADMIT: &str = "SET GLOBAL super_read_only=OFF";
+const NO_SUCH_TABLE: [u16; 2] = [1049, 1146];
+const COUNTERS: &str =
+    "SHOW SESSION STATUS WHERE Variable_name IN ('Handler_delete','Handler_update','Handler_write')";
+const WRITTEN_SINCE: &str = "it has taken a write since its binlogs were read";
+
+pub(crate) async fn run(
+    run: &mut StepRun<'_>,
+    mark: &str,
+    tail: &Tail,
+    undo: Option<&Undo>,
+) -> Result<RewindEnd, StepEnd> {
+    let facts = sessions::kill_stale_sessions(run).await?;
+    if !facts.read_only || !facts.channels.is_empty() {
+        return Err(run.refuse("the server is writable, or has a source"));
+    }
+    if !has_mark(run, mark).await? {
+        let Some(undo) = undo else { return Ok(RewindEnd::NotBegun) };
+        if let Err(why) = undo_rows(run, mark, tail, undo).await? {
+            let fence = (run.flavor() == Flavor::MySql).then(|| "SET GLOBAL super_read_only=ON".to_owned());
+            run.change_all(&Vec::from_iter(["ROLLBACK".to_owned()].into_iter().chain(fence))).await?;
+            // A commit that reports an error may have succeeded.
+            if !has_mark(run, mark).await? {
+                return Ok(RewindEnd::Untouched(why));
+            }
+        }
+    }
+    set_gtids(run, &facts, tail).await
+}
+
+/// The lock waits for a transaction that is still about to set the mark.
+async fn has_mark(run: &mut StepRun<'_>, mark: &str) -> Result<bool, StepEnd> {
+    match run
+        .send_unguarded(&format!("SELECT 1 FROM {MARKS} WHERE mark={} LOCK IN SHARE MODE", literal(mark)))
+        .await?
+    {
+        Ok(sets) => Ok(sets.iter().any(|set| set.first().is_some())),
+        Err(error) if error.code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => Ok(false),
+        Err(error) => Err(run.refuse(describe_error(&error))),
+    }
+}
+
+/// Returns the state of the binlogs, and the statement that fails once it has changed.
+async fn binlog_state(run: &mut StepRun<'_>) -> Result<(GtidSet, String), StepEnd> {
+    let variable = binlog_state_variable(run.flavor());
+    let sets = run.query(&format!("SELECT {variable}")).await?;
+    let text = sets.first().and_then(|set| set.first()?.only());
+    let state = text.and_then(|text| Some((GtidSet::parse(run.flavor(), text).ok()?, text)));
+    let (state, text) = state.ok_or_else(|| run.refuse("the server shows no GTID state"))?;
+    Ok((state, guard(&format!("{variable}={} AND NOT ({READ_ONLY_IS_OFF})", literal(text)))))
+}
+
+/// Undoes the rows. The inner error says why the server has refused that.
+async fn undo_rows(
+    run: &mut StepRun<'_>,
+    mark: &str,
+    tail: &Tail,
+    undo: &Undo,
+) -> Result<Result<(), String>, StepEnd> {
+    let (state, is_unchanged) = binlog_state(run).await?;
+    if state != tail.binlog_state {
+        return Ok(Err(WRITTEN_SINCE.into()));
+    }
+    let is_mysql = run.flavor() == Flavor::MySql;
+    // `read_only` stays on, so that clients are kept out.
+    let admit = if is_mysql { ADMIT } else { "SET GLOBAL read_only=ON" };
+    let create = format!("CREATE TABLE IF NOT EXISTS {MARKS} (mark VARBINARY(64) PRIMARY KEY) ENGINE=InnoDB");
+    let insert = format!("INSERT INTO {MARKS} VALUES ({})", literal(mark));
+    let mut statements = vec![UNLOGGED, admit, "CREATE DATABASE IF NOT EXISTS quorate", &create];
+    statements.extend(undo.format.as_deref());
+    // The format description has reset it.
+    statements.extend(is_mysql.then_some("SET SESSION gtid_next='AUTOMATIC'"));
+    statements.extend(["BEGIN", &insert, COUNTERS]);
+    statements.extend(undo.statements.iter().map(String::as_str).chain([COUNTERS]));
+    let mut counters = Vec::new();
+    for statement in statements {
+        match run.send_unguarded(statement).await? {
+            Ok(sets) if statement == COUNTERS => counters.push(sets),
+            Ok(_) => {}
+            Err(error) => {
+                return Ok(Err(format!("it has refused to undo a change: {}", describe_error(&error))));
+            }
+        }
+    }
+    if !has_changed_all_rows(&counters, tail) {
+        return Ok(Err("it has skipped some rows, as a replication filter makes it do".into()));
+    }
+    Ok(run.send_unguarded(&format!("{is_unchanged}; COMMIT")).await?.map(drop).map_err(|error| {
+        match error.code() {
+            Some(GUARD_ERROR) => WRITTEN_SINCE.into(),
+            _ => describe_error(&error),
+        }
+    }))
+}
+
+/// Compares the session's counters before and after the undo with the tail. Partitioned tables may count twice.
+fn has_changed_all_rows(counters: &[Vec<ResultSet>], tail: &Tail) -> bool {
+    let [before, after] = counters else { return false };
+    let count = |sets: &[ResultSet], name| {
+        sets.iter()
+            .flat_map(ResultSet::rows)
+            .find(|row| row.get("variable_name") == Some(name))?
+            .number::<u64>("value")
+    };
+    let sum = |rows: fn(&TableRows) -> u64| tail.tables.iter().map(rows).sum::<u64>();
+    [
+        ("Handler_delete", sum(|it| it.inserted)),
+        ("Handler_update", sum(|it| it.updated)),
+        ("Handler_write", sum(|it| it.deleted)),
+    ]
+    .into_iter()
+    .all(|(name, rows)| {
+        count(before, name).zip(count(after, name)).is_some_and(|(before, after)| after >= before + rows)
+    })
+}
+
+/// Resets the binlogs, and sets the GTIDs that the server keeps. A crash in between leaves an empty state.
+async fn set_gtids(run: &mut StepRun<'_>, facts: &ServerFacts, tail: &Tail) -> Result<RewindEnd, StepEnd> {
+    let (state, is_unchanged) = binlog_state(run).await?;
+    if !(state == tail.binlog_state || state.is_empty() || state == tail.kept) {
+        return Ok(RewindEnd::Diverged);
+    }
+    let mut statements = vec![is_unchanged, reset_binlogs(facts).to_owned()];
+    match run.flavor() {
+        Flavor::MySql => statements.extend([
+            format!("SET GLOBAL gtid_purged={}", literal(&tail.kept.to_string())),
+            "SET GLOBAL super_read_only=ON".to_owned(),
+        ]),
+        Flavor::MariaDb => {
+            // The last entry of each domain counts as its newest.
+            let position = tail.kept.position();
+            let state = [tail.kept.subtract(&position).to_string(), position.to_string()].join(",");
+            statements.push(format!("SET GLOBAL gtid_binlog_state={}", literal(state.trim_matches(','))));
+            let set_position = format!("SET GLOBAL gtid_slave_pos={}", literal(&position.to_string()));
+            statements.extend(admin_lockout::suspend_for(run, set_position).await?);
+        }
+    }
+    match run.change_all(&statements).await?.executed == tail.kept {
+        true => Ok(RewindEnd::Rewound),
+        false => Ok(RewindEnd::Diverged),
+    }
+}
+
+/// Drops the table of marks, which no other server has.
+pub(super) async fn drop_mark(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
+    let drop = format!("DROP TABLE IF EXISTS {MARKS}");
+    let mut statements = vec![UNLOGGED.to_owned()];
+    statements.extend(match run.flavor() {
+        Flavor::MySql => vec![ADMIT.to_owned(), drop, "SET GLOBAL super_read_only=ON".to_owned()],
+        Flavor::MariaDb => admin_lockout::suspend_for(run, drop).await?,
+    });
+    let facts = run.change_all(&statements).await;
+    run.close_session();
+    facts.map(done)
+}
