@@ -37,6 +37,7 @@ mod fence;
 mod incomplete;
 mod point;
 mod relay_log;
+mod rewind;
 mod sessions;
 mod shutdown;
 mod stop_script;

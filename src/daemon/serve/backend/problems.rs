@@ -97,22 +97,20 @@ impl NodeBackend {
                     .access
                     .as_ref()
                     .is_some_and(|it| matches!(it.login_tls, LoginTls::Unverified { .. }));
-                let facts = seen
-                    .facts
-                    .clone()
-                    .filter(|_| matches!(seen.last_attempt, Some((_, ProbeResult::Answered))))?;
-                Some((server.clone(), (facts, is_unverified)))
+                let responds = matches!(seen.last_attempt, Some((_, ProbeResult::Answered)));
+                Some((server.clone(), (seen.facts.clone()?, is_unverified, responds)))
             };
             observations.iter().filter_map(of_member).collect::<BTreeMap<_, _>>()
         });
-        let responding = seen.unwrap_or_default();
+        // The last reading of a dead source counts too, because its failover may wait for that replica.
+        let seen = seen.unwrap_or_default();
         self.raft.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
-            let sources = responding.iter().filter(|(_, (_, is_unverified))| *is_unverified);
+            let sources = seen.iter().filter(|(_, (_, is_unverified, _))| *is_unverified);
             let sources =
-                sources.filter_map(|(server, (facts, _))| Some((cluster.members.get(server)?, &**facts)));
+                sources.filter_map(|(server, (facts, ..))| Some((cluster.members.get(server)?, &**facts)));
             let listed = unrecorded::listed((state, cluster), sources, |member| {
-                !responding.contains_key(&member.server)
+                !seen.get(&member.server).is_some_and(|(.., responds)| *responds)
             });
             listed.map(|it| (it.address, it.source.address.clone())).collect()
         })
