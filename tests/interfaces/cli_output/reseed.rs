@@ -19,6 +19,7 @@ fn log() -> Log {
     let mut log = Log::with_orders();
     log.apply(Change::Tick);
     let start = StartReseed {
+        rewind: None,
         cluster: cluster_id(),
         generation: log.state.clusters[&cluster_id()].generation,
         member: member(4, Some(1)),

@@ -65,7 +65,8 @@ struct Rig {
 
 impl Rig {
     async fn start(install: &Install) -> Self {
-        let server = Server::start(install, 1, &because("a rewind undoes row events", ["--binlog-format=ROW"])).await;
+        let server =
+            Server::start(install, 1, &because("a rewind undoes row events", ["--binlog-format=ROW"])).await;
         let grants = match install.flavor {
             Flavor::MySql if install.is_mysql_5_7() => "REFERENCES",
             Flavor::MySql => "BINLOG_ADMIN, REFERENCES",
@@ -79,7 +80,10 @@ impl Rig {
     /// Makes the server writable, with a new schema `r` and these statements run in it. Returns its transactions.
     async fn reset(&mut self, sql: &str) -> GtidSet {
         self.session = self.server.root().await;
-        self.sql(&format!("SET GLOBAL read_only=OFF; DROP DATABASE IF EXISTS r; CREATE DATABASE r; USE r; {sql}")).await;
+        self.sql(&format!(
+            "SET GLOBAL read_only=OFF; DROP DATABASE IF EXISTS r; CREATE DATABASE r; USE r; {sql}"
+        ))
+        .await;
         self.server.facts().await.executed
     }
 
@@ -94,7 +98,11 @@ impl Rig {
         for table in session.query::<String, _>("SHOW TABLES FROM r").await.unwrap() {
             let rows: Vec<Row> = session.query(format!("SELECT * FROM r.`{table}`")).await.unwrap();
             let text = |value: &Value| value.as_sql(false);
-            all.extend(rows.into_iter().map(|row| format!("{table} {}", Vec::from_iter(row.unwrap().iter().map(text)).join(","))));
+            all.extend(
+                rows.into_iter().map(|row| {
+                    format!("{table} {}", Vec::from_iter(row.unwrap().iter().map(text)).join(","))
+                }),
+            );
         }
         all.sort();
         all
@@ -110,7 +118,10 @@ impl Rig {
 
     async fn step(&self, mark: &str, tail: &Tail, undo: Option<&quorate_model::rewind::Undo>) -> RewindEnd {
         let target = self.server.target().await;
-        self.executor.open_for(&Step::new(target.clone(), Action::KillPredecessors), WAIT_TIMEOUT).await.unwrap();
+        self.executor
+            .open_for(&Step::new(target.clone(), Action::KillPredecessors), WAIT_TIMEOUT)
+            .await
+            .unwrap();
         self.executor.rewind(&permit(), &target, (mark, tail, undo), WAIT_TIMEOUT).await.unwrap()
     }
 
@@ -122,8 +133,10 @@ impl Rig {
 
 /// Returns a random change of a table with the columns `id`, `n` and `c0`, `c1` and so on, which have these types.
 fn change(rng: &mut StdRng, table: usize, types: &[usize]) -> String {
-    let (id, n, column) = (rng.random_range(0..12), rng.random_range(0..30), rng.random_range(0..types.len()));
-    let values: Vec<&str> = types.iter().map(|kind| *TYPES[*kind].1.get(rng.random_range(0..3)).unwrap_or(&"NULL")).collect();
+    let (id, n, column) =
+        (rng.random_range(0..12), rng.random_range(0..30), rng.random_range(0..types.len()));
+    let values: Vec<&str> =
+        types.iter().map(|kind| *TYPES[*kind].1.get(rng.random_range(0..3)).unwrap_or(&"NULL")).collect();
     let names = Vec::from_iter((0..types.len()).map(|n| format!("c{n}"))).join(",");
     let row = format!("INTO t{table} (id,n,{names}) VALUES ({id},{n},{})", values.join(","));
     match rng.random_range(0..9) {
@@ -133,7 +146,8 @@ fn change(rng: &mut StdRng, table: usize, types: &[usize]) -> String {
         5 => format!("UPDATE t{table} SET c{column}={} WHERE id>={id}", values[column]),
         6 => format!("UPDATE t{table} SET id=id+1, n=n+1 ORDER BY id DESC"),
         7 => format!("DELETE FROM t{table} WHERE id%3={} LIMIT 2", id % 3),
-        _ => (*["SAVEPOINT s", "ROLLBACK TO s", "BEGIN", "BEGIN", "COMMIT", "ROLLBACK"].choose(rng).unwrap()).to_owned(),
+        _ => (*["SAVEPOINT s", "ROLLBACK TO s", "BEGIN", "BEGIN", "COMMIT", "ROLLBACK"].choose(rng).unwrap())
+            .to_owned(),
     }
 }
 
@@ -147,12 +161,15 @@ async fn generated_transactions_are_undone_exactly(install: Install) {
             let shape = SHAPES.choose(rng).unwrap();
             // Partitioned tables cannot have the last type.
             let kinds = TYPES.len() - usize::from(shape.contains("PARTITION"));
-            let types: Vec<usize> = (0..rng.random_range(1..12)).map(|_| rng.random_range(0..kinds)).collect();
-            let columns: String = types.iter().enumerate().map(|(n, kind)| format!(", c{n} {}", TYPES[*kind].0)).collect();
+            let types: Vec<usize> =
+                (0..rng.random_range(1..12)).map(|_| rng.random_range(0..kinds)).collect();
+            let columns: String =
+                types.iter().enumerate().map(|(n, kind)| format!(", c{n} {}", TYPES[*kind].0)).collect();
             schema += &format!("; CREATE TABLE t{table} (id INT NOT NULL, n INT{columns}{shape}");
             tables.push(types);
         }
-        schema += "; CREATE TRIGGER logged AFTER DELETE ON t0 FOR EACH ROW INSERT INTO `lög 1` (n) VALUES (OLD.n)";
+        schema +=
+            "; CREATE TRIGGER logged AFTER DELETE ON t0 FOR EACH ROW INSERT INTO `lög 1` (n) VALUES (OLD.n)";
         rig.reset(&schema).await;
         let mut write = async |rig: &mut Rig| {
             for _ in 0..60 {
@@ -192,21 +209,29 @@ async fn what_is_not_exact_is_refused(install: Install) {
         ("XA START 'x'; UPDATE p SET n=2; XA END 'x'; XA PREPARE 'x'; XA COMMIT 'x'", Some("(XA")),
         ("UPDATE p SET n=2; SET sql_log_bin=0; ALTER TABLE p DROP n", Some("the columns of r.p differ")),
         ("UPDATE p SET n=2; SET GLOBAL slave_exec_mode=IDEMPOTENT", Some("_exec_mode")),
-        ("UPDATE p SET n=2; SET sql_log_bin=0; REVOKE REFERENCES ON *.* FROM quorate", Some("GRANT REFERENCES ON")),
+        (
+            "UPDATE p SET n=2; SET sql_log_bin=0; REVOKE REFERENCES ON *.* FROM quorate",
+            Some("GRANT REFERENCES ON"),
+        ),
     ] {
         let shared = rig.reset(SCHEMA).await;
         let rows = rig.rows().await;
         rig.sql(tail).await;
         match (rig.tail(&shared).await, reason) {
-            (Err(TailError::Inexact(why)), Some(reason)) => assert!(why.to_string().contains(reason), "{tail}: {why}"),
-            (Ok(read), None) => assert_eq!((rig.rewind("1", &read).await, rig.rows().await), (RewindEnd::Rewound, rows)),
+            (Err(TailError::Inexact(why)), Some(reason)) => {
+                assert!(why.to_string().contains(reason), "{tail}: {why}")
+            }
+            (Ok(read), None) => {
+                assert_eq!((rig.rewind("1", &read).await, rig.rows().await), (RewindEnd::Rewound, rows))
+            }
             (other, _) => panic!("{tail}: {other:?}"),
         }
     }
 }
 
 async fn a_rewind_happens_once_or_not_at_all(install: Install) {
-    const SCHEMA: &str = "CREATE TABLE k (n INT); CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO k VALUES (1),(1)";
+    const SCHEMA: &str =
+        "CREATE TABLE k (n INT); CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO k VALUES (1),(1)";
     const TAIL: &str = "INSERT INTO t VALUES (1); DELETE FROM k LIMIT 1";
     let mut rig = Rig::start(&install).await;
 
@@ -237,8 +262,14 @@ async fn a_rewind_happens_once_or_not_at_all(install: Install) {
     let undo = rig.executor.read_undo(&rig.server.address(), &tail).await.unwrap();
     assert_eq!(rig.step("3", &tail, None).await, RewindEnd::NotBegun);
     assert_eq!(rig.step("3", &tail, Some(&undo)).await, RewindEnd::Rewound);
-    let has_new_name = install.flavor == Flavor::MySql && rig.server.facts().await.version.at_least((8, 2, 0));
-    rig.server.root().await.query_drop(if has_new_name { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" }).await.unwrap();
+    let has_new_name =
+        install.flavor == Flavor::MySql && rig.server.facts().await.version.at_least((8, 2, 0));
+    rig.server
+        .root()
+        .await
+        .query_drop(if has_new_name { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" })
+        .await
+        .unwrap();
     rig.server.kill();
     rig.server.boot().await;
     rig.executor = executor(2);
