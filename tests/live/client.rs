@@ -10,6 +10,7 @@ mod examples;
 mod floods;
 mod former_primary;
 mod on_call;
+mod rewind;
 mod take_over;
 
 use crate::servers as live;

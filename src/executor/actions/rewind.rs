@@ -114,7 +114,8 @@ async fn undo_rows(
     }))
 }
 
-/// Compares the session's counters before and after the undo with the tail. Partitioned tables may count twice.
+/// Compares the session's counters before and after the undo with the tail. An update that moves a row to another
+/// partition counts as a delete and a write.
 fn has_changed_all_rows(counters: &[Vec<ResultSet>], tail: &Tail) -> bool {
     let [before, after] = counters else { return false };
     let count = |sets: &[ResultSet], name| {
@@ -123,16 +124,12 @@ fn has_changed_all_rows(counters: &[Vec<ResultSet>], tail: &Tail) -> bool {
             .find(|row| row.get("variable_name") == Some(name))?
             .number::<u64>("value")
     };
+    let counted = |name| {
+        count(after, name).zip(count(before, name)).map_or(0, |(after, before)| after.saturating_sub(before))
+    };
     let sum = |rows: fn(&TableRows) -> u64| tail.tables.iter().map(rows).sum::<u64>();
-    [
-        ("Handler_delete", sum(|it| it.inserted)),
-        ("Handler_update", sum(|it| it.updated)),
-        ("Handler_write", sum(|it| it.deleted)),
-    ]
-    .into_iter()
-    .all(|(name, rows)| {
-        count(before, name).zip(count(after, name)).is_some_and(|(before, after)| after >= before + rows)
-    })
+    counted("Handler_update") + counted("Handler_delete") >= sum(|it| it.updated + it.inserted)
+        && counted("Handler_update") + counted("Handler_write") >= sum(|it| it.updated + it.deleted)
 }
 
 /// Resets the binlogs, and sets the GTIDs that the server keeps. A crash in between leaves an empty state.

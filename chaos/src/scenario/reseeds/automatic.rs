@@ -1,4 +1,4 @@
-//! A cluster that reseeds its failed primaries without an operator.
+//! A cluster that reseeds or rewinds its failed primaries without an operator.
 
 use super::{
     POLL_INTERVAL, QUERY_TIMEOUT,
@@ -66,6 +66,36 @@ pub async fn crashes(env: &mut TestEnv<'_>, count: usize) -> Result<()> {
     let done = reseeds.as_array().into_iter().flatten().filter(|record| record["status"] == "done").count();
     ensure!(done >= count / 2, "only {done} servers were reseeded: {reseeds}");
     env.record.reason = format!("{count} crashes, {done} automatic reseeds");
+    Ok(())
+}
+
+pub fn shape_with_rows(topology: &mut TopologySpec) {
+    shape(topology);
+    topology.add_option_per_server("`quorate init` sets it", |_| "--binlog-format=ROW".into());
+}
+
+/// A primary crashes with a commit of its own, and is rewound with the default policy.
+pub async fn rewinds(env: &mut TestEnv<'_>) -> Result<()> {
+    let old = env.primary();
+    let grants = if old.flavor() == Flavor::Mysql { "BINLOG_ADMIN" } else { "BINLOG REPLAY, BINLOG ADMIN" };
+    let grant = format!("GRANT {grants}, REFERENCES ON *.* TO 'quorate'@'%'");
+    old.admin(&[&grant]).await?;
+    strand_commit(&old).await?;
+    let since = env.mark_fault();
+    old.kill().await?;
+    env.confirm_fault();
+    env.await_recovery(&[old.number], since).await?;
+    ensure!(env.record.outcome == Outcome::Recovered, "{}", env.record.reason);
+    old.preserve_binlogs()?;
+    old.boot(env.run_dir).await?;
+    wait::every(POLL_INTERVAL, "the old primary to be rewound", HEAL_WITHIN, async || {
+        let last = env.group.json(&["reseeds"]).await.ok()?[0].clone();
+        (last["method"] == "rewind" && last["status"] == "done" && last["saved"][1].is_object()).then_some(())
+    })
+    .await?;
+    ensure_restored(env, &old).await?;
+    old.exec_unlogged(&["ALTER USER 'repl'@'%' ACCOUNT UNLOCK"]).await?;
+    env.record.reason = "the old primary was rewound".into();
     Ok(())
 }
 

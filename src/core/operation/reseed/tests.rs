@@ -149,7 +149,9 @@ impl World {
         let action = machine.next(&self.fixture.state, self.reseed(), &self.fixture.readings, self.now_ms);
         let mut result = Ok(());
         match action.clone() {
-            NextAction::Rewind { .. } => unreachable!("these tests copy"),
+            NextAction::Rewind { .. } | NextAction::Change(ReseedStep::DropRewindMark) => {
+                unreachable!("these tests copy")
+            }
             NextAction::Run(action) => self.run_step(action),
             NextAction::Change(ReseedStep::StopReceiving) => {
                 let facts = self.fixture.facts(4);

@@ -186,24 +186,23 @@ pub(crate) fn due_rewind(
     released: Option<&str>,
 ) -> Option<DueRewind> {
     let (recovery, policy) = (state.recoveries.get(&task.recovery)?, state.policy_of(&task.cluster));
-    let special = &recovery.decision.as_ref()?.special;
-    let was_protected = task.semi_sync
-        && recovery.relies_on_semi_sync()
-        && !(special.is_history_rewritten || special.by_position.is_some())
-        && !(known.was_lost_later
-            || known.could_still_commit
-            || known.has_later_writes && task.cause == RejoinCause::Replaced);
+    let decision = recovery.decision.as_ref()?;
+    let special = &decision.special;
+    let was_protected = recovery.relies_on_semi_sync()
+        && !(special.is_history_rewritten || special.by_position.is_some() || known.was_lost_later);
     let (is_explained, last_binlog) = match task.cause {
         // The rewind reads from its binlogs that it wrote nothing after a restart.
         RejoinCause::Replaced if !known.was_candidate => {
             let kept_waiting = known.is_off_harmlessly
                 || durability::weakness(&returned.semi_sync).is_none()
                 || has_restarted(state, recovery, returned)?;
-            (kept_waiting, Some(special.last_binlog.clone()?))
+            let has_written = !task.semi_sync || known.could_still_commit || known.has_later_writes;
+            (kept_waiting && !has_written, Some(special.last_binlog.clone()?))
         }
         RejoinCause::LeftBehind => {
             let is_from_old_primary = errant.written_by(&recovery.old_primary.identity) == *errant;
-            (is_from_old_primary && !policy.failover_without_semi_sync, None)
+            let is_from_before = decision.lost.contains(errant) || !known.could_still_commit;
+            (is_from_old_primary && is_from_before && !policy.failover_without_semi_sync, None)
         }
         RejoinCause::Replaced | RejoinCause::Writable => (false, None),
     };
@@ -230,7 +229,7 @@ fn could_still_commit(recovery: &Recovery, cluster: &Cluster) -> bool {
             || recovery.left_behind.iter().any(|(server, _)| *server == member.server);
         let was_silenced =
             !ackers.contains(&member.server) || steps("stop_receiver").any(StepRecord::is_done);
-        was_missed && !(was_silenced && cluster.starts_without_acknowledging(&member.server))
+        was_missed && (!was_silenced || cluster.starts_acknowledging(&member.server))
     };
     let replicas = cluster.members.values().filter(|member| member.server != recovery.old_primary.server);
     let unread_retired = recovery.decision.iter().flat_map(|decision| &decision.special.unread_retired);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     replicated::State,
-    structure::rejoin_tasks::{DueRewind, RejoinTask, RejoinTaskStage},
+    structure::rejoin_tasks::{DueRewind, RejoinCause, RejoinTask, RejoinTaskStage},
 };
 use quorate_model::{rewind::Tail, server::ServerId};
 
@@ -30,7 +30,7 @@ impl State {
         let policy = self.policy_of(&cluster.id);
         cluster.due_rewinds.get(server).filter(|due| {
             due.task == task.id
-                && task.semi_sync
+                && (task.semi_sync || task.cause == RejoinCause::LeftBehind)
                 && matches!(task.stage, RejoinTaskStage::Quarantined { .. })
                 && cluster.members.get(server).is_some_and(|member| member.is_quarantined())
                 && policy.auto_rewind
