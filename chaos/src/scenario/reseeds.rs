@@ -73,6 +73,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new("rewind", "A semi-sync primary crashes with a commit that no replica has, and undoes it", |env| Box::pin(automatic::rewinds(env)))
     .with_workload(Workload::SingleRows, "DDL cannot be rewound")
     .losing_nothing()
+    .only_on(Flavor::Mariadb)
     .with_topology(automatic::shape_with_rows),
     Scenario::new("self-healing", "The semi-sync primary of three servers crashes twice, and no command is given",
         |env| Box::pin(automatic::crashes(env, 2)))

@@ -372,6 +372,16 @@ impl State {
         (is_copying && was_complete && !last.is_untouched()).then_some(last)
     }
 
+    /// Returns whether a server's last confirmation is that of a reseed or a rewind which has changed its data.
+    pub fn is_confirmed_by_reseed(&self, server: &ServerId) -> bool {
+        self.confirmed.get(server).is_some_and(|index| {
+            let mut of_server = self.reseeds.values().filter(|reseed| reseed.server == *server);
+            of_server.any(|reseed| {
+                reseed.stage >= ReseedStage::Checking && (reseed.id..=reseed.revision).contains(index)
+            })
+        })
+    }
+
     pub fn running_reseeds(&self) -> impl Iterator<Item = &Reseed> {
         self.reseeds.values().filter(|reseed| reseed.is_running())
     }

@@ -202,7 +202,7 @@ pub(crate) fn due_rewind(
         RejoinCause::LeftBehind => {
             let is_from_old_primary = errant.written_by(&recovery.old_primary.identity) == *errant;
             let is_from_before = decision.lost.contains(errant) || !known.could_still_commit;
-            (is_from_old_primary && is_from_before && !policy.failover_without_semi_sync, None)
+            (is_from_old_primary && is_from_before, None)
         }
         RejoinCause::Replaced | RejoinCause::Writable => (false, None),
     };

@@ -72,6 +72,7 @@ pub(super) struct WatchedServer {
     pub priority: Priority,
     /// The log index of the member's last `quorate confirm`.
     pub confirmed: Option<u64>,
+    pub is_rebuilt: bool,
     /// The time before which a probe must not have begun, because observations were discarded then.
     pub valid_from_ms: u64,
 }
@@ -213,7 +214,7 @@ impl ClusterWatch {
 
     /// Starts watching a server with `probe`.
     pub fn begin(&mut self, assignment: Assignment, probe: Box<dyn Probe>, now_ms: u64) {
-        let Assignment { target, is_primary, status, settings, priority, confirmed } = assignment;
+        let Assignment { target, is_primary, status, settings, priority, confirmed, is_rebuilt } = assignment;
         let server = target.server.clone();
         let (watch, observation) = Watch::begun(now_ms);
         if is_primary {
@@ -228,6 +229,7 @@ impl ClusterWatch {
             settings,
             priority,
             confirmed,
+            is_rebuilt,
             valid_from_ms: now_ms,
         };
         self.put(server, (Box::new(watched), observation));
@@ -248,6 +250,7 @@ impl ClusterWatch {
         }
         watched.target = assignment.target;
         (watched.priority, watched.confirmed) = (assignment.priority, assignment.confirmed);
+        watched.is_rebuilt = assignment.is_rebuilt;
         if watched.status != assignment.status {
             // The server was just fenced or rejoined, so the last reading is outdated.
             watched.status = assignment.status;

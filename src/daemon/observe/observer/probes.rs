@@ -215,7 +215,7 @@ impl Observer {
             {
                 watched.probe.inspect_now();
             }
-            watched.watch.note_confirmation(watched.confirmed, facts);
+            watched.watch.note_confirmation(watched.confirmed, watched.is_rebuilt, facts);
         }
         watched.watch.attempt(observation, at_ms, result, facts.clone(), expected, channel);
         // A restart may change the binlog filters, which only an inventory reads. The accepted facts are compared, because

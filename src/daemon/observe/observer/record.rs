@@ -97,6 +97,8 @@ pub(super) struct Assignment {
     pub priority: Priority,
     /// The log index of the member's last `quorate confirm`.
     pub confirmed: Option<u64>,
+    /// Whether a reseed or a rewind made that entry, when it had removed transactions from the member.
+    pub is_rebuilt: bool,
 }
 
 impl Assignment {
@@ -119,6 +121,7 @@ impl Assignment {
             settings: settings(member, is_primary, state.policy_of(&cluster.id)),
             priority,
             confirmed: state.confirmed.get(&member.server).copied(),
+            is_rebuilt: state.is_confirmed_by_reseed(&member.server),
         }
     }
 }

@@ -135,8 +135,8 @@ impl Watch {
 
     /// Handles an operator's `confirm` of this server, which may have been restored from a backup since it
     /// was last recognised. If it holds less than before, it is not trusted as an acker until it has caught
-    /// up with the primary again.
-    pub fn note_confirmation(&mut self, confirmed: Option<u64>, facts: &ServerFacts) {
+    /// up with the primary again. What a reseed or a rewind has removed is not lost.
+    pub fn note_confirmation(&mut self, confirmed: Option<u64>, is_rebuilt: bool, facts: &ServerFacts) {
         if std::mem::replace(&mut self.confirmed, confirmed) == confirmed {
             return;
         }
@@ -144,6 +144,9 @@ impl Watch {
         let executed_or_received = facts.executed_or_received();
         if self.high_water.as_ref().is_some_and(|watermark| !executed_or_received.contains(watermark)) {
             self.life = None;
+        }
+        if is_rebuilt {
+            self.high_water = None;
         }
     }
 
