@@ -141,10 +141,11 @@ impl Executor {
         let sql = format!(
             "SELECT @@performance_schema AS performance_schema, (SELECT COUNT(*) FROM information_schema.PLUGINS \
              WHERE PLUGIN_NAME='clone' AND PLUGIN_STATUS='ACTIVE') AS plugin; \
-             SHOW GRANTS; {USER_TABLES} LIMIT 3; {USER_TABLES} {NOT_CLONED} LIMIT 5; {FILE_SETTINGS}"
+             SHOW GRANTS; {USER_TABLES} LIMIT 3; {USER_TABLES} {NOT_CLONED} LIMIT 5; {FILE_SETTINGS}; \
+             {USER_TABLES} AND ENGINE='MEMORY' LIMIT 5"
         );
-        let [settings, grants, tables, not_cloned, files] =
-            self.query_once::<5>(address, &sql, TABLES_TIMEOUT).await?;
+        let [settings, grants, tables, not_cloned, files, in_memory] =
+            self.query_once::<6>(address, &sql, TABLES_TIMEOUT).await?;
         let is_on = |name| settings.first().and_then(|row| row.switch(name)) == Some(true);
         let mut for_clone = match is_on("plugin") && is_on("performance_schema") {
             true => self.clone_access(address).await?,
@@ -156,6 +157,7 @@ impl Executor {
             has_performance_schema: is_on("performance_schema"),
             grants: Grants::parse(grants.rows().filter_map(|row| row.only())),
             user_tables: tables.rows().map(|row| row.sanitized("name", TEXT_MAX)).collect(),
+            memory_tables: in_memory.rows().map(|row| row.sanitized("name", TEXT_MAX)).collect(),
             non_innodb_tables: not_cloned
                 .rows()
                 .map(|row| {

@@ -19,6 +19,8 @@ pub struct CopyAccess {
     pub user_tables: Vec<String>,
     /// Some of those tables whose rows CLONE would not copy, each with its engine.
     pub non_innodb_tables: Vec<String>,
+    /// Some of those tables whose engine is MEMORY.
+    pub memory_tables: Vec<String>,
     /// The variables and status variables that a copy tool checks, such as those with which data files are created.
     pub variables: BTreeMap<String, String>,
     /// The active plugins (MySQL).

@@ -21,8 +21,10 @@ pub struct Tail {
     pub executed: GtidSet,
     /// Those that the primary lacked.
     pub errant: GtidSet,
-    /// The part of `errant` that is in the binlogs. The rest has changed nothing.
+    /// The part of `errant` that is in the binlogs.
     pub logged_errant: GtidSet,
+    /// On MariaDB, the logged errant transactions whose predecessors in their domain are not in the binlogs.
+    pub after_gap: GtidSet,
     /// The server's transactions after the rewind.
     pub kept: GtidSet,
     /// `gtid_executed`, or `gtid_binlog_state` on MariaDB.
@@ -67,7 +69,7 @@ pub enum TailError {
 /// Why a rewind would not be exact. The subject of each sentence is the server.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Inexact {
-    #[error("its binlogs do not contain {0}")]
+    #[error("its binlogs do not contain all transactions up to {0}")]
     Missing(GtidSet),
     #[error("its binlogs do not show where it would have to continue")]
     NoPosition,
@@ -110,6 +112,15 @@ pub enum RewindEnd {
     Untouched(String),
     /// The rows are undone, but the server has taken a write since, so its GTIDs cannot be set.
     Diverged,
+}
+
+impl Tail {
+    /// Returns the errant GTIDs at or just before which the binlogs lack events.
+    pub fn without_events(&self) -> GtidSet {
+        let mut missing = self.errant.subtract(&self.logged_errant);
+        missing.merge(&self.after_gap);
+        missing
+    }
 }
 
 /// Returns the global privileges that a rewind needs, and that an account lacks.

@@ -171,6 +171,7 @@ fn is_replica(
         _ if state.downtimes.contains_key(&member.server) => fail("in downtime"),
         _ if !is_reachable(status) => fail("unreachable"),
         _ if !status.replicates => fail("not replicating"),
+        _ if status.is_offline => fail("in offline_mode"),
         _ if status.connections_exhausted => fail("all of its max_connections are in use"),
         (Some((source, _)), _) => fail(format!("its source {} is not replicating", source.address)),
         (None, None) => fail("replication lag is unknown"),
@@ -190,6 +191,7 @@ struct ReplicaStatus {
     reachable: bool,
     replicates: bool,
     connections_exhausted: bool,
+    is_offline: bool,
     lag_s: Option<u64>,
 }
 
@@ -231,6 +233,7 @@ fn replica_status(state: &State, cluster: &Cluster, member: &Member, live: &Live
         connections_exhausted: facts
             .and_then(|facts| facts.connections)
             .is_some_and(|(open, max)| open >= max),
+        is_offline: facts.is_some_and(|facts| facts.offline_mode == Some(true)),
         lag_s: channel.and_then(|c| c.lag_s),
     }
 }

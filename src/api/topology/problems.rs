@@ -91,6 +91,7 @@ pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool
         joined.extend(dispatcher.read_state(|state| channel_problems(state, id)).unwrap_or_default());
         joined.extend(unmeasured_lag(dispatcher, id));
         joined.extend(unnamed_replicas(dispatcher, id));
+        joined.extend(offline_replicas(dispatcher, id));
         joined.extend(conditional_protection(dispatcher, id).unwrap_or_default());
         if !joined.iter().any(|problem| rank(&problem.severity) == 0) {
             joined.extend(writes_down(dispatcher, id));
@@ -185,6 +186,32 @@ fn unmeasured_lag(dispatcher: &Dispatcher, id: &ClusterId) -> Option<pb::Problem
     let why = failures.collect::<Option<Vec<_>>>()?.first().copied()?;
     let text = format!("policy `lag_by` works on no replica, so each one's own figure is used: {why}");
     of_primary(dispatcher, id, Code::LagNotMeasured, text)
+}
+
+/// Returns one problem for each replica that nothing is expected to have closed, and that is in `offline_mode`.
+fn offline_replicas(dispatcher: &Dispatcher, id: &ClusterId) -> Vec<pb::Problem> {
+    let mut live = dispatcher.backend.live(id);
+    live.retain(|_, seen| seen.facts.as_ref().is_some_and(|(facts, _)| facts.offline_mode == Some(true)));
+    let offline: Vec<String> = dispatcher.read_state(|state| {
+        let cluster = state.clusters.get(id).filter(|cluster| cluster.active_recovery.is_none());
+        let replicas = cluster.into_iter().flat_map(|cluster| {
+            live.keys()
+                .filter(|server| cluster.primary.as_ref() != Some(*server))
+                .filter_map(|server| cluster.members.get(server))
+        });
+        let expected_open = replicas.filter(|it| {
+            it.is_in_service()
+                && !state.downtimes.contains_key(&it.server)
+                && state.rejoin_task_of(&it.server).is_none()
+        });
+        expected_open.map(|member| member.address.to_string()).collect()
+    });
+    let describe = |server: String| {
+        let text =
+            format!("replica {server} has offline_mode=ON, so clients cannot log in and it gets no readers");
+        Some(pb::Problem { server, ..of_primary(dispatcher, id, Code::OfflineReplica, text)? })
+    };
+    offline.into_iter().filter_map(describe).collect()
 }
 
 /// Returns one problem for each listed replica to which this node sends no password.

@@ -200,6 +200,8 @@ codes! {
     UpgradeAwaitsChoice,
     /// A replica is not managed, because no operator has named it and the nodes cannot verify it.
     UnnamedReplica,
+    /// A replica in service turns clients away, because `offline_mode` is on.
+    OfflineReplica,
 }
 
 impl Code {

@@ -21,7 +21,7 @@ pub const CODES: [CodeInfo; 2] = [
 ];
 
 /// The properties of the codes that each node finds when it lists problems. They are never stored.
-pub const LISTED: [CodeInfo; 11] = [
+pub const LISTED: [CodeInfo; 12] = [
     listed(Code::NodeLacksLog, Severity::Critical, "a node responds, but does not hold the Raft log"),
     listed(
         Code::OutsideChannelDown,
@@ -64,6 +64,11 @@ pub const LISTED: [CodeInfo; 11] = [
         Code::UnnamedReplica,
         Severity::Warning,
         "a replica is not managed, because no operator has named it and the nodes cannot verify it",
+    ),
+    listed(
+        Code::OfflineReplica,
+        Severity::Warning,
+        "a replica in service turns clients away, because `offline_mode` is on",
     ),
 ];
 

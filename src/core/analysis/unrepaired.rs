@@ -63,6 +63,7 @@ pub fn why(code: Code) -> Option<&'static str> {
             "the message gives the grant or the setting"
         }
         Code::UpgradeAwaitsChoice => "only an operator can accept the loss of writes",
+        Code::OfflineReplica => "an operator may have closed it",
         Code::UnnamedReplica => "only an operator can say whose server it is",
         Code::NodeLacksLog
         | Code::NodeDown

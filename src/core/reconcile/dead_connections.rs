@@ -23,7 +23,7 @@ use crate::{
         replacement,
         succession::commits_hang,
     },
-    step::{Action, Step, position::order},
+    step::{Action, ServerCommand, SourceOptions, Step, position::order},
     structure::{Member, desired::waits_without_ackers},
 };
 use quorate_model::{
@@ -35,6 +35,8 @@ use quorate_model::{
 
 /// A receiver that retries at least this often needs no restart.
 const SHORT_RETRY_S: u64 = 2;
+/// The error for a wrong password. A locked account has another one.
+const ACCESS_DENIED: u32 = 1045;
 
 /// A replica that receives nothing, and whose IO thread may safely be restarted.
 struct Silent<'a> {
@@ -204,6 +206,28 @@ pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
             .first()
             .filter(|it| facts.channels.len() == 1 && has_given_up(it) && !restart_may_repeat(it))?;
         start(cx, (member, facts), Action::Reconnect { channel: channel.name.clone(), only_start: true })
+    };
+    cx.members().filter_map(finding).collect()
+}
+
+/// Finds receivers whose stored password the source denies, as after a rotation. The step first tries the configured account.
+pub(super) fn denied(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |(member, facts): (&Member, &ServerFacts)| {
+        let [channel] = &facts.channels[..] else { return None };
+        let is_denied = channel.receiver != Receiver::Running
+            && channel.receiver_error.as_ref().is_some_and(|(code, _)| *code == ACCESS_DENIED)
+            && channel.applier_running
+            && !restart_may_repeat(channel)
+            && !cx.cluster.desired.stopped.contains_key(&member.server);
+        let options = SourceOptions::for_address(
+            &cx.cluster.source_of(channel).filter(|_| is_denied)?.address,
+            cx.policy,
+        );
+        start(
+            cx,
+            (member, facts),
+            Action::Tend(ServerCommand::RenewAccount { channel: channel.name.clone(), options }),
+        )
     };
     cx.members().filter_map(finding).collect()
 }

@@ -302,6 +302,10 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         Pacing::repair("start a receiver that is out of retries").after(GRACE_MS).backoff(2_000, 8_000),
         dead_connections::out_of_retries,
     ),
+    Rule::repairs(
+        Pacing::repair("renew a replica's denied password").after(GRACE_MS).backoff(2_000, 60_000),
+        dead_connections::denied,
+    ),
     // Replicas that are back.
     Rule::restarts(
         Pacing::repair("start replication after a restart").backoff(2_000, 8_000),

@@ -128,10 +128,9 @@ pub enum NotAdoptable {
         /// A description of where the sessions come from.
         says: String,
     },
-    /// The server has neither a source nor replicas.
+    /// A read-only server without a source or replicas is more likely a replica that is being built than a new primary.
     #[error(
-        "{0} has no source and no replicas, so there is no topology to adopt. Point a replica at it \
-         (with report_host and report_port set), then discover again"
+        "{0} is read-only, and has no source and no replicas. To start a cluster with it, make it writable, then discover again"
     )]
     Alone(Address),
 }

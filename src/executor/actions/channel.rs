@@ -56,7 +56,9 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
         let errors = found.receiver_error.iter().chain(&found.applier_error);
         let errors: Vec<String> = errors.map(|(code, text)| format!("{text} ({code})")).collect();
         let stopped = found.receiver == Receiver::Stopped || !found.applier_running;
-        if stopped && !errors.is_empty() || run.time_left() <= POLL_INTERVAL * 2 {
+        // MySQL goes on trying a denied login, which fails the same way each time.
+        let is_denied = found.receiver_error.as_ref().is_some_and(|(code, _)| change::DENIED.contains(code));
+        if is_denied || stopped && !errors.is_empty() || run.time_left() <= POLL_INTERVAL * 2 {
             let why = if errors.is_empty() { "it is still connecting".to_owned() } else { errors.join("; ") };
             let mut codes = found.receiver_error.iter().map(|(code, _)| *code);
             let has_given_up = found.receiver == Receiver::Stopped;

@@ -66,6 +66,7 @@ pub(super) struct Scan {
     refetched: GtidSet,
     first_refetched: GtidSet,
     pub(super) errant: GtidSet,
+    pub(super) after_gap: GtidSet,
     pub(super) start: Option<(String, u32)>,
     pub(super) last_restart: Option<String>,
     pub(super) transactions: u64,
@@ -90,6 +91,7 @@ impl Scan {
             before: preceding,
             refetched: none.clone(),
             first_refetched: none.clone(),
+            after_gap: none.clone(),
             errant: none,
             start: None,
             last_restart: None,
@@ -239,6 +241,9 @@ impl Scan {
         self.transactions += 1;
         self.maps.clear();
         if self.selection.includes(&gtid) {
+            if self.follows_a_gap(&gtid) {
+                self.after_gap.merge(&gtid);
+            }
             self.errant.merge(&gtid);
             self.last_restart.clone_from(&self.restart);
         } else {
@@ -246,6 +251,17 @@ impl Scan {
                 .merge(&gtid.in_domains_of(&gtid).subtract(&gtid.in_domains_of(&self.refetched)));
             self.refetched.merge(&gtid);
         }
+    }
+
+    /// Returns whether MariaDB has given out sequence numbers before this one that have no events, as on a full disk.
+    fn follows_a_gap(&self, gtid: &GtidSet) -> bool {
+        let mut logged = self.all().in_domains_of(gtid);
+        logged.merge(&self.before.in_domains_of(gtid));
+        let last =
+            sequences(&if logged.is_empty() { self.selection.shared.in_domains_of(gtid) } else { logged });
+        sequences(&gtid.in_domains_of(gtid))
+            .iter()
+            .any(|(domain, sequence)| *sequence > last.get(domain).unwrap_or(&0) + 1)
     }
 
     /// Returns all transactions of the tail.
@@ -264,12 +280,6 @@ impl Scan {
         // Only the binlog shows where a domain stood before the tail. It may lack what the server once applied without
         // logging, so the tail must follow without a gap.
         let before = self.before.intersection(shared).in_domains_of(&self.refetched);
-        let sequences = |set: &GtidSet| -> BTreeMap<String, u64> {
-            let entry = |gtid: &str| {
-                Some((gtid.split('-').next()?.to_owned(), gtid.rsplit('-').next()?.parse().ok()?))
-            };
-            set.position().to_string().split(',').filter_map(entry).collect()
-        };
         let last = sequences(&before);
         if sequences(&self.first_refetched)
             .iter()
@@ -297,4 +307,11 @@ impl Scan {
             statements: batches.iter().map(statement).collect(),
         }
     }
+}
+
+/// Returns the last sequence number of each domain of a MariaDB set.
+fn sequences(set: &GtidSet) -> BTreeMap<String, u64> {
+    let entry =
+        |gtid: &str| Some((gtid.split('-').next()?.to_owned(), gtid.rsplit('-').next()?.parse().ok()?));
+    set.position().to_string().split(',').filter_map(entry).collect()
 }

@@ -79,6 +79,7 @@ impl Session {
             kept,
             binlog_state,
             logged_errant: scan.errant,
+            after_gap: scan.after_gap,
             start: scan.start,
             last_restart: scan.last_restart,
             transactions: scan.transactions,

@@ -59,12 +59,15 @@ pub async fn bad_topologies(flavor: Flavor) {
     let group = single_node_group();
     let one = Server::start(&install, 1, &[]).await;
     let here = one.address().to_string();
+    one.sql("SET GLOBAL read_only=ON").await;
     assert_discovery_refused(
         &group,
         &one,
         "INVALID_ARGUMENT",
-        &[&here, "has no source and no replicas", "Point a replica at it"],
+        &[&here, "has no source and no replicas", "make it writable"],
     );
+    one.sql("SET GLOBAL read_only=OFF").await;
+    assert_eq!(group.json(1, &["discover", &here, "--dry-run"])["primary"], here.as_str());
 
     let grant = if flavor == Flavor::MySql { "REPLICATION CLIENT" } else { "SLAVE MONITOR" };
     // On MySQL 5.7 the account has SUPER, which includes that grant.

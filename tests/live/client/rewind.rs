@@ -1,4 +1,5 @@
-//! An operator rewinds an errant replica, which can then be promoted at once.
+//! An operator rewinds an errant replica, which can then be promoted at once. With the grants for that, `check` also sees MEMORY
+//! tables.
 
 use quorate_model::server::Flavor;
 
@@ -54,6 +55,12 @@ async fn an_errant_replica_is_rewound_and_promoted(flavor: Flavor) {
     env.succeeds(&["switchover", "orders", "--to", &address]);
     replica.sql("INSERT INTO app.t (v) VALUES (3)").await;
     until("all members are healthy", || env.is_healthy());
+    replica.sql("CREATE TABLE app.cache (id INT) ENGINE=MEMORY").await;
+    assert!(env.group.at(1, &["check", "orders"]).out.contains("MEMORY tables (app.cache)"));
+    if flavor == Flavor::MySql {
+        primary.sql("SET GLOBAL offline_mode=ON").await;
+        until("the closed replica is a problem", || env.has_problem("OfflineReplica"));
+    }
     primary.until("it follows", ROWS, |rows| rows == Some("1,2,3")).await;
 }
 

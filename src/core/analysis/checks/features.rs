@@ -43,6 +43,14 @@ pub fn clone(access: &Access, copy: &CopyAccess) -> Issues {
     found
 }
 
+/// Finds tables that a restart empties. A replica logs that as a transaction of its own, and then misses their rows.
+pub fn memory_tables(copy: &CopyAccess) -> Issues {
+    let what = format!("MEMORY tables ({}) break each replica that restarts", copy.memory_tables.join(", "));
+    Vec::from_iter(
+        (!copy.memory_tables.is_empty()).then(|| (what, "convert these tables to InnoDB".to_owned())),
+    )
+}
+
 /// Finds an account that could not rewind the server.
 pub fn rewind(access: &Access) -> Issues {
     let lacking = access.grants.as_ref().map(|grants| lacking_grants(access.flavor, &access.version, grants));

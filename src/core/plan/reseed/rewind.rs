@@ -154,7 +154,7 @@ pub(crate) fn check<'a>(
     tail: &'a Tail,
 ) -> Result<&'a Tail, Obstacle> {
     let server = &member.server;
-    let missing = tail.errant.intersection(&facts.executed).subtract(&tail.logged_errant);
+    let missing = tail.without_events().intersection(&facts.executed);
     let own = tail.kept.missing_own_writes(&facts.identity, &primary.executed);
     let stays_errant = tail.kept.subtract(&primary.executed_or_received());
     Err(if let Some(doubt) = state.table_doubt(server, Some(facts)) {
@@ -191,8 +191,7 @@ pub(crate) fn check<'a>(
 fn have_changed_nothing(state: &State, member: &Member, facts: &ServerFacts, missing: &GtidSet) -> bool {
     // A rewind that is running has checked these transactions while the channel existed.
     let is_checked = state.reseed_holding(&member.server).and_then(|reseed| reseed.rewind.as_ref());
-    let is_checked =
-        is_checked.is_some_and(|it| it.tail.errant.subtract(&it.tail.logged_errant).contains(missing));
+    let is_checked = is_checked.is_some_and(|it| it.tail.without_events().contains(missing));
     facts.identity.flavor == Flavor::MariaDb
         && missing.written_by(&facts.identity).is_empty()
         && (is_checked || facts.channels.iter().any(|channel| channel.filtered))
@@ -248,4 +247,88 @@ fn steps(cluster: &Cluster, start: &StartReseed, tail: &Tail, primary: &Member) 
     .into_iter()
     .flatten()
     .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        plan::reseed::tests::{Fixture, written},
+        samples::id,
+    };
+
+    fn tail(fixture: &mut Fixture) -> &mut Tail {
+        fixture.readings.tail.as_mut().unwrap().as_mut().unwrap()
+    }
+
+    /// Plans the automatic rewind of `db4`, which has written in the binlog that it was sending when it failed.
+    fn obstacle(flavor: Flavor, change: fn(&mut Fixture)) -> Option<Obstacle> {
+        let (mut fixture, errant) = (Fixture::new(flavor), written(flavor, 4, 12));
+        fixture.diverge(4);
+        fixture.facts(4).channels.clear();
+        (fixture.facts(4).routine, fixture.facts(4).durability) = (Some(Default::default()), Some((1, 1)));
+        let executed = fixture.facts(4).executed.clone();
+        fixture.readings.tail = Some(Ok(Tail {
+            binlog_state: executed.clone(),
+            executed,
+            errant: errant.clone(),
+            logged_errant: errant.clone(),
+            after_gap: GtidSet::empty(flavor),
+            kept: written(flavor, 1, 10),
+            start: Some(("binlog.000002".into(), 4)),
+            last_restart: Some("binlog.000002".into()),
+            transactions: 12,
+            tables: Vec::new(),
+        }));
+        change(&mut fixture);
+        let due = DueRewind { task: 1, errant, last_binlog: Some("binlog.000002".into()), released: None };
+        let cluster = fixture.state.clusters.values().next().unwrap();
+        plan(&fixture.state, cluster, &cluster.members[&id(4)], &fixture.readings, Some(&due)).err()
+    }
+
+    #[test]
+    fn a_rewind_needs_a_binlog_that_proves_the_tables_and_a_primary_that_can_continue() {
+        type Case = (fn(&mut Fixture), &'static str);
+        let cases: [Case; 8] = [
+            (|it| it.facts(4).durability = Some((0, 1)), "has not synced"),
+            (|it| it.facts(4).log_replica_updates = false, "leaves changes out"),
+            (|it| tail(it).logged_errant = tail(it).after_gap.clone(), "do not contain"),
+            (|it| tail(it).after_gap = tail(it).errant.clone(), "do not contain"),
+            (|it| tail(it).kept = tail(it).executed.clone(), "would keep"),
+            (|it| it.facts(1).purged = Some(written(it.cluster().flavor, 1, 11)), "has purged"),
+            (|it| tail(it).last_restart = Some("binlog.000003".into()), "writes since"),
+            (|it| tail(it).start = Some(("binlog.000004".into(), 4)), "writes since"),
+        ];
+        for flavor in [Flavor::MySql, Flavor::MariaDb] {
+            assert_eq!(obstacle(flavor, |_| {}), None);
+            for (change, reason) in cases {
+                let found = obstacle(flavor, change).map(|it| it.to_string());
+                assert!(found.as_ref().is_some_and(|it| it.contains(reason)), "{reason}: {found:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_member_that_was_not_read_or_has_the_errant_transactions_may_hold_them() {
+        let flavor = Flavor::MySql;
+        let (mut fixture, errant, none) =
+            (Fixture::new(flavor), written(flavor, 4, 12), GtidSet::empty(flavor));
+        let tail = Tail {
+            executed: none.clone(),
+            errant: errant.clone(),
+            logged_errant: errant,
+            after_gap: none.clone(),
+            kept: written(flavor, 1, 10),
+            binlog_state: none,
+            start: None,
+            last_restart: None,
+            transactions: 0,
+            tables: Vec::new(),
+        };
+        let cluster = fixture.cluster().clone();
+        assert_eq!(holders(&cluster, &id(4), &tail, &fixture.readings), [].into());
+        fixture.facts(2).executed.merge(&written(flavor, 4, 1));
+        fixture.readings.members.remove(&id(3));
+        assert_eq!(holders(&cluster, &id(4), &tail, &fixture.readings), [id(2), id(3)].into());
+    }
 }

@@ -139,6 +139,11 @@ pub(crate) fn out_of_retries(w: &mut World) {
     (channel.receiver, channel.receiver_error) = (Receiver::Stopped, Some((2003, String::new())));
 }
 
+fn denied(w: &mut World, error: u32) {
+    let channel = &mut w.facts(3).channels[0];
+    (channel.receiver, channel.receiver_error) = (Receiver::Connecting, Some((error, String::new())));
+}
+
 fn diverged(w: &mut World) {
     failed_promotion(w);
     with_candidates_write(w, 2);
@@ -214,6 +219,12 @@ pub const TABLES: &[Table] = &[
         ("it was stopped after the rollback", |w| receiver_stopped_after(w, StepResult::Done), NOTHING),
         ("it is in downtime", |w| { receiver_stopped_after(w, StepResult::Failed); w.downtime(2) }, NOTHING),
         ("the primary is down", |w| { receiver_stopped_after(w, StepResult::Failed); w.kill(1) }, NOTHING),
+    ]),
+    ("renew a replica's denied password", &[
+        ("the password was rotated", |w| denied(w, 1045), "RenewAccount"),
+        ("the account is locked", |w| denied(w, 3118), NOTHING),
+        ("it is in downtime", |w| { denied(w, 1045); w.downtime(3) }, NOTHING),
+        ("an operator has stopped its applier", |w| { denied(w, 1045); w.facts(3).channels[0].applier_running = false }, NOTHING),
     ]),
     ("start a receiver that is out of retries", &[
         ("its source is back", out_of_retries, "Reconnect"),

@@ -93,6 +93,7 @@ pub(super) fn build_topology(
     };
     check_replication_loop(&members, writer.as_ref())?;
     if let [(_, facts)] = &read[..]
+        && !facts.writable()
         && facts.channels.is_empty()
         && facts.replication_group.is_none()
         && facts.replicas.iter().flatten().count() == 0

@@ -162,10 +162,16 @@ impl NodeBackend {
             issues.extend(features::rewind(&access));
             if cluster.flavor == Flavor::MariaDb {
                 issues.extend(missing_copy_command(&copier.settings.command));
-            } else if let Some(Ok(copy)) =
+            }
+            if let Some(Ok(copy)) =
                 self.context.within(TABLES_TIMEOUT, copier.executor.copy_access(&member.address)).await
             {
-                issues.extend(features::clone(&access, &copy));
+                issues.extend(features::memory_tables(&copy));
+                issues.extend(if cluster.flavor == Flavor::MySql {
+                    features::clone(&access, &copy)
+                } else {
+                    Vec::new()
+                });
             }
             Some(issues)
         };

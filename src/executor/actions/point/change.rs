@@ -32,7 +32,7 @@ const TLS_DEMANDED: u32 = 3159;
 const TLS_FAILED: u32 = 2026;
 /// The account or password is wrong, or the host is not allowed. 1698 and 4151 are MariaDB's. 1524 means
 /// that the account's plugin is not loaded; MySQL 8.4 also reports it for some accounts that do not exist.
-const DENIED: [u32; 6] = [1045, 1130, 1524, 1698, 4151, 3118];
+pub(in crate::actions) const DENIED: [u32; 6] = [1045, 1130, 1524, 1698, 4151, 3118];
 
 /// The source, credentials and TLS settings that a channel is given.
 pub(in crate::actions) struct ChannelSettings {
