@@ -133,6 +133,11 @@ pub enum NotAdoptable {
         "{0} is read-only, and has no source and no replicas. To start a cluster with it, make it writable, then discover again"
     )]
     Alone(Address),
+    #[error(
+        "{replica} can be added only while its source {member} responds. Start that server. If it is gone, leave the channel of \
+         {replica} as it is, because its relay log may have the only copy of confirmed writes"
+    )]
+    BelowSilentMember { replica: Address, member: Address },
 }
 
 /// A reason why a discovery failed.
@@ -260,20 +265,12 @@ impl Discovery {
         let mut crawl =
             Crawl::new(seed.clone(), self.ports.log.read(|state| recorded_cluster(state, &seed, &facts)));
         crawl.outside_sources = self.ports.log.read(|state| state.policy.outside_sources.clone());
-        // A new replica of a dead member leads to no other member by itself.
-        let siblings = self.ports.log.read(|state| {
-            let (cluster, source) = state.member_at(&preferred_channel(&facts)?.source)?;
-            let siblings = cluster.replicas_of(&source.server).map(|member| member.address.clone());
-            Some((cluster.id.clone(), source.address.clone(), Vec::from_iter(siblings)))
-        });
-        if let Some((cluster, source, siblings)) = siblings.filter(|_| crawl.seed_cluster.is_none())
-            && self.read(&source).await.is_err()
-            && !siblings.is_empty()
+        let member_above =
+            |state: &State| Some(state.member_at(&preferred_channel(&facts)?.source)?.1.address.clone());
+        if let Some(member) = self.ports.log.read(member_above).filter(|_| crawl.seed_cluster.is_none())
+            && self.read(&member).await.is_err()
         {
-            crawl.seed_cluster = Some(cluster);
-            siblings
-                .into_iter()
-                .try_for_each(|sibling| crawl.enqueue(sibling, Via::Source { replica: None }, false))?;
+            return Err(NotAdoptable::BelowSilentMember { replica: seed, member }.into());
         }
         let mut readings = vec![(seed.clone(), Via::Source { replica: None }, Ok(facts))];
         while !readings.is_empty() {

@@ -44,7 +44,14 @@ pub fn clone(access: &Access, copy: &CopyAccess) -> Issues {
 }
 
 /// Finds tables that a restart empties. A replica logs that as a transaction of its own, and then misses their rows.
-pub fn memory_tables(copy: &CopyAccess) -> Issues {
+pub fn memory_tables(access: &Access, copy: &CopyAccess) -> Issues {
+    if copy.memory_tables.is_empty() && !copy.sees_all_tables() {
+        return lacks(
+            "it is unknown whether MEMORY tables would break a replica that restarts",
+            access,
+            &["REFERENCES"],
+        );
+    }
     let what = format!("MEMORY tables ({}) break each replica that restarts", copy.memory_tables.join(", "));
     Vec::from_iter(
         (!copy.memory_tables.is_empty()).then(|| (what, "convert these tables to InnoDB".to_owned())),

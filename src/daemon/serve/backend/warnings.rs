@@ -166,7 +166,7 @@ impl NodeBackend {
             if let Some(Ok(copy)) =
                 self.context.within(TABLES_TIMEOUT, copier.executor.copy_access(&member.address)).await
             {
-                issues.extend(features::memory_tables(&copy));
+                issues.extend(features::memory_tables(&access, &copy));
                 issues.extend(if cluster.flavor == Flavor::MySql {
                     features::clone(&access, &copy)
                 } else {
