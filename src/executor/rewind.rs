@@ -13,12 +13,12 @@ use quorate_model::{
     address::Address,
     binlog_export::ExportSelection,
     gtid::GtidSet,
-    rewind::{RewindEnd, Tail, TailError, Undo},
+    rewind::{Inexact, RewindEnd, Tail, TailError, Undo},
 };
 use quorate_session::{Link, Purpose};
 
 fn not_a_server() -> TailError {
-    TailError::Unread("it is not a real server".into())
+    Inexact::Damaged("the connection cannot carry a dump".into()).into()
 }
 
 impl Executor {

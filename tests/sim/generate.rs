@@ -257,8 +257,6 @@ fn with_limits(seed: u64, policy: Policy) -> Policy {
 fn policy(semi_sync: Option<u32>, rng: &mut Rng) -> Policy {
     let defaults = Policy::default();
     Policy {
-        // The simulated servers have no row events.
-        auto_rewind: false,
         primary_probe_interval_ms: *rng.pick(&[250, 250, 500]),
         replica_probe_interval_ms: *rng.pick(&[1_000, 1_000, 2_000]),
         block_for_ms: *rng.pick(&[10_000, 30_000, 1_800_000]),

@@ -270,6 +270,8 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
     let is_chosen = scenario.kind == Kind::Fleet
         || sim.with(|world| world.seed % 5 != 3 || super::regressions::needs_current_level(world.seed));
     let policy = Policy { failover_without_semi_sync: is_chosen && !scenario.holds_upgrade, ..policy };
+    // The simulated servers have no row events. A held group cannot change that key either.
+    let policy = Policy { auto_rewind: scenario.holds_upgrade, ..policy };
     let policy = Change::SetPolicy { version: 1, policy: Box::new(policy) };
     // A discovery records the run of the primary that it has found writable.
     let primary = sim.with(|world| {

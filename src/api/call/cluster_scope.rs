@@ -39,7 +39,7 @@ fn content_of(field: &str) -> Option<Content> {
         }
         "targets" => Some(Content::ServerOrCluster),
         "tag" | "tag_value" | "request_id" | "by" | "why" | "comment" | "alias" | "rule" | "matching"
-        | "purge_logs" | "datacenter" => Some(Content::Text),
+        | "purge_logs" | "datacenter" | "errant" => Some(Content::Text),
         _ => None,
     }
 }

@@ -263,7 +263,7 @@ mod tests {
             let lists = |name: &str| help.contains(&format!("\n  {name}  "));
             Cli::command().get_subcommands().filter(|command| lists(command.get_name())).count()
         };
-        assert_eq!((listed(&short), listed(&long)), (22, Cli::command().get_subcommands().count()));
+        assert_eq!((listed(&short), listed(&long)), (23, Cli::command().get_subcommands().count()));
         assert!(short.contains("`quorate help --all`"), "{short}");
     }
 

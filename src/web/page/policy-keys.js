@@ -59,6 +59,7 @@ export const DESCRIPTIONS = {
   on_read_only_primary: "What to do about a primary that is unexpectedly read-only. `tell`: only report it. `open`: make it writable, if it has lost nothing and no other server is writable.",
   reopen_restarted_primary: "Make a primary writable again that restarted read-only, if it lost nothing and no other server is writable.",
   demote_isolated_ms: "A node that has had no leader for this long makes a primary read-only if it is on the same side of a partition. `silence_ms` must be at least 500 ms longer; 0: never.",
+  auto_rewind: "Rewind a server that a protected failover has left with extra transactions.",
   auto_reseed_after_ms: "Reseed a quarantined old primary automatically, this long after announcing it, if it holds no confirmed write that the primary lacks; 0: never.",
   auto_reseeds_at_once: "How many automatic reseeds may work at a time in the whole group.",
   heartbeat_ms: "Replication heartbeat period that Quorate sets when it re-points a replica.",

@@ -85,7 +85,7 @@ export function Server({ cluster, address }) {
         ${member.downtime
           ? html`<button onClick=${() => openDialog(operations.return({ servers: [server] }))}>Return to service</button>`
           : html`<button onClick=${() => openDialog(operations.drain({ servers: [server] }))}>Drain</button>`}
-        ${member.role !== 'ROLE_PRIMARY' && !isHeldByReseed(member) && (member.state === 'MEMBER_STATE_QUARANTINED' || member.errant) && html`
+        ${member.role !== 'ROLE_PRIMARY' && !isHeldByReseed(member) && (member.state === 'MEMBER_STATE_QUARANTINED' || member.live?.gtid_ahead) && html`
           <button class="destructive" onClick=${() => openDialog(operations.rewind({ server }))}>Rewind</button>`}
         ${member.role !== 'ROLE_PRIMARY' && !isReseeding(member) && html`<button class="destructive" onClick=${() => openDialog(operations.reseed({ server, cluster: value.cluster }))}>Reseed</button>`}
         ${changed && html`<button class="destructive" onClick=${() => openDialog(operations.confirm({ server }))}>Confirm</button>`}

@@ -11,9 +11,9 @@ pub const PROXY_PASSWORD_FILE: &str = "proxy/proxy.password";
 
 const MARIADB_FILE: &str = "accounts-mariadb.sql";
 
-/// The file for each kind of server, its title, the grants that a failover and a rewind need, and the statements for
+/// The file for each kind of server, its title, the grants that a failover needs, and the statements for rewinds, for
 /// scheduled events and for reseeds, in which `{user}` stands for Quorate's account.
-const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
+const SCRIPTS: [(&str, &str, &[&str], [&str; 3]); 3] = [
     (
         "accounts-mysql.sql",
         "MySQL 8.0 and later",
@@ -21,24 +21,24 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
             "REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD ON *.*",
             "REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, PERSIST_RO_VARIABLES_ADMIN ON *.*",
             "SELECT ON performance_schema.*",
-            "BINLOG_ADMIN, REFERENCES ON *.*",
         ],
         [
+            "GRANT BINLOG_ADMIN, REFERENCES ON *.* TO '{user}'@'%';",
             "GRANT EVENT, SYSTEM_USER ON *.* TO '{user}'@'%';\n\
              SET @definer = IF(0 /*!80200 + 1 */, 'SET_ANY_DEFINER', 'SET_USER_ID');\n\
              SET @grant = CONCAT('GRANT ', @definer, ' ON *.* TO `{user}`@`%`');\n\
              PREPARE grant_definer FROM @grant;\nEXECUTE grant_definer;",
-            "GRANT BACKUP_ADMIN, CLONE_ADMIN ON *.* TO '{user}'@'%';",
+            "GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.* TO '{user}'@'%';",
         ],
     ),
     (
         "accounts-mysql57.sql",
         "MySQL 5.7",
         &[
-            "REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD, SUPER, REFERENCES ON *.*",
+            "REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD, SUPER ON *.*",
             "SELECT ON performance_schema.*",
         ],
-        ["GRANT EVENT ON *.* TO '{user}'@'%';", "-- MySQL 5.7 cannot be reseeded."],
+        ["GRANT REFERENCES ON *.* TO '{user}'@'%';", "GRANT EVENT ON *.* TO '{user}'@'%';", "-- MySQL 5.7 cannot be reseeded."],
     ),
     (
         MARIADB_FILE,
@@ -46,11 +46,11 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 2]); 3] = [
         &[
             "SLAVE MONITOR, BINLOG MONITOR, REPLICATION SLAVE, PROCESS, RELOAD ON *.*",
             "REPLICATION MASTER ADMIN, REPLICATION SLAVE ADMIN, READ_ONLY ADMIN, CONNECTION ADMIN ON *.*",
-            "BINLOG REPLAY, BINLOG ADMIN, REFERENCES ON *.*",
         ],
         [
-            "GRANT EVENT, SET USER ON *.* TO '{user}'@'%';",
-            "-- It needs no further grant.\n\n\
+            "GRANT BINLOG REPLAY, BINLOG ADMIN, REFERENCES ON *.* TO '{user}'@'%';",
+            "GRANT EVENT, SET USER, BINLOG ADMIN ON *.* TO '{user}'@'%';",
+            "GRANT REFERENCES ON *.* TO '{user}'@'%';\n\n\
              -- Optional: shows which accounts can write through read_only. Without it, a\n\
              -- semi-sync cluster stays `conditional`. It also shows the password hashes.\n\
              GRANT SELECT ON mysql.* TO '{user}'@'%';",
@@ -89,7 +89,7 @@ impl<'a> Accounts<'a> {
                     MARIADB_FILE => format!("IDENTIFIED BY PASSWORD '{}'{require}", native_hash(password)),
                     _ => format!("IDENTIFIED BY '{password}'{require}"),
                 });
-            let [events, reseeds] = optional.map(|sql| sql.replace("{user}", user));
+            let [rewinds, events, reseeds] = optional.map(|sql| sql.replace("{user}", user));
             let grants = grants.iter().chain(&["ALL ON quorate.*"]);
             let grants: String = grants.map(|grant| format!("GRANT {grant} TO '{user}'@'%';\n")).collect();
             // The replication account comes first. If it exists, the client stops before anything is changed.
@@ -102,6 +102,7 @@ impl<'a> Accounts<'a> {
                  CREATE USER '{user}'@'%' {own};\n{grants}\n\
                  -- `quorate proxy` verifies commits with this account. It needs no privileges.\n\
                  CREATE USER IF NOT EXISTS '{PROXY_USER}'@'%' {of_proxy};\n\n\
+                 -- Optional: rewinds, without which a former primary usually needs a reseed.\n{rewinds}\n\n\
                  -- Optional: moves scheduled events to a new primary. With these grants, the\n\
                  -- account can run code as any other account.\n{events}\n\n\
                  -- Optional: `quorate reseed`, which copies and erases whole servers.\n{reseeds}\n"

@@ -48,6 +48,7 @@ impl State {
         let text = format!("is not rewound, because {why}; {}", reseed_instead(address));
         let cluster = self.cluster_mut(&task.cluster)?;
         cluster.due_rewinds.remove(server);
+        cluster.generation += 1;
         if let Some(MemberState::Quarantined { why, .. }) =
             cluster.members.get_mut(server).map(|member| &mut member.state)
         {

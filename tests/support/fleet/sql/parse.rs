@@ -136,6 +136,7 @@ fn lock_holder_guard(sql: &str) -> Option<Statement> {
 fn session_settings(sql: &str) -> Option<Vec<Statement>> {
     let setting = |assignment: &str| match assignment.split_once('=')? {
         ("max_statement_time", seconds) => Some(Statement::MaxStatementTime(milliseconds(seconds)?)),
+        ("long_query_time", _) => Some(Statement::SetUnmodelled("long_query_time".into())),
         ("lock_wait_timeout", seconds) => Some(Statement::LockWaitTimeout(seconds.parse().ok()?)),
         ("gtid_next", gtid) => {
             GtidSet::parse(Flavor::MySql, gtid.trim_matches('\'')).ok().map(Statement::SkipGtid)
