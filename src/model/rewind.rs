@@ -34,6 +34,8 @@ pub struct Tail {
     /// The newest binlog that a start of the server has begun, among those from the tail's first to that of its last errant
     /// transaction.
     pub last_restart: Option<String>,
+    /// Whether one connection has written two errant transactions, so that its client saw the first one end.
+    pub has_returned_to_a_client: bool,
     pub transactions: u64,
     pub tables: Vec<TableRows>,
 }
@@ -91,6 +93,10 @@ pub enum Inexact {
     RowTooLarge,
     #[error("{0} is not an ordinary InnoDB table")]
     NotInnoDb(String),
+    #[error(
+        "a generated column of {0} depends on a TIMESTAMP, and so on the time zone of the session that wrote it"
+    )]
+    TimeZone(String),
     #[error("the columns of {0} differ from those in its binlog")]
     OtherColumns(String),
     #[error("a foreign key of {child} cascades from {parent}, and such changes are not in its binlog")]

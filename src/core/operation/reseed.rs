@@ -299,7 +299,7 @@ impl<'a> Turn<'a> {
 
     /// Fails the reseed if the recipient has become the primary or a source.
     fn check_role(&self) -> Decision<()> {
-        let refusal = self.state.reseed_role_refusal(self.cluster, self.member);
+        let refusal = self.state.reseed_role_refusal(self.cluster, self.member, self.reseed.rewind.is_some());
         refusal.map_or(Ok(()), |refusal| Err(fail(refusal.to_string())))
     }
 

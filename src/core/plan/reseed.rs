@@ -89,7 +89,7 @@ pub fn plan(
     readings: &Readings,
 ) -> Result<ReseedPlan, Refusal> {
     let known = cluster.member_at(&request.address);
-    known.and_then(|member| state.reseed_refusal(cluster, member)).map_or(Ok(()), Err)?;
+    known.and_then(|member| state.reseed_refusal(cluster, member, false)).map_or(Ok(()), Err)?;
     let (member, facts) = recipient(state, cluster, request, readings).map_err(Refusal::Invalid)?;
     let (primary, primary_facts) = readings.primary(cluster).ok_or_else(|| {
         Refusal::Invalid(format!("the primary of {} is unknown or does not respond", cluster.name()))

@@ -398,8 +398,14 @@ impl State {
         reseed.errant.is_empty() || complete >= majority || discards && is_unreadable
     }
 
-    /// Returns why a server's place in the recorded topology forbids overwriting its data.
-    pub fn reseed_role_refusal(&self, cluster: &Cluster, member: &Member) -> Option<Refusal> {
+    /// Returns why a server's place in the recorded topology forbids overwriting its data. The replicas that a former
+    /// primary still has on record are absent, and a rewind records them as holders.
+    pub fn reseed_role_refusal(
+        &self,
+        cluster: &Cluster,
+        member: &Member,
+        is_rewind: bool,
+    ) -> Option<Refusal> {
         let (server, address) = (&member.server, &member.address);
         if cluster.primary.as_ref() == Some(server) {
             let name = cluster.name();
@@ -408,7 +414,7 @@ impl State {
             )));
         }
         let replicas: Vec<String> = cluster.replicas_of(server).map(|m| m.address.to_string()).collect();
-        (!replicas.is_empty()).then(|| {
+        (!replicas.is_empty() && (member.is_in_service() || !is_rewind)).then(|| {
             Refusal::Invalid(format!(
                 "{address} has replicas ({}); move them to another source, or forget them, before you \
                  reseed it",
@@ -418,7 +424,7 @@ impl State {
     }
 
     /// Returns why a reseed of this member cannot start now, as far as the log shows.
-    pub fn reseed_refusal(&self, cluster: &Cluster, member: &Member) -> Option<Refusal> {
+    pub fn reseed_refusal(&self, cluster: &Cluster, member: &Member, is_rewind: bool) -> Option<Refusal> {
         let server = &member.server;
         let held = |by: String| Refusal::Held { server: member.address.to_string(), by };
         let reseed = self.running_reseeds().find_map(|other| {
@@ -430,7 +436,7 @@ impl State {
                 .then(|| held(format!("{} {}{role}", other.noun(), other.id)))
         });
         reseed
-            .or_else(|| self.reseed_role_refusal(cluster, member))
+            .or_else(|| self.reseed_role_refusal(cluster, member, is_rewind))
             .or_else(|| self.busy_refusal(cluster, member))
             .or_else(|| self.lock_refusal(cluster, server))
     }

@@ -21,6 +21,8 @@ const MARKS: &str = "quorate.rewound";
 const UNLOGGED: &str = "SET SESSION sql_log_bin=0";
 const ADMIT: &str = "SET GLOBAL super_read_only=OFF";
 const NO_SUCH_TABLE: [u16; 2] = [1049, 1146];
+/// A lock wait timeout, a deadlock and a killed query.
+const PASSING: [u16; 3] = [1205, 1213, 1317];
 const COUNTERS: &str =
     "SHOW SESSION STATUS WHERE Variable_name IN ('Handler_delete','Handler_update','Handler_write')";
 const WRITTEN_SINCE: &str = "it has taken a write since its binlogs were read";
@@ -98,6 +100,9 @@ async fn undo_rows(
         match run.send_unguarded(statement).await? {
             Ok(sets) if statement == COUNTERS => counters.push(sets),
             Ok(_) => {}
+            Err(error) if error.code().is_some_and(|code| PASSING.contains(&code)) => {
+                return Err(run.refuse(describe_error(&error)));
+            }
             Err(error) => {
                 return Ok(Err(format!("it has refused to undo a change: {}", describe_error(&error))));
             }

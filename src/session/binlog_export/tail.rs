@@ -65,6 +65,10 @@ pub(super) struct Scan {
     /// The tail's transactions that the primary has too, and on MariaDB the first of them in each domain.
     refetched: GtidSet,
     first_refetched: GtidSet,
+    first: Option<GtidSet>,
+    /// The connections that have begun an errant transaction. Only MySQL logs them.
+    connections: BTreeSet<u64>,
+    pub(super) has_returned_to_a_client: bool,
     pub(super) errant: GtidSet,
     pub(super) after_gap: GtidSet,
     pub(super) start: Option<(String, u32)>,
@@ -91,6 +95,9 @@ impl Scan {
             before: preceding,
             refetched: none.clone(),
             first_refetched: none.clone(),
+            first: None,
+            connections: BTreeSet::new(),
+            has_returned_to_a_client: false,
             after_gap: none.clone(),
             errant: none,
             start: None,
@@ -122,7 +129,14 @@ impl Scan {
             _ if number(event, 9, 4) != Some(event.len() as u64) => return Err(Inexact::RowTooLarge),
             XID => self.commit(),
             QUERY => {
-                self.statement(content.get(EVENT_HEADER..).and_then(query_statement).ok_or_else(damaged)?)?
+                let body = content.get(EVENT_HEADER..).ok_or_else(damaged)?;
+                let (connection, text) = number(body, 0, 4).zip(query_statement(body)).ok_or_else(damaged)?;
+                if text == b"BEGIN"
+                    && self.open.as_ref().is_some_and(|open| self.selection.includes(&open.gtid))
+                {
+                    self.has_returned_to_a_client |= !self.connections.insert(connection);
+                }
+                self.statement(text)?;
             }
             TABLE_MAP => {
                 let (id, map) = table_id(content).zip(TableMap::parse(content)).ok_or_else(damaged)?;
@@ -166,6 +180,7 @@ impl Scan {
             number(event, 13, 4).and_then(|end| u32::try_from(end.checked_sub(event.len() as u64)?).ok());
         let position = position.ok_or_else(|| Inexact::Damaged(format!("the position of {gtid}")))?;
         self.start.get_or_insert_with(|| (self.file.clone(), position));
+        self.first.get_or_insert_with(|| gtid.clone());
         self.open = Some(Transaction { gtid, changes: Vec::new() });
         Ok(())
     }
@@ -285,6 +300,17 @@ impl Scan {
             .iter()
             .any(|(domain, first)| *first != last.get(domain).unwrap_or(&0) + 1)
         {
+            return Err(Inexact::NoPosition);
+        }
+        // A replicated transaction that was skipped, or that changed nothing, is not logged. If it came after an errant one,
+        // that may be the reason.
+        let (logged, refetched) = (sequences(&self.before), sequences(&self.refetched));
+        let precedes_tail = |(domain, sequence): (&String, &u64)| {
+            refetched.contains_key(domain)
+                || logged.get(domain) >= Some(sequence)
+                || self.first.as_ref().is_none_or(|first| sequences(first).get(domain) > Some(sequence))
+        };
+        if !sequences(shared).iter().all(precedes_tail) {
             return Err(Inexact::NoPosition);
         }
         let mut kept = shared.subtract(&shared.in_domains_of(&self.refetched));

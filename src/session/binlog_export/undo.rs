@@ -5,7 +5,7 @@ use super::{
     tail::{ChangedTable, Scan},
 };
 use crate::{
-    ResultSet, Session, SessionError,
+    ResultSet, Row, Session, SessionError,
     binlog_dump::{BinlogDump, EventPiece},
     literal,
 };
@@ -22,14 +22,18 @@ const UNREADABLE_BINLOG: u16 = 1236;
 /// The largest statement that a session sends.
 const PACKET_MAX: usize = (16 << 20) - 1_024;
 /// The settings that change how row events are applied, each with the value that does not.
-const SETTINGS: [(&str, &str); 4] = [
+const SETTINGS: [(&str, &str); 5] = [
     ("slave_exec_mode", "STRICT"),
     ("replica_exec_mode", "STRICT"),
     ("slave_run_triggers_for_rbr", "NO"),
     ("replicate_rewrite_db", ""),
+    // It would be removed with the channel.
+    ("REPLICATION FILTER FOR CHANNEL", ""),
 ];
 const REWRITES: &str = "SELECT 'replicate_rewrite_db' AS variable_name, FILTER_RULE AS value \
-    FROM performance_schema.replication_applier_global_filters WHERE FILTER_NAME='REPLICATE_REWRITE_DB'";
+    FROM performance_schema.replication_applier_global_filters WHERE FILTER_NAME='REPLICATE_REWRITE_DB' \
+    UNION ALL SELECT 'REPLICATION FILTER FOR CHANNEL', FILTER_RULE FROM performance_schema.replication_applier_filters \
+    WHERE CONFIGURED_BY LIKE '%FOR_CHANNEL'";
 const CASCADES: &str = "SELECT CONSTRAINT_SCHEMA AS child_schema, TABLE_NAME AS child, CONSTRAINT_NAME AS name, \
     UNIQUE_CONSTRAINT_SCHEMA AS parent_schema, REFERENCED_TABLE_NAME AS parent, \
     DELETE_RULE NOT IN ('RESTRICT','NO ACTION') AS on_delete, UPDATE_RULE NOT IN ('RESTRICT','NO ACTION') AS on_update \
@@ -82,6 +86,7 @@ impl Session {
             after_gap: scan.after_gap,
             start: scan.start,
             last_restart: scan.last_restart,
+            has_returned_to_a_client: scan.has_returned_to_a_client,
             transactions: scan.transactions,
             tables: scan.tables.into_values().map(|table| table.rows).collect(),
         })
@@ -172,19 +177,24 @@ impl Session {
         let which = format!("WHERE TABLE_SCHEMA={} AND TABLE_NAME={}", literal(schema), literal(table));
         let sql = format!(
             "SELECT TABLE_TYPE='BASE TABLE' AND ENGINE='InnoDB' FROM information_schema.TABLES {which}; \
-             SELECT COLUMN_NAME FROM information_schema.COLUMNS {which} ORDER BY ORDINAL_POSITION"
+             SELECT COLUMN_NAME AS name, DATA_TYPE AS kind, GENERATION_EXPRESSION AS formula FROM information_schema.COLUMNS {which} ORDER BY ORDINAL_POSITION"
         );
         let sets = self.run(&sql, PATIENCE).await?;
         // The server keeps the tables of `mysql` in caches too.
         if schema == "mysql" || sets.first().and_then(|set| set.first()?.only()) != Some("1") {
             return Err(Inexact::NotInnoDb(format!("{schema}.{table}")).into());
         }
-        let columns: Vec<_> = sets
-            .iter()
-            .skip(1)
-            .flat_map(ResultSet::rows)
-            .filter_map(|row| Some(row.only()?.to_lowercase()))
-            .collect();
+        let rows = || sets.iter().skip(1).flat_map(ResultSet::rows);
+        let text = |row: Row<'_>, column| row.get(column).unwrap_or_default().to_lowercase();
+        let formulas: String = rows().map(|row| text(row, "formula")).collect();
+        let mut timestamps =
+            rows().filter(|row| row.get("kind") == Some("timestamp")).map(|row| text(row, "name"));
+        if timestamps
+            .any(|name| formulas.contains(&format!("`{name}`")) || formulas.contains(&format!("\"{name}\"")))
+        {
+            return Err(Inexact::TimeZone(format!("{schema}.{table}")).into());
+        }
+        let columns: Vec<_> = rows().map(|row| text(row, "name")).collect();
         match changed.widths.iter().all(|width| *width == columns.len()) {
             true => Ok(columns),
             false => Err(Inexact::OtherColumns(format!("{schema}.{table}")).into()),

@@ -202,6 +202,10 @@ async fn what_is_not_exact_is_refused(install: Install) {
         ("DELETE FROM p", Some("a foreign key of r.c cascades from r.p")),
         ("UPDATE p SET id=2", Some("a foreign key of r.c cascades from r.p")),
         ("INSERT INTO m VALUES (1)", Some("r.m is not an ordinary InnoDB table")),
+        (
+            "SET sql_log_bin=0; CREATE TABLE g (t TIMESTAMP NULL, d DATE AS (DATE(t)) STORED); SET sql_log_bin=1; INSERT INTO g (t) VALUES (NOW())",
+            Some("a generated column of r.g"),
+        ),
         ("TRUNCATE c", Some("logged as a statement (TRUNCATE")),
         ("CREATE TABLE s SELECT * FROM p", Some("logged as a statement (CREATE")),
         ("SET binlog_format=STATEMENT; UPDATE p SET n=2", Some("logged as a statement (UPDATE")),
@@ -239,8 +243,17 @@ async fn a_rewind_happens_once_or_not_at_all(install: Install) {
     let shared = rig.reset(SCHEMA).await;
     rig.sql(&format!("{TAIL}; SET sql_log_bin=0; DELETE FROM t")).await;
     let (rows, tail) = (rig.rows().await, rig.tail(&shared).await.unwrap());
+    assert_eq!(tail.has_returned_to_a_client, install.flavor == Flavor::MySql);
     assert!(matches!(rig.rewind("1", &tail).await, RewindEnd::Untouched(_)));
     assert_eq!((rig.rows().await, &rig.server.facts().await.executed), (rows, &tail.executed));
+
+    // The server has applied a later transaction of the primary without logging it.
+    if install.flavor == Flavor::MariaDb {
+        let mut shared = rig.reset(SCHEMA).await;
+        rig.sql(TAIL).await;
+        shared.merge(&GtidSet::parse(Flavor::MariaDb, "0-99-1000").unwrap());
+        assert_eq!(rig.tail(&shared).await, Err(quorate_model::rewind::Inexact::NoPosition.into()));
+    }
 
     // A write has come after the tail was read.
     let shared = rig.reset(SCHEMA).await;

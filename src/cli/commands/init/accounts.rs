@@ -38,7 +38,11 @@ const SCRIPTS: [(&str, &str, &[&str], [&str; 3]); 3] = [
             "REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD, SUPER ON *.*",
             "SELECT ON performance_schema.*",
         ],
-        ["GRANT REFERENCES ON *.* TO '{user}'@'%';", "GRANT EVENT ON *.* TO '{user}'@'%';", "-- MySQL 5.7 cannot be reseeded."],
+        [
+            "GRANT REFERENCES ON *.* TO '{user}'@'%';",
+            "GRANT EVENT ON *.* TO '{user}'@'%';",
+            "-- MySQL 5.7 cannot be reseeded.",
+        ],
     ),
     (
         MARIADB_FILE,

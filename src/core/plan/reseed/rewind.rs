@@ -102,7 +102,7 @@ pub fn plan(
     due: Option<&DueRewind>,
 ) -> Result<ReseedPlan, Obstacle> {
     let address = &member.address;
-    state.reseed_refusal(cluster, member).map_or(Ok(()), Err)?;
+    state.reseed_refusal(cluster, member, true).map_or(Ok(()), Err)?;
     let facts =
         readings.recipient.as_ref().map_err(|why| not_now(format!("{address} cannot be read ({why})")))?;
     let (primary, primary_facts) = readings.primary(cluster).ok_or_else(|| {
@@ -114,7 +114,11 @@ pub fn plan(
     let errant = selection(cluster, &member.server, readings).ok_or(Obstacle::NothingErrant)?.wanted;
     unfit_recipient(state, cluster, member, facts).map_or(Ok(()), |why| Err(Obstacle::Unfit(why)))?;
     let tail = check(state, (cluster, member), (facts, primary_facts), tail_of(readings)?)?;
-    if due.is_some_and(|due| !due.errant.contains(&errant) || may_follow_a_restart(due, tail)) {
+    if due.is_some_and(|due| {
+        !due.errant.contains(&errant)
+            || may_follow_a_restart(due, tail)
+            || tail.has_returned_to_a_client && due.released.is_none()
+    }) {
         return Err(Obstacle::WrittenSince);
     }
     listed_replicas(address, facts).map_or(Ok(()), |why| Err(not_now(why)))?;
@@ -277,6 +281,7 @@ mod tests {
             kept: written(flavor, 1, 10),
             start: Some(("binlog.000002".into(), 4)),
             last_restart: Some("binlog.000002".into()),
+            has_returned_to_a_client: false,
             transactions: 12,
             tables: Vec::new(),
         }));
@@ -289,7 +294,8 @@ mod tests {
     #[test]
     fn a_rewind_needs_a_binlog_that_proves_the_tables_and_a_primary_that_can_continue() {
         type Case = (fn(&mut Fixture), &'static str);
-        let cases: [Case; 8] = [
+        let cases: [Case; 9] = [
+            (|it| tail(it).has_returned_to_a_client = true, "writes since"),
             (|it| it.facts(4).durability = Some((0, 1)), "has not synced"),
             (|it| it.facts(4).log_replica_updates = false, "leaves changes out"),
             (|it| tail(it).logged_errant = tail(it).after_gap.clone(), "do not contain"),
@@ -322,6 +328,7 @@ mod tests {
             binlog_state: none,
             start: None,
             last_restart: None,
+            has_returned_to_a_client: false,
             transactions: 0,
             tables: Vec::new(),
         };

@@ -45,7 +45,7 @@ impl State {
             let cluster = Some(other.id.clone());
             return Err(Refusal::Exists { what: "server".into(), name: address.to_string(), cluster });
         }
-        self.reseed_refusal(cluster, &start.member).map_or(Ok(()), Err)?;
+        self.reseed_refusal(cluster, &start.member, start.rewind.is_some()).map_or(Ok(()), Err)?;
         let alert = self.check_rewind_start(start)?;
         let is_acker = cluster.durability.ackers().contains(server);
         if is_acker {
@@ -302,7 +302,7 @@ impl State {
         }
         match update {
             ReseedUpdate::Isolate | ReseedUpdate::BeginCopy(_) | ReseedUpdate::BeginRewind { .. } => {
-                let refusal = self.reseed_role_refusal(cluster, member);
+                let refusal = self.reseed_role_refusal(cluster, member, reseed.rewind.is_some());
                 refusal.or_else(|| self.busy_refusal(cluster, member)).map_or(Ok(()), Err)?;
                 if cluster.durability.ackers().contains(&reseed.server) {
                     return refuse(format!(

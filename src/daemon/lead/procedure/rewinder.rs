@@ -6,26 +6,27 @@ use super::{Leading, Procedure, Turn, reseed::readings};
 use crate::base::{group::SYSTEM_USER, ports::copier::Copier};
 use quorate_core::{
     plan::reseed::rewind::{self, Obstacle},
-    replicated::Change,
+    replicated::{Change, EventKind},
 };
 
 pub(super) struct Rewinder {
     leading: Leading,
     copier: Arc<Copier>,
     task: u64,
+    has_reported: bool,
 }
 
 impl Rewinder {
     /// Returns `None` if the node's servers have no binlogs to read.
     pub(super) fn new(leading: Leading, task: u64) -> Option<Self> {
-        Some(Self { copier: leading.node.ports.servers.copier()?, leading, task })
+        Some(Self { copier: leading.node.ports.servers.copier()?, leading, task, has_reported: false })
     }
 }
 
 impl Procedure for Rewinder {
-    const MAX_INTERVAL: Duration = Duration::from_secs(2);
+    const MAX_INTERVAL: Duration = Duration::from_secs(5);
 
-    async fn turn(&mut self, _: Duration) -> Turn {
+    async fn turn(&mut self, interval: Duration) -> Turn {
         let node = &self.leading.node;
         let found = node.read(|state| {
             let task = state.rejoin_tasks.get(&self.task)?;
@@ -33,7 +34,7 @@ impl Procedure for Rewinder {
             let member = cluster
                 .members
                 .get(&task.target.server)
-                .filter(|it| state.reseed_refusal(cluster, it).is_none())?;
+                .filter(|it| state.reseed_refusal(cluster, it, true).is_none())?;
             Some((cluster.clone(), member.clone(), state.rewind_to_start(task)?.clone()))
         });
         let Some((cluster, member, due)) = found else { return Turn::Waiting };
@@ -47,7 +48,19 @@ impl Procedure for Rewinder {
             None => return Turn::Waiting,
             Some(Ok(plan)) => Change::StartReseed(Box::new(plan.start)),
             Some(Err(Obstacle::NotNow(why))) => {
-                tracing::info!(server = %member.address, %why, "the rewind is waiting");
+                if interval >= Self::MAX_INTERVAL && !self.has_reported {
+                    let (server, text) = (
+                        Some(member.address.to_string()),
+                        format!("the rewind of {} waits: {why}", member.address),
+                    );
+                    let note = Change::Note {
+                        kind: EventKind::Maintenance,
+                        cluster: Some(cluster.id),
+                        server,
+                        text,
+                    };
+                    self.has_reported = self.leading.commit(note, SYSTEM_USER, None).await.is_ok();
+                }
                 return Turn::Waiting;
             }
             Some(Err(why)) => Change::DeclineRewind { task: self.task, why: why.to_string() },
