@@ -288,10 +288,10 @@ fn create_channel(text: &str, tls: Option<&ClientTlsConfig>, share: Duration) ->
 }
 
 fn tls_config(connect: &Connect) -> Result<Option<ClientTlsConfig>, CliError> {
-    let read = |path: &std::path::Path| {
-        pem::read(path)
-            .map(String::into_bytes)
-            .map_err(|e| CliError::usage(format!("{} cannot be read: {e}", path.display())))
+    let read = |path: &std::path::Path| match pem::read(path) {
+        Ok(text) if text.contains(pem::BEGIN) => Ok(text.into_bytes()),
+        Ok(_) => Err(CliError::usage(format!("{} contains no PEM certificate or key", path.display()))),
+        Err(e) => Err(CliError::usage(format!("{} cannot be read: {e}", path.display()))),
     };
     let Some(ca) = &connect.tls_ca else {
         return match connect.tls_cert.is_some() || connect.tls_name.is_some() {

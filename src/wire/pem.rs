@@ -17,7 +17,8 @@ fn normalize(text: &str) -> String {
 }
 
 const DASHES: &str = "-----";
-const BEGIN: &str = "-----BEGIN ";
+/// The start of every PEM block.
+pub const BEGIN: &str = "-----BEGIN ";
 
 /// Returns whether a line contains a PEM `BEGIN` marker and other text. That happens when a copy through a
 /// form or a variable loses its line breaks, or when a preceding file has no final newline.

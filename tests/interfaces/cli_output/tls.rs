@@ -43,6 +43,11 @@ async fn certificate_errors_are_explained() {
         assert_eq!(output.code, code, "{}", output.err);
         assert!(output.err.contains(expected), "{}\nlacks\n{expected}", output.err);
     }
+    let empty = folder.path().join("empty.pem");
+    fs::write(&empty, "").unwrap();
+    let output = run_at(&[node.to_string()], &["--tls-ca", empty.to_str().unwrap(), "clusters"]).await;
+    assert_eq!(output.code, 2, "{}", output.err);
+    assert!(output.err.contains("empty.pem contains no PEM"), "{}", output.err);
     let plain = run_at(&[node.to_string()], &["clusters"]).await;
     assert_eq!(plain.code, 3, "{}", plain.err);
 }
