@@ -289,7 +289,7 @@ fn create_channel(text: &str, tls: Option<&ClientTlsConfig>, share: Duration) ->
 
 fn tls_config(connect: &Connect) -> Result<Option<ClientTlsConfig>, CliError> {
     let read = |path: &std::path::Path| match pem::read(path) {
-        Ok(text) if text.contains(pem::BEGIN) => Ok(text.into_bytes()),
+        Ok(text) if !pem::is_empty(&text) => Ok(text.into_bytes()),
         Ok(_) => Err(CliError::usage(format!("{} contains no PEM certificate or key", path.display()))),
         Err(e) => Err(CliError::usage(format!("{} cannot be read: {e}", path.display()))),
     };

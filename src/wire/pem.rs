@@ -3,11 +3,18 @@
 
 use std::{io, path::Path};
 
+use rustls_pki_types::pem::{PemObject as _, SectionKind};
+
 use crate::text_file;
 
 /// Returns the text of a PEM file, with each marker on a line of its own.
 pub fn read(file: &Path) -> io::Result<String> {
     text_file::read(file).map(|text| normalize(&text))
+}
+
+/// Returns whether a PEM text holds no certificate, key or other block.
+pub fn is_empty(text: &str) -> bool {
+    <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()).next().is_none()
 }
 
 fn normalize(text: &str) -> String {
@@ -17,8 +24,7 @@ fn normalize(text: &str) -> String {
 }
 
 const DASHES: &str = "-----";
-/// The start of every PEM block.
-pub const BEGIN: &str = "-----BEGIN ";
+const BEGIN: &str = "-----BEGIN ";
 
 /// Returns whether a line contains a PEM `BEGIN` marker and other text. That happens when a copy through a
 /// form or a variable loses its line breaks, or when a preceding file has no final newline.
