@@ -75,3 +75,36 @@ test('a reseed shows its plan, starts only after confirmation, reports progress 
   await page.locator('.recovery-card.good').getByText('The server is back in service').waitFor()
   assert.deepEqual(page.errors, [])
 })
+
+test('a rewind shows its plan, starts only after confirmation and is cancelled as a rewind', async context => {
+  const state = fleet({ clusters: 1, servers: 3 }), node = await startMockNode(state)
+  context.after(() => node.close())
+  const quarantined = { state: 'MEMBER_STATE_QUARANTINED', state_text: 'has 8 transactions that the primary lacks', role: 'ROLE_DETACHED', source: '', source_server: '', depth: 0 }
+  state.members[2] = member(3, quarantined)
+  const plan = { ...PLAN, donor: '', donors: [], warnings: [], steps: ['save 8 transactions', 'undo 12 rows in shop.orders'] }
+  /** @type {any[]} */
+  const changes = []
+  state.methods['Reseeds/StartRewind'] = request => {
+    if (request.validate_only) return plan
+    changes.push(request)
+    state.members[2] = member(3, { ...quarantined, standing_order: 'reseeding' })
+    state.reseeds[0] = { ...plan, id: 72, status: 'running', stage: 'saving', message: 'saving the errant transactions' }
+    node.emit(event(100, { kind: 'maintenance', text: 'rewind 72: started' }))
+    return state.reseeds[0]
+  }
+  state.methods['Reseeds/CancelReseed'] = () => state.reseeds[0]
+
+  const page = await visit(browser, `${node.url}#/server/orders/${encodeURIComponent(target)}`), dialog = page.getByRole('dialog')
+  await page.getByRole('button', { name: 'Rewind', exact: true }).click()
+  await dialog.getByText(plan.steps[1]).waitFor()
+  await screenshot(page, 'rewind-plan')
+  assert.equal(changes.length, 0)
+  await dialog.getByRole('button', { name: 'Undo and rejoin' }).click()
+  await page.locator('.recovery-card').getByText(`Rewinding ${target}`).waitFor()
+  assert.deepEqual(changes.map(change => change.server), [target])
+
+  await page.getByRole('button', { name: 'Cancel rewind' }).click()
+  await dialog.getByRole('button', { name: 'Stop the rewind' }).waitFor()
+  await screenshot(page, 'rewind-cancel')
+  assert.deepEqual(page.errors, [])
+})

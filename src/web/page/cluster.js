@@ -12,7 +12,7 @@ import { useLive } from './live.js'
 import { operations } from './operations.js'
 import { html, useMemo, useRef, useState } from './preact.js'
 import { useRead } from './reads.js'
-import { ReseedCard } from './reseed.js'
+import { nounOf, ReseedCard } from './reseed.js'
 import { navigate, routeTo } from './routes.js'
 import { assess, describeReadiness, describeRecovery, hasFault, isUnknown, isUnready, LEVEL_LABELS, needsAcknowledgement } from './status.js'
 import { Topology } from './tree.js'
@@ -82,7 +82,7 @@ export function ReseedCards({ cluster, members, recent = false }) {
     const reseed = value?.reseeds.find(one => one.server === member.server)
     const isShown = reseed && (isHeldByReseed(member) || (recent && Date.now() - reseed.started_unix_ms - reseed.took_ms < RECENT_RESEED_MS))
     return isShown && html`<${ReseedCard} key=${reseed.id} reseed=${reseed}
-      cancel=${mayOperate(reseed) ? () => openDialog(operations.reseedCancel({ server: reseed.address, id: reseed.id })) : undefined} />`
+      cancel=${mayOperate(reseed) ? () => openDialog(operations.reseedCancel({ server: reseed.address, id: reseed.id, noun: nounOf(reseed) })) : undefined} />`
   })
 }
 

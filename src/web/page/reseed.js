@@ -48,10 +48,11 @@ export const reseeds = {
     started: true,
     after: rewind => routeTo('server', nameOf(rewind), rewind.address),
   }),
-  reseedCancel: ({ server, id = 0 }) => ({
-    title: `Cancel the reseed of ${server}`,
-    about: 'If the copy has begun, the server stays out of service until another reseed succeeds.',
-    confirm: 'Stop the reseed',
+  reseedCancel: ({ server, id = 0, noun = 'reseed' }) => ({
+    title: `Cancel the ${noun} of ${server}`,
+    about: noun === 'rewind' ? 'Transactions that are already undone stay undone.'
+      : 'If the copy has begun, the server stays out of service until another reseed succeeds.',
+    confirm: `Stop the ${noun}`,
     destructive: true,
     fields: [], values: {},
     call: ['Reseeds', 'CancelReseed'],
@@ -59,6 +60,9 @@ export const reseeds = {
     started: true,
   }),
 }
+
+/** Returns what users call it: a rewind has no donor. @param {Reseed} reseed */
+export const nounOf = reseed => reseed.donor ? 'reseed' : 'rewind'
 
 /** @param {number} bytes */
 function formatBytes(bytes) {
@@ -102,7 +106,7 @@ export function ReseedCard({ reseed, cancel }) {
         <span class="quiet">started ${formatAgo(reseed.started_unix_ms)} by ${reseed.by}</span></p>
       <p>${withCode(capitalize(reseed.message))}</p>
       ${running && reseed.stage === 'copying' && html`<${CopyProgress} reseed=${reseed} />`}
-      ${!running && reseed.incomplete && html`<p class="loss">The server is half-copied. It is never promoted and gets no readers.</p>`}
+      ${!running && reseed.incomplete && html`<p class="loss">${reseed.donor ? 'The server is half-copied.' : 'The rewind did not finish.'} The server is never promoted and gets no readers.</p>`}
       ${reseed.unsaved && html`<p class="loss">Transactions that could not be saved: <code>${reseed.unsaved}</code></p>`}
       ${reseed.saved.map(file => html`<p class="quiet">Errant transactions saved on node ${file.node}: <code>${file.path}</code></p>`)}
       <details><summary>History</summary><ol class="stages">
@@ -110,6 +114,6 @@ export function ReseedCard({ reseed, cancel }) {
       </ol></details>
     </div>
     ${running && cancel && html`<p class="actions"><button class="destructive" disabled=${reseed.cancel_requested} onClick=${cancel}>
-      ${reseed.cancel_requested ? 'Stopping …' : `Cancel ${reseed.donor ? 'reseed' : 'rewind'}`}</button></p>`}
+      ${reseed.cancel_requested ? 'Stopping …' : `Cancel ${nounOf(reseed)}`}</button></p>`}
   </article>`
 }

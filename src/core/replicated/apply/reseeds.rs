@@ -462,8 +462,10 @@ impl State {
             epoch: cluster.epoch,
             // The state hash covers this text, so it must not change.
             description: format!(
-                "make {} a semi-sync replica again after reseed {}",
-                reseed.address, reseed.id
+                "make {} a semi-sync replica again after {} {}",
+                reseed.address,
+                reseed.noun(),
+                reseed.id
             ),
             stages: vec![vec![Job {
                 server: reseed.server.clone(),
