@@ -2,7 +2,7 @@
 //! doubt until an operator enables recoveries again.
 
 use super::State;
-use crate::structure::{Cluster, Member};
+use crate::structure::{Cluster, Member, starts::WriteMode};
 
 /// The name under which Quorate itself acts.
 pub const SYSTEM_USER: &str = "quorate";
@@ -14,19 +14,22 @@ impl State {
         let primary = cluster.primary_member().filter(|_| is_restored)?;
         // The restore has marked every member as found writable. That ends when it is seen in its recorded role.
         let is_unconfirmed = |member: &&Member| cluster.was_found_writable(&member.server);
-        let mut detached = cluster
-            .members
-            .values()
-            .filter(|m| m.server != primary.server && m.is_in_service() && m.channels == 0);
-        match detached.find(is_unconfirmed) {
-            Some(Member { address, .. }) => Some(format!(
-                "the restored record names {} as the primary, but {address} has no source and has not been seen \
-                 read-only. If that is the primary, run `quorate set-primary {address}`",
-                primary.address
+        let others = cluster.members.values().filter(|it| it.server != primary.server && it.is_in_service());
+        let mode = cluster.primary_run().map(|run| run.mode);
+        let takes_writes =
+            mode == Some(WriteMode::Writable) || mode.is_some() && cluster.is_read_only_by_request();
+        let named = format!("the restored record names {} as the primary", primary.address);
+        match others.filter(is_unconfirmed).min_by_key(|member| member.channels) {
+            Some(Member { address, channels: 0, .. }) => Some(format!(
+                "{named}, but {address} has no source and has not been seen read-only. If that is the primary, run \
+                 `quorate set-primary {address}`"
             )),
-            None => is_unconfirmed(&primary).then(|| {
-                format!("the primary {} has not responded since the record was restored", primary.address)
-            }),
+            _ if !takes_writes => Some(format!("{named}, but it has not been seen writable since")),
+            Some(Member { address, .. }) => Some(format!(
+                "{named}, but {address} has not been seen read-only since. If the record is right, run \
+                 `quorate recoveries-enabled true`"
+            )),
+            None => None,
         }
     }
 }
@@ -36,22 +39,26 @@ mod tests {
     use super::*;
     use crate::{
         samples::{self, id},
-        structure::Switch,
+        structure::{Switch, starts::PrimaryRun},
     };
     use quorate_model::server::Flavor;
 
     #[test]
     fn a_restored_primary_is_published_only_while_the_servers_confirm_it() {
-        // The servers that have not been seen in their recorded roles, and whether server 2 has a source.
-        for (by, unconfirmed, has_source, is_doubted) in [
-            (SYSTEM_USER, vec![1, 2, 3], true, true),
-            (SYSTEM_USER, vec![2, 3], true, false),
-            (SYSTEM_USER, vec![2], false, true),
-            (SYSTEM_USER, vec![], false, false),
-            ("anna", vec![2], false, false),
+        use WriteMode::{SetReadOnly, Writable};
+        // How the primary was seen, the replicas that have not been seen read-only, and whether server 2 has a source.
+        for (by, mode, unconfirmed, has_source, is_doubted) in [
+            (SYSTEM_USER, None, vec![], true, true),
+            (SYSTEM_USER, Some(SetReadOnly), vec![], true, true),
+            (SYSTEM_USER, Some(Writable), vec![2], true, true),
+            (SYSTEM_USER, Some(Writable), vec![2], false, true),
+            (SYSTEM_USER, Some(Writable), vec![], false, false),
+            ("anna", None, vec![2], false, false),
         ] {
             let mut cluster = samples::cluster(Flavor::MySql, 3);
             cluster.members.get_mut(&id(2)).unwrap().channels = u32::from(has_source);
+            cluster.starts.primary =
+                mode.map(|mode| PrimaryRun { epoch: cluster.epoch, started_at_s: 0, mode });
             for n in &unconfirmed {
                 cluster.starts.servers.entry(id(*n)).or_default().found_writable = true;
             }
