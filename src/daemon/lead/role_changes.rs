@@ -2,6 +2,7 @@
 
 mod planning;
 mod reception;
+mod schema_changes;
 mod starting;
 
 use std::time::Duration;

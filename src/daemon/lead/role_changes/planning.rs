@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures::future::OptionFuture;
 use tokio::time::Instant;
 
 use super::RoleChanges;
@@ -79,14 +80,17 @@ impl RoleChanges {
         }
         let snapshot = self.observer.views().get(&request.cluster).unwrap_or_default();
         let has_time = request.kind == RecoveryKind::Switchover || request.waived.contains(&Waiver::Verdict);
+        let demoted = cluster.primary_member().filter(|_| request.kind == RecoveryKind::Switchover);
         // These run concurrently because a switchover waits for all of them.
-        let ((mut inputs, is_primary_writable, mut warnings), lock_checks, all_blockers) =
-            futures::future::join3(
+        let ((mut inputs, is_primary_writable, mut warnings), lock_checks, all_blockers, schema_changes) =
+            futures::future::join4(
                 self.read_decision_inputs(&cluster, &snapshot.seen),
                 self.check_replica_locks(&cluster, has_time),
                 self.blockers(&cluster, request),
+                OptionFuture::from(demoted.map(|primary| self.schema_changes(primary))),
             )
             .await;
+        warnings.extend(schema_changes.into_iter().flatten());
         lock_checks.iter().for_each(|(server, end)| inputs.record_lock_check(server, end));
         let preview_request = self.preview_request(&cluster, request, &inputs);
         let (decision, mut refused_by, stages) = self.node.read(|state| {
