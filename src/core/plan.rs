@@ -9,6 +9,7 @@ pub mod arrange;
 pub mod binlog_gap;
 pub mod binlog_match;
 pub mod canary;
+pub mod catching_up;
 pub mod channels;
 pub mod choose;
 mod compatibility;

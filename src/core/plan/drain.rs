@@ -41,6 +41,8 @@ pub enum DrainAction {
     /// Plans the moves, and begins unless too few ackers would remain. Without this check, the drain of a primary
     /// would be refused only after its switchover.
     CheckAndBegin,
+    /// Begins a return once its servers have caught up.
+    CatchUpAndBegin,
     SwitchOver {
         request_id: String,
     },
@@ -118,6 +120,7 @@ impl<'a> DrainView<'a> {
                 self.fail(DrainFailure::Refused(refusal))
             }
             DrainStage::Waiting if drains_primary => DrainAction::CheckAndBegin,
+            DrainStage::Waiting if self.drain.goal == DrainGoal::Return => DrainAction::CatchUpAndBegin,
             DrainStage::Waiting => DrainAction::Commit(DrainUpdate::Begin { part: self.index }),
             _ if cluster.active_recovery.is_some() => DrainAction::Wait,
             // If a failover has made one of the servers the primary, the move is refused.

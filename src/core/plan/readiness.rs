@@ -83,7 +83,7 @@ pub struct Answer {
     pub obstacles: Vec<Obstacle>,
     /// The replicas without GTIDs that may be left stopped if they are behind the new primary.
     pub unmatchable: Vec<Address>,
-    /// A sentence for each replica whose promotion would leave others without a source.
+    /// What would delay the failover, and each replica whose promotion would leave others without a source.
     pub warnings: Vec<String>,
 }
 
@@ -259,6 +259,7 @@ fn answer(
     let setbacks = Setbacks { failed_ackers: aftermath.slow_to_repoint(), ..Setbacks::default() };
     let decision = decide(state, cluster, start, aftermath, &setbacks);
     let unmatchable = unmatchable(state, cluster, decision.as_ref().ok(), probes);
+    let backlog = decision.as_ref().ok().and_then(|decision| backlog(cluster, decision, probes));
     let of_promotion = match decision {
         Ok(decision) => missing_grant(&decision, probes).or_else(|| blocked_applier(&decision, probes)),
         Err(refusal) => Some(Cause::Refused(refusal)),
@@ -288,7 +289,7 @@ fn answer(
     Answer {
         obstacles: causes.into_iter().map(obstacle).collect(),
         unmatchable,
-        warnings: stranding(state, cluster, probes),
+        warnings: backlog.into_iter().chain(stranding(state, cluster, probes)).collect(),
     }
 }
 
@@ -332,6 +333,19 @@ fn decide_return(
         down_earlier: &BTreeSet::new(),
     };
     Some(returned.decide())
+}
+
+/// Says what a failover would have to wait for, if its candidate is behind.
+fn backlog(cluster: &Cluster, decision: &Decision, probes: &Probes) -> Option<String> {
+    let candidate = cluster.members.get(&decision.candidate.server)?;
+    let channel =
+        cluster.channel_of(candidate, probes.observations.get(&candidate.server)?.facts.as_ref()?)?;
+    let lag_s = channel.lag_s.filter(|lag_s| *lag_s >= super::applied::LAGGING_S)?;
+    Some(format!(
+        "a failover would last until {} has applied its backlog, the writes of the last {}",
+        candidate.address,
+        crate::refusal::format_seconds(lag_s)
+    ))
 }
 
 /// Describes the replicas that may be promoted although the encrypted channels of the others could not connect to them.

@@ -20,6 +20,8 @@ use quorate_proto::v1 as pb;
 
 /// The delay before a request is repeated after a transient error.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a return may run before it says what it waits for.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(6);
 
 /// Drains servers of one cluster.
 pub async fn drain_servers(
@@ -128,8 +130,15 @@ async fn follow(
 ) -> Result<Vec<pb::ClusterDrain>, CliError> {
     let mut status = call.send(session).await?;
     let (mut printed, mut last_response) = (BTreeSet::new(), Instant::now());
+    let mut explain_at = matches!(call, Call::Return(_)).then(|| Instant::now() + EXPLAIN_AFTER);
     loop {
         if !out.json {
+            if explain_at
+                .take_if(|at| status.running && printed.is_empty() && *at <= Instant::now())
+                .is_some()
+            {
+                eprintln!("waiting: a server is back in service once it has caught up ...");
+            }
             status.clusters.iter().for_each(|cluster| print_progress(cluster, &mut printed));
         }
         if !status.running {

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     analysis::applier::ApplierSettings,
-    plan::{acker_placement, readiness::Probes},
+    plan::{acker_placement, catching_up, readiness::Probes},
     refusal::{EPOCH, Refusal},
     replicated::{Operation, State, command::StartOperation},
     structure::Cluster,
@@ -129,6 +129,7 @@ pub fn start(
         // whether enough ackers stay.
         enough::check(state, &topology, &mut Plan::default(), drained)?;
     }
+    catching_up::check_drain(state, &topology, drained)?;
     let (mut plan, description) = plan_request(state, &topology, request)?;
     match request {
         ChangeRequest::SemiSync(acks) | ChangeRequest::SemiSyncAcrossDatacenters(acks) => {

@@ -7,6 +7,7 @@ use quorate_api::backend::{Failure, RoleChange};
 use quorate_core::{
     plan::{
         arrange::change_request::{ChangeRequest, ClusterReading},
+        catching_up::CatchUp,
         drain::{DrainAction, DrainView, check_ackers},
     },
     refusal::Refusal,
@@ -15,7 +16,7 @@ use quorate_core::{
         drain::{DrainFailure, DrainGoal, DrainUpdate, MovePlan},
     },
 };
-use quorate_model::server::ClusterId;
+use quorate_model::server::{ClusterId, ServerId};
 
 /// How long a new leader keeps trying a step that is refused. It may not have read the servers yet, or may still be
 /// taking over the work of its predecessor.
@@ -26,12 +27,15 @@ pub(super) struct Runner {
     id: u64,
     /// The time until which refusals are retried, if this leader has inherited the drain.
     grace_until_ms: Option<u64>,
+    /// The wait of a return, with the index of its part.
+    catch_up: Option<(usize, CatchUp)>,
 }
 
 /// What the next action needs to know about the current part.
 struct Part {
     index: usize,
     cluster: ClusterId,
+    servers: Vec<ServerId>,
     /// The primary epoch in which the action was decided.
     epoch: Option<u64>,
     goal: DrainGoal,
@@ -44,7 +48,7 @@ impl Runner {
         let is_inherited =
             leading.node.read(|state| state.drains.get(&id).is_some_and(|drain| drain.term != leading.term));
         let grace_until_ms = is_inherited.then(|| leading.node.now_ms() + TAKEOVER_GRACE_MS);
-        Self { leading, id, grace_until_ms }
+        Self { leading, id, grace_until_ms, catch_up: None }
     }
 
     fn view<T>(&self, read: impl FnOnce(DrainView<'_>) -> T) -> Option<T> {
@@ -65,6 +69,15 @@ impl Runner {
         let reading = self.leading.read_servers(&part.cluster).await?;
         self.leading.node.read(|state| check_ackers(state, &reading, &part.request))?;
         self.commit(part, DrainUpdate::Begin { part: part.index }).await
+    }
+
+    async fn has_caught_up(&mut self, part: &Part) -> Result<bool, Failure> {
+        let reading = self.leading.read_servers(&part.cluster).await?;
+        let (node, earlier) =
+            (&self.leading.node, self.catch_up.take().filter(|(index, _)| *index == part.index));
+        let (_, wait) =
+            self.catch_up.insert(earlier.unwrap_or_else(|| (part.index, CatchUp::new(node.now_ms()))));
+        Ok(node.read(|state| wait.is_over(state, &reading, &part.servers, node.now_ms()))?)
     }
 
     async fn switch_over(&self, part: &Part, request_id: &str) -> Result<(), Failure> {
@@ -96,14 +109,22 @@ impl Runner {
 
 impl Procedure for Runner {
     async fn turn(&mut self, _: Duration) -> Turn {
-        let node = &self.leading.node;
+        let node = self.leading.node.clone();
         let next = self.view(|view| {
             let (cluster, goal, by) =
                 (view.part.cluster.clone(), view.drain.goal.clone(), view.drain.by.clone());
             let epoch = view.state.clusters.get(&cluster).map(|cluster| cluster.epoch);
             (
                 self.next_action(&view),
-                Part { index: view.index, cluster, epoch, goal, request: view.move_request(), by },
+                Part {
+                    index: view.index,
+                    cluster,
+                    servers: view.part.servers.clone(),
+                    epoch,
+                    goal,
+                    request: view.move_request(),
+                    by,
+                },
             )
         });
         let Some((action, part)) = next else { return Turn::Ended };
@@ -112,6 +133,11 @@ impl Procedure for Runner {
         let result = match action {
             DrainAction::Wait => return Turn::Waiting,
             DrainAction::CheckAndBegin => self.check_and_begin(&part).await,
+            DrainAction::CatchUpAndBegin => match self.has_caught_up(&part).await {
+                Ok(true) => self.commit(&part, DrainUpdate::Begin { part: part.index }).await,
+                Ok(false) => return Turn::Retry,
+                Err(failure) => Err(failure),
+            },
             DrainAction::SwitchOver { request_id } => self.switch_over(&part, &request_id).await,
             DrainAction::Move { request_id } => self.move_replicas(&part, request_id).await,
             DrainAction::Commit(update) => self.commit(&part, update).await,
