@@ -53,6 +53,7 @@ service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::backend::LeaderC
     arrange(ArrangeRequest) -> Operation;
     list_operations(ListOperationsRequest) -> ListOperationsResponse;
     wait_operation(WaitOperationRequest) -> Operation;
+    cancel_operation(CancelOperationRequest) -> Operation;
     list_errant(ListErrantRequest) -> ListErrantResponse;
     get_binlog_positions(GetBinlogPositionsRequest) -> GetBinlogPositionsResponse;
     drain_servers(DrainServersRequest) -> DrainStatus;
@@ -370,6 +371,22 @@ async fn get_binlog_positions(
         Some((address.to_string(), position))
     });
     Ok(pb::GetBinlogPositionsResponse { positions: join_all(reads).await.into_iter().flatten().collect() })
+}
+
+async fn cancel_operation(
+    dispatcher: Dispatcher,
+    input: pb::CancelOperationRequest,
+) -> Result<pb::Operation, Status> {
+    let pb::CancelOperationRequest { operation, request_id, validate_only, by } = &input;
+    let undo = Change::UndoOperation {
+        operation: *operation,
+        why: "an operator has cancelled it".into(),
+        steps: Vec::new(),
+    };
+    dispatcher
+        .mutate(Mutation { request_id, validate_only: *validate_only, by }, |_| Ok(undo.clone()))
+        .await?;
+    find_operation(&dispatcher, *operation)
 }
 
 pub async fn wait_operation(

@@ -11,6 +11,7 @@ mod floods;
 mod former_primary;
 mod on_call;
 mod rewind;
+mod routine;
 mod take_over;
 
 use crate::servers as live;

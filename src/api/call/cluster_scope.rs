@@ -100,8 +100,8 @@ fn resolve_message(
         for value in values {
             let cluster = match value {
                 Value::String(name) if !name.is_empty() => resolve_name(field.name(), name, state)?,
-                Value::U64(id) if field.name() == "recovery" => {
-                    Some(or_status(cluster_of_recovery(*id, state))?)
+                Value::U64(id) if matches!(field.name(), "recovery" | "operation") => {
+                    Some(or_status(cluster_of_record(field.name(), *id, state))?)
                 }
                 Value::Message(inner) => {
                     resolve_message(inner, state, clusters)?;
@@ -133,9 +133,14 @@ fn resolve_name<'a>(field: &str, name: &mut String, state: &'a State) -> Result<
     Ok(Some(cluster))
 }
 
-fn cluster_of_recovery(id: u64, state: &State) -> Result<&Cluster, Refusal> {
-    let cluster = state.recoveries.get(&id).and_then(|recovery| state.clusters.get(&recovery.cluster));
-    cluster.ok_or_else(|| Refusal::Unknown { what: "recovery".into(), name: id.to_string(), near: vec![] })
+/// Returns the cluster of a recovery or an operation, as `kind` says.
+fn cluster_of_record<'a>(kind: &str, id: u64, state: &'a State) -> Result<&'a Cluster, Refusal> {
+    let cluster = match kind {
+        "recovery" => state.recoveries.get(&id).map(|recovery| &recovery.cluster),
+        _ => state.operations.get(&id).map(|operation| &operation.cluster),
+    };
+    let cluster = cluster.and_then(|cluster| state.clusters.get(cluster));
+    cluster.ok_or_else(|| Refusal::Unknown { what: kind.into(), name: id.to_string(), near: vec![] })
 }
 
 #[cfg(test)]

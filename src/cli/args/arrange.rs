@@ -274,8 +274,11 @@ pub enum ArrangeCommand {
         #[command(flatten)]
         way: RunFlags,
     },
-    /// List topology and server changes, newest first.
+    /// List topology and server changes, newest first, or cancel one.
     Operations {
+        /// Interrupt this operation, and wait for its rollback.
+        #[arg(long, value_name = "ID", conflicts_with_all = ["cluster", "limit", "page_size"])]
+        cancel: Option<u64>,
         /// Show only this cluster's operations.
         cluster: Option<String>,
         /// Maximum number of operations to list.

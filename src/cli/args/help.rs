@@ -107,6 +107,7 @@ const EXAMPLES: &[&str] = &[
     "nodes rebuild --config /etc/quorate/quorate.toml --unsafe",
     "observations orders",
     "operations orders --limit 5",
+    "operations --cancel 812",
     "pair db2:3306",
     "pair db2:3306 --end",
     "plan orders",

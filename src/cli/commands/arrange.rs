@@ -123,7 +123,8 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeCommand) -> 
                 None => drain::return_servers(session, out, servers, dry_run).await,
             };
         }
-        ArrangeCommand::Operations { cluster, limit, page } => {
+        ArrangeCommand::Operations { cancel: Some(id), .. } => return cancel(session, out, id).await,
+        ArrangeCommand::Operations { cancel: None, cluster, limit, page } => {
             return list(session, out, cluster, limit, &page).await;
         }
     };
@@ -156,6 +157,16 @@ async fn list(
         total_size: list.total_size,
     };
     listing.print(out, page, json::operations, show::list)
+}
+
+/// Cancels an operation. That has succeeded if it is rolled back.
+async fn cancel(session: &mut Session, out: &Printer, operation: u64) -> Result<(), CliError> {
+    let (request_id, by) = (session.request_id.clone(), session.by.clone());
+    let request = pb::CancelOperationRequest { operation, request_id, validate_only: false, by };
+    let cancelled = ask!(session, client, cancel_operation, request.clone())?;
+    let ended = wait(session, out, cancelled).await?;
+    out.print(|| json::operation(&ended), |paint| show::details(&ended, paint))?;
+    if ended.state == "undone" { Ok(()) } else { succeeded(&ended) }
 }
 
 fn request(session: &Session, wish: Wish, dry_run: bool) -> pb::ArrangeRequest {

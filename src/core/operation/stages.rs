@@ -1,5 +1,6 @@
 //! Derives an operation's next jobs from its replicated record alone, so that a new leader can continue it.
 
+use super::sequence::job::target;
 use crate::replicated::{Job, JobKind, Operation, OperationStatus, State};
 use quorate_model::server::ServerId;
 
@@ -35,6 +36,18 @@ pub fn next(state: &State, operation: &Operation) -> NextWork {
         }
         _ => NextWork::Over,
     }
+}
+
+/// Returns the servers on which an aborted operation has finished a job that no rollback takes back, each with a message.
+pub fn kept_changes(state: &State, operation: &Operation) -> Vec<(ServerId, String)> {
+    let kept = |job: &Job| {
+        let (command, address) =
+            (job.irreversible_command()?, target(state, &job.server)?.address.to_string());
+        let is_done = operation.steps.iter().filter(|step| step.server == address).all(|step| step.is_done())
+            && operation.steps.iter().any(|step| step.server == address);
+        is_done.then(|| (job.server.clone(), format!("\"{command}\" is done, and cannot be undone")))
+    };
+    operation.started_stages().flatten().filter_map(kept).collect()
 }
 
 /// Returns the job that reverses `job`. If the server's former source was replaced or is out of service, the

@@ -77,6 +77,12 @@ impl Job {
         Some(Self { server: self.server.clone(), kind })
     }
 
+    /// Returns the job's command if that discards something for good. Such a job is not interrupted.
+    pub fn irreversible_command(&self) -> Option<&ServerCommand> {
+        let JobKind::Tend { command, .. } = &self.kind else { return None };
+        command.is_irreversible().then_some(command)
+    }
+
     /// Returns the new source, if the job points the server at one.
     pub fn source(&self) -> Option<&ServerId> {
         match &self.kind {

@@ -119,6 +119,17 @@ impl ServerCommand {
     pub fn is_idempotent(&self) -> bool {
         !matches!(self, Self::Skip { .. })
     }
+
+    /// Returns whether the command discards something for good.
+    pub fn is_irreversible(&self) -> bool {
+        matches!(
+            self,
+            Self::Skip { .. }
+                | Self::PurgeLogs { .. }
+                | Self::CommitEmpty { .. }
+                | Self::RebuildWithout { .. }
+        )
+    }
 }
 
 impl fmt::Display for ServerCommand {

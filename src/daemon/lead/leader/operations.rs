@@ -23,7 +23,7 @@ use quorate_core::{
         sequence,
         stages::{self, NextWork},
     },
-    replicated::{Change, Job, JobKind, Operation, StepRecord, recovery::StepResult},
+    replicated::{Change, Job, JobKind, Operation, OperationStatus, State, StepRecord, recovery::StepResult},
     step::ServerCommand,
     structure::Target,
 };
@@ -144,8 +144,15 @@ impl Worker {
             let change = match next {
                 NextWork::Over => return Ok(()),
                 NextWork::Do(jobs) => {
-                    let JobResults { steps, failed, .. } =
-                        self.run_jobs(jobs, Some(stage), operation.each).await?;
+                    let may_interrupt = jobs.iter().all(|job| job.irreversible_command().is_none());
+                    let is_cancelled = |state: &State| {
+                        state.operations.get(&id).is_some_and(|it| it.status != OperationStatus::Running)
+                    };
+                    let JobResults { steps, failed, .. } = tokio::select! {
+                        biased;
+                        results = self.run_jobs(jobs, Some(stage), operation.each) => results?,
+                        () = self.context.wait_until(is_cancelled), if may_interrupt => continue,
+                    };
                     match failed.is_empty() || operation.each {
                         true => Change::AdvanceOperation { operation: id, stage: stage + 1, steps },
                         false => {
@@ -160,7 +167,8 @@ impl Worker {
                         all.steps.extend(steps);
                         all.failed.extend(failed);
                     }
-                    let left = all.failed.into_iter().map(|failed| (failed.server, failed.why)).collect();
+                    let mut left = self.context.read(|state| stages::kept_changes(state, &operation));
+                    left.extend(all.failed.into_iter().map(|failed| (failed.server, failed.why)));
                     Change::FinishOperation { operation: id, left, steps: all.steps }
                 }
                 NextWork::Finish => {

@@ -13,6 +13,8 @@ use quorate_model::server::ServerId;
 /// Number of attempts for a job. A failure may be no more than a dropped connection.
 const MAX_ATTEMPTS: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// A command that has taken this long to fail is not tried again, because it locks its server meanwhile.
+const RETRY_WITHIN_MS: u64 = 5_000;
 
 /// A finished job: its server, its step record and its result.
 pub(super) type JobOutcome = (ServerId, StepRecord, Result<(), StepError>);
@@ -75,6 +77,9 @@ impl Worker {
         let is_single_attempt =
             matches!(&job.kind, JobKind::Tend { command, .. } if !command.is_idempotent());
         let mut attempts_left = if is_single_attempt { 1 } else { MAX_ATTEMPTS };
+        let is_command = matches!(job.kind, JobKind::Tend { .. });
+        let began_ms = self.context.now_ms();
+        let has_time = || !is_command || self.context.now_ms() < began_ms + RETRY_WITHIN_MS;
         loop {
             let mut sequence = self
                 .context
@@ -82,7 +87,9 @@ impl Worker {
                 .map_err(StepError::There)?;
             attempts_left -= 1;
             match self.driver.run(&mut *sequence).await {
-                Err(StepError::There(_)) if attempts_left > 0 => self.context.sleep(RETRY_DELAY).await,
+                Err(StepError::There(_)) if attempts_left > 0 && has_time() => {
+                    self.context.sleep(RETRY_DELAY).await
+                }
                 ended => return ended,
             }
         }
