@@ -73,8 +73,10 @@ pub fn downtime(cluster: &pb::Cluster, member: &pb::Member) -> Option<pb::Pause>
     const YEAR_MS: u64 = 365 * 86_400_000;
     let is_dead_co_primary =
         |problem: &pb::Problem| problem.code == "DeadCoPrimary" && problem.server == member.address;
-    let is_lost = matches!(member.state(), pb::MemberState::Replaced | pb::MemberState::Quarantined)
-        || cluster.problems.iter().any(is_dead_co_primary);
+    let is_lost = matches!(
+        member.state(),
+        pb::MemberState::Replaced | pb::MemberState::Quarantined | pb::MemberState::Rewinding
+    ) || cluster.problems.iter().any(is_dead_co_primary);
     let lost = || pb::Pause { by: "quorate".into(), why: "lost-in-recovery".into(), left_ms: YEAR_MS };
     member.downtime.clone().or_else(|| is_lost.then(lost))
 }

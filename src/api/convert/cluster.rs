@@ -297,6 +297,12 @@ impl MemberView<'_> {
 
     fn member(&self, member: &Member, depth: u32) -> pb::Member {
         let (state, state_text) = member_state(&member.state);
+        let is_rewinding = || self.state.is_some_and(|state| state.is_rewinding(&member.server));
+        let state = if state == pb::MemberState::Quarantined && is_rewinding() {
+            pb::MemberState::Rewinding
+        } else {
+            state
+        };
         let observed = self.live.get(&member.server);
         let attempt = observed.and_then(|o| o.last_attempt.as_ref());
         let downtime =

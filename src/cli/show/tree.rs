@@ -170,6 +170,7 @@ pub fn extras(member: &pb::Member, paint: Style) -> Vec<String> {
         extras.push(paint.warn("multi-source"));
     }
     match member.state() {
+        pb::MemberState::Rewinding => extras.push(paint.warn("rewinding")),
         _ if member.standing_order == "reseeding" => extras.push(paint.warn("reseeding")),
         _ if member.standing_order == "half_copied" => extras.push(paint.bad("half-copied")),
         pb::MemberState::Quarantined => extras.push(paint.bad("quarantined")),
@@ -177,7 +178,9 @@ pub fn extras(member: &pb::Member, paint: Style) -> Vec<String> {
         pb::MemberState::Changed => extras.push(paint.bad("changed")),
         _ => {}
     }
-    if !member.standing_order.is_empty() && member.state() != pb::MemberState::Quarantined {
+    if !member.standing_order.is_empty()
+        && !matches!(member.state(), pb::MemberState::Quarantined | pb::MemberState::Rewinding)
+    {
         extras.push(paint.warn("fence"));
     }
     if member.fence_unknown {

@@ -43,6 +43,7 @@ export function healthOf(member, recovery) {
   const promoting = replacing && recovery.new_primary === member.address
   /** @type {[Level, string][]} */
   const notes = []
+  if (member.state === 'MEMBER_STATE_REWINDING') return { level: 'busy', text: 'rewinding' }
   // A server restarts while it is reseeded.
   if (isReseeding(member)) return { level: 'busy', text: 'reseeding' }
   if (member.status === 'invalid') notes.push(['bad', 'unreachable'])

@@ -46,4 +46,10 @@ impl State {
                 && self.suspension_refusal(cluster).or_else(|| self.lock_refusal(cluster, server)).is_none()
         })
     }
+
+    /// Returns whether a server is being rewound, or is about to be without an operator.
+    pub fn is_rewinding(&self, server: &ServerId) -> bool {
+        self.running_reseeds().any(|reseed| reseed.server == *server && reseed.rewind.is_some())
+            || self.rejoin_task_of(server).is_some_and(|task| self.rewind_to_start(task).is_some())
+    }
 }
