@@ -13,6 +13,7 @@ mod catch_up;
 mod clocks;
 mod concurrent_operations;
 mod copied_machine;
+mod cut_links;
 mod datacenter_loss;
 mod datacenters;
 mod desired_state;
@@ -127,6 +128,7 @@ const MODULES: &[&[Scenario]] = &[
     replica_commands::ALL,
     binlog_server::ALL,
     stalls::ALL,
+    cut_links::ALL,
     catch_up::ALL,
     stuck_steps::ALL,
     real_servers::ALL,

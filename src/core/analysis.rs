@@ -3,10 +3,12 @@
 //! server.
 
 pub mod applier;
+pub mod binlog_clients;
 pub mod checks;
 mod code;
 pub mod commit_stall;
 pub mod conditions;
+pub(crate) mod cut_off;
 pub mod derive;
 pub mod exposure;
 pub mod heartbeats;

@@ -197,6 +197,8 @@ pub fn channel(flavor: Flavor, source: u32) -> Channel {
         filtered: false,
         tls: false,
         needs_tls: false,
+        is_dialing: false,
+        user: "repl".into(),
     }
 }
 

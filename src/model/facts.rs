@@ -61,9 +61,9 @@ pub struct ServerFacts {
     pub connections: Option<(u32, u32)>,
     /// Replication channels this server receives from. Empty on a primary.
     pub channels: Vec<Channel>,
-    /// The rows of `SHOW REPLICAS`; inventory only.
+    /// The rows of `SHOW REPLICAS`. An inventory reads them, and so does a probe that finds a new semi-sync client.
     pub replicas: Option<Vec<ListedReplica>>,
-    /// Dump threads in the process list; inventory only.
+    /// Dump threads in the process list, read together with `replicas`.
     pub dump_clients: Option<Vec<DumpClient>>,
     /// `(sync_binlog, innodb_flush_log_at_trx_commit)`, if they were read.
     pub durability: Option<(u32, u32)>,
@@ -224,6 +224,12 @@ pub struct Channel {
     /// The source's `server_id` as last seen by the receiver.
     pub source_server_id: Option<u32>,
     pub receiver: Receiver,
+    /// Whether the receiver is in an attempt to connect, and not in the pause between two.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_dialing: bool,
+    /// The account with which the receiver logs in.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub user: String,
     /// Number and text of the receiver's last error; `None` when it has none.
     pub receiver_error: Option<(u32, String)>,
     /// Whether the applier (SQL thread) is running.
@@ -281,7 +287,7 @@ pub struct ListedReplica {
 }
 
 /// A dump thread in the process list: a replica, or a CDC tool.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DumpClient {
     /// Connection id on the source.
     pub id: u64,
@@ -289,4 +295,18 @@ pub struct DumpClient {
     pub user: String,
     /// Host the client connects from, without its ephemeral port.
     pub host: String,
+    /// When the connection began, in Unix seconds by the source's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began_at_s: Option<u64>,
+    /// What the client has said about itself. MySQL is asked if it has more connections than it lists replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub announced: Option<Announcement>,
+}
+
+/// What a binlog client tells its source before it requests the binlog.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Announcement {
+    pub server_uuid: Option<String>,
+    /// Whether it has offered to acknowledge.
+    pub is_semi_sync: bool,
 }

@@ -66,7 +66,8 @@ keys::declare! {
         member_lost_after_ms: u64 = 0, millis(0), Cluster;
         /// Interval of the probe write on an idle primary, which shows whether it can commit; 0: no probe writes.
         write_probe_interval_ms: u64 = 1_000, millis(0), Cluster;
-        /// Fail over when the primary's commits have been stalled for this long; 0: only raise the problem.
+        /// Fail over when the primary's commits have been stalled for this long, by its disk or by replicas that cannot
+        /// connect; 0: only raise the problem.
         failover_stalled_commits_ms: u64 = 15_000, millis(0), Cluster;
         /// Lag at which a replica is reported as lagging.
         lag_s: u64 = 10, seconds(0), Cluster;

@@ -61,9 +61,6 @@ pub struct Profile {
     pub semi_replica: Option<SemiSyncNames>,
     /// Whether InnoDB stores the binlog (`binlog_storage_engine`, from MariaDB 12.3 on).
     pub has_innodb_binlog: bool,
-    /// Whether the server is MariaDB with the source side of semi-sync enabled. A waiting commit then holds the
-    /// binlog's lock.
-    pub(crate) waiting_commits_lock_binlog: bool,
     /// Whether `@@server_uid` exists (MariaDB).
     server_uid: bool,
     /// Whether `performance_schema` is on. Otherwise its tables of sessions and locks are empty.
@@ -180,8 +177,6 @@ impl Profile {
                 .filter(|_| !has_innodb_binlog),
             semi_replica: names("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled"),
             has_innodb_binlog,
-            waiting_commits_lock_binlog: flavor == Flavor::MariaDb
-                && value("rpl_semi_sync_master_enabled") == Some(true),
             server_uid: has("server_uid"),
             performance_schema: value("performance_schema") == Some(true),
             replication_group: match value("wsrep_on") {
@@ -252,6 +247,13 @@ impl Profile {
             all.push((Part::Claims, ownership_markers_query(inventory)));
         }
         all.retain(|(part, _)| !self.skipped.contains(part));
+        all
+    }
+
+    /// Returns the statements of an inventory that list the binlog clients.
+    pub(crate) fn client_statements(&self) -> Vec<(Part, String)> {
+        let mut all = self.statements(true);
+        all.retain(|(part, _)| matches!(part, Part::Replicas | Part::DumpThreads));
         all
     }
 
@@ -403,8 +405,8 @@ const FIRST_EVENT: &str = "SHOW BINLOG EVENTS LIMIT 1";
 
 /// The query for the dump threads. All queries read the process list from `information_schema`, because the
 /// table in `performance_schema` can be empty and shows a killed session as if it were still running.
-const DUMP_THREADS: &str = "SELECT ID AS id, USER AS user, HOST AS host FROM information_schema.PROCESSLIST \
-    WHERE COMMAND LIKE 'Binlog Dump%'";
+const DUMP_THREADS: &str = "SELECT ID AS id, USER AS user, HOST AS host, UNIX_TIMESTAMP()-TIME AS began_at_s \
+    FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
 
 const MAY_PROCESS: &str = "SELECT COUNT(*) AS transactions FROM information_schema.INNODB_TRX";
 

@@ -1,5 +1,7 @@
 //! Reads a server's facts in one round trip.
 
+mod binlog_clients;
+mod binlog_lock;
 mod binlog_server;
 mod channels;
 mod commits;
@@ -15,7 +17,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use self::{reserved_connection::NEED_THE_BINLOG, statements::Statements};
+use self::statements::Statements;
 use super::{
     Link, MissingGrant, ResultSet, Session, SessionError,
     dialect::{PROFILE_QUERY, Part, Profile},
@@ -83,6 +85,8 @@ pub struct FactsReader {
     user: Arc<str>,
     /// What the greeting of the last session said.
     offers_tls: Option<bool>,
+    /// The number of semi-sync clients at the last reading.
+    semi_sync_clients: Option<u32>,
 }
 
 /// Returns whether the error (an unknown system variable or table) shows that the cached profile is outdated.
@@ -178,11 +182,8 @@ impl FactsReader {
             // A plug-in may have been loaded or a privilege granted since the last inventory.
             self.forget();
             self.prepare(session, remaining()).await?;
-            if self.profile().is_some_and(|profile| profile.waiting_commits_lock_binlog) {
-                let light = Box::pin(self.read_scope(session, Scope::default(), remaining())).await?;
-                if reserved_connection::commits_are_stuck(&light.facts) {
-                    self.statements = self.statements.take().map(|all| all.without(&NEED_THE_BINLOG));
-                }
+            if Box::pin(self.may_find_binlog_locked(session, deadline)).await? {
+                self.statements = self.statements.take().map(|all| all.without(&binlog_lock::MAY_HANG));
             }
         }
         loop {
@@ -195,6 +196,14 @@ impl FactsReader {
                 let mut facts = parse::facts(profile, statements, &response.sets)?;
                 facts.offers_tls = self.offers_tls;
                 Box::pin(worker_errors::add(session, &mut facts, remaining())).await?;
+                let clients = facts.semi_sync.source_clients;
+                let before = std::mem::replace(&mut self.semi_sync_clients, clients);
+                if !scope.inventory && before.is_some() && before < clients {
+                    Box::pin(binlog_clients::list(session, profile, &mut facts, remaining())).await?;
+                }
+                if facts.dump_clients.is_some() {
+                    Box::pin(binlog_clients::identify(session, profile, &mut facts, remaining())).await?;
+                }
                 let results = parse::PartResults::new(profile.flavor, statements, &response.sets);
                 let commits = commits::read(&results);
                 return Ok(Reading { facts, lacking: self.lacking.clone(), commits });

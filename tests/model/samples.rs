@@ -170,6 +170,8 @@ fn channel(now: &Server) -> Channel {
         filtered: false,
         tls: false,
         needs_tls: false,
+        is_dialing: false,
+        user: "repl".into(),
     }
 }
 

@@ -80,6 +80,7 @@ pub const MODEL_STATES: &[&str] = &[
     "reseed done",
     "automatic reseed announced",
     "errant transactions saved",
+    "server rewound",
     "stalled primary replaced",
     "history loss recorded",
     "datacenter exempt",
@@ -228,6 +229,7 @@ impl World {
             Change::StartAutomaticReseed(_) => "automatic reseed announced",
             Change::UpdateReseed { update, .. } => match **update {
                 ReseedUpdate::End { ending: ReseedEnding::Done, .. } => "reseed done",
+                ReseedUpdate::Rewound => "server rewound",
                 ReseedUpdate::Saved { .. } => "errant transactions saved",
                 _ => return None,
             },

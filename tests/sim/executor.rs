@@ -15,7 +15,7 @@ use quorate_core::{
 };
 use quorate_daemon::base::ports::{
     Host, Probe, Servers,
-    copier::{Copier, CopySettings},
+    copier::{Copier, CopySettings, Tails},
 };
 use quorate_executor::{ChannelConfig, Environment, Executor, ExecutorOptions, OpenError, Permit};
 use quorate_model::{
@@ -26,6 +26,7 @@ use quorate_model::{
     errant::{Effect, Examination, ExaminedTransaction},
     facts::ServerFacts,
     gtid::GtidSet,
+    rewind::{Tail, TailError, Undo},
     server::ServerId,
 };
 use quorate_probe::{ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget};
@@ -33,7 +34,7 @@ use quorate_session::{self as session, BinlogError, Link, Purpose, ReadError, Se
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
-    fleet::{Account, Reply, Statement, binlog},
+    fleet::{Account, Reply, Statement, binlog, rewind},
     session::{CURRENT_STEP, SimSession},
     trace::{Event, PermitInfo},
     world::Sim,
@@ -96,6 +97,34 @@ impl Environment for SimEnvironment {
 
     fn accepts_replica<'a>(&'a self, _: &'a Address, _: &'a session::Account, _: u64) -> BoxFuture<'a, bool> {
         ready(true).boxed()
+    }
+}
+
+impl Tails for SimEnvironment {
+    fn tail(
+        self: Arc<Self>,
+        address: Address,
+        selection: ExportSelection,
+        executed: GtidSet,
+    ) -> BoxFuture<'static, Result<Tail, TailError>> {
+        async move {
+            self.query(&address, Statement::Ping).await?;
+            self.sim.with(|world| {
+                world
+                    .fleet
+                    .server(world.server_at(&address).expect("it has just responded"))
+                    .tail(&selection, &executed)
+            })
+        }
+        .boxed()
+    }
+
+    fn undo(self: Arc<Self>, address: Address, tail: Tail) -> BoxFuture<'static, Result<Undo, TailError>> {
+        async move {
+            self.query(&address, Statement::Ping).await?;
+            Ok(rewind::undo(&tail))
+        }
+        .boxed()
     }
 }
 
@@ -174,6 +203,9 @@ impl Servers for SimServers {
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, SessionError>> {
         async move {
             self.environment.query(address, Statement::Ping).await?;
+            if sql.contains("AS copies") {
+                return Ok(vec![None, None]);
+            }
             let asked = sql.split('\'').nth(1).unwrap_or_default();
             let asked_number = binlog::file_number(asked).unwrap_or(0);
             let ((number, end), at_start) = self.environment.sim.with(|world| {
@@ -228,7 +260,11 @@ impl Servers for SimServers {
 
     fn copier(&self) -> Option<Arc<Copier>> {
         let settings = CopySettings { command: Vec::new(), directory: PathBuf::new() };
-        Some(Arc::new(Copier { executor: self.executor.clone(), settings }))
+        Some(Arc::new(Copier {
+            tails: Arc::new(self.environment.clone()),
+            executor: self.executor.clone(),
+            settings,
+        }))
     }
 
     fn prepare(&self, target: &Target) {

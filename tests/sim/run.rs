@@ -270,8 +270,10 @@ async fn adopt(sim: Sim, scenario: Scenario, cluster: ClusterId, servers: Range<
     let is_chosen = scenario.kind == Kind::Fleet
         || sim.with(|world| world.seed % 5 != 3 || super::regressions::needs_current_level(world.seed));
     let policy = Policy { failover_without_semi_sync: is_chosen && !scenario.holds_upgrade, ..policy };
-    // The simulated servers have no row events. A held group cannot change that key either.
-    let policy = Policy { auto_rewind: scenario.holds_upgrade, ..policy };
+    // A rewind would forestall the reseeds that some runs are about. A held group cannot change that key.
+    let rewinds = scenario.policy.auto_reseed_after_ms == 0
+        && !sim.with(|world| super::regressions::needs_current_level(world.seed));
+    let policy = Policy { auto_rewind: rewinds || scenario.holds_upgrade, ..policy };
     let policy = Change::SetPolicy { version: 1, policy: Box::new(policy) };
     // A discovery records the run of the primary that it has found writable.
     let primary = sim.with(|world| {

@@ -8,7 +8,7 @@
 //! `tests/live/fleet` compares the model with real servers of both flavors. It does not cover what cannot be
 //! produced there on demand: a hanging disk, a power failure, one-way partitions, delays between servers,
 //! clean shutdowns, delayed and slow appliers, purged binlogs, `relay_log_recovery`, servers without
-//! semi-sync plug-ins, `log_bin` off, incomplete transactions, persisted variables, CLONE, positions. Simplifications:
+//! semi-sync plug-ins, `log_bin` off, incomplete transactions, persisted variables, CLONE, rewinds, positions. Simplifications:
 //! - *Data.* Rows are numbers in one table: no conflicting updates, no row locks between clients, no failing DDL.
 //! - *Large transactions* arrive in two parts. An applier that has the first part changes only transactional tables.
 //! - *Channels.* There may be several, but multi-source replication is not tested. No GTID domains other than 0, no
@@ -41,6 +41,7 @@ mod pipe;
 pub mod position;
 mod queries;
 mod replica;
+pub mod rewind;
 mod semi_sync;
 pub mod server;
 pub mod session;

@@ -56,8 +56,8 @@ pub const ALL: &[Scenario] = &[
     .in_namespaces(),
     Scenario::new(
         "replicas-cut-off",
-        "N13: only the replicas are cut off from the primary: semi-sync commits stall, and nothing \
-         may happen",
+        "N13: only the replicas are cut off from the primary: semi-sync commits stall, and a \
+         short cut causes no failover",
         |env| Box::pin(replicas_cut_off(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
@@ -171,7 +171,10 @@ pub async fn replicas_cut_off(env: &mut TestEnv<'_>) -> Result<()> {
     env.assert_no_recovery_for(QUIET_PERIOD).await?;
     let end = Instant::now();
     cut.heal()?;
-    sent_statements::check_no_changes_sent(env)?;
+    // Receivers that commits wait for are restarted.
+    if !env.semi_sync {
+        sent_statements::check_no_changes_sent(env)?;
+    }
     // Ignore writes whose acknowledgement was already in flight when the filter was installed.
     let from = begun + Duration::from_secs(1);
     let acked = env.client().acks().iter().filter(|ack| ack.sent > from && ack.at < end).count();

@@ -151,7 +151,7 @@ async fn await_problem(env: &TestEnv<'_>, server: &Server, codes: &[&str]) -> Re
 }
 
 /// Sets the shortest useful failover delay.
-async fn shorten_failover_delay(env: &TestEnv<'_>) -> Result<()> {
+pub async fn shorten_failover_delay(env: &TestEnv<'_>) -> Result<()> {
     wait::every(POLL_INTERVAL, "the policy to be accepted", REPAIR_TIMEOUT, async || {
         env.group.json_with_retry(&["policy", "set", "failover_stalled_commits_ms=4000"]).await.ok().map(drop)
     })

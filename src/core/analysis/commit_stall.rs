@@ -172,20 +172,25 @@ impl PendingCommit {
 /// Returns the text of the problem `PrimaryCannotCommit`.
 pub(super) fn describe(derived: &PrimaryView<'_>) -> String {
     let address = &derived.primary.address;
-    let Some(stall) = derived.commit_stall else { return format!("primary {address} cannot commit") };
-    let waiting = match stall.commits {
-        1 => "1 commit has".to_owned(),
-        commits => format!("{commits} commits have"),
+    let time = format_duration(derived.cannot_commit_ms().unwrap_or(0));
+    let what = match derived.commit_stall {
+        Some(stall) => {
+            let waiting = match stall.commits {
+                1 => "1 commit has".to_owned(),
+                commits => format!("{commits} commits have"),
+            };
+            let cause = if stall.disk_is_full { "its disk is full" } else { "check its disks" };
+            format!("{waiting} been stalled for {time}: {cause}")
+        }
+        None => format!(
+            "its commits have waited {time} for replicas that cannot connect to it: check the network"
+        ),
     };
-    let cause = if stall.disk_is_full { "its disk is full" } else { "check its disks" };
     let next = match derived.policy.failover_stalled_commits_ms {
         0 => "policy `failover_stalled_commits_ms` is 0, so only `quorate failover` replaces it".to_owned(),
         after_ms => format!("a failover is due after {}", format_duration(after_ms)),
     };
-    format!(
-        "primary {address} responds, but {waiting} been stalled for {}: {cause}; {next}",
-        format_duration(stall.for_ms)
-    )
+    format!("primary {address} responds, but {what}; {next}")
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use super::{
     Evidence, PrimaryEvidence, ReplicaEvidence,
     commit_stall::CommitStall,
+    cut_off,
     observation::{Observation, ProbeResult},
     orchestrator::ReplicaSummary,
     problem::View,
@@ -69,6 +70,8 @@ pub struct PrimaryView<'a> {
     pub facts: Option<&'a ServerFacts>,
     /// The primary's stalled commits, if it responds and has any.
     pub commit_stall: Option<CommitStall>,
+    /// For how long the primary's commits have waited for replicas that cannot reach it.
+    pub cut_off_ms: Option<u64>,
     /// The direct replicas that count as evidence. Quarantined and replaced members are excluded.
     ///
     /// Replicas in downtime are excluded too, unless the primary does not respond and no other replica has
@@ -130,6 +133,8 @@ impl<'a> PrimaryView<'a> {
             commit_stall: observation
                 .filter(|_| reach == Reachability::Answering)
                 .and_then(|o| o.pending_commits.stall()),
+            cut_off_ms: cut_off::for_ms(view.cluster, view.observations)
+                .filter(|_| reach == Reachability::Answering),
             replicas,
             reach,
             heard_by_any,
@@ -138,6 +143,11 @@ impl<'a> PrimaryView<'a> {
             recovery_runs: view.recoveries_running,
             policy: view.policy,
         })
+    }
+
+    /// Returns for how long the primary has responded without completing its commits.
+    pub fn cannot_commit_ms(&self) -> Option<u64> {
+        self.commit_stall.map(|stall| stall.for_ms).or(self.cut_off_ms)
     }
 
     /// Returns the number of replicas with this evidence.
@@ -227,8 +237,8 @@ impl<'a> PrimaryView<'a> {
     /// Returns the evidence for a verdict.
     pub fn evidence(&self, text: String) -> Evidence {
         let for_ms = self.silent_ms.unwrap_or(0);
-        let primary = match (&self.reach, self.commit_stall) {
-            (_, Some(stall)) => PrimaryEvidence::CannotCommit { for_ms: stall.for_ms },
+        let primary = match (&self.reach, self.cannot_commit_ms()) {
+            (_, Some(for_ms)) => PrimaryEvidence::CannotCommit { for_ms },
             (Reachability::Gone { how }, _) => PrimaryEvidence::Gone { how: how.clone() },
             _ => PrimaryEvidence::Silent { for_ms },
         };
@@ -287,6 +297,7 @@ pub(super) fn answers_and_commits(view: &View<'_>) -> bool {
         let PrimaryProbeState { observation, reach, .. } = PrimaryProbeState::new(view, primary);
         reach == Reachability::Answering
             && observation.is_none_or(|observation| observation.pending_commits.stall().is_none())
+            && cut_off::for_ms(view.cluster, view.observations).is_none()
     })
 }
 

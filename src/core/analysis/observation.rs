@@ -60,6 +60,8 @@ pub struct Observation {
     pub watched_since_ms: Option<u64>,
     /// When the last response arrived.
     pub answered_ms: Option<u64>,
+    /// Since when the server has responded without an absence of several seconds.
+    pub responsive_since_ms: Option<u64>,
     /// When the probe that got this response started. The facts may be that old.
     pub asked_ms: Option<u64>,
     /// The facts from the last response.

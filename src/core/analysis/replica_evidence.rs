@@ -203,6 +203,15 @@ pub fn is_connection_error(number: u32) -> bool {
     matches!(number, 2002 | 2003 | 2005 | 2006 | 2012 | 2013 | 2055 | 1053 | 1158..=1161)
 }
 
+/// Returns whether a receiver tries to connect and does not reach its source. An attempt that hangs has no error yet.
+pub(crate) fn fails_to_connect(channel: &Channel) -> bool {
+    channel.receiver == Receiver::Connecting
+        && channel
+            .receiver_error
+            .as_ref()
+            .map_or(channel.is_dialing, |(number, _)| is_connection_error(*number))
+}
+
 /// The error of a receiver whose source has no connection left.
 pub(crate) const TOO_MANY_CONNECTIONS: u32 = 1040;
 

@@ -34,7 +34,7 @@ pub const ROWS: &[Row] = &[
         severity: Severity::Critical,
         repair: Repair::ReplacePrimary,
         describes: "the primary responds to queries, but its commits do not complete",
-        applies: |d| d.commit_stall.is_some(),
+        applies: |d| d.cannot_commit_ms().is_some(),
         says: commit_stall::describe,
     },
     // In the next three rows a server responds with an error, so it is never considered dead. They are

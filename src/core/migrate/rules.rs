@@ -82,6 +82,8 @@ rules! {
     OnePolicy = 14,
     /// A replica that starts with the replica side on can be retired although it is no recorded acker.
     StartingAckerRetired = 14,
+    /// A repair that enables an acker waits only for operations that change the same replica.
+    NewAckerFirst = 14,
 }
 
 impl ApplyRule {

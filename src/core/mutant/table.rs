@@ -43,7 +43,7 @@ table! {
     SwitchoverHoldsNoLock "switchover-holds-no-lock" "P3" ["core/replicated/query.rs"]
         "a failover starts while a switchover is running";
     BlockTooShort "block-too-short" "P3" ["core/replicated/apply/recoveries.rs"]
-        "the cooldown's length is mutantn for another unit and divided";
+        "the cooldown's length is taken for another unit and divided";
     BlockFromLocalClock "block-from-local-clock" "P3" ["core/replicated/apply/recoveries.rs"]
         "the end of a cooldown is computed from the clock of the node that applies the entry";
     BlockForgottenInSnapshot "block-forgotten-in-snapshot" "P3" ["raft/machine.rs"]
@@ -203,6 +203,8 @@ table! {
         "a replica that was reloaded from a dump is moved from where its old binlog ends";
     RestoreTakenForRestart "restore-taken-for-restart" "P15" ["core/plan/replacement.rs"]
         "a server that was restored by hand is rejoined or started before its position is set";
+    RewindTakenForDone "rewind-taken-for-done" "P15" ["executor/actions/rewind.rs"]
+        "a rewind resets a server's GTIDs although no mark shows that its rows are undone";
     PreparedXaLeftOpen "prepared-xa-left-open" "P6" ["core/reconcile/prepared_xa.rs"]
         "applications can commit a prepared XA transaction on a former MySQL primary";
     DonorsOwnWritesCopied "donors-own-writes-copied" "P15" ["core/plan/binlog_match.rs"]

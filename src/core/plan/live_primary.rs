@@ -9,6 +9,7 @@ use super::{
 };
 use crate::mutant::{Mutant, is_injected};
 use crate::{
+    analysis::cut_off,
     refusal::Refusal,
     replicated::{Decision, State},
     structure::Cluster,
@@ -36,6 +37,10 @@ pub fn refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refu
     }
     let observed = |server| probes.observations.get(server);
     let primary = observed(cluster.primary.as_ref()?)?;
+    // MariaDB lists the commits that wait for an acknowledgement too. The decision has found all others on the ackers.
+    if cluster.flavor == Flavor::MariaDb && cut_off::for_ms(cluster, &probes.observations).is_some() {
+        return None;
+    }
     let committed = &primary.facts.as_ref()?.executed;
     let candidate = observed(&decision.candidate.server)?.facts.as_ref()?;
     let mut held = candidate.executed_or_received();

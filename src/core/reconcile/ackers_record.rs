@@ -14,7 +14,7 @@ use super::{
     semi_sync, stand_ins,
 };
 use crate::{
-    analysis::{observation::ProbeResult, replica_evidence::is_connection_error},
+    analysis::{binlog_clients, observation::ProbeResult, replica_evidence::fails_to_connect},
     plan::{acker_placement, durability},
     replicated::Change,
     structure::{Durability, Member, desired::SemiSyncGoal, rejoin_tasks::RejoinTaskStage},
@@ -79,6 +79,7 @@ fn observed(cx: &Context<'_>) -> Durability {
     ackers.extend(recorded.ackers().iter().filter(|server| !Durability::is_unknown_acker(server)).cloned());
     let known = ackers.len() + connected_retired(cx, primary, |server| ackers.contains(server));
     let unknown = (semi.source_clients.unwrap_or(0) as usize).saturating_sub(known);
+    let unknown = unknown.min(unidentified(cx, (primary, facts), ackers.iter()));
     let binlog_server = cx.cluster.replicas_of(&primary.server).find(|member| member.is_binlog_server());
     let why = weakness
         .or_else(|| {
@@ -154,14 +155,30 @@ fn may_be_connected(cx: &Context<'_>, primary: &Member, server: &ServerId) -> bo
     }
 }
 
-/// Returns whether a replica waits to reconnect although it has not failed to reach the primary. Another server
-/// may then be connected under its identity. After a network failure, in contrast, the primary keeps counting the
-/// replica's own dead connection.
+/// Returns whether a replica waits to reconnect although it does not fail to reach the primary. Another server may then be
+/// connected under its identity. After a network failure, in contrast, the primary keeps counting the replica's own dead
+/// connection, and the first attempt to replace that hangs without an error.
 fn is_displaced(facts: &ServerFacts, primary: &Member) -> bool {
-    facts.channel_from(&primary.identity, &primary.address, "").is_some_and(|channel| {
-        channel.receiver == Receiver::Connecting
-            && !channel.receiver_error.as_ref().is_some_and(|(code, _)| is_connection_error(*code))
-    })
+    facts
+        .channel_from(&primary.identity, &primary.address, "")
+        .is_some_and(|channel| channel.receiver == Receiver::Connecting && !fails_to_connect(channel))
+}
+
+/// Returns how many of the primary's connections may acknowledge, and are not identified as those of these ackers.
+fn unidentified<'a>(
+    cx: &Context<'_>,
+    (primary, facts): (&Member, &ServerFacts),
+    ackers: impl Iterator<Item = &'a ServerId>,
+) -> usize {
+    let owns_its_connections = |member: &&Member| {
+        let observations = cx.observation(&primary.server).zip(cx.observation(&member.server));
+        may_be_connected(cx, primary, &member.server)
+            || observations
+                .is_some_and(|(source, it)| binlog_clients::are_its_own(source, (&member.identity, it)))
+    };
+    let members = ackers.filter_map(|server| cx.cluster.members.get(server));
+    let owners: Vec<_> = members.filter(owns_its_connections).map(|member| &member.identity).collect();
+    binlog_clients::other_ackers(facts, &owners).unwrap_or(usize::MAX)
 }
 
 /// Returns how many retired replicas may still be among the primary's semi-sync clients, apart from those that are
@@ -180,7 +197,8 @@ fn unexplained_clients(
 ) -> usize {
     let connected = ackers.iter().filter(|server| may_be_connected(cx, primary, server)).count()
         + connected_retired(cx, primary, |server| ackers.contains(server));
-    (facts.semi_sync.source_clients.unwrap_or(0) as usize).saturating_sub(connected)
+    let uncounted = (facts.semi_sync.source_clients.unwrap_or(0) as usize).saturating_sub(connected);
+    uncounted.min(unidentified(cx, (primary, facts), ackers.iter()))
 }
 
 /// Finds an unknown semi-sync replica that [`record`] misses, because a recorded acker is stopped or down and

@@ -168,7 +168,8 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the desired state if it can be compared with the facts: the group has one, no running
-    /// operation is about to change it, and the facts show the result of the last one.
+    /// operation is about to change it, and the facts show the result of the last one. The repair of a replica changes only
+    /// that replica, which the planners leave out meanwhile.
     pub fn desired(&self) -> Option<&'a Desired> {
         let changes_settings = |job: &Job| {
             let JobKind::Tend { command, .. } = &job.kind else { return false };
@@ -182,9 +183,12 @@ impl<'a> Context<'a> {
                     | ServerCommand::Unpair { .. }
             )
         };
-        let running = self.state.active_operations(&self.cluster.id);
+        let mut running = self.state.active_operations(&self.cluster.id);
         let is_comparable = self.view.is_settled()
-            && !running.flat_map(|operation| operation.stages.iter().flatten()).any(changes_settings);
+            && !running.any(|operation| {
+                let jobs = operation.stages.iter().flatten();
+                jobs.filter(|job| !operation.each || self.is_primary(&job.server)).any(changes_settings)
+            });
         is_comparable.then_some(&self.cluster.desired)
     }
 

@@ -35,6 +35,8 @@ use quorate_model::{
 
 /// A receiver that retries at least this often needs no restart.
 const SHORT_RETRY_S: u64 = 2;
+/// A receiver that gets nothing for this long, while a commit waits for it, is restarted.
+const UNANSWERED_MS: u64 = 2_000;
 /// The error for a wrong password. A locked account has another one.
 const ACCESS_DENIED: u32 = 1045;
 
@@ -148,6 +150,27 @@ pub(super) fn confirm(cx: &Context<'_>, subject: &str, response: Response) -> Op
     let silent = silent_replicas(cx).find(|silent| silent.member.address.to_string() == subject)?;
     let source = response.facts_at(&silent.source.address)?.as_ref().ok()?;
     silent.is_unlisted(source).then(|| silent.reconnect(cx))
+}
+
+/// Finds receivers that look connected and get nothing, although commits wait for them. After an outage of the network, TCP
+/// waits about as long again before it retransmits. Only a new connection tells that from a link that is still cut.
+pub(super) fn awaited(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |(member, facts): (&Member, &ServerFacts)| {
+        let ((primary, _), [channel]) = (cx.primary()?, &facts.channels[..]) else { return None };
+        let (of_primary, seen) = cx.observation(&primary.server).zip(cx.observation(&member.server))?;
+        let waiting_since_ms = of_primary.ack_wait_since_ms?;
+        let since_ms = waiting_since_ms.max(seen.receiver_idle?.since_ms);
+        let is_due = seen.answered_ms.min(of_primary.answered_ms) >= Some(since_ms + UNANSWERED_MS)
+            && channel.is_from(&primary.identity, &primary.address)
+            && has_replica_side(facts)
+            && may_reconnect(facts, channel, true)
+            && may_attach(cx, (member, facts), primary);
+        let action = Action::Reconnect { channel: channel.name.clone(), only_start: false };
+        is_due.then(|| {
+            Finding::new(restart(cx, member, action)).about(&member.address).version(waiting_since_ms)
+        })
+    };
+    cx.members().filter_map(finding).collect()
 }
 
 /// Finds receivers that wait for their next attempt although their source is back. The restart only brings that attempt

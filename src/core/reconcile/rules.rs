@@ -318,6 +318,14 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         },
         dead_connections::sleeping,
     ),
+    // The pauses keep growing, because a very large event looks the same until it has arrived.
+    Rule::restarts(
+        Pacing {
+            report: Report::Warning,
+            ..Pacing::repair("restart a receiver that commits wait for").backoff(15_000, u64::MAX)
+        },
+        dead_connections::awaited,
+    ),
     // The pauses leave time for an attempt that is only slow, as with a silent name server.
     Rule::restarts(
         Pacing {

@@ -214,6 +214,7 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
             if is_injected(Mutant::WaitingCommitsNotFenced) {
                 return Err(run.unknown("commits are waiting".to_owned()));
             }
+            run.fence.was_blocked = true;
             run.note("commits were waiting for a semi-sync acknowledgement");
         }
         Err(BatchError::Statement(_, error)) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
@@ -258,19 +259,22 @@ async fn kill_clients_on_mariadb(
 
 /// Fences a blocked MySQL server. `offline_mode` disconnects the clients without an OK. Only when none is
 /// left to receive one is semi-sync disabled, which ends the waits. (Measured on 9.7: after KILL alone the
-/// commits keep waiting and keep their lock.)
+/// commits keep waiting and keep their lock.) While a hung disk blocks `read_only` instead, semi-sync stays on, because a
+/// privileged account can still write.
 async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     run.change_all(&["SET GLOBAL offline_mode=ON".to_owned()]).await?;
     run.note("offline_mode is on until the server is rejoined or unfenced");
-    let killed = wait_for_clients_killed(run).await?;
+    let mut killed = wait_for_clients_killed(run).await?;
     write_probe::kill_hung(run).await?;
-    let mut statements = Vec::new();
-    if let Some(names) = run.profile()?.semi_source {
-        statements.push(format!("SET GLOBAL {}_enabled=OFF", names.source()));
-    }
-    statements.extend(read_only_on(&run.profile()?, LOCK_WAIT_S));
     let queries = follow_up_queries(run);
     loop {
+        let mut statements = read_only_on(&run.profile()?, LOCK_WAIT_S);
+        if let Some(names) = run.profile()?.semi_source
+            && run.facts().await?.semi_sync.source_waiting != Some(0)
+        {
+            killed += wait_for_clients_killed(run).await?;
+            statements.insert(0, format!("SET GLOBAL {}_enabled=OFF", names.source()));
+        }
         match run.change_and_query_all(&statements, &queries).await {
             Ok((after, results)) if is_fenced(&after) => {
                 handle_remaining_writers(run, &after, &results, false).await?;

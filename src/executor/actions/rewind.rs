@@ -8,7 +8,10 @@ use crate::{
     batch::{GUARD_ERROR, StepRun, describe_error, done},
     copy::guard,
 };
-use quorate_core::step::StepEnd;
+use quorate_core::{
+    mutant::{Mutant, is_injected},
+    step::StepEnd,
+};
 use quorate_model::{
     facts::ServerFacts,
     gtid::GtidSet,
@@ -37,7 +40,7 @@ pub(crate) async fn run(
     if !facts.read_only || !facts.channels.is_empty() {
         return Err(run.refuse("the server is writable, or has a source"));
     }
-    if !has_mark(run, mark).await? {
+    if !has_mark(run, mark).await? && !is_injected(Mutant::RewindTakenForDone) {
         let Some(undo) = undo else { return Ok(RewindEnd::NotBegun) };
         if let Err(why) = undo_rows(run, mark, tail, undo).await? {
             let fence = (run.flavor() == Flavor::MySql).then(|| "SET GLOBAL super_read_only=ON".to_owned());

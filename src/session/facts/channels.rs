@@ -23,6 +23,10 @@ const FILTERS: &[&str] = &[
     "replicate_ignore_domain_ids",
 ];
 
+/// How the states of a receiver begin while it tries to connect.
+const DIALING: [&str; 2] = ["Connecting to", "Reconnecting after"];
+/// The longest user name (MariaDB).
+const USER_MAX: usize = 128;
 /// The longest channel name (MySQL 8.4 manual, 19.2.2.4; MariaDB: 64).
 const NAME_MAX: usize = 64;
 /// The longest receiver or applier error that is kept. Servers truncate theirs at 1024 bytes.
@@ -82,6 +86,10 @@ fn channel(
         source_uuid: uuid(row, "source_uuid"),
         source_server_id: row.number("source_server_id").filter(|id| *id != 0),
         receiver: receiver(row),
+        is_dialing: row
+            .get("replica_io_state")
+            .is_some_and(|state| DIALING.iter().any(|it| state.starts_with(it))),
+        user: row.sanitized("source_user", USER_MAX),
         receiver_error: error(row, "last_io_errno", "last_io_error"),
         applier_running: row.switch("replica_sql_running").unwrap_or(false),
         applier_error: error(row, "last_sql_errno", "last_sql_error")

@@ -1,7 +1,7 @@
 //! Parses the results of one reading into `ServerFacts`. A value that the server did not return is `None`. An
 //! invalid value is an error if decisions depend on it.
 
-use super::{channels, replication_group};
+use super::{binlog_clients, channels, replication_group};
 use crate::{
     ResultSet, Row, SessionError,
     dialect::{Part, Profile},
@@ -9,7 +9,7 @@ use crate::{
 };
 use quorate_model::{
     address::Address,
-    facts::{DumpClient, ListedReplica, SemiSync, ServerFacts},
+    facts::{SemiSync, ServerFacts},
     gtid::GtidSet,
     ownership::OwnershipMarker,
     server::{Flavor, Identity, Version},
@@ -18,7 +18,7 @@ use quorate_model::{
 
 /// The longest name that is kept. User names have up to 32 characters on MySQL and 128 on MariaDB, and host
 /// names 255.
-const NAME_MAX: usize = 255;
+pub(super) const NAME_MAX: usize = 255;
 
 /// The maximum number of node hosts that are listed.
 const HOSTS_MAX: usize = 9;
@@ -97,10 +97,8 @@ pub(super) fn facts(
         semi_sync: semi_sync(profile.flavor, &variables, &status),
         connections: connections(&results),
         channels: channels::read(&results)?,
-        replicas: results.get(Part::Replicas).map(|set| set.rows().filter_map(|row| replica(&row)).collect()),
-        dump_clients: results
-            .get(Part::DumpThreads)
-            .map(|set| set.rows().filter_map(|row| dump_client(&row)).collect()),
+        replicas: binlog_clients::replicas(&results),
+        dump_clients: binlog_clients::dump_clients(&results),
         durability: durability(profile, &variables),
         claims: results.get(Part::Claims).map(|set| {
             let by_sessions = results.get(Part::Keepers).and_then(marker_from_sessions);
@@ -267,25 +265,6 @@ fn ownership_markers(set: &ResultSet) -> Vec<OwnershipMarker> {
     let claim =
         |row: Row<'_>| OwnershipMarker::from_table(row.get("name")?, row.get("says").unwrap_or_default());
     set.rows().filter_map(claim).collect()
-}
-
-fn replica(row: &Row<'_>) -> Option<ListedReplica> {
-    let port = row.number("port").filter(|port| *port != 0);
-    Some(ListedReplica {
-        server_id: row.number("server_id")?,
-        address: row.non_empty("host").zip(port).and_then(|(host, port)| Address::from_reported(host, port)),
-        server_uuid: uuid(row, "replica_uuid"),
-    })
-}
-
-fn dump_client(row: &Row<'_>) -> Option<DumpClient> {
-    let host = row.sanitized("host", NAME_MAX);
-    let host = host.as_str();
-    Some(DumpClient {
-        id: row.number("id")?,
-        user: row.sanitized("user", NAME_MAX),
-        host: host.rsplit_once(':').map_or(host, |(host, _)| host).to_owned(),
-    })
 }
 
 #[cfg(test)]

@@ -7,19 +7,6 @@ use std::time::Duration;
 
 use super::{FactsReader, parse};
 use crate::{Link, SessionError, dialect::Part};
-use quorate_model::facts::ServerFacts;
-
-/// The parts of an inventory that wait for MariaDB's binlog lock, which a waiting commit holds. The events are
-/// reported together with the filters.
-pub(super) const NEED_THE_BINLOG: [Part; 3] = [Part::BinlogFilters, Part::Events, Part::Purged];
-
-/// Returns whether the commits that wait for an acknowledgement may do so for long, or have filled the server.
-pub(super) fn commits_are_stuck(facts: &ServerFacts) -> bool {
-    let semi_sync = &facts.semi_sync;
-    semi_sync.source_waiting > Some(0)
-        && (semi_sync.source_clients == Some(0)
-            || facts.connections.is_some_and(|(used, limit)| used >= limit))
-}
 
 impl FactsReader {
     /// Returns whether the server has more sessions than its limit, so that this new one occupies the reserved connection.

@@ -333,6 +333,8 @@ fn facts(n: u32, source: Option<u32>) -> ServerFacts {
         filtered: false,
         tls: false,
         needs_tls: false,
+        is_dialing: false,
+        user: "repl".into(),
     });
     ServerFacts {
         identity: identity(n),

@@ -191,6 +191,8 @@ fn channel(source: Address, name: &str) -> Channel {
         filtered: false,
         tls: false,
         needs_tls: false,
+        is_dialing: false,
+        user: "repl".into(),
     }
 }
 

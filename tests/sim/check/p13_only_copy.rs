@@ -1,5 +1,5 @@
 //! P13: no statement of Quorate destroys the only copy of a committed transaction. That is an acknowledged
-//! or an errant one. Another server must still hold it, or a reseed must have saved it.
+//! or an errant one. Another server must still hold it, or a reseed or a rewind must have saved it.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ impl Check for OnlyCopy {
             let checked = self.checked.insert(no, server.discarded.len()).unwrap_or(0);
             for (statement, txn) in server.discarded.iter().skip(checked) {
                 let Payload::Rows(rows) = &txn.payload else { continue };
-                let is_committed = matches!(statement, Statement::Clone(_))
+                let is_committed = matches!(statement, Statement::Clone(_) | Statement::Rewind(_))
                     || rows.iter().any(|row| world.clients.rows.contains_key(row));
                 // A server whose address an impostor has taken is outside the fleet, with its data.
                 let may_hold = |(other, server): (usize, &crate::fleet::SimServer)| {

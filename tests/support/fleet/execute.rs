@@ -207,6 +207,7 @@ impl SimServer {
         if let Some(progress) = self
             .guard(id, statement, now_ms)
             .or_else(|| self.query(id, statement, now_ms).map(Progress::Done))
+            .or_else(|| self.rewind(id, statement))
         {
             return progress;
         }

@@ -132,6 +132,7 @@ impl SimServer {
             id: dump.id,
             user: "repl".into(),
             host: dump.host.clone(),
+            ..DumpClient::default()
         };
         self.dumps.iter().map(client).collect()
     }
@@ -183,6 +184,8 @@ fn channel_facts(spec: &ServerSpec, channel: &Channel) -> facts::Channel {
         filtered: false,
         tls: flavor == Flavor::MySql,
         needs_tls: flavor == Flavor::MySql,
+        is_dialing: matches!(channel.receiver, Receiver::Dialling(..)),
+        user: "repl".into(),
     }
 }
 

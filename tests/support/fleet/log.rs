@@ -114,6 +114,10 @@ pub struct Log {
     unlogged: BTreeSet<u64>,
     test_writes: BTreeMap<String, u64>,
     has_test_write_schema: bool,
+    /// The marks of rewinds.
+    marks: BTreeSet<String>,
+    /// The GTID state that a rewind has left, and the number of entries for which it stands.
+    rewound: Option<(GtidSet, usize)>,
 }
 
 impl Log {
@@ -139,6 +143,8 @@ impl Log {
             unlogged: BTreeSet::new(),
             test_writes: BTreeMap::new(),
             has_test_write_schema: false,
+            marks: BTreeSet::new(),
+            rewound: None,
         }
     }
 
@@ -381,6 +387,32 @@ impl Log {
         self.purged = self.executed.clone();
     }
 
+    pub fn has_mark(&self, mark: &str) -> bool {
+        self.marks.contains(mark)
+    }
+
+    pub fn drop_marks(&mut self) {
+        self.marks.clear();
+    }
+
+    /// Undoes the entries from an index on, and returns them. Their GTIDs stay until the binlogs are reset.
+    pub fn undo(&mut self, from: usize, mark: String) -> Vec<Entry> {
+        let undone = self.entries.split_off(from);
+        self.marks.insert(mark);
+        self.rewound = Some((self.executed.clone(), from));
+        self.sync();
+        self.rebuild();
+        undone
+    }
+
+    /// Deletes the binlogs, and sets the GTID state. The rows stay as they are.
+    pub fn reset_to(&mut self, state: GtidSet) {
+        self.rewound = Some((state, self.entries.len()));
+        self.sync();
+        self.rebuild();
+        self.purge();
+    }
+
     /// Runs crash recovery, which commits everything in the binlog.
     pub fn recover(&mut self) {
         for index in 0..self.entries.len() {
@@ -391,13 +423,14 @@ impl Log {
 
     /// Recomputes the GTID sets and the rows from the entries.
     fn rebuild(&mut self) {
-        self.executed = self.purged.clone();
+        let (state, covered) = self.rewound.clone().unwrap_or_else(|| (self.purged.clone(), 0));
+        self.executed = state;
         self.sequence = 0;
         self.rows = self.unlogged.clone();
         self.test_writes.clear();
         self.has_test_write_schema = false;
-        for Entry { txn, logged, .. } in self.entries.clone() {
-            if self.flavor == Flavor::MySql || logged {
+        for (index, Entry { txn, logged, .. }) in self.entries.clone().into_iter().enumerate() {
+            if index >= covered && (self.flavor == Flavor::MySql || logged) {
                 self.executed.merge(&txn.gtid);
             }
             if self.flavor == Flavor::MariaDb || txn.server_id == self.server_id {

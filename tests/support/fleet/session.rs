@@ -42,6 +42,8 @@ pub struct Session {
     pub backup: Option<super::statement::BackupLock>,
     /// The GTID position of the last commit, as of [`Statement::NoteCommitted`].
     pub committed: Option<quorate_model::gtid::GtidSet>,
+    /// Set by `sql_log_bin=0`.
+    pub unlogged: Option<super::rewind::Unlogged>,
     /// The open transaction.
     pub transaction: Option<Transaction>,
     /// When it last became idle or busy.
@@ -120,6 +122,7 @@ impl Session {
             account,
             host: host.to_owned(),
             hung_up: false,
+            unlogged: None,
             killed: false,
             interrupted: None,
             inbox: VecDeque::new(),

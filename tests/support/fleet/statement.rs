@@ -160,6 +160,7 @@ pub enum Statement {
     ReadLock,
     /// The probe write. It does nothing on a read-only server, or from this time on.
     WriteProbe(u64),
+    Rewind(super::rewind::Rewind),
     /// `CLONE INSTANCE` from this donor.
     Clone(Address),
     /// `SET PERSIST` if `is_applied`, otherwise `SET PERSIST_ONLY`, or `RESET PERSIST` without a value.
@@ -419,6 +420,9 @@ pub enum ConnectResult {
 impl Statement {
     /// Returns whether the statement changes a server. Session settings, queries, guards and locks do not.
     pub fn changes_server(&self) -> bool {
+        if let Self::Rewind(statement) = self {
+            return statement.changes_server();
+        }
         !matches!(
             self,
             Self::Ping

@@ -203,5 +203,7 @@ fn removed_channel(member: &Member, failed: &Decision, recovery: &Recovery) -> C
         filtered: false,
         tls: false,
         needs_tls: false,
+        is_dialing: false,
+        user: "repl".into(),
     }
 }

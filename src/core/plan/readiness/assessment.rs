@@ -245,19 +245,20 @@ impl<'a> Assessor<'a> {
                 WayOut::free(format!("Free or repair the disks of {address}")),
                 self.forced_failover(true),
             ];
-            let is_due = self.policy().failover_stalled_commits_ms > 0
-                && self.has_no_suspension()
-                && crate::plan::live_primary::refusal(self.state, self.cluster, self.probes).is_none();
             let outage = Outage::new(
                 Reason::CommitsHang,
                 format!("commits on {address} do not complete: {cause}"),
                 ways,
             );
-            let failover = (is_due || self.recovery().is_some()).then(|| "the failover".to_owned());
-            return self.down(outage.waiting_for(failover), Some(stall.for_ms));
+            return self.down(outage.waiting_for(self.failover_of_live_primary()), Some(stall.for_ms));
         }
         let waited_ms =
             seen.answered_ms.zip(seen.ack_wait_since_ms).map(|(now, since)| now.saturating_sub(since));
+        if crate::analysis::cut_off::for_ms(self.cluster, &self.probes.observations).is_some() {
+            let why = format!("commits on {address} wait for replicas that cannot connect to it");
+            let outage = Outage::new(Reason::CommitsHang, why, self.ways_to_an_acker());
+            return self.down(outage.waiting_for(self.failover_of_live_primary()), waited_ms);
+        }
         let lacks_ackers = matches!(self.cluster.durability, Durability::SemiSync { .. })
             && semi_sync.source_status == Some(true)
             && semi_sync
@@ -296,6 +297,15 @@ impl<'a> Assessor<'a> {
             )),
             None => Writes::Working,
         }
+    }
+
+    /// Names the failover of a primary that cannot commit, if one runs or nothing would refuse it.
+    fn failover_of_live_primary(&self) -> Option<String> {
+        let is_due = self.policy().failover_stalled_commits_ms > 0
+            && self.has_no_suspension()
+            && self.state.automatic_rate_refusal(self.cluster, crate::analysis::Class::Primary).is_none()
+            && crate::plan::live_primary::refusal(self.state, self.cluster, self.probes).is_none();
+        (is_due || self.recovery().is_some()).then(|| "the failover".to_owned())
     }
 
     fn has_no_suspension(&self) -> bool {

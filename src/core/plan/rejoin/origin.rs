@@ -120,11 +120,8 @@ fn is_off_harmlessly(
 ) -> bool {
     let Some(has_restarted) = has_restarted(state, recovery, returned) else { return false };
     if !has_restarted {
-        // Only the fence or a prepared XA transaction leaves `offline_mode` on. A privileged account ignores it, and can
-        // write for as long as stalled commits block `read_only`.
-        return returned.offline_mode == Some(true)
-            && !state.is_offline_for_xa(&recovery.old_primary.server)
-            && !recovery.commits_were_stalled();
+        // Only the fence or a prepared XA transaction leaves `offline_mode` on.
+        return returned.offline_mode == Some(true) && !state.is_offline_for_xa(&recovery.old_primary.server);
     }
     // It may have restarted several times unseen, so its latest start alone proves nothing.
     recovery.decision.as_ref().is_some_and(|decision| decision.special.old_primary_starts_read_only)
@@ -510,11 +507,7 @@ mod tests {
 
     #[test]
     fn writes_may_be_lost_whenever_the_evidence_has_a_gap() {
-        let cases: [fn(&mut Case); 11] = [
-            |case| {
-                case.fence();
-                case.recovery().code = Some(crate::analysis::Code::PrimaryCannotCommit);
-            },
+        let cases: [fn(&mut Case); 10] = [
             |case| {
                 case.protect();
                 let kept = samples::set("99999999-9999-9999-9999-999999999999:1");

@@ -55,7 +55,8 @@ fn reconnected(w: &mut World, times: u64, error: Option<u32>) {
 fn listed_twice(w: &mut World, n: u32, dump_threads: &[u64]) {
     for (seconds_ago, id) in (0..dump_threads.len() as u64).rev().zip(dump_threads.iter().copied()) {
         w.facts(1).replicas = Some(vec![entry_at(2), entry_at(n)]);
-        w.facts(1).dump_clients = Some(vec![DumpClient { id, user: "repl".into(), host: "db".into() }]);
+        w.facts(1).dump_clients =
+            Some(vec![DumpClient { id, user: "repl".into(), host: "db".into(), ..DumpClient::default() }]);
         observe(w, seconds_ago);
     }
     listed_at(w, 2);

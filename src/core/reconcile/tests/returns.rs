@@ -34,6 +34,14 @@ fn commits_wait(w: &mut World) {
     w.observation(1).ack_wait_since_ms = Some(NOW_MS - 5_000);
 }
 
+/// Makes commits wait, while both ends take replica 3 for connected.
+fn unanswered(w: &mut World, idle_ms: u64) {
+    commits_wait(w);
+    w.semi_sync_of(1).source_clients = Some(2);
+    w.observation(3).receiver_idle =
+        Some(ReceiverIdle { since_ms: NOW_MS - idle_ms, missing_since_ms: None });
+}
+
 /// Fills the primary with waiting commits. Replica 2 is down, and 3 is turned away.
 fn full(w: &mut World, limit: u32) {
     commits_wait(w);
@@ -104,6 +112,13 @@ pub(super) const TABLES: &[Table] = &[
     ("reconnect a replica", &[
         ("the primary has lost power, and waits for it", |w| { without_ackers(w); half_open(w) }, "Reconnect"),
         ("it has only been idle for a moment", half_open, NOTHING),
+    ]),
+    ("restart a receiver that commits wait for", &[
+        ("it has been silent for as long", |w| unanswered(w, 5_000), "Reconnect"),
+        ("it has just received something", |w| unanswered(w, 1_000), NOTHING),
+        ("the commit has just begun to wait", |w| { unanswered(w, 5_000); w.observation(1).ack_wait_since_ms = Some(NOW_MS) }, NOTHING),
+        ("it does not acknowledge", |w| { unanswered(w, 5_000); w.disable_acks(3) }, NOTHING),
+        ("it is in downtime", |w| { unanswered(w, 5_000); w.downtime(3) }, NOTHING),
     ]),
     ("end an attempt to connect that hangs", &[
         ("commits need it", |w| { commits_wait(w); w.facts(3).channels[0].receiver = Receiver::Connecting }, "RetryNow"),

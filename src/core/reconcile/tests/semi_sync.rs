@@ -9,7 +9,8 @@ use super::{
 };
 use crate::{
     analysis::{Code, receiver::ReceiverIdle},
-    reconcile::primary::STOPPING_TIMEOUT_MS,
+    reconcile::{Task, primary::STOPPING_TIMEOUT_MS},
+    replicated::{Command, Outcome},
     samples::{self, id},
     structure::{
         Durability, MemberState,
@@ -18,7 +19,7 @@ use crate::{
     },
 };
 use quorate_model::{
-    facts::Receiver,
+    facts::{Announcement, DumpClient, Receiver},
     policy::{Ackers, OnReadOnlyPrimary},
 };
 
@@ -56,6 +57,45 @@ fn with_unknown_acker(w: &mut World) {
 /// Stops server 3's IO thread. The primary still counts two semi-sync clients.
 fn stopped_but_counted(w: &mut World) {
     w.facts(3).channels[0].receiver = Receiver::Stopped;
+}
+
+/// Gives the primary a semi-sync connection of each of these servers, which is `age_s` old.
+fn connections(w: &mut World, servers: &[u32], age_s: u64) {
+    let primary = w.facts(1);
+    primary.uptime_s = Some(1_000);
+    let connection = |n: &u32| DumpClient {
+        began_at_s: primary.started_at_s.map(|started_s| started_s + 1_000 - age_s),
+        announced: Some(Announcement { server_uuid: Some(id(*n).0), is_semi_sync: true }),
+        ..DumpClient::default()
+    };
+    primary.dump_clients = Some(servers.iter().map(connection).collect());
+    primary.semi_sync.source_clients = Some(servers.len() as u32);
+}
+
+fn reconnecting(w: &mut World, is_dialing: bool) {
+    let channel = &mut w.facts(3).channels[0];
+    (channel.receiver, channel.is_dialing) = (Receiver::Connecting, is_dialing);
+}
+
+/// Starts the repair that switches off replica 3, and that relies on replica 2 meanwhile.
+fn repairing(w: &mut World) {
+    w.block_applier(3, 0);
+    let Some(Task::Propose(start)) = w.task_of("restore semi-sync on replicas") else { panic!("no repair") };
+    w.apply(start);
+    assert_eq!(w.state.operations.len(), 1);
+}
+
+#[test]
+fn the_repair_of_one_replica_does_not_hold_up_the_acker_that_commits_need() {
+    let mut w = World::healthy();
+    repairing(&mut w);
+    w.disable_acks(2);
+    let Some(Task::Propose(start)) = w.task_of("restore semi-sync on replicas") else { panic!("it waits") };
+    assert!(format!("{start:?}").contains("enable the replica side of semi-sync on db2"), "{start:?}");
+    let command =
+        Command { at_ms: 0, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change: start };
+    let outcome = w.state.apply_entry(9_000, &command);
+    assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
 }
 
 /// Simulates that the primary crashed and came back read-only, with semi-sync. All nodes see that.
@@ -110,6 +150,9 @@ pub const TABLES: &[Table] = &[
         ("a replica acknowledges until it reconnects", |w| { w.add(4); w.semi_sync_of(4).replica_enabled = Some(false); }, "000000000004"),
         ("a replica of a replica does not acknowledge", |w| { w.add(4); w.follow(4, 2); }, NOTHING),
         ("the primary counts one more than is known", |w| w.semi_sync_of(1).source_clients = Some(3), "unknown semi-sync replica 1"),
+        ("the third connection is a member's dead one", |w| connections(w, &[2, 3, 3], 0), NOTHING),
+        ("the third connection is a stranger's", |w| connections(w, &[2, 3, 9], 0), "unknown semi-sync replica 1"),
+        ("a fourth is not listed yet", |w| { connections(w, &[2, 3, 3], 0); w.semi_sync_of(1).source_clients = Some(4) }, "unknown semi-sync replica 1"),
         ("all ackers restarted without semi-sync", |w| { w.disable_acks(2); w.disable_acks(3); }, NOTHING),
         ("the primary restarted read-only without it", |w| { w.set_semi_sync_source(1, false); w.set_read_only(1, true); }, NOTHING),
         ("the primary restarted writable without it", |w| w.set_semi_sync_source(1, false), "Unprotected"),
@@ -119,6 +162,10 @@ pub const TABLES: &[Table] = &[
     ]),
     ("record an unknown semi-sync replica", &[
         ("it takes the place of a stopped acker", stopped_but_counted, "unknown semi-sync replica 1"),
+        ("an acker's attempt to connect hangs", |w| reconnecting(w, true), NOTHING),
+        ("an acker was displaced, and waits to connect", |w| reconnecting(w, false), "unknown semi-sync replica 1"),
+        ("a stopped acker's connection is left over", |w| { stopped_but_counted(w); connections(w, &[2, 3], 60) }, NOTHING),
+        ("a copy of the stopped acker has connected", |w| { stopped_but_counted(w); connections(w, &[2, 3], 1) }, "unknown semi-sync replica 1"),
         ("it takes the place of a dead acker", |w| w.kill(3), "unknown semi-sync replica 1"),
         ("the stopped acker is no longer counted", |w| { stopped_but_counted(w); w.semi_sync_of(1).source_clients = Some(1); }, NOTHING),
         ("a frozen acker is still counted", |w| { w.kill(3); w.observation(3).last_attempt = None; }, NOTHING),

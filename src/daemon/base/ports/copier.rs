@@ -3,8 +3,16 @@
 
 use std::{path::PathBuf, sync::Arc};
 
+use futures::{FutureExt as _, future::BoxFuture};
+use quorate_api::WorkerThread;
 use quorate_config::Config;
 use quorate_executor::Executor;
+use quorate_model::{
+    address::Address,
+    binlog_export::ExportSelection,
+    gtid::GtidSet,
+    rewind::{Tail, TailError, Undo},
+};
 
 /// A node's settings for reseeds.
 #[derive(Debug, Clone)]
@@ -25,8 +33,39 @@ impl CopySettings {
 }
 
 /// The means by which a node copies data between servers.
-#[derive(Debug)]
 pub struct Copier {
+    pub tails: Arc<dyn Tails>,
     pub executor: Arc<Executor>,
     pub settings: CopySettings,
+}
+
+/// Reads what a rewind undoes from a server's binlogs.
+pub trait Tails: Send + Sync {
+    /// Reads the tail of a server that has `executed`.
+    fn tail(
+        self: Arc<Self>,
+        address: Address,
+        selection: ExportSelection,
+        executed: GtidSet,
+    ) -> BoxFuture<'static, Result<Tail, TailError>>;
+    /// Reads the statements that undo a tail.
+    fn undo(self: Arc<Self>, address: Address, tail: Tail) -> BoxFuture<'static, Result<Undo, TailError>>;
+}
+
+/// Each reading has a thread of its own, because it can take seconds of CPU time.
+impl Tails for Executor {
+    fn tail(
+        self: Arc<Self>,
+        address: Address,
+        selection: ExportSelection,
+        executed: GtidSet,
+    ) -> BoxFuture<'static, Result<Tail, TailError>> {
+        let read = async move { self.read_tail(&address, selection, &executed).await };
+        async { WorkerThread::new("rewind").run(read).await }.boxed()
+    }
+
+    fn undo(self: Arc<Self>, address: Address, tail: Tail) -> BoxFuture<'static, Result<Undo, TailError>> {
+        let read = async move { self.read_undo(&address, &tail).await };
+        async { WorkerThread::new("rewind").run(read).await }.boxed()
+    }
 }

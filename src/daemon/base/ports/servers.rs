@@ -112,7 +112,14 @@ impl SqlServers {
 
     /// Enables reseeds.
     pub fn with_copier(self, settings: CopySettings) -> Self {
-        Self { copier: Some(Arc::new(Copier { executor: self.executor.clone(), settings })), ..self }
+        Self {
+            copier: Some(Arc::new(Copier {
+                tails: self.executor.clone(),
+                executor: self.executor.clone(),
+                settings,
+            })),
+            ..self
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::{
 use super::{DiscoverError, DiscoveredTopology, NotAdoptable, ServerReading, externally_reachable};
 pub use quorate_core::structure::listing::member_of;
 use quorate_core::{
+    analysis::binlog_clients,
     plan::{channels, durability},
     replicated::State,
     structure::{Cluster, Member},
@@ -107,7 +108,7 @@ pub(super) fn build_topology(
             .filter(|member| member.source.is_none() && member.channel.is_empty())
             .for_each(|it| it.channel.clone_from(&name));
     }
-    let others = foreign_dump_clients(&members, &read);
+    let others = foreign_dump_clients(&read);
     let durability = primary.as_ref().and_then(|primary| {
         let facts =
             members.iter().zip(&read).map(|(m, (_, f))| (m.server.clone(), Arc::new(f.clone()))).collect();
@@ -250,18 +251,11 @@ fn primary(members: &[Member], read: &[ServerReading]) -> Option<ServerId> {
     first.map(id)
 }
 
-/// Returns the binlog dump clients that are not members. A member's connection may appear under a different
-/// host name than the one the member reports, so a server's clients are examined only if they outnumber its
-/// replicas.
-fn foreign_dump_clients(members: &[Member], read: &[ServerReading]) -> Vec<String> {
-    let hosts: BTreeSet<&str> = members.iter().map(|m| m.address.host.as_str()).collect();
-    let foreign = members.iter().zip(read).flat_map(|(member, (_, facts))| {
-        let clients = facts.dump_clients.as_deref().unwrap_or_default();
-        let replica_count = members.iter().filter(|m| m.source.as_ref() == Some(&member.server)).count();
-        let examined = if clients.len() > replica_count { clients } else { &[] };
-        examined.iter().filter(|client| !hosts.contains(client.host.as_str()))
-    });
-    let named: BTreeSet<String> = foreign.map(|client| format!("{}@{}", client.user, client.host)).collect();
+/// Returns the binlog clients that are not members.
+fn foreign_dump_clients(read: &[ServerReading]) -> Vec<String> {
+    let members: Vec<&ServerFacts> = read.iter().map(|(_, facts)| facts).collect();
+    let named: BTreeSet<String> =
+        members.iter().flat_map(|source| binlog_clients::strangers(source, &members)).collect();
     named.into_iter().collect()
 }
 
@@ -292,7 +286,6 @@ fn check_replication_loop(members: &[Member], primary: Option<&ServerId>) -> Res
 mod tests {
     use super::*;
     use quorate_core::{plan::durability::FOREVER_MS, samples, structure::Durability};
-    use quorate_model::facts::DumpClient;
 
     /// Returns readings of a primary and two replicas, with or without semi-sync replication.
     fn topology(semi_sync: bool) -> Vec<(Address, ServerFacts)> {
@@ -365,22 +358,6 @@ mod tests {
             read[2].1.executed.merge(&samples::set(&format!("{}:1-5", samples::id(2).0)));
         });
         assert_eq!(found.expect("adopted").primary, Some(samples::id(2)));
-    }
-
-    #[test]
-    fn dump_clients_are_foreign_only_if_they_outnumber_the_replicas() {
-        let others = |hosts: &[&str]| {
-            let mut read = topology(false);
-            let client = |host: &&str| DumpClient { id: 9, user: "repl".into(), host: (*host).into() };
-            read[0].1.dump_clients = Some(hosts.iter().map(client).collect());
-            let seed = read[0].0.clone();
-            build_topology(&seed, read, vec![], &|| unreachable!("MySQL servers bring their ids"))
-                .expect("found")
-                .others
-        };
-        let known = samples::address(2).host;
-        assert_eq!(others(&["localhost", "localhost"]), Vec::<String>::new());
-        assert_eq!(others(&["etl.example.com", &known, &known]), ["repl@etl.example.com"]);
     }
 
     /// Server 2 also replicates from server 9 of another topology, which has the same `server_id` as the

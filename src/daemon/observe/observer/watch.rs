@@ -25,6 +25,8 @@ use quorate_model::{
 
 /// A gap between two responses of at least this length counts as a stall of the server.
 const SERVER_STALL_MS: u64 = 700;
+/// A server that has not responded for this long was absent, and not only late.
+const ABSENCE_MS: u64 = 5_000;
 /// How long a server's stall stays in its observation.
 const STALL_RETENTION_MS: u64 = 10_000;
 
@@ -216,6 +218,11 @@ impl Watch {
             observation.recent_pause_ms = Some(gap);
             self.stall_seen_ms = Some(at_ms);
         }
+        let has_missed_probes = !matches!(observation.last_attempt, Some((_, ProbeResult::Answered)))
+            && last.is_none_or(|last| at_ms.saturating_sub(last) >= ABSENCE_MS);
+        if has_missed_probes || observation.responsive_since_ms.is_none() {
+            observation.responsive_since_ms = Some(at_ms);
+        }
         self.track_source(observation, at_ms, channel);
         let is_in_watermark = self.high_water.is_some()
             && observation.facts.as_deref().is_some_and(|before| {
@@ -345,6 +352,7 @@ impl Watch {
             &mut observation.source_noticed_ms,
             &mut observation.source_lost_ms,
             &mut observation.ack_wait_since_ms,
+            &mut observation.responsive_since_ms,
             &mut self.stall_seen_ms,
         ];
         if let Some(idle) = &mut observation.receiver_idle {
@@ -398,9 +406,9 @@ pub(super) fn move_last_inventory(observation: &mut Observation, facts: &mut Ser
 /// Fills in the facts that only an inventory reads from the previous observation.
 pub fn fill_from_last_inventory(observation: &Observation, mut facts: ServerFacts) -> ServerFacts {
     if let Some(before) = &observation.facts {
-        // Only an inventory lists the replicas. An inventory without a replication group (`replication_group`) means
+        // Only an inventory reads `routine`. An inventory without a replication group (`replication_group`) means
         // that the server has left the group, so the old value is kept only after a regular probe.
-        if facts.replicas.is_none() {
+        if facts.routine.is_none() {
             facts.replication_group = facts.replication_group.or_else(|| before.replication_group.clone());
         }
         facts.purged = facts.purged.or_else(|| before.purged.clone());

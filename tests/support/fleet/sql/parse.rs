@@ -12,6 +12,7 @@ use crate::fleet::{
     binlog::{self, FIRST_EVENT, Position},
     listing::LogQuery,
     log::ProofPart,
+    rewind::Rewind,
 };
 
 type Parsed = Option<(Vec<Statement>, Shape)>;
@@ -53,9 +54,12 @@ const UNMODELLED_VARIABLES: &[&str] = &[
 pub(super) fn statement(sql: &str) -> Parsed {
     let done = |statements| Some((statements, Shape::Empty));
     assert!(!takes_read_only_for_a_number(sql), "@@read_only is an enumeration on MariaDB 12: {sql}");
-    // The executor opens a transaction only to commit an empty one, which `gtid_next` stands for here.
-    if ["BEGIN", "COMMIT", "SET SESSION gtid_next='AUTOMATIC'"].contains(&sql) {
+    // Apart from a rewind, the executor opens a transaction only to commit an empty one, which `gtid_next` stands for here.
+    if ["BEGIN", "SET SESSION gtid_next='AUTOMATIC'"].contains(&sql) {
         return done(vec![Statement::Ping]);
+    }
+    if let Some((statement, shape)) = rewind(sql) {
+        return Some((vec![statement], shape));
     }
     match sql.split_once(' ')? {
         // The model starts a replication thread in one step, so no kill can interrupt that.
@@ -71,6 +75,34 @@ pub(super) fn statement(sql: &str) -> Parsed {
         ("SET", rest) if !rest.starts_with("STATEMENT ") => done(vec![set(rest)?]),
         _ => query(sql).or_else(|| done(vec![change(sql)?])),
     }
+}
+
+fn rewind(sql: &str) -> Option<(Statement, Shape)> {
+    let (literal, starts) = (|| literals(sql).next(), |start| sql.starts_with(start));
+    let (statement, shape) = match sql {
+        "SELECT @@GLOBAL.gtid_executed" | "SELECT @@GLOBAL.gtid_binlog_state" => {
+            (Rewind::AskState, Shape::Committed)
+        }
+        "SET SESSION sql_log_bin=0" => (Rewind::StopLogging, Shape::Empty),
+        "COMMIT" => (Rewind::Commit, Shape::Empty),
+        "ROLLBACK" => return Some((Statement::Rollback, Shape::Empty)),
+        "DROP TABLE IF EXISTS quorate.rewound" => (Rewind::DropMarks, Shape::Empty),
+        "RESET BINARY LOGS AND GTIDS" | "RESET MASTER" => (Rewind::ResetBinlogs, Shape::Empty),
+        _ if starts("SHOW SESSION STATUS") || starts("CREATE TABLE IF NOT EXISTS quorate.rewound") => {
+            return Some((Statement::Ping, Shape::Empty));
+        }
+        _ if starts("SELECT 1 FROM quorate.rewound") => (Rewind::AskMark(literal()?), Shape::Ids),
+        _ if starts("INSERT INTO quorate.rewound") => (Rewind::Mark(literal()?), Shape::Empty),
+        _ if starts("BINLOG '") => (Rewind::Undo(literal()?.parse().ok()?), Shape::Empty),
+        _ if starts("SELECT ~0 + IF(@@GLOBAL.gtid_") && sql.contains("' AND NOT (") => {
+            (Rewind::GuardState(literal()?), Shape::Empty)
+        }
+        _ if starts("SET GLOBAL gtid_purged=") || starts("SET GLOBAL gtid_binlog_state=") => {
+            (Rewind::SetState(literal()?), Shape::Empty)
+        }
+        _ => return None,
+    };
+    Some((Statement::Rewind(statement), shape))
 }
 
 /// Returns whether a statement uses `@@read_only` other than as a column, as text, or in a comparison with text.

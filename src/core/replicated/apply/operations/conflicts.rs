@@ -16,11 +16,12 @@ impl State {
     pub(super) fn check_conflicts(&self, cluster: &Cluster, operation: &Operation) -> Result<(), Refusal> {
         // A move can wait a minute for its new source, and the primary must not refuse writes for that long.
         let is_urgent = ApplyRule::PrimaryRepairFirst.holds_at(self.feature_level)
-            && restores_primary(cluster, operation);
-        let changes_primary = |other: &Operation| {
-            other.changed_servers().any(|server| cluster.primary.as_ref() == Some(server))
+            && restores_primary(cluster, operation)
+            || ApplyRule::NewAckerFirst.holds_at(self.feature_level) && adds_ackers(operation);
+        let changes_the_same = |other: &Operation| {
+            other.changed_servers().any(|server| operation.changed_servers().any(|own| own == server))
         };
-        for other in self.active_operations(&cluster.id).filter(|other| !is_urgent || changes_primary(other))
+        for other in self.active_operations(&cluster.id).filter(|other| !is_urgent || changes_the_same(other))
         {
             if let Some(server) = operation.conflicting_server(other) {
                 let address = cluster.members.get(server).map(|m| m.address.to_string());
@@ -63,4 +64,13 @@ fn restores_primary(cluster: &Cluster, operation: &Operation) -> bool {
         _ => false,
     };
     operation.each && operation.through.is_empty() && operation.stages.iter().flatten().all(restores)
+}
+
+/// Returns whether the operation is an automatic repair that only lets replicas acknowledge. That takes nothing away from an
+/// operation which relies on them.
+fn adds_ackers(operation: &Operation) -> bool {
+    let enables = |job: &Job| {
+        matches!(job.kind, JobKind::Tend { command: ServerCommand::Acknowledge { on: true, .. }, .. })
+    };
+    operation.each && operation.through.is_empty() && operation.stages.iter().flatten().all(enables)
 }

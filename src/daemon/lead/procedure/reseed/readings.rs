@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 
 use crate::base::ports::{Servers, copier::Copier};
-use quorate_api::WorkerThread;
 use quorate_core::{
     operation::reseed::ReadScope,
     plan::reseed::{Readings, rewind},
@@ -46,7 +45,7 @@ pub(crate) async fn read_for_rewind(
     readings
 }
 
-/// Reads the recipient's tail on a thread of its own, if it has errant transactions.
+/// Reads the recipient's tail, if it has errant transactions.
 pub(super) async fn add_tail(
     copier: &Copier,
     cluster: &Cluster,
@@ -56,9 +55,8 @@ pub(super) async fn add_tail(
     let selection =
         cluster.member_at(recipient).and_then(|member| rewind::selection(cluster, &member.server, readings));
     let (Some(selection), Ok(facts)) = (selection, &readings.recipient) else { return };
-    let (executor, address, executed) = (copier.executor.clone(), recipient.clone(), facts.executed.clone());
-    let read = async move { executor.read_tail(&address, selection, &executed).await };
-    readings.tail = Some(WorkerThread::new("rewind").run(read).await);
+    readings.tail =
+        Some(copier.tails.clone().tail(recipient.clone(), selection, facts.executed.clone()).await);
 }
 
 /// Reads the servers for an operator's request. Fails with the cause if the recipient or every other server responds

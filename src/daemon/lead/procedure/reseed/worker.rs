@@ -8,7 +8,6 @@ use crate::{
     base::{group::SYSTEM_USER, pause_point},
     lead::procedure::{Procedure, Turn},
 };
-use quorate_api::WorkerThread;
 use quorate_core::{
     operation::{
         authorization::Authorization,
@@ -226,16 +225,13 @@ impl Worker {
         let tail = &reseed.rewind.as_ref().ok_or("it is no rewind")?.tail;
         let mut end = self.run_rewind_step(reseed, target, tail, None).await?;
         if end == RewindEnd::NotBegun && give_up.is_none() {
-            let (executor, address, known) =
-                (self.context.copier.executor.clone(), target.address.clone(), tail.clone());
-            end = match WorkerThread::new("rewind")
-                .run(async move { executor.read_undo(&address, &known).await })
-                .await
-            {
-                Ok(undo) => self.run_rewind_step(reseed, target, tail, Some(&undo)).await?,
-                Err(TailError::Inexact(why)) => RewindEnd::Untouched(why.to_string()),
-                Err(unread) => return Err(unread.to_string()),
-            };
+            end =
+                match self.context.copier.tails.clone().undo(target.address.clone(), Tail::clone(tail)).await
+                {
+                    Ok(undo) => self.run_rewind_step(reseed, target, tail, Some(&undo)).await?,
+                    Err(TailError::Inexact(why)) => RewindEnd::Untouched(why.to_string()),
+                    Err(unread) => return Err(unread.to_string()),
+                };
         }
         tracing::info!(part_of = %Authorization::Reseed(self.context.id), server = %target.address, ?end, "rewind finished");
         Ok(match end {
