@@ -349,6 +349,7 @@ pub const MUTANTS: &[MutantEntry] = &[
         &[core("plan::binlog_match::tests::a_channel_must_continue_where_the_binlog_ends")],
     ),
     entry("restore-taken-for-restart", &[core("reconcile::tests::each_rule_acts_as_its_table_says")]),
+    entry("rewind-taken-for-done", &[Detector::Sim]),
     entry("prepared-xa-left-open", &[core("reconcile::tests::each_rule_acts_as_its_table_says")]),
     entry(
         "donors-own-writes-copied",

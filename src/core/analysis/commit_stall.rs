@@ -6,8 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{derive::PrimaryView, members::server::format_duration};
-use quorate_model::commits::{CommitQueue, CommittingSession};
+use super::{
+    derive::PrimaryView, members::server::format_duration, observation::Observation,
+    replica_evidence::ReplicaView,
+};
+use crate::structure::{Cluster, Durability};
+use quorate_model::{
+    commits::{CommitQueue, CommittingSession},
+    server::ServerId,
+};
 
 /// How long a small transaction may take to commit before it counts as stalled, milliseconds.
 const STALLED_AFTER_MS: u64 = 2_000;
@@ -120,13 +127,18 @@ impl PendingCommits {
 
     /// Returns the stall as of the last sample, if there is one.
     pub fn stall(&self) -> Option<CommitStall> {
+        self.stall_at(self.sampled_ms)
+    }
+
+    /// Returns the stall at a time until which the sampled commits are known not to have completed.
+    fn stall_at(&self, at_ms: u64) -> Option<CommitStall> {
         let writes = || self.sessions.values().filter(|commit| commit.is_write);
         let since_ms = writes().map(|commit| commit.since_ms).min()?;
         let disk_is_full = writes().any(|commit| commit.waits_for_space);
         // A transaction that joined the queue later does not explain why the first ones wait.
         let first = writes().filter(|commit| commit.since_ms == since_ms && !disk_is_full);
         let allowance_ms = first.map(|commit| commit.allowance_ms).max().unwrap_or(0);
-        let for_ms = self.sampled_ms.saturating_sub(since_ms).saturating_sub(allowance_ms);
+        let for_ms = at_ms.saturating_sub(since_ms).saturating_sub(allowance_ms);
         (for_ms >= STALLED_AFTER_MS).then(|| CommitStall { for_ms, commits: writes().count(), disk_is_full })
     }
 }
@@ -169,6 +181,25 @@ impl PendingCommit {
     }
 }
 
+/// Returns the stall of a primary whose probes have come to hang too, as they do once DDL waits for the disk. The commits of the
+/// last sample have not completed for as long as no acker has a new transaction.
+pub(super) fn while_unread(
+    cluster: &Cluster,
+    primary: &Observation,
+    replicas: &[ReplicaView<'_>],
+) -> Option<CommitStall> {
+    let (Durability::SemiSync { ackers, .. }, Some(facts)) = (&cluster.durability, &primary.facts) else {
+        return None;
+    };
+    let has_nothing_new_at_ms = |acker: &ServerId| {
+        let replica = replicas.iter().find(|it| it.member.server == *acker && it.receives)?;
+        let held = replica.facts?.executed_or_received().written_by(&facts.identity);
+        replica.read_ms.filter(|_| facts.executed.contains(&held))
+    };
+    let readings: Option<Vec<u64>> = ackers.iter().map(has_nothing_new_at_ms).collect();
+    primary.pending_commits.stall_at(readings?.into_iter().min()?)
+}
+
 /// Returns the text of the problem `PrimaryCannotCommit`.
 pub(super) fn describe(derived: &PrimaryView<'_>) -> String {
     let address = &derived.primary.address;
@@ -190,7 +221,10 @@ pub(super) fn describe(derived: &PrimaryView<'_>) -> String {
         0 => "policy `failover_stalled_commits_ms` is 0, so only `quorate failover` replaces it".to_owned(),
         after_ms => format!("a failover is due after {}", format_duration(after_ms)),
     };
-    format!("primary {address} responds, but {what}; {next}")
+    format!(
+        "primary {address} {}, but {what}; {next}",
+        if derived.facts.is_some() { "responds" } else { "is running" }
+    )
 }
 
 #[cfg(test)]
@@ -269,5 +303,50 @@ mod tests {
         let full = |at, rows| queue([CommittingSession { waits_for_space: true, ..session(1, at, rows, 5) }]);
         assert_eq!(detected_at(false, |at| full(at, 1_000_000)), Some(2_000));
         assert_eq!(detected_at(false, |at| full(at, 0)), None, "a query that waits for temporary space");
+    }
+
+    #[test]
+    fn a_stall_outlasts_the_probes_until_an_acker_has_something_new() {
+        use crate::{
+            analysis::{
+                Code, Finding,
+                observation::ProbeResult,
+                problem::{self, NO_SERVERS, View},
+            },
+            plan::readiness::fixture::Fixture,
+            samples::id,
+        };
+        let is_stalled = |change: fn(&mut Fixture)| {
+            let mut fixture = Fixture::semi_sync(3);
+            let (sampled_ms, now_ms) = (fixture.probes.now_ms, fixture.probes.now_ms + 20_000);
+            for (server, seen) in &mut fixture.probes.observations {
+                if *server == id(1) {
+                    seen.pending_commits.record(Some(&queue([session(1, 0, 1, 0)])), false, sampled_ms);
+                    seen.last_attempt = Some((now_ms, ProbeResult::TooManyConnections));
+                } else {
+                    (seen.answered_ms, seen.last_attempt) =
+                        (Some(now_ms), Some((now_ms, ProbeResult::Answered)));
+                }
+            }
+            change(&mut fixture);
+            let finding = problem::finding(&View {
+                cluster: fixture.cluster(),
+                observations: &fixture.probes.observations,
+                policy: &fixture.state.policy,
+                downtimes: &fixture.state.downtimes,
+                rejoin_tasks: &fixture.state.rejoin_tasks,
+                now_ms,
+                urgent_round_done_ms: None,
+                recoveries_running: false,
+                moving: &NO_SERVERS,
+            });
+            matches!(finding, Finding::Failure { code: Code::PrimaryCannotCommit, .. })
+        };
+        assert!(is_stalled(|_| {}));
+        assert!(!is_stalled(|f| f.set_position(2, 999)));
+        assert!(!is_stalled(|f| f.kill(3)));
+        assert!(!is_stalled(
+            |f| f.probes.observations.get_mut(&id(1)).unwrap().pending_commits = Default::default()
+        ));
     }
 }

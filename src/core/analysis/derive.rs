@@ -3,7 +3,7 @@
 
 use super::{
     Evidence, PrimaryEvidence, ReplicaEvidence,
-    commit_stall::CommitStall,
+    commit_stall::{self, CommitStall},
     cut_off,
     observation::{Observation, ProbeResult},
     orchestrator::ReplicaSummary,
@@ -68,7 +68,7 @@ pub struct PrimaryView<'a> {
     pub recent_pause_ms: u64,
     /// The primary's facts, if it responds.
     pub facts: Option<&'a ServerFacts>,
-    /// The primary's stalled commits, if it responds and has any.
+    /// The primary's stalled commits, if it is alive and has any.
     pub commit_stall: Option<CommitStall>,
     /// For how long the primary's commits have waited for replicas that cannot reach it.
     pub cut_off_ms: Option<u64>,
@@ -107,6 +107,14 @@ impl<'a> PrimaryView<'a> {
             .map(|member| replica_evidence::evaluate(view, primary, &reach, last_alive_ms, member))
             .collect();
         let heard_by_any = all.iter().any(|r| r.sign == ReplicaEvidence::Connected);
+        let commit_stall = observation.and_then(|seen| match reach {
+            Reachability::Answering => seen.pending_commits.stall(),
+            Reachability::Saturated => commit_stall::while_unread(view.cluster, seen, &all),
+            Reachability::Pausing | Reachability::Stalled | Reachability::Silent { .. } if heard_by_any => {
+                commit_stall::while_unread(view.cluster, seen, &all)
+            }
+            _ => None,
+        });
         let unseen =
             view.cluster.members.keys().filter(|id| !has_result(view, id, &primary.server)).collect();
         let mut replicas: Vec<ReplicaView<'a>> = all.into_iter().filter(|r| in_service(view, r)).collect();
@@ -130,9 +138,7 @@ impl<'a> PrimaryView<'a> {
             silent_ms,
             recent_pause_ms: observation.and_then(|o| o.recent_pause_ms).unwrap_or(0),
             facts: observation.filter(|_| reach == Reachability::Answering).and_then(|o| o.facts.as_deref()),
-            commit_stall: observation
-                .filter(|_| reach == Reachability::Answering)
-                .and_then(|o| o.pending_commits.stall()),
+            commit_stall,
             cut_off_ms: cut_off::for_ms(view.cluster, view.observations)
                 .filter(|_| reach == Reachability::Answering),
             replicas,

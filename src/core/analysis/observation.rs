@@ -92,6 +92,8 @@ pub struct Observation {
     /// Since when every probe has found a commit waiting for a semi-sync acknowledgement, at the same GTID
     /// position.
     pub ack_wait_since_ms: Option<u64>,
+    /// When the server's count of replicas' connections was last seen to change (MariaDB).
+    pub replica_connected_ms: Option<u64>,
     /// Whether the server, as the primary, may have confirmed commits without an acknowledgement.
     pub exposure: Tracker,
     /// The period in which the running IO thread has received nothing.

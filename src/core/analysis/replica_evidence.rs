@@ -24,6 +24,8 @@ pub struct ReplicaView<'a> {
     pub applied: bool,
     /// The replica's facts, if they are recent.
     pub facts: Option<&'a ServerFacts>,
+    /// When those facts arrived.
+    pub read_ms: Option<u64>,
     /// The lag that the replica reports.
     pub lag_s: Option<u64>,
     /// The configured replication delay.
@@ -72,6 +74,7 @@ pub(super) fn evaluate<'a>(
         applies: false,
         applied: false,
         facts: None,
+        read_ms: None,
         lag_s: None,
         delay_s: 0,
         long_heartbeat: true,
@@ -81,7 +84,7 @@ pub(super) fn evaluate<'a>(
     let Some((probes, facts, at)) = observation.and_then(|probes| fresh_facts(view, probes)) else {
         return replica;
     };
-    replica.facts = Some(facts);
+    (replica.facts, replica.read_ms) = (Some(facts), Some(at));
     replica.probed_since = last_alive_ms.is_none_or(|l| at > l);
     let Some(channel) = facts.channel_from(&primary.identity, &primary.address, &member.channel) else {
         // The replica has another source or none, so it is no evidence about this primary.

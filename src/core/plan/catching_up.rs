@@ -118,7 +118,7 @@ impl CatchUp {
         };
         let lag = backlog_s(channel).map(|behind_s| format!(", and is {} behind", format_seconds(behind_s)));
         Err(Refusal::Invalid(format!(
-            "{} {how}{}. It stays drained; run the command again",
+            "{} {how}{}. Nothing was changed; run the command again",
             member.address,
             lag.unwrap_or_default()
         )))

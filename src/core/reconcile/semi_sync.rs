@@ -273,6 +273,20 @@ fn without_unreachable_ackers(cx: &Context<'_>, source: &Member, facts: &ServerF
     SemiSync { source_clients, ..facts.semi_sync.clone() }
 }
 
+/// Returns whether a MariaDB primary may be losing its replicas' acknowledgements, because none has connected around the start of
+/// the wait. A release would count as a commit without an acknowledgement, and forbid the failover if the link is cut. The
+/// restart of the receivers shows that first.
+fn may_be_cut_off(cx: &Context<'_>, primary: &Member) -> bool {
+    const CONNECTED_BEFORE_MS: u64 = 1_500;
+    const RESTARTED_WITHIN_MS: u64 = 8_000;
+    let times = cx
+        .observation(&primary.server)
+        .and_then(|seen| seen.ack_wait_since_ms.zip(seen.replica_connected_ms));
+    times.is_some_and(|(since_ms, connected_ms)| {
+        connected_ms + CONNECTED_BEFORE_MS < since_ms && cx.view.now_ms < since_ms + RESTARTED_WITHIN_MS
+    })
+}
+
 /// Finds commits that wait although enough replicas acknowledge. A replica that received them before it began
 /// to acknowledge never confirms them, and they would wait until the application commits again.
 pub(super) fn waiting_commits(cx: &Context<'_>) -> Vec<Finding> {
@@ -281,7 +295,10 @@ pub(super) fn waiting_commits(cx: &Context<'_>) -> Vec<Finding> {
     };
     let semi = &facts.semi_sync;
     let acks = semi.source_wait_for.unwrap_or(1);
-    if semi.source_waiting.unwrap_or(0) == 0 || semi.source_clients < Some(acks) {
+    if semi.source_waiting.unwrap_or(0) == 0
+        || semi.source_clients < Some(acks)
+        || may_be_cut_off(cx, primary)
+    {
         return Vec::new();
     }
     let (topology, position) = (cx.topology(), facts.executed.position());

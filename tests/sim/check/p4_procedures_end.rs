@@ -6,11 +6,12 @@ use quorate_core::{
     refusal::Refusal,
     replicated::{
         JobKind,
-        drain::{DrainFailure, DrainStage},
+        drain::{Drain, DrainFailure, DrainGoal, DrainStage},
         reseed::{Reseed, ReseedStage},
     },
     step::ServerCommand,
 };
+use quorate_model::address::Address;
 
 pub struct ProceduresEnd;
 
@@ -42,8 +43,16 @@ impl Check for ProceduresEnd {
         {
             return Ok(());
         }
-        let drains =
-            state.drains.values().filter(|drain| drain.is_running()).map(|drain| ("drain", drain.id));
+        let waits_for_applier = |drain: &Drain| {
+            let (part, members) =
+                (&drain.parts[drain.current], state.clusters.values().flat_map(|it| it.members.values()));
+            (&drain.goal, &part.stage) == (&DrainGoal::Return, &DrainStage::Waiting)
+                && members
+                    .filter(|it| part.servers.contains(&it.server))
+                    .any(|it| is_applying(world, &it.address))
+        };
+        let drains = state.drains.values().filter(|drain| drain.is_running() && !waits_for_applier(drain));
+        let drains = drains.map(|drain| ("drain", drain.id));
         let drills = state.drills.running.values().map(|drill| ("drill", drill.record.id));
         let reseeds = unfinished_reseeds(world).map(|reseed| ("reseed", reseed.id));
         drains
@@ -54,14 +63,15 @@ impl Check for ProceduresEnd {
     }
 }
 
+fn is_applying(world: &World, address: &Address) -> bool {
+    let channels = world.server_at(address).map_or(&[][..], |no| &world.fleet.server(no).channels);
+    channels.iter().any(|channel| channel.applier_running && !channel.relay.is_empty())
+}
+
 /// Returns the running reseeds, except those that wait for a slow applier.
 fn unfinished_reseeds(world: &World) -> impl Iterator<Item = &Reseed> {
-    let is_catching_up = |reseed: &&Reseed| {
-        let channels =
-            world.server_at(&reseed.address).map_or(&[][..], |no| &world.fleet.server(no).channels);
-        reseed.stage == ReseedStage::CatchingUp
-            && channels.iter().any(|channel| channel.applier_running && !channel.relay.is_empty())
-    };
+    let is_catching_up =
+        |reseed: &&Reseed| reseed.stage == ReseedStage::CatchingUp && is_applying(world, &reseed.address);
     world.group.state.running_reseeds().filter(move |reseed| !is_catching_up(reseed))
 }
 

@@ -25,6 +25,8 @@ use quorate_model::{gtid::GtidSet, server::ServerId};
 
 /// Deadline for the replicas. Steps that have not succeeded by then are listed in the final reason.
 const UNDO_MAX_MS: u64 = 15_000;
+/// The same for receivers that can be left to the reconciler. Until the rollback has ended, it cannot reopen the primary.
+const UNDO_RECEIVERS_MS: u64 = 2_000;
 /// Timeout of one rollback step on a replica.
 const UNDO_STEP_MS: u64 = 4_000;
 /// Delay before a failed rollback step is retried.
@@ -389,6 +391,18 @@ impl PromotionMachine {
         effects
     }
 
+    /// Returns whether only some receivers fail to start, and the reconciler will try that again.
+    fn may_leave_receivers(&self, context: &Context<'_>) -> bool {
+        let (failed, cluster) = (&self.undo.failed_steps, context.state.clusters.get(&self.recovery.cluster));
+        let is_left = |failed: &FailedStep| {
+            matches!(failed.step.action, Action::StartReceiver { .. })
+                && !context.state.downtimes.contains_key(&failed.step.target.server)
+        };
+        failed.values().all(is_left)
+            && self.recovery.revoked.iter().any(|it| !failed.contains_key(&it.target.server))
+            && cluster.is_some_and(|cluster| context.state.suspension_refusal(cluster).is_none())
+    }
+
     /// Retries the failed rollback steps that are due.
     fn retry_undo_steps(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let mut due = Vec::new();
@@ -410,7 +424,9 @@ impl PromotionMachine {
         let over_time = context.now_ms.saturating_sub(self.stage_entered_ms) > UNDO_MAX_MS;
         // Retry if the step can end before the deadline, or while the recovery waits for the old primary
         // anyway.
-        let in_time = context.now_ms.saturating_sub(self.stage_entered_ms) + UNDO_STEP_MS <= UNDO_MAX_MS;
+        let spent_ms = context.now_ms.saturating_sub(self.stage_entered_ms);
+        let in_time = spent_ms + UNDO_STEP_MS <= UNDO_MAX_MS
+            && !(spent_ms >= UNDO_RECEIVERS_MS && self.may_leave_receivers(context));
         if in_time || self.fences.may_take_effect() {
             effects.extend(self.retry_undo_steps(context));
         }

@@ -72,6 +72,13 @@ fn connections(w: &mut World, servers: &[u32], age_s: u64) {
     primary.semi_sync.source_clients = Some(servers.len() as u32);
 }
 
+fn waiting_on_mariadb(w: &mut World, waited_ms: u64, connected_for_ms: u64) {
+    w.semi_sync_of(1).source_waiting = Some(1);
+    let seen = w.observation(1);
+    (seen.ack_wait_since_ms, seen.replica_connected_ms) =
+        (Some(NOW_MS - waited_ms), Some(NOW_MS - connected_for_ms));
+}
+
 fn reconnecting(w: &mut World, is_dialing: bool) {
     let channel = &mut w.facts(3).channels[0];
     (channel.receiver, channel.is_dialing) = (Receiver::Connecting, is_dialing);
@@ -290,6 +297,9 @@ pub const TABLES: &[Table] = &[
     ]),
     ("release waiting commits", &[
         ("the ackers hold them", |w| w.semi_sync_of(1).source_waiting = Some(1), "ReleaseCommits"),
+        ("on MariaDB, a replica has just connected", |w| waiting_on_mariadb(w, 1_000, 900), "ReleaseCommits"),
+        ("on MariaDB, the link may be cut", |w| waiting_on_mariadb(w, 1_000, 60_000), NOTHING),
+        ("on MariaDB, no receiver could be restarted", |w| waiting_on_mariadb(w, 9_000, 60_000), "ReleaseCommits"),
         ("no acker holds them", |w| { w.semi_sync_of(1).source_waiting = Some(1); w.facts(1).executed = primary_gtids(11); }, NOTHING),
         ("no replica acknowledges", |w| { w.semi_sync_of(1).source_waiting = Some(1); w.disable_acks(2); w.disable_acks(3); }, NOTHING),
     ]),

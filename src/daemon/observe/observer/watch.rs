@@ -252,6 +252,13 @@ impl Watch {
             observation.last_advance =
                 Some(Advance { at_ms, added: GtidSet::empty(facts.executed.flavor()) });
         }
+        if observation
+            .facts
+            .as_ref()
+            .is_none_or(|before| before.replica_connections != facts.replica_connections)
+        {
+            observation.replica_connected_ms = facts.replica_connections.map(|_| at_ms);
+        }
         let awaits_ack = facts.semi_sync.source_waiting > Some(0);
         observation.ack_wait_since_ms = awaits_ack.then(|| observation.ack_wait_since_ms.unwrap_or(at_ms));
         observation.boot = BootObservation::update(observation.boot, observation.facts.as_deref(), &facts);

@@ -242,6 +242,7 @@ fn query(sql: &str) -> Parsed {
         _ if has("COUNT_RECEIVED_HEARTBEATS") => facts(Shape::Heartbeats),
         _ if has("COMMAND LIKE 'Binlog Dump%'") => (Statement::ReadFacts(true), Shape::DumpThreads),
         _ if has("Variable_name IN ('rpl_semi_sync") => (Statement::AskProfile, Shape::Profile),
+        _ if has("AS held_back") => (Statement::SampleCommits { has_sizes: false }, Shape::Commits),
         _ if has("AS quorate_owned") => (Statement::AskOpenTransaction, Shape::OpenTransaction),
         _ if has("AS quorate_opening") => (Statement::Ping, Shape::Constant(&[("quorate_opening", "0")])),
         _ if has("XA PREPARE") || has("LIMIT 0 FOR UPDATE") => (Statement::AskOpening, Shape::Empty),

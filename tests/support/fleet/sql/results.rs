@@ -24,6 +24,7 @@ pub(super) enum Shape {
     Heartbeats,
     Replicas,
     DumpThreads,
+    Commits,
     Profile,
     OpenTransaction,
     Lock,
@@ -75,6 +76,9 @@ impl Shape {
                 vec![row!["quorate_owned": [owned], "channel_name": "", "queueing": [queueing]]]
             }
             (Self::Lock, Reply::SessionLockHolder(holder)) => vec![row!["got": (holder.is_none()), "holder": [holder]]],
+            (Self::Commits, Reply::Commits(queue)) => {
+                queue.sessions.iter().map(|it| row!["id": (it.id), "time_s": (it.statement_s), "held_back": 0]).collect()
+            }
             (Self::Ids, Reply::Holders(ids)) => ids.iter().map(|id| row!["id": id]).collect(),
             (Self::Clients, Reply::Clients(clients)) => clients.iter().map(client).collect(),
             (Self::AnyOf(ids), Reply::Clients(clients)) => {
