@@ -30,26 +30,24 @@ pub(super) fn check_drain(
     drained: &[ServerId],
 ) -> Result<(), Refusal> {
     let limit_s = state.policy_of(&topology.cluster.id).lag_s;
-    let backlog =
-        |replica: &TopologyEntry<'_>| backlog_s(replica.cluster_channel().filter(|it| it.delay_s == 0)?);
+    let backlog = |replica: &TopologyEntry<'_>| backlog_s(replica.cluster_channel().filter(|it| it.delay_s == 0)?);
+    let is_current = |replica: &&TopologyEntry<'_>| backlog(replica).is_some_and(|behind_s| behind_s <= limit_s);
     let direct = topology.cluster.primary.iter().flat_map(|primary| topology.replicas_of(primary));
-    let (leaving, staying): (Vec<_>, Vec<_>) = direct
-        .filter(|replica| replica.member.is_in_service())
-        .filter_map(|replica| Some((backlog(replica)?, replica.member)))
-        .partition(|(_, member)| drained.contains(&member.server));
-    let staying = staying.into_iter().filter(|(_, member)| !state.downtimes.contains_key(&member.server));
-    let current = leaving.into_iter().find(|(behind_s, _)| *behind_s <= limit_s);
-    match current.zip(staying.min_by_key(|(behind_s, _)| *behind_s)) {
-        Some(((_, current), (behind_s, next))) if behind_s > limit_s => Err(Refusal::Invalid(format!(
-            "{} is the only current replica. A failover would have to wait for {}, which is {} behind. Wait until that is \
-             within policy `lag_s` ({})",
-            current.address,
-            next.address,
-            format_seconds(behind_s),
-            format_seconds(limit_s)
-        ))),
-        _ => Ok(()),
-    }
+    let (leaving, mut staying): (Vec<_>, Vec<_>) =
+        direct.filter(|it| it.member.is_in_service()).partition(|it| drained.contains(&it.member.server));
+    staying.retain(|it| !state.downtimes.contains_key(&it.member.server) && it.cluster_channel().is_some_and(|it| it.delay_s == 0));
+    let next = staying.into_iter().min_by_key(|replica| backlog(replica).unwrap_or(u64::MAX));
+    let Some((current, next)) = leaving.into_iter().find(is_current).zip(next.filter(|it| !is_current(it))) else {
+        return Ok(());
+    };
+    let lag = backlog(next).map_or("does not replicate".into(), |behind_s| format!("is {} behind", format_seconds(behind_s)));
+    Err(Refusal::Invalid(format!(
+        "{} is the only current replica. A failover would need {}, which {lag}. Wait until that is within policy `lag_s` ({}), or \
+         set a downtime on it",
+        current.member.address,
+        next.member.address,
+        format_seconds(limit_s)
+    )))
 }
 
 /// The wait of a return for its servers. A new leader begins it again.
@@ -149,6 +147,14 @@ mod tests {
             let topology = ClusterTopology::new(fixture.cluster(), &facts);
             assert_eq!(check_drain(&fixture.state, &topology, &[id(2)]).is_err(), is_refused, "{lags_s:?}");
         }
+    }
+
+    #[test]
+    fn a_broken_replica_is_not_current() {
+        let mut fixture = Fixture::new(Flavor::MySql, 3);
+        let mut facts = reading(&mut fixture, [0, 0]).facts;
+        facts.get_mut(&id(3)).unwrap().channels[0].lag_s = None;
+        assert!(check_drain(&fixture.state, &ClusterTopology::new(fixture.cluster(), &facts), &[id(2)]).is_err());
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::{
     stopped::ended_while_reconnecting,
 };
 use crate::{
-    analysis::{observation::Observation, receiver, replica_evidence::is_source_unavailable},
+    analysis::{observation::Observation, receiver, replica_evidence::fails_to_connect, is_source_unavailable},
     operation::{authorization::Authorization, sequence::canary::RESTART_TIMEOUT_MS},
     plan::{
         applied::{may_reconnect, restart_may_repeat},
@@ -36,7 +36,7 @@ use quorate_model::{
 /// A receiver that retries at least this often needs no restart.
 const SHORT_RETRY_S: u64 = 2;
 /// A receiver that gets nothing for this long, while a commit waits for it, is restarted.
-const UNANSWERED_MS: u64 = 2_000;
+pub(super) const UNANSWERED_MS: u64 = 2_000;
 /// The error for a wrong password. A locked account has another one.
 const ACCESS_DENIED: u32 = 1045;
 
@@ -154,23 +154,32 @@ pub(super) fn confirm(cx: &Context<'_>, subject: &str, response: Response) -> Op
 
 /// Finds receivers that look connected and get nothing, although commits wait for them. After an outage of the network, TCP
 /// waits about as long again before it retransmits. Only a new connection tells that from a link that is still cut.
+///
+/// A large event on a slow link looks the same. So one receiver goes first, and the others follow only if it fails to connect, or
+/// the servers have just been absent.
 pub(super) fn awaited(cx: &Context<'_>) -> Vec<Finding> {
-    let finding = |(member, facts): (&Member, &ServerFacts)| {
-        let ((primary, _), [channel]) = (cx.primary()?, &facts.channels[..]) else { return None };
-        let (of_primary, seen) = cx.observation(&primary.server).zip(cx.observation(&member.server))?;
-        let waiting_since_ms = of_primary.ack_wait_since_ms?;
-        let since_ms = waiting_since_ms.max(seen.receiver_idle?.since_ms);
-        let is_due = seen.answered_ms.min(of_primary.answered_ms) >= Some(since_ms + UNANSWERED_MS)
-            && channel.is_from(&primary.identity, &primary.address)
-            && has_replica_side(facts)
-            && may_reconnect(facts, channel, true)
-            && may_attach(cx, (member, facts), primary);
-        let action = Action::Reconnect { channel: channel.name.clone(), only_start: false };
-        is_due.then(|| {
-            Finding::new(restart(cx, member, action)).about(&member.address).version(waiting_since_ms)
+    let Some((primary, _)) = cx.primary() else { return Vec::new() };
+    let Some(of_primary) = cx.observation(&primary.server) else { return Vec::new() };
+    let Some(waiting_since_ms) = of_primary.ack_wait_since_ms else { return Vec::new() };
+    let replicas = || {
+        cx.members().filter_map(|(member, facts)| match &facts.channels[..] {
+            [channel] if channel.is_from(&primary.identity, &primary.address) => Some((member, facts, channel)),
+            _ => None,
         })
     };
-    cx.members().filter_map(finding).collect()
+    let is_network_at_fault = of_primary.responsive_since_ms >= Some(waiting_since_ms)
+        || replicas().any(|(.., channel)| fails_to_connect(channel));
+    let restartable = replicas().filter(|(member, facts, channel)| {
+        has_replica_side(facts) && may_reconnect(facts, channel, true) && may_attach(cx, (member, facts), primary)
+    });
+    let finding = |(member, _, channel): (&Member, &ServerFacts, &Channel)| {
+        let seen = cx.observation(&member.server)?;
+        let since_ms = waiting_since_ms.max(seen.receiver_idle?.since_ms);
+        let is_due = seen.answered_ms.min(of_primary.answered_ms) >= Some(since_ms + UNANSWERED_MS);
+        let action = Action::Reconnect { channel: channel.name.clone(), only_start: false };
+        is_due.then(|| Finding::new(restart(cx, member, action)).about(&member.address).version(waiting_since_ms))
+    };
+    restartable.take(if is_network_at_fault { usize::MAX } else { 1 }).filter_map(finding).collect()
 }
 
 /// Finds receivers that wait for their next attempt although their source is back. The restart only brings that attempt

@@ -322,7 +322,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::restarts(
         Pacing {
             report: Report::Warning,
-            ..Pacing::repair("restart a receiver that commits wait for").backoff(15_000, u64::MAX)
+            ..Pacing::repair("restart a receiver that commits wait for").backoff(5_000, u64::MAX)
         },
         dead_connections::awaited,
     ),

@@ -125,8 +125,7 @@ impl ServerCommand {
         matches!(
             self,
             Self::Skip { .. }
-                | Self::PurgeLogs { .. }
-                | Self::CommitEmpty { .. }
+                | Self::PurgeLogs { .. } | Self::ReceiveAnew { .. } | Self::CommitEmpty { .. }
                 | Self::RebuildWithout { .. }
         )
     }

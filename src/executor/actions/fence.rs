@@ -224,7 +224,7 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
         Err(failure) => return Err(run.fail(failure)),
     }
     match run.flavor() {
-        Flavor::MySql => force_fence_mysql(run).await,
+        Flavor::MySql => write_barrier::around(run, force_fence_mysql).await,
         Flavor::MariaDb => {
             let (after, results, killed) = write_barrier::around(run, force_fence_mariadb).await?;
             handle_remaining_writers(run, &after, &results, false).await?;
@@ -259,7 +259,7 @@ async fn kill_clients_on_mariadb(
 
 /// Fences a blocked MySQL server. `offline_mode` disconnects the clients without an OK. Only when none is
 /// left to receive one is semi-sync disabled, which ends the waits. (Measured on 9.7: after KILL alone the
-/// commits keep waiting and keep their lock.) While a hung disk blocks `read_only` instead, semi-sync stays on, because a
+/// commits keep waiting and keep their lock.) Only the write barrier stops a privileged client that reconnects meanwhile. While a hung disk blocks `read_only` instead, semi-sync stays on, because a
 /// privileged account can still write.
 async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     run.change_all(&["SET GLOBAL offline_mode=ON".to_owned()]).await?;
@@ -272,7 +272,9 @@ async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
         if let Some(names) = run.profile()?.semi_source
             && run.facts().await?.semi_sync.source_waiting != Some(0)
         {
-            killed += wait_for_clients_killed(run).await?;
+            if !run.has_blocked_writes {
+                killed += wait_for_clients_killed(run).await?;
+            }
             statements.insert(0, format!("SET GLOBAL {}_enabled=OFF", names.source()));
         }
         match run.change_and_query_all(&statements, &queries).await {
@@ -331,8 +333,14 @@ async fn force_fence_mariadb(run: &mut StepRun<'_>) -> Result<(ServerFacts, Vec<
 async fn wait_for_clients_killed(run: &mut StepRun<'_>) -> Result<u32, StepEnd> {
     let mut killed = 0;
     let mut not_ours: Vec<u64> = Vec::new();
+    let mut before_barrier: Option<Vec<u64>> = None;
     loop {
-        let clients = sessions::clients(run).await?;
+        let mut clients = sessions::clients(run).await?;
+        // A client that connects behind the barrier cannot begin a write.
+        if run.has_blocked_writes {
+            let earlier = before_barrier.get_or_insert_with(|| sessions::ids(&clients, |_| true));
+            clients.retain(|client| earlier.contains(&client.id()));
+        }
         let spared =
             |client: &Client| not_ours.contains(&client.id()) && (client.is_idle() || client.only_locks());
         let alive = sessions::ids(&clients, |client| !client.is_disconnected() && !spared(client));

@@ -106,11 +106,15 @@ async fn killing_writers_acknowledges_no_member_of_a_commit_group(install: Insta
 }
 
 /// MariaDB reports a whole commit group as successful when its leader is killed. The clients reconnect at once,
-/// so that some arrive while the fence is killing the others.
+/// so that some arrive while the fence is killing the others. On MySQL they may ignore `offline_mode`.
 async fn assert_no_commit_is_acknowledged(install: Install, actions: &[Action]) {
     const CLIENTS: usize = 40;
     let server = Server::start(&install, 1, &[]).await;
     let (executor, target) = (executor(1), server.target().await);
+    if install.flavor == Flavor::MySql {
+        let bypass = if install.is_mysql_5_7() { "SUPER" } else { "CONNECTION_ADMIN" };
+        server.sql(&format!("GRANT {bypass} ON *.* TO app")).await;
+    }
     let (is_over, over) = tokio::sync::watch::channel(false);
     done(run(&executor, &target, Action::EnableSemiSyncSource { acks: 1 }).await);
     let busy = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='app' AND COMMAND='Query'";

@@ -38,6 +38,7 @@ fn commits_wait(w: &mut World) {
 fn unanswered(w: &mut World, idle_ms: u64) {
     commits_wait(w);
     w.semi_sync_of(1).source_clients = Some(2);
+    w.facts(2).channels[0].receiver = Receiver::Stopped;
     w.observation(3).receiver_idle =
         Some(ReceiverIdle { since_ms: NOW_MS - idle_ms, missing_since_ms: None });
 }
@@ -115,6 +116,10 @@ pub(super) const TABLES: &[Table] = &[
     ]),
     ("restart a receiver that commits wait for", &[
         ("it has been silent for as long", |w| unanswered(w, 5_000), "Reconnect"),
+        ("another acker goes first", |w| { unanswered(w, 5_000); w.facts(2).channels[0].receiver = Receiver::Running }, NOTHING),
+        ("the primary has just been absent", |w| {
+            unanswered(w, 5_000); w.facts(2).channels[0].receiver = Receiver::Running; w.observation(1).responsive_since_ms = Some(NOW_MS - 100)
+        }, "Reconnect"),
         ("it has just received something", |w| unanswered(w, 1_000), NOTHING),
         ("the commit has just begun to wait", |w| { unanswered(w, 5_000); w.observation(1).ack_wait_since_ms = Some(NOW_MS) }, NOTHING),
         ("it does not acknowledge", |w| { unanswered(w, 5_000); w.disable_acks(3) }, NOTHING),
