@@ -42,6 +42,16 @@ pub struct ServerPlan {
     pub joins_late: bool,
 }
 
+impl ServerPlan {
+    /// Returns whether it differs from the production guide only in its binlog format.
+    pub fn is_plain(&self) -> bool {
+        self.options.iter().all(|it| it.starts_with("--binlog-format="))
+            && self.channel_options.is_empty()
+            && self.channel_statements.is_empty()
+            && !self.has_second_source
+    }
+}
+
 /// The set-up of a shop.
 #[derive(Clone, Debug)]
 pub struct Blueprint {

@@ -2,6 +2,7 @@
 
 mod commands;
 mod evidence;
+mod extra;
 mod faults;
 mod observe;
 mod outages;
@@ -139,6 +140,8 @@ impl<'a> Run<'a> {
         self.ledger.uses_positions = blueprint.servers.iter().any(|server| server.by_position);
         self.ledger.is_recommended =
             !has("init-rpl-role") && !has("lazy-redo") && !self.ledger.uses_positions;
+        let plain = blueprint.servers.iter().filter(|it| it.is_plain() && !blueprint.is_fed);
+        self.ledger.plain_servers = plain.map(|it| it.number).collect();
         self.ledger.is_rearranging = true;
         self.ledger.has_restricted_applier = has("restricted-applier");
         self.ledger.cancels_commits =

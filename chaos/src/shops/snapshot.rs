@@ -78,6 +78,8 @@ pub struct Facts {
     pub has_errant_gtids: Option<bool>,
     /// Whether those are only the heartbeats of a replica.
     pub has_only_heartbeats: bool,
+    /// Whether it has no channel, and its binlog has only a few row events from the first of those GTIDs.
+    pub has_only_extra_rows: bool,
     /// Whether a MariaDB channel has received what the primary lacks, which its binlog need not show.
     pub has_received_more: bool,
     pub channels: Vec<Channel>,
@@ -248,6 +250,8 @@ pub struct Ledger {
     pub trims_confirmed_writes: bool,
     /// Whether every replica uses GTIDs and every server keeps its commits through a crash. All start read-only.
     pub is_recommended: bool,
+    /// The servers that have the production guide's settings.
+    pub plain_servers: BTreeSet<usize>,
     /// Whether any replica uses positions.
     pub uses_positions: bool,
     /// Whether an application kills statements or sessions on MariaDB, which confirms a waiting commit.
@@ -344,6 +348,18 @@ impl Ledger {
     /// Returns whether a server is read-only after a crash that may have cost its tables the last commits.
     pub fn is_held_for_lost_redo(&self, server: &ServerState) -> bool {
         self.lost_redo.contains(&server.number) && server.facts.as_ref().is_some_and(|it| !it.is_writable)
+    }
+
+    /// Returns whether a former primary must be rewound: an automatic failover under semi-sync has left it a few rows.
+    pub fn must_be_rewound(&self, server: &ServerState) -> bool {
+        let last = self.protection.iter().rfind(|it| it.server == server.number);
+        self.is_recommended
+            && self.plain_servers.contains(&server.number)
+            && last.is_some_and(|it| it.is_on)
+            && server.facts.as_ref().is_some_and(|it| it.has_only_extra_rows)
+            && !(self.has_forced_failover || self.is_promoted_by_hand || self.is_paired || self.has_holds)
+            && self.changed_locally.is_empty()
+            && self.heartbeat_writer.is_none()
     }
 
     /// Returns the servers that the operator has not removed.

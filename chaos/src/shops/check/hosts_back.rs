@@ -23,7 +23,10 @@ fn has_too_few_replicas(now: &Snapshot, ledger: &Ledger) -> bool {
     let (Some(wanted), Some(last)) = (ledger.semi_sync, ledger.protection.last()) else { return false };
     let needs_rebuild = |server: &ServerState| {
         let is_errant = server.facts.as_ref().is_some_and(|facts| facts.has_errant_gtids == Some(true));
-        is_errant && server.channel().is_none() && ledger.primaries.contains(&server.number)
+        is_errant
+            && server.channel().is_none()
+            && ledger.primaries.contains(&server.number)
+            && !ledger.must_be_rewound(server)
     };
     let is_broken = |server: &ServerState| {
         server.number != last.server && (cannot_acknowledge(server) || needs_rebuild(server))

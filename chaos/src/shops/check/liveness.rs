@@ -200,6 +200,7 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
         let has_foreign_heartbeats = facts.has_only_heartbeats
             && ledger.heartbeat_writer.is_some_and(|it| it != number && !ledger.primaries.contains(&it));
         let may_be_ahead = !has_foreign_heartbeats
+            && !ledger.must_be_rewound(replica)
             && facts.has_errant_gtids.unwrap_or(ledger.primaries.contains(&number) && is_quarantined);
         let has_received_more = facts.has_received_more && !has_foreign_heartbeats;
         let has_restarted = ledger.outages.iter().any(|it| it.server == number && !it.is_pause);
@@ -239,7 +240,8 @@ pub fn replicas_follow(now: &Snapshot, ledger: &Ledger) -> Vec<Violation> {
                 ("left-behind", format!("its source is server {source}. {}", channel.error))
             }
         };
-        let text = format!("has nothing that the primary lacks, but does not replicate: {}", state.trim());
+        let extra = if ledger.must_be_rewound(replica) { "only rows" } else { "nothing" };
+        let text = format!("has {extra} that the primary lacks, but does not replicate: {}", state.trim());
         Violation::of(replica, format!("liveness/replica-{kind}"), text)
     };
     now.replicas().filter(is_stranded).map(violation).collect()

@@ -554,7 +554,7 @@ fn a_replica_keeps_the_filter_and_the_delay_of_its_source() {
 }
 
 #[test]
-fn a_lost_redo_log_excuses_only_a_server_that_is_kept_out() {
+fn a_server_is_kept_out_only_for_a_lost_redo_log_or_what_cannot_be_undone() {
     finds(&["data/tables-differ"], |now, ledger| {
         ledger.lost_redo.insert(2);
         facts(now, 2).checksums.clear();
@@ -564,6 +564,15 @@ fn a_lost_redo_log_excuses_only_a_server_that_is_kept_out() {
         member(now, 2).state = "quarantined".into();
     };
     finds(&["liveness/replica-out-of-service"], |now, _| quarantined(now));
+    for (is_exact, expected) in [(true, &["liveness/replica-out-of-service"][..]), (false, &[])] {
+        finds(expected, |now, ledger| {
+            quarantined(now);
+            (ledger.is_recommended, ledger.plain_servers) = (true, [2].into());
+            ledger.protection = vec![Protection { server: 2, from_ms: -1.0, is_on: true }];
+            (facts(now, 2).has_errant_gtids, facts(now, 2).has_only_extra_rows) = (Some(true), is_exact);
+            member(now, 2).live = None;
+        });
+    }
     finds(&[], |now, ledger| {
         quarantined(now);
         ledger.lost_redo.insert(2);

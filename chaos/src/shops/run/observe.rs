@@ -1,6 +1,6 @@
 //! Takes a snapshot: reads every server as root, and asks Quorate for its status and events.
 
-use super::Run;
+use super::{Run, extra};
 use crate::{
     check::evidence::Event,
     flavor::Flavor,
@@ -95,6 +95,15 @@ impl Run<'_> {
                     !is_subset(own, primary) && is_subset(&rest.join(","), primary)
                 });
             }
+            for (state, db) in states.iter_mut().zip(&mut self.sessions) {
+                let is_diverged =
+                    |it: &&mut Facts| it.has_errant_gtids == Some(true) && it.channels.is_empty();
+                if let Some((facts, of_primary)) =
+                    state.facts.as_mut().filter(is_diverged).zip(of_primary.as_ref())
+                {
+                    facts.has_only_extra_rows = extra::is_only_rows(db, of_primary).await.unwrap_or(false);
+                }
+            }
         }
         Snapshot {
             servers: states,
@@ -183,6 +192,7 @@ impl Reader<'_> {
             gtids: gtids(flavor, db).await?,
             has_errant_gtids: None,
             has_only_heartbeats: false,
+            has_only_extra_rows: false,
             has_received_more: false,
             channels: self.channels(flavor, db).await?,
             running_events: if is_on("event_scheduler") { events.len() } else { 0 },
@@ -248,7 +258,7 @@ impl Reader<'_> {
     }
 }
 
-fn cell(row: &NamedRow, name: &str) -> String {
+pub(super) fn cell(row: &NamedRow, name: &str) -> String {
     row.get(name).cloned().flatten().unwrap_or_default()
 }
 
@@ -301,7 +311,7 @@ async fn logged_gtids(flavor: Flavor, db: &mut Db) -> Result<Option<String>> {
 }
 
 /// Returns whether `other` has every GTID of `own`. Both are MySQL's GTID sets or MariaDB's binlog states.
-fn is_subset(own: &str, other: &str) -> bool {
+pub(super) fn is_subset(own: &str, other: &str) -> bool {
     let other = intervals(other);
     let is_held = |(origin, first, last): &(&str, u64, u64)| {
         other.iter().any(|(its_origin, from, to)| its_origin == origin && from <= first && last <= to)

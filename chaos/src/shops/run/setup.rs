@@ -113,7 +113,7 @@ async fn replicate(topology: &Topology, blueprint: &Blueprint, heartbeat: Durati
     let flavor = blueprint.flavor;
     let grants: &[&str] = match flavor {
         Flavor::Mysql => &[reseed::CLONE_GRANT, "GRANT BINLOG_ADMIN ON *.* TO quorate"],
-        Flavor::Mariadb => &["GRANT BINLOG ADMIN ON *.* TO quorate"],
+        Flavor::Mariadb => &["GRANT BINLOG ADMIN, BINLOG REPLAY, REFERENCES ON *.* TO quorate"],
     };
     let prepare = async |server: &Arc<Server>| {
         // The binlogs of real servers have unrelated numbers.
