@@ -30,17 +30,24 @@ pub(super) fn check_drain(
     drained: &[ServerId],
 ) -> Result<(), Refusal> {
     let limit_s = state.policy_of(&topology.cluster.id).lag_s;
-    let backlog = |replica: &TopologyEntry<'_>| backlog_s(replica.cluster_channel().filter(|it| it.delay_s == 0)?);
-    let is_current = |replica: &&TopologyEntry<'_>| backlog(replica).is_some_and(|behind_s| behind_s <= limit_s);
+    let backlog =
+        |replica: &TopologyEntry<'_>| backlog_s(replica.cluster_channel().filter(|it| it.delay_s == 0)?);
+    let is_current =
+        |replica: &&TopologyEntry<'_>| backlog(replica).is_some_and(|behind_s| behind_s <= limit_s);
     let direct = topology.cluster.primary.iter().flat_map(|primary| topology.replicas_of(primary));
     let (leaving, mut staying): (Vec<_>, Vec<_>) =
         direct.filter(|it| it.member.is_in_service()).partition(|it| drained.contains(&it.member.server));
-    staying.retain(|it| !state.downtimes.contains_key(&it.member.server) && it.cluster_channel().is_some_and(|it| it.delay_s == 0));
+    staying.retain(|it| {
+        !state.downtimes.contains_key(&it.member.server)
+            && it.cluster_channel().is_some_and(|it| it.delay_s == 0)
+    });
     let next = staying.into_iter().min_by_key(|replica| backlog(replica).unwrap_or(u64::MAX));
-    let Some((current, next)) = leaving.into_iter().find(is_current).zip(next.filter(|it| !is_current(it))) else {
+    let Some((current, next)) = leaving.into_iter().find(is_current).zip(next.filter(|it| !is_current(it)))
+    else {
         return Ok(());
     };
-    let lag = backlog(next).map_or("does not replicate".into(), |behind_s| format!("is {} behind", format_seconds(behind_s)));
+    let lag = backlog(next)
+        .map_or("does not replicate".into(), |behind_s| format!("is {} behind", format_seconds(behind_s)));
     Err(Refusal::Invalid(format!(
         "{} is the only current replica. A failover would need {}, which {lag}. Wait until that is within policy `lag_s` ({}), or \
          set a downtime on it",
@@ -154,7 +161,9 @@ mod tests {
         let mut fixture = Fixture::new(Flavor::MySql, 3);
         let mut facts = reading(&mut fixture, [0, 0]).facts;
         facts.get_mut(&id(3)).unwrap().channels[0].lag_s = None;
-        assert!(check_drain(&fixture.state, &ClusterTopology::new(fixture.cluster(), &facts), &[id(2)]).is_err());
+        assert!(
+            check_drain(&fixture.state, &ClusterTopology::new(fixture.cluster(), &facts), &[id(2)]).is_err()
+        );
     }
 
     #[test]

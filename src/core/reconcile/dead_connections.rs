@@ -13,7 +13,11 @@ use super::{
     stopped::ended_while_reconnecting,
 };
 use crate::{
-    analysis::{observation::Observation, receiver, replica_evidence::fails_to_connect, is_source_unavailable},
+    analysis::{
+        observation::Observation,
+        receiver,
+        replica_evidence::{fails_to_connect, is_source_unavailable},
+    },
     operation::{authorization::Authorization, sequence::canary::RESTART_TIMEOUT_MS},
     plan::{
         applied::{may_reconnect, restart_may_repeat},
@@ -163,21 +167,27 @@ pub(super) fn awaited(cx: &Context<'_>) -> Vec<Finding> {
     let Some(waiting_since_ms) = of_primary.ack_wait_since_ms else { return Vec::new() };
     let replicas = || {
         cx.members().filter_map(|(member, facts)| match &facts.channels[..] {
-            [channel] if channel.is_from(&primary.identity, &primary.address) => Some((member, facts, channel)),
+            [channel] if channel.is_from(&primary.identity, &primary.address) => {
+                Some((member, facts, channel))
+            }
             _ => None,
         })
     };
     let is_network_at_fault = of_primary.responsive_since_ms >= Some(waiting_since_ms)
         || replicas().any(|(.., channel)| fails_to_connect(channel));
     let restartable = replicas().filter(|(member, facts, channel)| {
-        has_replica_side(facts) && may_reconnect(facts, channel, true) && may_attach(cx, (member, facts), primary)
+        has_replica_side(facts)
+            && may_reconnect(facts, channel, true)
+            && may_attach(cx, (member, facts), primary)
     });
     let finding = |(member, _, channel): (&Member, &ServerFacts, &Channel)| {
         let seen = cx.observation(&member.server)?;
         let since_ms = waiting_since_ms.max(seen.receiver_idle?.since_ms);
         let is_due = seen.answered_ms.min(of_primary.answered_ms) >= Some(since_ms + UNANSWERED_MS);
         let action = Action::Reconnect { channel: channel.name.clone(), only_start: false };
-        is_due.then(|| Finding::new(restart(cx, member, action)).about(&member.address).version(waiting_since_ms))
+        is_due.then(|| {
+            Finding::new(restart(cx, member, action)).about(&member.address).version(waiting_since_ms)
+        })
     };
     restartable.take(if is_network_at_fault { usize::MAX } else { 1 }).filter_map(finding).collect()
 }

@@ -105,9 +105,13 @@ impl Disconnects {
                 .and_then(|source| Overlap::find(source, &member.identity))
                 .filter(|overlap| self.overlaps.get(server) != Some(overlap));
             let of_source = member.source.as_ref().and_then(|source| view.observations.get(source));
-            let is_awaited = of_source.and_then(|it| it.ack_wait_since_ms).is_some_and(|since_ms| view.now_ms >= since_ms + UNANSWERED_MS);
-            let is_own_doing = is_awaited ||
-                cluster.active_recovery.is_some() || view.is_settling || view.moving.contains(server);
+            let is_awaited = of_source
+                .and_then(|it| it.ack_wait_since_ms)
+                .is_some_and(|since_ms| view.now_ms >= since_ms + UNANSWERED_MS);
+            let is_own_doing = is_awaited
+                || cluster.active_recovery.is_some()
+                || view.is_settling
+                || view.moving.contains(server);
             if (is_cut || overlap.is_some()) && !is_own_doing && source.is_some() {
                 let times_ms = self.times_ms.entry(server.clone()).or_default();
                 // The replica's probe and the source's list may show the same turn.

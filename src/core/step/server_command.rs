@@ -125,7 +125,9 @@ impl ServerCommand {
         matches!(
             self,
             Self::Skip { .. }
-                | Self::PurgeLogs { .. } | Self::ReceiveAnew { .. } | Self::CommitEmpty { .. }
+                | Self::PurgeLogs { .. }
+                | Self::ReceiveAnew { .. }
+                | Self::CommitEmpty { .. }
                 | Self::RebuildWithout { .. }
         )
     }

@@ -14,7 +14,7 @@ export const DESCRIPTIONS = {
   witness_pause_ms: "Minimum interval between two canary tests in a cluster, which restart one replica's IO thread to test an unresponsive primary. At most one runs per outage; 0: no canary tests.",
   member_lost_after_ms: "Failure detection ignores a server that has been unreachable for this long; 0: the server counts until `quorate forget`.",
   write_probe_interval_ms: "Interval of the probe write on an idle primary, which shows whether it can commit; 0: no probe writes.",
-  failover_stalled_commits_ms: "Fail over when the primary's commits have been stalled for this long; 0: only raise the problem.",
+  failover_stalled_commits_ms: "Fail over when the primary's commits have been stalled for this long, by its disk or by replicas that cannot connect; 0: only raise the problem.",
   lag_s: "Lag at which a replica is reported as lagging.",
   lag_by: "How lag is measured: `{\"table\": \"percona.heartbeat\"}` for a pt-heartbeat table, or `{\"query\": \"SELECT ...\"}` for a query that returns seconds; null: each replica's own figure.",
   failover_clusters: "Filters for the clusters that are failed over automatically.",
