@@ -50,6 +50,9 @@ const RECORDED_WITHIN: Duration = Duration::from_secs(4);
 
 fn two_ackers(shape: &mut TopologySpec) {
     shape.enable_semi_sync();
+    shape.add_option_per_server("`quorate semi-sync on` sets it", |_| {
+        "--loose-rpl-semi-sync-master-wait-point=AFTER_SYNC".into()
+    });
     (shape.replicas, shape.second_tier_replicas) = (2, 0);
 }
 

@@ -301,9 +301,7 @@ pub(super) fn answers_and_commits(view: &View<'_>) -> bool {
     let primary = view.cluster.primary_member();
     primary.is_some_and(|primary| {
         let PrimaryProbeState { observation, reach, .. } = PrimaryProbeState::new(view, primary);
-        reach == Reachability::Answering
-            && observation.is_none_or(|observation| observation.pending_commits.stall().is_none())
-            && cut_off::for_ms(view.cluster, view.observations).is_none()
+        reach == Reachability::Answering && !observation.is_some_and(Observation::commits_may_hang)
     })
 }
 

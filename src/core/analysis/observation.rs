@@ -161,6 +161,12 @@ pub(crate) fn is_earlier_binlog(name: &str, than: &str) -> bool {
 }
 
 impl Observation {
+    /// Returns whether commits are stalled, or the same ones have waited for an acknowledgement in two probes.
+    pub fn commits_may_hang(&self) -> bool {
+        self.pending_commits.stall().is_some()
+            || self.ack_wait_since_ms.is_some_and(|since_ms| Some(since_ms) < self.answered_ms)
+    }
+
     /// Compares this node's first reading of the primary with its recorded start. After a restart, only the replicas can
     /// tell what it had before.
     pub fn note_unseen_restart(&mut self, recorded_start_s: u64, (epoch, confirmed): (u64, Option<u64>)) {

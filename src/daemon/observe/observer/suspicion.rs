@@ -33,7 +33,7 @@ impl ClusterWatch {
             && self.last_report.is_some_and(|(key, _)| key == healthy)
             && self.primary_observation().is_some_and(|primary| {
                 has_answered(primary)
-                    && primary.pending_commits.stall().is_none()
+                    && !primary.commits_may_hang()
                     && problem::suspected_from_ms(primary, &self.record.policy) > Some(now_ms + 1)
             })
             && !self.is_withheld
