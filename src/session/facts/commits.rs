@@ -34,11 +34,16 @@ const BINLOG_BYTES: &str = "SELECT SUM_NUMBER_OF_BYTES_WRITE AS bytes FROM perfo
 
 /// Returns the statements that sample the commit queue, with the transactions' sizes if `with_sizes`.
 pub(super) fn statements(profile: &Profile, with_sizes: bool) -> Vec<(Part, String)> {
+    // MySQL copies the other table to disk, which fails when that is full and a hundred sessions wait.
+    let needs_no_disk =
+        profile.flavor == Flavor::MySql && profile.performance_schema && profile.version.at_least((8, 0, 22));
+    let table =
+        if needs_no_disk { "performance_schema.processlist" } else { "information_schema.PROCESSLIST" };
     // `Waiting for binlog lock` is the state behind Percona Server's LOCK BINLOG FOR BACKUP.
     let sessions = format!(
         "SELECT ID AS id, TIME AS time_s, STATE AS state, \
          STATE LIKE 'Waiting for semi-sync ACK%' OR STATE='Waiting for binlog lock' AS held_back \
-         FROM information_schema.PROCESSLIST \
+         FROM {table} \
          WHERE COMMAND<>'Daemon' AND (STATE LIKE 'Waiting for semi-sync ACK%' OR STATE IN ('Waiting for binlog lock',\
          'waiting for handler commit','Commit','Writing to binlog','{WAITS_FOR_SPACE}','{}'){})",
         WAITS_FOR_LOCK.join("','"),

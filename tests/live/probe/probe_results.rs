@@ -2,6 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 use quorate_model::facts::Receiver;
+use quorate_session::{FactsReader, Purpose, Scope, Session, SessionOptions};
 
 use super::*;
 use crate::servers::my_cnf::because;
@@ -15,6 +16,7 @@ on_both! {
     a_server_without_free_connections_counts_as_alive,
     a_shutdown_is_reported,
     one_session_is_held_and_none_is_left_behind,
+    commits_are_sampled_without_the_disk,
 }
 
 async fn facts_of_a_pair_are_read(install: Install) {
@@ -157,4 +159,25 @@ async fn one_session_is_held_and_none_is_left_behind(install: Install) {
     assert_eq!(server.value(session_count).await.as_deref(), Some("1"));
     drop(watch);
     server.until("no session", session_count, |n| n == Some("0")).await;
+}
+
+/// The sample matters most when the disk is full.
+async fn commits_are_sampled_without_the_disk(install: Install) {
+    let server =
+        Server::start(&install, 1, &because("it lists the sessions", ["--performance-schema=ON"])).await;
+    if install.flavor == Flavor::MariaDb || install.is_mysql_5_7() {
+        return println!("skipped: this server lists sessions only through a table on disk");
+    }
+    let options = SessionOptions::new(Purpose::Probe, 9);
+    let mut session = Session::open(&server.address(), &account(), &options).await.unwrap();
+    let (mut reader, scope) =
+        (FactsReader::default(), Scope { commits: true, transaction_sizes: true, inventory: false });
+    let mut tables_on_disk = Vec::new();
+    for _ in 0..2 {
+        assert!(reader.read_scope(&mut session, scope, WAIT_TIMEOUT).await.unwrap().commits.is_some());
+        let sets =
+            session.run("SHOW SESSION STATUS LIKE 'Created_tmp_disk_tables'", WAIT_TIMEOUT).await.unwrap();
+        tables_on_disk.push(sets[0].first().unwrap().number::<u64>("value").unwrap());
+    }
+    assert_eq!(tables_on_disk[0], tables_on_disk[1]);
 }
