@@ -263,12 +263,13 @@ pub(super) async fn disable_on_copy(run: &mut StepRun<'_>) -> Result<StepEnd, St
     }
     let to =
         if run.profile()?.version.at_least((8, 2, 0)) { "DISABLE ON REPLICA" } else { "DISABLE ON SLAVE" };
-    run.change_all(&["SET GLOBAL super_read_only=OFF", "SET SESSION sql_log_bin=0"].map(str::to_owned))
-        .await?;
+    let before = run.facts().await?;
+    super::fence::own_writes::admit(run, &before).await?;
+    run.change_all(&["SET SESSION sql_log_bin=0".to_owned()]).await?;
     let refused = alter_each(run, &enabled, |event| alter(event, to)).await;
-    let facts = run
-        .change_all(&["SET SESSION sql_log_bin=1", "SET GLOBAL super_read_only=ON"].map(str::to_owned))
-        .await?;
+    run.change_all(&["SET SESSION sql_log_bin=1".to_owned()]).await?;
+    super::fence::own_writes::end(run, &before).await?;
+    let facts = run.facts().await?;
     if let Some((event, why)) = refused?.first() {
         run.note(format!("scheduled events such as {event} stay enabled ({why})"));
     }

@@ -1,6 +1,7 @@
 //! Makes a server reject client writes, even when sessions block that, and makes it writable again.
 
 pub(super) mod admin_lockout;
+pub(super) mod own_writes;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -259,8 +260,8 @@ async fn kill_clients_on_mariadb(
 
 /// Fences a blocked MySQL server. `offline_mode` disconnects the clients without an OK. Only when none is
 /// left to receive one is semi-sync disabled, which ends the waits. (Measured on 9.7: after KILL alone the
-/// commits keep waiting and keep their lock.) Only the write barrier stops a privileged client that reconnects meanwhile. While a hung disk blocks `read_only` instead, semi-sync stays on, because a
-/// privileged account can still write.
+/// commits keep waiting and keep their lock.) Only the write barrier stops a privileged client that reconnects
+/// meanwhile. While a hung disk blocks `read_only` instead, semi-sync stays on, because a privileged account can still write.
 async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     run.change_all(&["SET GLOBAL offline_mode=ON".to_owned()]).await?;
     run.note("offline_mode is on until the server is rejoined or unfenced");

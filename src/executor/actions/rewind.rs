@@ -3,7 +3,12 @@
 //! The rows are undone in one unlogged transaction, together with a *mark*. A server finds a row by its key alone, so nothing
 //! else would show whether that transaction has committed. The binlogs are reset only once the mark is there.
 
-use super::{fence::admin_lockout, rebuild::reset_binlogs, sessions};
+use super::{
+    fence::{admin_lockout, own_writes},
+    rebuild::reset_binlogs,
+    semi_sync::guard_against_waiting,
+    sessions,
+};
 use crate::{
     batch::{GUARD_ERROR, StepRun, describe_error, done},
     copy::guard,
@@ -22,7 +27,6 @@ use quorate_session::{READ_ONLY_IS_OFF, ResultSet, binlog_state_variable, litera
 
 const MARKS: &str = "quorate.rewound";
 const UNLOGGED: &str = "SET SESSION sql_log_bin=0";
-const ADMIT: &str = "SET GLOBAL super_read_only=OFF";
 const NO_SUCH_TABLE: [u16; 2] = [1049, 1146];
 /// A lock wait timeout, a deadlock and a killed query.
 const PASSING: [u16; 3] = [1205, 1213, 1317];
@@ -40,16 +44,20 @@ pub(crate) async fn run(
     if !facts.read_only || !facts.channels.is_empty() {
         return Err(run.refuse("the server is writable, or has a source"));
     }
+    let mut refusal = None;
     if !has_mark(run, mark).await? && !is_injected(Mutant::RewindTakenForDone) {
         let Some(undo) = undo else { return Ok(RewindEnd::NotBegun) };
-        if let Err(why) = undo_rows(run, mark, tail, undo).await? {
-            let fence = (run.flavor() == Flavor::MySql).then(|| "SET GLOBAL super_read_only=ON".to_owned());
-            run.change_all(&Vec::from_iter(["ROLLBACK".to_owned()].into_iter().chain(fence))).await?;
-            // A commit that reports an error may have succeeded.
-            if !has_mark(run, mark).await? {
-                return Ok(RewindEnd::Untouched(why));
-            }
-        }
+        refusal = undo_rows(run, &facts, (mark, tail, undo)).await?.err();
+    }
+    if refusal.is_some() {
+        run.change_all(&["ROLLBACK".to_owned()]).await?;
+    }
+    own_writes::end(run, &facts).await?;
+    // A commit that reports an error may have succeeded.
+    if let Some(why) = refusal
+        && !has_mark(run, mark).await?
+    {
+        return Ok(RewindEnd::Untouched(why));
     }
     set_gtids(run, &facts, tail).await
 }
@@ -79,20 +87,23 @@ async fn binlog_state(run: &mut StepRun<'_>) -> Result<(GtidSet, String), StepEn
 /// Undoes the rows. The inner error says why the server has refused that.
 async fn undo_rows(
     run: &mut StepRun<'_>,
-    mark: &str,
-    tail: &Tail,
-    undo: &Undo,
+    facts: &ServerFacts,
+    (mark, tail, undo): (&str, &Tail, &Undo),
 ) -> Result<Result<(), String>, StepEnd> {
-    let (state, is_unchanged) = binlog_state(run).await?;
+    let (state, mut is_unchanged) = binlog_state(run).await?;
     if state != tail.binlog_state {
         return Ok(Err(WRITTEN_SINCE.into()));
     }
     let is_mysql = run.flavor() == Flavor::MySql;
-    // `read_only` stays on, so that clients are kept out.
-    let admit = if is_mysql { ADMIT } else { "SET GLOBAL read_only=ON" };
+    own_writes::admit(run, facts).await?;
+    if let Some(names) = run.profile()?.semi_source.filter(|_| is_mysql) {
+        is_unchanged = format!("{}; {is_unchanged}", guard_against_waiting(run, names));
+    }
     let create = format!("CREATE TABLE IF NOT EXISTS {MARKS} (mark VARBINARY(64) PRIMARY KEY) ENGINE=InnoDB");
     let insert = format!("INSERT INTO {MARKS} VALUES ({})", literal(mark));
-    let mut statements = vec![UNLOGGED, admit, "CREATE DATABASE IF NOT EXISTS quorate", &create];
+    // That ends a lockout of administrators.
+    let mut statements = Vec::from_iter((!is_mysql).then_some("SET GLOBAL read_only=ON"));
+    statements.extend([UNLOGGED, "CREATE DATABASE IF NOT EXISTS quorate", &create]);
     statements.extend(undo.format.as_deref());
     // The format description has reset it.
     statements.extend(is_mysql.then_some("SET SESSION gtid_next='AUTOMATIC'"));
@@ -148,10 +159,9 @@ async fn set_gtids(run: &mut StepRun<'_>, facts: &ServerFacts, tail: &Tail) -> R
     }
     let mut statements = vec![is_unchanged, reset_binlogs(facts).to_owned()];
     match run.flavor() {
-        Flavor::MySql => statements.extend([
-            format!("SET GLOBAL gtid_purged={}", literal(&tail.kept.to_string())),
-            "SET GLOBAL super_read_only=ON".to_owned(),
-        ]),
+        Flavor::MySql => {
+            statements.push(format!("SET GLOBAL gtid_purged={}", literal(&tail.kept.to_string())))
+        }
         Flavor::MariaDb => {
             // The last entry of each domain counts as its newest.
             let position = tail.kept.position();
@@ -170,12 +180,19 @@ async fn set_gtids(run: &mut StepRun<'_>, facts: &ServerFacts, tail: &Tail) -> R
 /// Drops the table of marks, which no other server has.
 pub(super) async fn drop_mark(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     let drop = format!("DROP TABLE IF EXISTS {MARKS}");
-    let mut statements = vec![UNLOGGED.to_owned()];
+    let (before, mut statements) = (run.facts().await?, vec![UNLOGGED.to_owned()]);
     statements.extend(match run.flavor() {
-        Flavor::MySql => vec![ADMIT.to_owned(), drop, "SET GLOBAL super_read_only=ON".to_owned()],
+        Flavor::MySql => vec![drop],
         Flavor::MariaDb => admin_lockout::suspend_for(run, drop).await?,
     });
-    let facts = run.change_all(&statements).await;
+    let dropped = async {
+        own_writes::admit(run, &before).await?;
+        let dropped = run.change_all(&statements).await;
+        own_writes::end(run, &before).await?;
+        dropped?;
+        run.facts().await
+    };
+    let facts = dropped.await;
     run.close_session();
     facts.map(done)
 }

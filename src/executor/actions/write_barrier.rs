@@ -1,6 +1,7 @@
 //! Keeps new writes from starting on a server while a fence ends its waiting commits.
 //!
-//! On MySQL that switches semi-sync off, and `offline_mode` does not keep privileged clients out. On MariaDB, one session waits for the acknowledgement on behalf of a whole commit group. Once it is killed, every other
+//! On MySQL that switches semi-sync off, and `offline_mode` does not keep privileged clients out. On MariaDB,
+//! one session waits for the acknowledgement on behalf of a whole commit group. Once it is killed, every other
 //! member of the group gets an OK, and that includes a client that has joined since the sessions were listed.
 //! A request for the global read lock blocks new writes even while it waits, but needs a session of its own.
 //! The lock changes nothing and ends with that session, so a late request cannot undo a later step.

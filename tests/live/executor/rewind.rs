@@ -16,6 +16,47 @@ on_both! {
     a_rewind_happens_once_or_not_at_all,
 }
 
+/// `read_only` alone does not stop such a client.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_write_of_a_privileged_client_is_confirmed_during_a_rewind() {
+    scenario(Flavor::MySql, a_privileged_client_writes).await;
+}
+
+async fn a_privileged_client_writes(install: Install) {
+    let mut rig = Rig::start(&install).await;
+    let schema = "CREATE TABLE t (id INT PRIMARY KEY); CREATE TABLE late (n INT); CREATE USER batch; GRANT SUPER, INSERT ON *.* TO batch";
+    let shared = rig.reset(schema).await;
+    rig.sql("INSERT INTO t VALUES (1)").await;
+    let tail = rig.tail(&shared).await.unwrap();
+    let undo = rig.executor.read_undo(&rig.server.address(), &tail).await.unwrap();
+    let address = rig.server.address();
+    let login = mysql_async::OptsBuilder::default()
+        .ip_or_hostname(address.host)
+        .tcp_port(address.port)
+        .user(Some("batch"));
+    let mut client = Conn::new(login.prefer_socket(false)).await.unwrap();
+    // The lock holds the undo up until the client has written.
+    rig.sql("BEGIN; SELECT * FROM t LOCK IN SHARE MODE").await;
+    let mut holder = std::mem::replace(&mut rig.session, rig.server.root().await);
+    let write = async {
+        rig.server.until("the rewind has begun", "SELECT @@super_read_only", |it| it == Some("0")).await;
+        client.query_drop("INSERT INTO r.late VALUES (1)").await
+    };
+    let release = async {
+        let logged = "SELECT GTID_SUBTRACT(@@global.gtid_executed,'{}')<>'' OR @@global.gtid_owned<>''";
+        let logged = logged.replace("{}", &tail.executed.to_string());
+        rig.server.until("the client has written", &logged, |it| it == Some("1")).await;
+        holder.query_drop("ROLLBACK").await.unwrap();
+        holder.disconnect().await.unwrap();
+    };
+    let (end, written, ()) = tokio::join!(rig.step("1", &tail, Some(&undo)), write, release);
+    assert!(written.is_err() && matches!(end, RewindEnd::Untouched(_)), "{written:?} {end:?}");
+    assert_eq!(
+        rig.server.value("SELECT COUNT(*) AND @@super_read_only FROM r.t").await.as_deref(),
+        Some("1")
+    );
+}
+
 const ROUNDS: u64 = 25;
 /// Column types, each with two values. NULL is the third.
 const TYPES: [(&str, [&str; 2]); 27] = [
@@ -218,6 +259,10 @@ async fn what_is_not_exact_is_refused(install: Install) {
             Some("GRANT REFERENCES ON"),
         ),
     ] {
+        // That version refuses the statement when GTIDs are on.
+        if install.is_mysql_5_7() && tail.starts_with("CREATE TABLE s SELECT") {
+            continue;
+        }
         let shared = rig.reset(SCHEMA).await;
         let rows = rig.rows().await;
         rig.sql(tail).await;
