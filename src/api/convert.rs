@@ -6,6 +6,7 @@ pub mod conditions;
 pub mod drill;
 pub mod explain;
 pub mod health;
+mod live;
 pub mod plan;
 pub mod reach;
 pub mod recovery;

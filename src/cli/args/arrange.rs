@@ -274,7 +274,7 @@ pub enum ArrangeCommand {
         #[command(flatten)]
         way: RunFlags,
     },
-    /// List topology and server changes, newest first, or cancel one.
+    /// List topology and server changes, or cancel one.
     Operations {
         /// Interrupt this operation, and wait for its rollback.
         #[arg(long, value_name = "ID", conflicts_with_all = ["cluster", "limit", "page_size"])]

@@ -344,7 +344,7 @@ mod tests {
         };
         assert!(is_stalled(|_| {}));
         assert!(!is_stalled(|f| f.set_position(2, 999)));
-        assert!(!is_stalled(|f| f.kill(3)));
+        assert!(!is_stalled(|f| drop(f.probes.observations.remove(&id(3)))));
         assert!(!is_stalled(
             |f| f.probes.observations.get_mut(&id(1)).unwrap().pending_commits = Default::default()
         ));

@@ -324,30 +324,36 @@ fn a_rollback_does_not_wait_for_a_dead_primary_that_the_superseded_recovery_neve
 /// (simulation seed 2107543).
 #[test]
 fn failed_rollback_step_is_retried_until_the_deadline() {
-    let refused = StepEnd::Refused { why: "nothing listens there".into() };
-    let lost = StepEnd::Unknown { why: "the connection has ended".into() };
-    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
-    world.ends.insert(("stop_receiver", id(3)), frozen());
-    world.ends.insert(("start_receiver", id(2)), lost);
-    world.ends.insert(("start_receiver", id(3)), refused);
-    let effects = world.feed(Event::Begin { resumed: false });
-    world.settle(effects);
-    let starts = |world: &World, db: &str| {
-        let start = format!("start_receiver {db}");
-        world.trace.iter().filter(|step| **step == start).count()
-    };
-    assert_eq!((starts(&world, "db2"), starts(&world, "db4")), (1, 1));
-    world.wait(1_000);
-    assert!(starts(&world, "db2") > 1, "{:?}", world.trace);
-    assert_eq!(starts(&world, "db4"), 1, "the step on db4 succeeded");
-    world.ends.remove(&("start_receiver", id(2)));
-    world.wait(1_000);
-    assert_eq!(world.machine.stage(), Stage::Undo, "db3 may yet be reached");
-    world.wait(20_000);
-    let reason = &world.recovery().reason;
-    assert_eq!(world.recovery().ending, Some(Ending::Cancelled), "{:?}", world.trace);
-    assert!(reason.contains("start_receiver on db3:3306 refused"), "{reason}");
-    assert!(!reason.contains("db2:3306"), "{reason}");
+    for is_in_downtime in [true, false] {
+        let refused = StepEnd::Refused { why: "nothing listens there".into() };
+        let lost = StepEnd::Unknown { why: "the connection has ended".into() };
+        let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
+        world.ends.insert(("stop_receiver", id(3)), frozen());
+        world.ends.insert(("start_receiver", id(2)), lost);
+        world.ends.insert(("start_receiver", id(3)), refused);
+        let effects = world.feed(Event::Begin { resumed: false });
+        world.settle(effects);
+        let downtime =
+            crate::structure::Suspension { by: "t".into(), why: "disks".into(), until_ms: u64::MAX };
+        world.state.downtimes.extend(is_in_downtime.then_some((id(3), downtime)));
+        let starts = |world: &World, db: &str| {
+            let start = format!("start_receiver {db}");
+            world.trace.iter().filter(|step| **step == start).count()
+        };
+        assert_eq!((starts(&world, "db2"), starts(&world, "db4")), (1, 1));
+        world.wait(1_000);
+        assert!(starts(&world, "db2") > 1, "{:?}", world.trace);
+        assert_eq!(starts(&world, "db4"), 1, "the step on db4 succeeded");
+        world.ends.remove(&("start_receiver", id(2)));
+        world.wait(1_000);
+        let stage = if is_in_downtime { Stage::Undo } else { Stage::Over };
+        assert_eq!(world.machine.stage(), stage, "the reconciler starts db3, unless it is in downtime");
+        world.wait(20_000);
+        let reason = &world.recovery().reason;
+        assert_eq!(world.recovery().ending, Some(Ending::Cancelled), "{:?}", world.trace);
+        assert!(reason.contains("start_receiver on db3:3306 refused"), "{reason}");
+        assert!(!reason.contains("db2:3306"), "{reason}");
+    }
 }
 
 /// A node that stalls may reach the rollback's deadline before it receives the results of its steps. The
