@@ -31,7 +31,8 @@ pub(super) fn due_check(cx: &Context<'_>, server: &ServerId) -> Option<u64> {
     let demotion = cx.state.unchecked_demotion(cx.cluster, server)?;
     // An account without the privilege PROCESS sees neither dump threads nor transactions.
     let is_possible = cx.observation(server)?.facts.as_ref()?.dump_clients.is_some()
-        && propose(cx, server, XaCheck { demotion, held_up_to: None }).level() <= cx.state.feature_level;
+        && propose(cx, server, XaCheck { demotion, held_up_to: None, was_fenced_offline: false }).level()
+            <= cx.state.feature_level;
     (is_possible && !is_injected(Mutant::PreparedXaLeftOpen)).then_some(demotion)
 }
 
@@ -70,6 +71,7 @@ pub(super) fn decide(cx: &Context<'_>, subject: &str, response: Response) -> Opt
         [_, newest] => XaCheck {
             demotion: due_check(cx, server)?,
             held_up_to: Some(newest).filter(|id| *id > 0).or(held_up_to),
+            was_fenced_offline: held_up_to.is_none() && cx.fresh.get(server)?.offline_mode == Some(true),
         },
         [oldest, _, is_offline, is_persisted] => {
             let on = (1..=held_up_to?).contains(&oldest) && !cx.is_primary(server);

@@ -18,6 +18,9 @@ pub struct XaCheck {
     /// InnoDB's id of the newest one, while the server is kept offline. A restart keeps these ids, and the transactions
     /// that arrive by replication get higher ones.
     pub held_up_to: Option<u64>,
+    /// Whether its fence had switched `offline_mode` on, which the server no longer shows once it is kept offline.
+    #[serde(default)]
+    pub was_fenced_offline: bool,
 }
 
 impl State {

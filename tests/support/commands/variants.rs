@@ -156,7 +156,7 @@ generators! {
     QuarantineReplaced => Change::QuarantineReplaced { cluster: i.id(), generation: i.cluster.generation, server:
         i.server(), evidence: Replacement::LostTransactions { lost: i.gtids() } },
     RecordXaCheck => Change::RecordXaCheck { cluster: i.id(), server: i.server(), check: XaCheck { demotion: 1,
-        held_up_to: i.flag().then_some(9) } },
+        held_up_to: i.flag().then_some(9), was_fenced_offline: false } },
     RecordChannels => Change::RecordChannels { cluster: i.id(), setups: [(i.server(), i.channel())].into() },
     RecordGap => Change::RecordGap { cluster: i.id(), server: i.server(), gap: i.flag().then(||
         BinlogGap::Until(i.gtids())) },

@@ -73,7 +73,7 @@ impl Circumstances {
             missed_an_acker: unread_retired.count() > 0
                 || missed_a_replica(recovery, &task.target, &harmless),
             could_still_commit: could_still_commit(recovery, cluster),
-            is_off_harmlessly: is_off_harmlessly(state, recovery, start, returned),
+            is_off_harmlessly: is_off_harmlessly(state, (recovery, task), start, returned),
             may_have_released: returned.identity.flavor == Flavor::MariaDb
                 && !state.has_all_committed(recovery.id, returned, primary),
             is_unconfirmed_on_record: recovery.relies_on_semi_sync()
@@ -114,14 +114,17 @@ fn has_restarted(state: &State, recovery: &Recovery, returned: &ServerFacts) -> 
 /// writable in that state (`Change::RecordUnprotectedWrites`).
 fn is_off_harmlessly(
     state: &State,
-    recovery: &Recovery,
+    (recovery, task): (&Recovery, &RejoinTask),
     start: Option<&ServerStart>,
     returned: &ServerFacts,
 ) -> bool {
     let Some(has_restarted) = has_restarted(state, recovery, returned) else { return false };
     if !has_restarted {
         // Only the fence or a prepared XA transaction leaves `offline_mode` on.
-        return returned.offline_mode == Some(true) && !state.is_offline_for_xa(&recovery.old_primary.server);
+        let server = &recovery.old_primary.server;
+        let check = state.xa_checks.get(server).filter(|check| check.demotion == task.id);
+        return returned.offline_mode == Some(true) && !state.is_offline_for_xa(server)
+            || check.is_some_and(|check| check.was_fenced_offline && returned.read_only);
     }
     // It may have restarted several times unseen, so its latest start alone proves nothing.
     recovery.decision.as_ref().is_some_and(|decision| decision.special.old_primary_starts_read_only)
@@ -432,6 +435,22 @@ mod tests {
             case.leave_behind(4);
             case.start(4).replica_side = Some(false);
         }));
+    }
+
+    #[test]
+    fn a_check_for_prepared_transactions_does_not_hide_the_fence() {
+        fn held(case: &mut Case, was_fenced_offline: bool) {
+            case.fence();
+            case.returned.read_only = true;
+            let check = crate::replicated::prepared_xa::XaCheck {
+                demotion: case.task.id,
+                held_up_to: Some(7),
+                was_fenced_offline,
+            };
+            case.state.xa_checks.insert(id(1), check);
+        }
+        assert!(says_nothing_was_lost(|case| held(case, true)));
+        assert!(!says_nothing_was_lost(|case| held(case, false)));
     }
 
     #[test]

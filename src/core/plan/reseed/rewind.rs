@@ -46,8 +46,6 @@ pub enum Obstacle {
     Unsynced,
     #[error("its binlog leaves changes out (log_replica_updates, binlog_do_db or binlog_ignore_db)")]
     Unlogged,
-    #[error("it has prepared XA transactions")]
-    PreparedXa,
     #[error("a primary has lost transactions, so GTIDs prove nothing")]
     HistoryLost,
     #[error(transparent)]
@@ -172,7 +170,10 @@ pub(crate) fn check<'a>(
     {
         Obstacle::Unlogged
     } else if state.is_offline_for_xa(server) {
-        Obstacle::PreparedXa
+        not_now(format!(
+            "{0} may hold prepared XA transactions; if they stay, run `quorate reseed {0}`",
+            member.address
+        ))
     } else if cluster.unresolved_history_loss().is_some() {
         Obstacle::HistoryLost
     } else if let Some(why) = holds_only_copy(cluster, member, facts, primary) {

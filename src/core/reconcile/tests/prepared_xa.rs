@@ -15,7 +15,10 @@ pub(super) fn returned(w: &mut World) {
 }
 
 pub(super) fn checked(w: &mut World, n: u32, held_up_to: Option<u64>) {
-    w.state.xa_checks.insert(id(n), XaCheck { demotion: samples::rejoin_task(3).id, held_up_to });
+    w.state.xa_checks.insert(
+        id(n),
+        XaCheck { demotion: samples::rejoin_task(3).id, held_up_to, was_fenced_offline: false },
+    );
 }
 
 fn switched_over(w: &mut World, waived: &[Waiver]) {
