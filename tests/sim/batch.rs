@@ -19,7 +19,9 @@ use super::{
     count::{Counts, HELD_PROMOTION, MODEL_STATES, RAFT_STATES, STATES},
     generate,
     real::Tier,
-    regressions::{by_position_seeds, held_seeds, reboot_seeds, regression_seeds, second_fault_seeds},
+    regressions::{
+        by_position_seeds, flap_seeds, held_seeds, reboot_seeds, regression_seeds, second_fault_seeds,
+    },
     run::{self, Report},
     scenario::{Kind, Scenario, ScenarioOptions},
     subprocess,
@@ -101,6 +103,8 @@ fn run(batch: Batch) -> bool {
         regressions.extend(second_fault_seeds(options.tier).iter().map(|seed| (second, *seed)));
         let reboots = ScenarioOptions { kind: Some(Kind::Reboots), ..options };
         regressions.extend(reboot_seeds(options.tier).iter().map(|seed| (reboots, *seed)));
+        let flaps = ScenarioOptions { kind: Some(Kind::Flap), ..options };
+        regressions.extend(flap_seeds(options.tier).iter().map(|seed| (flaps, *seed)));
         let current = regression_seeds(options.tier).into_iter().filter(|_| !options.holds_upgrade);
         regressions.extend(current.map(|seed| (options, seed)));
     }

@@ -46,6 +46,17 @@ pub fn reboot_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
     }
 }
 
+/// Returns the seeds that every batch of a tier runs with a flapping network.
+pub fn flap_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
+    match tier {
+        Tier::A => &[
+            (5200073, "a former primary is rewound"),
+            (5200139, "a former primary is rewound with five nodes"),
+        ],
+        Tier::B => &[],
+    }
+}
+
 /// Returns the seeds that every batch of a tier runs in a cluster that replicates by position.
 pub fn by_position_seeds(tier: Tier) -> &'static [(u64, &'static str)] {
     match tier {
