@@ -72,8 +72,8 @@ impl CatchUp {
         Self { began_ms: now_ms, goal: None, progress: (Vec::new(), now_ms) }
     }
 
-    /// Returns whether the servers have caught up, or why the wait ends. A server that cannot catch up by itself is not waited for,
-    /// and [`check_drain`] does not count on it.
+    /// Returns whether the servers have caught up, or why the wait ends. A server whose replication is stopped or broken is not
+    /// waited for, and [`check_drain`] does not count on it.
     pub fn is_over(
         &mut self,
         state: &State,

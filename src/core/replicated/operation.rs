@@ -77,7 +77,7 @@ impl Job {
         Some(Self { server: self.server.clone(), kind })
     }
 
-    /// Returns the job's command if that discards something for good. Such a job is not interrupted.
+    /// Returns the job's command if that discards something permanently. Such a job is not interrupted.
     pub fn irreversible_command(&self) -> Option<&ServerCommand> {
         let JobKind::Tend { command, .. } = &self.kind else { return None };
         command.is_irreversible().then_some(command)

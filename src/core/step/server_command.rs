@@ -120,7 +120,7 @@ impl ServerCommand {
         !matches!(self, Self::Skip { .. })
     }
 
-    /// Returns whether the command discards something for good.
+    /// Returns whether the command discards something permanently.
     pub fn is_irreversible(&self) -> bool {
         matches!(
             self,
