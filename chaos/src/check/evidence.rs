@@ -92,6 +92,10 @@ pub struct NodeState {
 pub struct Usage {
     /// Resident memory, KiB.
     pub rss_kib: u64,
+    /// The part of it that is mapped from files, which is mostly the executable.
+    pub mapped_kib: u64,
+    /// The part of it that the node has allocated.
+    pub allocated_kib: u64,
     /// Data directory, KiB.
     pub disk_kib: u64,
 }
@@ -213,7 +217,10 @@ pub mod samples {
                 recoveries: Some(Vec::new()),
                 events: Some(Vec::new()),
                 states: Some([1, 2, 3].map(state).to_vec()),
-                usage: BTreeMap::from([(1, Usage { rss_kib: 50 * 1024, disk_kib: 1024 })]),
+                usage: BTreeMap::from([(
+                    1,
+                    Usage { allocated_kib: 17 * 1024, disk_kib: 1024, ..Usage::default() },
+                )]),
                 thawed: Vec::new(),
                 voters: 3,
                 fresh_for_ms: 2_000,
