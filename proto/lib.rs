@@ -8,6 +8,9 @@ pub use quorate::*;
 /// The maximum size of a request.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
 
+/// The header that binds a mutation to the plan of its dry run.
+pub const PLAN_HEADER: &str = "quorate-plan";
+
 /// The effect of a method of `quorate.v1`, as its option `idempotency_level` states it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {

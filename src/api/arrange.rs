@@ -24,8 +24,9 @@ use quorate_core::{
         self, MoveRequest, ServerRequest,
         change_request::{self, ChangeRequest as Resolved, ClusterReading},
     },
+    plan::drain::DrainView,
     refusal::Refusal,
-    replicated::{Change, Outcome, State},
+    replicated::{Change, Outcome, State, drain::DrainUpdate},
 };
 use quorate_model::{
     binlog_export::ExportSelection,
@@ -94,6 +95,7 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
     let warnings = readiness::warnings_for_operation(&dispatcher, &start);
     notes.extend(warnings.iter().cloned());
     let as_planned = pb::Operation { notes, ..dispatcher.read_state(|state| planned(state, &start)) };
+    dispatcher.confirmation.bind((epoch_of(&dispatcher, &cluster), assumed_by(&as_planned)))?;
     if start.stages.is_empty() {
         return Ok(as_planned);
     }
@@ -111,6 +113,15 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
             })
         }
     }
+}
+
+pub(crate) fn epoch_of(dispatcher: &Dispatcher, id: &ClusterId) -> Option<u64> {
+    dispatcher.read_state(|state| Some(state.clusters.get(id)?.epoch))
+}
+
+/// Returns what an operation does to each server. The order of its jobs may depend on the lag.
+pub(crate) fn assumed_by(plan: &pb::Operation) -> std::collections::BTreeSet<[&String; 3]> {
+    plan.jobs.iter().map(|job| [&job.server, &job.from, &job.text]).collect()
 }
 
 /// Refuses to switch semi-sync on if a connected proxy would then refuse its clients.
@@ -271,17 +282,18 @@ fn check_length(names: usize) -> Result<(), Status> {
 }
 
 pub(crate) fn find_operation(dispatcher: &Dispatcher, id: u64) -> Result<pb::Operation, Status> {
-    dispatcher.read_with_time(|state, now_ms| match state.operations.get(&id) {
-        Some(found) => Ok(operation(state, found, now_ms)),
-        None => {
-            let suggestions = state.operations.keys().rev().take(3).map(u64::to_string).collect();
-            Err(refused(&Refusal::Unknown {
-                what: "operation".into(),
-                name: id.to_string(),
-                near: suggestions,
-            }))
-        }
+    dispatcher.read_with_time(|state, now_ms| {
+        record(state, id, now_ms).ok_or_else(|| {
+            let near = state.operations.keys().rev().take(3).map(u64::to_string).collect();
+            refused(&Refusal::Unknown { what: "operation".into(), name: id.to_string(), near })
+        })
     })
+}
+
+/// Returns an operation, or a drain in the form of one.
+fn record(state: &State, id: u64, now_ms: u64) -> Option<pb::Operation> {
+    let found = state.operations.get(&id).map(|found| operation(state, found, now_ms));
+    found.or_else(|| super::drain::as_operation(state, state.drains.get(&id)?))
 }
 
 async fn list_operations(
@@ -291,8 +303,14 @@ async fn list_operations(
     let pb::ListOperationsRequest { cluster, limit, page_token, .. } = &input;
     let page = lists::RecordQuery { list: "operations", cluster, limit: *limit, page_token }.run(
         &dispatcher,
-        |state| state.operations.iter().map(|(id, found)| (*id, &found.cluster)).collect(),
-        |state, id, now_ms| Some(operation(state, state.operations.get(&id)?, now_ms)),
+        |state| {
+            let drains =
+                state.drains.values().filter_map(|it| Some((it.id, &super::drain::shown_part(it)?.cluster)));
+            let all: BTreeMap<_, _> =
+                state.operations.iter().map(|(id, it)| (*id, &it.cluster)).chain(drains).collect();
+            all.into_iter().collect()
+        },
+        record,
     )?;
     Ok(pb::ListOperationsResponse {
         operations: page.entries,
@@ -378,14 +396,21 @@ async fn cancel_operation(
     input: pb::CancelOperationRequest,
 ) -> Result<pb::Operation, Status> {
     let pb::CancelOperationRequest { operation, request_id, validate_only, by } = &input;
-    let undo = Change::UndoOperation {
-        operation: *operation,
+    let undo = |operation| Change::UndoOperation {
+        operation,
         why: "an operator has cancelled it".into(),
         steps: Vec::new(),
     };
-    dispatcher
-        .mutate(Mutation { request_id, validate_only: *validate_only, by }, |_| Ok(undo.clone()))
-        .await?;
+    let change = |state: &State| match state.drains.contains_key(operation) {
+        true => Ok(Change::UpdateDrain { drain: *operation, update: Box::new(DrainUpdate::Cancel) }),
+        false => Ok(undo(*operation)),
+    };
+    dispatcher.mutate(Mutation { request_id, validate_only: *validate_only, by }, change).await?;
+    let of_drain = dispatcher.read_state(|state| DrainView::current(state, *operation)?.operation_id());
+    if let Some(moves) = of_drain.filter(|_| !validate_only) {
+        // The log refuses this if the moves have ended, and the drain then ends too.
+        dispatcher.backend.submit(undo(moves), by, None).await?;
+    }
     find_operation(&dispatcher, *operation)
 }
 
@@ -396,6 +421,7 @@ pub async fn wait_operation(
     let has_progress = |state: &State| {
         let found = state.operations.get(&input.operation);
         found.is_some_and(|o| o.status.ended() || o.steps.len() > input.steps as usize)
+            || state.drains.get(&input.operation).is_some_and(|drain| !drain.is_running())
     };
     lists::wait(&dispatcher, input.timeout_ms, has_progress).await?;
     find_operation(&dispatcher, input.operation)

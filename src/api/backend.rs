@@ -22,7 +22,7 @@ use tonic::{
 use quorate_core::{
     agreement::DatedVerdict,
     analysis::{
-        Class, Code, Severity,
+        Code,
         observation::{Observation, ProbeResult},
     },
     plan::{
@@ -174,24 +174,7 @@ impl LiveServer {
     }
 }
 
-/// A problem of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProblemView {
-    pub code: Code,
-    pub class: Class,
-    pub severity: Severity,
-    /// The automatic repair: `replace_primary`, `move_replicas`, `adjust_ackers`, `open_primary` or
-    /// `nothing`.
-    pub repair: &'static str,
-    /// Orchestrator's name for the problem, if it has one.
-    pub orchestrator: Option<&'static str>,
-    /// The affected server.
-    pub server: Option<ServerId>,
-    /// A one-sentence description.
-    pub text: String,
-    /// The nodes that observe the problem.
-    pub nodes: Vec<u64>,
-}
+pub use quorate_core::report::problems::ProblemView;
 
 /// The age that a follower reports for a verdict, because only the leader knows the real age.
 pub const UNKNOWN_AGE: u64 = u64::MAX;
@@ -253,6 +236,8 @@ pub struct RoleChange {
 /// The plan for a change of primary.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PlanView {
+    /// The primary epoch in which it was made.
+    pub epoch: u64,
     pub old_primary: ServerId,
     /// The server that would be promoted.
     pub candidate: Option<ServerId>,
@@ -260,6 +245,10 @@ pub struct PlanView {
     pub considered: Vec<Considered>,
     /// The transactions that would be lost, as far as is known now.
     pub lost: Option<GtidSet>,
+    /// The least number of them.
+    pub lost_count: u64,
+    /// Whether the new primary would lack the semi-sync that the old one has.
+    pub is_unprotected: bool,
     /// The stages in order. The steps of one stage run in parallel.
     pub stages: Vec<(String, Vec<Step>)>,
     /// The reasons why the change would be refused now.
@@ -451,8 +440,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns whether a cluster takes writes, and the present time in Unix milliseconds.
     fn writes(&self, cluster: &ClusterId) -> (Writes, u64);
 
-    /// Returns a sentence that names the sessions which hold up a server's writes.
-    async fn lock_holders(&self, server: &Address) -> Option<String>;
+    /// Reads what holds up a server's SQL thread or its commits.
+    async fn holdup(&self, server: &Address) -> quorate_core::plan::readiness::assessment::Holdup;
 
     /// Returns the problems of the group that this node sees, such as a dead node.
     async fn group_problems(&self) -> Vec<(Code, String)>;
@@ -509,8 +498,14 @@ pub trait Backend: Send + Sync + 'static {
     /// Plans a change of primary as if the replicated state were `state`.
     async fn plan_in(&self, state: Arc<State>, request: &RoleChange) -> Result<PlanView, Failure>;
 
-    /// Starts a change of primary. Returns the id of the recovery record once the start is committed.
-    async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure>;
+    /// Starts a change of primary, unless the primary epoch is no longer `epoch`. Returns the id of the recovery record once the start is committed.
+    async fn start(
+        &self,
+        request: &RoleChange,
+        epoch: u64,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<u64, Failure>;
 
     /// Creates a new Raft group from these nodes.
     async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure>;

@@ -127,6 +127,8 @@ pub struct Caller {
     pub admitted: Option<Admitted>,
     /// The client's deadline, if it set one.
     pub timeout: Option<std::time::Duration>,
+    /// The plan that the client has confirmed, if any.
+    pub plan: Option<String>,
 }
 
 impl Caller {
@@ -137,7 +139,12 @@ impl Caller {
             None => "a local client".to_owned(),
         };
         let admitted = request.extensions().get::<Admitted>().filter(|_| port == Port::Clients).cloned();
-        Self { port, name, admitted, timeout: grpc_timeout(request.metadata()) }
+        // A header that is no text matches no plan.
+        let plan = request
+            .metadata()
+            .get(quorate_proto::PLAN_HEADER)
+            .map(|it| it.to_str().unwrap_or("?").to_owned());
+        Self { port, name, admitted, plan, timeout: grpc_timeout(request.metadata()) }
     }
 
     /// Checks that the caller may act on the clusters that the request names. For an operator of some
@@ -212,6 +219,7 @@ mod tests {
         Caller {
             port,
             name: "client at 10.0.0.1:5".into(),
+            plan: None,
             admitted: certified.map(|name| Admitted {
                 can_log_in: false,
                 grant: Rules::default().grant(

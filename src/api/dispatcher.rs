@@ -16,6 +16,7 @@ use tonic::{Code, Request, Response, Status};
 use super::{
     backend::{Backend, FLEET_LISTS_MAX, Failure, GroupErrorKind, LeaderChannel, RequestState, read_state},
     call::{Caller, Input, Port, Route},
+    confirmation::{Confirmation, overwritten},
     limit::overloaded,
     readiness,
     status::{bad_field, error_info, leader_unreachable, no_leader, refused, status},
@@ -56,6 +57,8 @@ pub struct Dispatcher {
     pub port: Port,
     /// The roles of this node; `None` on the node port.
     pub rules: Option<SharedRules>,
+    /// The plan of the call that is being handled.
+    pub confirmation: Confirmation,
 }
 
 /// The result of a mutation.
@@ -143,8 +146,9 @@ impl Dispatcher {
         RF: Future<Output = Result<Response<O>, Status>>,
     {
         let handle_locally = async |mut input: I| {
-            self.assign_request_key(&mut input)?;
-            local(self.clone(), input).await.map(Response::new)
+            let confirmation = Confirmation::new(self.assign_request_key(&mut input)?, caller.plan.clone());
+            let response = local(Self { confirmation: confirmation.clone(), ..self.clone() }, input).await?;
+            Ok(confirmation.label(Response::new(response)))
         };
         if input.route() == Route::Here {
             return handle_locally(input).await;
@@ -202,16 +206,18 @@ impl Dispatcher {
         }
     }
 
-    /// Replaces the request id of a mutation by the key under which the log stores its outcome.
-    fn assign_request_key<I: Input>(&self, input: &mut I) -> Result<(), Status> {
-        let Some(bytes) = input.asked() else { return Ok(()) };
+    /// Replaces the request id of a mutation by the key under which the log stores its outcome. Returns the request's
+    /// fingerprint.
+    fn assign_request_key<I: Input>(&self, input: &mut I) -> Result<String, Status> {
+        let (Some(bytes), Some(id)) = (input.asked(), input.request_id_mut()) else {
+            return Ok(String::new());
+        };
         let fingerprint = request_id::fingerprint(&bytes);
-        let Some(id) = input.request_id_mut() else { return Ok(()) };
         let key = self.read_state(|state| request_id::key(state, id, &fingerprint));
         *id = key.ok_or_else(|| {
             bad_field("request_id", "was already used for a different request; omit it or use a new one")
         })?;
-        Ok(())
+        Ok(fingerprint)
     }
 
     /// Returns the error that the client gets after the last attempt has failed with `status`.
@@ -309,10 +315,12 @@ impl Dispatcher {
         let change = self.read_state(build)?;
         let warnings = readiness::warnings_for_change(self, &change);
         let with_warnings = |effect| Effect { warnings, ..effect };
-        if mutation.validate_only && !is_injected(Mutant::DryRunThatActs) {
-            return self
-                .validate(&mut self.read_state(State::clone), u64::MAX, change, mutation.by)
-                .map(with_warnings);
+        let is_dry_run = mutation.validate_only && !is_injected(Mutant::DryRunThatActs);
+        if is_dry_run || self.confirmation.is_due() && change != Change::Tick {
+            let effect = self.rehearse(change.clone(), mutation.by)?;
+            if is_dry_run {
+                return Ok(with_warnings(effect));
+            }
         }
         let (index, outcome) = self
             .backend
@@ -320,6 +328,17 @@ impl Dispatcher {
             .await
             .map_err(Status::from)?;
         self.effect(Some(index), outcome).map(with_warnings)
+    }
+
+    /// Tries a change on a copy of the state. Its plan is its audit entries, what it replaces, and who the primary is.
+    fn rehearse(&self, change: Change, by: &str) -> Result<Effect, Status> {
+        let mut copy = self.read_state(State::clone);
+        let replaced = overwritten(&copy, &change);
+        let effect = self.validate(&mut copy, u64::MAX, change, by)?;
+        let entries = copy.audit.iter().rev().take_while(|entry| entry.index == u64::MAX);
+        let epochs: Vec<u64> =
+            entries.filter_map(|entry| Some(copy.clusters.get(entry.cluster.as_ref()?)?.epoch)).collect();
+        self.confirmation.bind((&effect.texts, replaced, epochs)).map(|()| effect)
     }
 
     fn effect(&self, index: Option<u64>, outcome: Outcome) -> Result<Effect, Status> {
@@ -371,6 +390,9 @@ fn audit_texts(state: &State, index: u64) -> Vec<String> {
 fn forwarded<I>(input: I, caller: &Caller) -> Request<I> {
     let mut request = Request::new(input);
     request.set_timeout(caller.timeout.unwrap_or(CALL_MAX).min(CALL_MAX));
+    if let Some(plan) = caller.plan.as_ref().and_then(|plan| plan.parse().ok()) {
+        request.metadata_mut().insert(quorate_proto::PLAN_HEADER, plan);
+    }
     request
 }
 

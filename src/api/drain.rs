@@ -23,12 +23,14 @@ use quorate_core::{
     plan::outage::datacenter_of,
     replicated::{
         RecoveryKind, State,
-        drain::{DrainFailure, DrainGoal},
+        drain::{Drain, DrainFailure, DrainGoal, DrainPart, DrainStage},
     },
     structure::{Cluster, Member},
 };
 use quorate_model::server::{ClusterId, ServerId};
 use quorate_proto::v1 as pb;
+
+const FAILURES_SHOWN: usize = 5;
 
 /// A validated request to drain or return servers.
 struct Request {
@@ -103,7 +105,51 @@ async fn start_or_follow(
         return record::start_or_follow(&dispatcher, &request, selection).await;
     }
     let targets = dispatcher.read_state(|state| selection.resolve(state))?;
-    dry_run::run(&dispatcher, &request, targets).await
+    Ok(dry_run::run(&dispatcher, &request, targets).await?.0)
+}
+
+/// Returns the part of a drain that is running, or else the first one that has failed.
+pub(crate) fn shown_part(drain: &Drain) -> Option<&DrainPart> {
+    drain
+        .parts
+        .get(drain.current)
+        .or_else(|| drain.parts.iter().find(|part| matches!(part.stage, DrainStage::Failed(_))))
+}
+
+/// Says why a drain has failed, for its first few clusters that have.
+fn failures(state: &State, drain: &Drain) -> String {
+    let describe = |part: &DrainPart| {
+        let DrainStage::Failed(failure) = &part.stage else { return None };
+        let name = state.clusters.get(&part.cluster).filter(|_| drain.parts.len() > 1);
+        let first = format!("{}{failure}", name.map(|it| format!("{}: ", it.name())).unwrap_or_default());
+        Some([&[first], &part.notes[..]].concat().join("; "))
+    };
+    let mut all = drain.parts.iter().filter_map(describe);
+    let first: Vec<String> = all.by_ref().take(FAILURES_SHOWN).collect();
+    let more =
+        Some(all.count()).filter(|more| *more > 0).map(|more| format!(". {more} more clusters have failed"));
+    first.join(". ") + &more.unwrap_or_default()
+}
+
+/// Describes a drain as an operation without jobs.
+pub(crate) fn as_operation(state: &State, drain: &Drain) -> Option<pb::Operation> {
+    let part = shown_part(drain).or(drain.parts.last())?;
+    let (status, why) = match &part.stage {
+        DrainStage::Done => ("done", String::new()),
+        DrainStage::Failed(_) => ("undone", failures(state, drain)),
+        _ => (if drain.cancelled_by.is_some() { "undoing" } else { "running" }, String::new()),
+    };
+    Some(pb::Operation {
+        id: drain.id,
+        cluster: part.cluster.0.clone(),
+        alias: super::convert::alias_of(state, &part.cluster),
+        wish: state.describe_drain(&drain.goal, part),
+        state: status.to_owned(),
+        why,
+        requested_by: drain.by.clone(),
+        started_unix_ms: drain.updated_wall_ms,
+        ..Default::default()
+    })
 }
 
 fn failure_status(failure: &DrainFailure, of: &pb::ClusterDrain) -> Status {

@@ -6,6 +6,7 @@ mod arrange;
 pub mod backend;
 mod bounded_listener;
 mod call;
+mod confirmation;
 mod convert;
 mod credentials;
 mod dispatcher;
@@ -86,6 +87,7 @@ where
         applied,
         port: Port::Nodes,
         rules: None,
+        confirmation: Default::default(),
     });
     let routes = Routes::from(forwarded::on_own_thread(routes.into_axum_router()));
     let limited = limit::limited(

@@ -227,6 +227,7 @@ impl ClientThread {
             requests: backend.request_state(),
             port: Port::Clients,
             rules: Some(rights.clone()),
+            confirmation: Default::default(),
         };
         let services = mount_services(dispatcher);
         if let Some(beside) = beside {

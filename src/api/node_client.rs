@@ -214,9 +214,9 @@ impl Backend for NodeClient {
         self.node.writes(cluster)
     }
 
-    async fn lock_holders(&self, server: &Address) -> Option<String> {
+    async fn holdup(&self, server: &Address) -> quorate_core::plan::readiness::assessment::Holdup {
         let server = server.clone();
-        self.run_on_node(|node| async move { node.lock_holders(&server).await }).await
+        self.run_on_node(|node| async move { node.holdup(&server).await }).await
     }
 
     async fn group_problems(&self) -> Vec<(Code, String)> {
@@ -296,9 +296,15 @@ impl Backend for NodeClient {
         self.run_on_node(|node| async move { node.plan_in(state, &request).await }).await
     }
 
-    async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
+    async fn start(
+        &self,
+        request: &RoleChange,
+        epoch: u64,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<u64, Failure> {
         let (request, by, id) = (request.clone(), by.to_owned(), request_id.map(str::to_owned));
-        self.run_on_node(|node| async move { node.start(&request, &by, id.as_deref()).await }).await
+        self.run_on_node(|node| async move { node.start(&request, epoch, &by, id.as_deref()).await }).await
     }
 
     async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure> {

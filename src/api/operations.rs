@@ -61,7 +61,14 @@ async fn set_downtime(dispatcher: Dispatcher, input: pb::SetDowntimeRequest) -> 
     check_reason(for_ms, &why)?;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
-        let server = or_status(state.find_server(&server))?.1.server.clone();
+        let member = or_status(state.find_server(&server))?.1;
+        let (server, address) = (member.server.clone(), &member.address);
+        if for_ms == 0 && state.is_drained(&server) {
+            let why = format!(
+                "{address} is drained, and would stay barred from promotion; run `quorate return {address}`"
+            );
+            return or_status(Err(quorate_core::refusal::Refusal::Invalid(why)));
+        }
         Ok(Change::SetDowntime { server, for_ms: (for_ms > 0).then_some(for_ms), why })
     });
     Ok(effect.await?.changed())

@@ -147,15 +147,8 @@ fn checked_value(known: &Map<String, Value>, setting: &pb::Setting) -> Result<Va
     if !known.contains_key(key) {
         return Err(unknown_key(key, known.keys()));
     }
-    let value: Value = serde_json::from_str(&setting.value).map_err(|error| {
-        bad_field(
-            key,
-            format!(
-                "`{}` is not valid JSON: {error}",
-                quorate_model::text::sanitize_text(&setting.value, 200)
-            ),
-        )
-    })?;
+    let value = quorate_model::policy::parse_value(key, &setting.value)
+        .map_err(|why| bad_field(key, quorate_model::text::sanitize_text(&why, 300)))?;
     // The key is parsed alone, on top of the defaults, so that a type error can only come from this key.
     Policy::from_keys(Map::from_iter([(key.to_owned(), value.clone())]))
         .map_err(|error| bad_field(key, format!("{error}{}", unit_of(key))))?;

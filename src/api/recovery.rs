@@ -1,9 +1,12 @@
 //! The `Recovery` service: recovery records, failovers, switchovers, plans and explanations.
 
+use std::sync::Arc;
+
 use tonic::Status;
 
 use super::{
-    backend::{Failure, RoleChange},
+    backend::{Failure, PlanView, RoleChange},
+    confirmation::{of_role_change, plan_changed},
     convert::{
         alias_of,
         cluster::{active_blocks, cluster_details, failover_obstacles, stage_name},
@@ -105,11 +108,11 @@ async fn get_recovery_context(
         cluster.ok_or_else(|| refused(&unknown_recovery(state, id)))
     })?;
     let shown = dispatcher.backend.problems(&cluster);
-    Ok(dispatcher.read_state(|state| {
+    Ok(dispatcher.read_with_time(|state, now_ms| {
         state
             .recoveries
             .get(&id)
-            .map(|recovery| super::convert::recovery::context(state, recovery, &shown))
+            .map(|recovery| super::convert::recovery::context(state, recovery, &shown, now_ms))
             .unwrap_or_default()
     }))
 }
@@ -233,19 +236,52 @@ async fn start_or_plan(
         Some(Outcome::Refused(refusal)) => return Err(refused(&refusal)),
         _ => {}
     }
-    let change = dispatcher.read_state(|state| resolve_role_change(state, ask))?;
-    if mutation.validate_only {
-        let mut plan = planned(&dispatcher, &change).await?;
-        plan.blocked_by.extend(verdict_refusal(&dispatcher, &change).await?);
-        return Ok(pb::OperationResponse { recovery: None, plan: Some(plan) });
+    let resolved = dispatcher.read_state(|state| resolve_role_change(state, ask));
+    // The requested candidate may have become the primary.
+    let (mut change, mut epoch) =
+        resolved.map_err(|error| if dispatcher.confirmation.is_due() { plan_changed() } else { error })?;
+    if mutation.validate_only || dispatcher.confirmation.is_due() {
+        let view = confirmed_plan(&dispatcher, &mut change, 0, None).await?;
+        dispatcher.read_state(|state| {
+            let (assumed, candidate) =
+                of_role_change(state, or_status(state.find_cluster(&change.cluster.0))?, &view);
+            dispatcher.confirmation.bind_with_successors(assumed, &[candidate])
+        })?;
+        epoch = view.epoch;
+        if mutation.validate_only {
+            let mut plan = converted(&dispatcher, &change, view)?;
+            plan.blocked_by.extend(verdict_refusal(&dispatcher, &change).await?);
+            return Ok(pb::OperationResponse { recovery: None, plan: Some(plan) });
+        }
     }
-    match dispatcher.backend.start(&change, mutation.by, Some(mutation.request_id)).await {
+    match dispatcher.backend.start(&change, epoch, mutation.by, Some(mutation.request_id)).await {
         Ok(id) => Ok(started(find_record(&dispatcher, id)?)),
         Err(Failure::Refused(refusal)) => {
             Err(refused(&dispatcher.read_with_time(|state, now_ms| counted_down(refusal, state, now_ms))))
         }
         Err(failure) => Err(failure.into()),
     }
+}
+
+/// Plans the change for the `nth` cluster of a request, in the state `assumed` if that is given. If the caller has confirmed
+/// a candidate, `change` gets it as its target.
+pub(crate) async fn confirmed_plan(
+    dispatcher: &Dispatcher,
+    change: &mut RoleChange,
+    nth: usize,
+    assumed: Option<&Arc<State>>,
+) -> Result<PlanView, Status> {
+    let plan = async |change: &RoleChange| match assumed {
+        Some(state) => dispatcher.backend.plan_in(state.clone(), change).await,
+        None => dispatcher.backend.plan(change).await,
+    };
+    let view = plan(change).await?;
+    let shown = dispatcher.read_state(|state| {
+        let cluster = state.clusters.get(&change.cluster)?;
+        dispatcher.confirmation.successor(nth, cluster).filter(|it| cluster.primary.as_ref() != Some(it))
+    });
+    change.to = change.to.take().or(shown);
+    if change.to.is_none() || change.to == view.candidate { Ok(view) } else { Ok(plan(change).await?) }
 }
 
 /// Returns the refusal of a forced failover that lacks a majority's verdicts, unless that rule is waived.
@@ -268,8 +304,8 @@ fn started(recovery: pb::RecoveryRecord) -> pb::OperationResponse {
 }
 
 /// Resolves the names of a request. The requested candidate must be a member of the same cluster, and not its
-/// primary.
-fn resolve_role_change(state: &State, ask: UnresolvedRoleChange<'_>) -> Result<RoleChange, Status> {
+/// primary. Also returns the primary epoch.
+fn resolve_role_change(state: &State, ask: UnresolvedRoleChange<'_>) -> Result<(RoleChange, u64), Status> {
     let cluster = or_status(state.find_cluster(ask.cluster))?;
     let mut to: Option<ServerId> = None;
     if !ask.to.is_empty() {
@@ -285,11 +321,10 @@ fn resolve_role_change(state: &State, ask: UnresolvedRoleChange<'_>) -> Result<R
         to = Some(member.server.clone());
     }
     let (kind, waived, kill_writers) = (ask.kind, ask.waived, ask.kill_writers);
-    Ok(RoleChange { kind, cluster: cluster.id.clone(), to, waived, kill_writers })
+    Ok((RoleChange { kind, cluster: cluster.id.clone(), to, waived, kill_writers }, cluster.epoch))
 }
 
-async fn planned(dispatcher: &Dispatcher, change: &RoleChange) -> Result<pb::Plan, Status> {
-    let mut view = dispatcher.backend.plan(change).await?;
+fn converted(dispatcher: &Dispatcher, change: &RoleChange, mut view: PlanView) -> Result<pb::Plan, Status> {
     let index = *dispatcher.backend.applied().borrow();
     dispatcher.read_with_time(|state, now_ms| {
         view.refused_by =
@@ -304,30 +339,74 @@ async fn planned(dispatcher: &Dispatcher, change: &RoleChange) -> Result<pb::Pla
     })
 }
 
-fn hypothetical_failover(cluster: &ClusterId) -> RoleChange {
-    let cluster = cluster.clone();
-    RoleChange { kind: RecoveryKind::Failover, cluster, to: None, waived: vec![], kill_writers: false }
+/// Plans the failover that the death of the primary would start, with every obstacle that readiness shows.
+async fn failover_plan(dispatcher: &Dispatcher, id: &ClusterId) -> Result<pb::Plan, Status> {
+    let change = RoleChange {
+        kind: RecoveryKind::Failover,
+        cluster: id.clone(),
+        to: None,
+        waived: vec![],
+        kill_writers: false,
+    };
+    let mut plan = converted(dispatcher, &change, dispatcher.backend.plan(&change).await?)?;
+    // The plan has read the servers, and warns of a blocked candidate and of a primary that stays read-only.
+    let is_covered = |cause: &Cause| {
+        use Refusal::{NoSafeCandidate, PossibleDataLoss, TooFewAckers};
+        matches!(
+            cause,
+            Cause::Refused(NoSafeCandidate { .. } | PossibleDataLoss { .. } | TooFewAckers { .. })
+                | Cause::MissingGrant { .. }
+                | Cause::AppliersBlocked { .. }
+                | Cause::StaysReadOnly { .. }
+        )
+    };
+    add_obstacles(dispatcher, id, &mut plan.blocked_by, is_covered);
+    Ok(plan)
+}
+
+/// Adds the obstacles of readiness whose reasons are not listed yet.
+fn add_obstacles(
+    dispatcher: &Dispatcher,
+    id: &ClusterId,
+    listed: &mut Vec<pb::Refusal>,
+    is_covered: fn(&Cause) -> bool,
+) {
+    for obstacle in dispatcher.backend.readiness(id).into_iter().flat_map(|it| it.primary_loss.obstacles) {
+        let reason = obstacle.cause.reason();
+        // A running recovery has a field of its own.
+        let is_open = matches!(
+            obstacle.cause,
+            Cause::NotProbed | Cause::VotersNotAsked | Cause::Refused(Refusal::RecoveryLockHeld { .. })
+        );
+        if !is_open && !is_covered(&obstacle.cause) && listed.iter().all(|known| known.reason != reason) {
+            listed.push(pb::Refusal {
+                reason: reason.to_owned(),
+                text: obstacle.text(),
+                ..Default::default()
+            });
+        }
+    }
 }
 
 async fn get_plan(dispatcher: Dispatcher, input: pb::GetPlanRequest) -> Result<pb::Plan, Status> {
     let id =
         dispatcher.read_state(|state| or_status(state.find_cluster(&input.cluster)).map(|c| c.id.clone()))?;
-    planned(&dispatcher, &hypothetical_failover(&id)).await
+    failover_plan(&dispatcher, &id).await
 }
 
 async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb::ExplainResponse, Status> {
     let id =
         dispatcher.read_state(|state| or_status(state.find_cluster(&input.cluster)).map(|c| c.id.clone()))?;
     let dated_verdicts = dispatcher.backend.dated_verdicts(&id).await;
-    let (plan, plan_refusal) = match planned(&dispatcher, &hypothetical_failover(&id)).await {
+    let (plan, plan_refusal) = match failover_plan(&dispatcher, &id).await {
         Ok(plan) => (Some(plan), None),
         Err(why) => (None, Some(status_as_message(&why))),
     };
     let log_index = *dispatcher.backend.applied().borrow();
     let elsewhere = dispatcher.backend.members_elsewhere(&id).await;
     let live = dispatcher.backend.live(&id);
-    let (me, readiness) = (dispatcher.backend.node_id(), dispatcher.backend.readiness(&id));
-    dispatcher.read_with_time(|state, now_ms| {
+    let me = dispatcher.backend.node_id();
+    let mut response = dispatcher.read_with_time(|state, now_ms| {
         let cluster = or_status(state.find_cluster(&id.0))?;
         let members = cluster_details(state, cluster, &live, log_index, now_ms).members;
         let (verdicts, agreement) = agreement(state, cluster, &dated_verdicts);
@@ -336,22 +415,12 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
         // why.
         let refused =
             state.last_refusal(&id).filter(|_| agreement.agreed && cluster.active_recovery.is_none());
-        // The plan has read the servers, and a running recovery has a field of its own.
-        let is_covered = |cause: &Cause| {
-            matches!(
-                cause,
-                Cause::NotProbed | Cause::VotersNotAsked | Cause::Refused(Refusal::RecoveryLockHeld { .. })
-            )
-        };
-        let obstacles =
-            readiness.iter().flat_map(|it| &it.primary_loss.obstacles).filter(|it| !is_covered(&it.cause));
-        let obstacles = obstacles.map(|it| (it.cause.reason().to_owned(), it.text()));
-        for (reason, text) in refused.map(|(_, reason, why)| (reason, why)).into_iter().chain(obstacles) {
-            if against.iter().all(|known| known.reason != reason) {
-                against.push(pb::Refusal { reason, text, ..Default::default() });
-            }
+        if let Some((_, reason, text)) =
+            refused.filter(|(_, reason, _)| against.iter().all(|it| it.reason != *reason))
+        {
+            against.push(pb::Refusal { reason, text, ..Default::default() });
         }
-        Ok(pb::ExplainResponse {
+        Ok::<_, Status>(pb::ExplainResponse {
             cluster: id.0.clone(),
             alias: alias_of(state, &id),
             primary: cluster.primary_member().map(|m| m.address.to_string()).unwrap_or_default(),
@@ -367,7 +436,9 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
             log_index,
             reach: reach((me, members), elsewhere),
         })
-    })
+    })?;
+    add_obstacles(&dispatcher, &id, &mut response.against, |_| false);
+    Ok(response)
 }
 
 fn rejoin_tasks(state: &State, cluster: &ClusterId) -> Vec<pb::StandingOrder> {

@@ -62,13 +62,6 @@ async fn start_rewind(dispatcher: Dispatcher, input: pb::StartRewindRequest) -> 
                 .map_err(|obstacle| obstacle.into_refusal(member)),
         )
     })?;
-    if !input.errant.is_empty() && input.errant != plan.start.errant.to_string() {
-        let why = format!(
-            "the errant transactions of {address} are now {}; read its plan again",
-            plan.start.errant
-        );
-        return Err(refused(&Refusal::Invalid(why)));
-    }
     start(
         &dispatcher,
         plan,
@@ -86,6 +79,15 @@ async fn start(
     let mut as_planned = dispatcher.read_state(|state| planned(state, &plan));
     let (cluster, server) = (&plan.start.cluster, &plan.start.member.server);
     as_planned.warnings.extend(super::readiness::warnings_for_reseed(dispatcher, cluster, server));
+    let pb::Reseed { address, donor, errant, unsaved, new_server, .. } = &as_planned;
+    dispatcher.confirmation.bind((
+        super::arrange::epoch_of(dispatcher, cluster),
+        address,
+        donor,
+        errant,
+        unsaved,
+        new_server,
+    ))?;
     let change = Change::StartReseed(Box::new(plan.start));
     match mutation.validate_only {
         true => dispatcher.mutate(mutation, |_| Ok(change)).await.map(|_| as_planned),

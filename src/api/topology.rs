@@ -4,7 +4,7 @@ mod assessments;
 mod choices;
 mod problems;
 mod reads;
-mod stalled;
+pub(crate) mod stalled;
 
 use tonic::Status;
 
@@ -21,11 +21,13 @@ use super::{
     status::bad_field,
 };
 use quorate_core::{
+    refusal::Refusal,
     replicated::{Change, Outcome, State},
     structure::{Cluster, desired::Desired},
 };
 use quorate_model::{
     address::Address,
+    facts::Receiver,
     server::{ClusterId, Flavor},
 };
 use quorate_proto::v1::{self as pb, topology_client::TopologyClient, topology_server};
@@ -138,7 +140,22 @@ pub(super) async fn discover_as(
         by: input.by,
         request_id: Some(input.request_id),
     };
+    let bind = |found: &DiscoveryResult| {
+        let members = std::collections::BTreeSet::from_iter(
+            found.members.iter().map(|member| member.address.to_string()),
+        );
+        dispatcher.confirmation.bind((found.adopted, members))
+    };
+    if dispatcher.confirmation.is_due() {
+        bind(
+            &dispatcher
+                .backend
+                .discover(DiscoveryRequest { dry_run: true, ..request.clone() }, credentials.clone())
+                .await?,
+        )?;
+    }
     let found = dispatcher.backend.discover(request, credentials).await?;
+    bind(&found)?;
     let cluster = dispatcher.read_state(|state| state.clusters.get(&found.cluster).cloned());
     let cluster = match cluster {
         Some(recorded) if found.index > 0 => recorded,
@@ -192,6 +209,9 @@ async fn forget_server(
 ) -> Result<pb::Changed, Status> {
     let pb::ForgetServerRequest { server, request_id, validate_only, by } = input;
     let mutation = || Mutation { request_id: &request_id, validate_only, by: &by };
+    if dispatcher.replayed(&request_id).is_none() {
+        refuse_if_replicating(&dispatcher, &server).await?;
+    }
     let retirement = super::retirement::retire_before_forgetting(&dispatcher, &server, mutation()).await?;
     let effect = dispatcher.mutate(mutation(), |state| {
         let (cluster, member) = or_status(state.find_server(&server))?;
@@ -200,6 +220,25 @@ async fn forget_server(
     let mut effect = effect.await?;
     effect.texts.splice(..0, retirement);
     Ok(effect.changed())
+}
+
+/// Refuses to forget a server that receives from a member. It would be discovered again, without its rule and its tags.
+async fn refuse_if_replicating(dispatcher: &Dispatcher, name: &str) -> Result<(), Status> {
+    let (cluster, member) = dispatcher
+        .read_state(|state| or_status(state.find_server(name)).map(|(of, it)| (of.clone(), it.clone())))?;
+    if member.source.is_none() || cluster.primary.as_ref() == Some(&member.server) {
+        return Ok(());
+    }
+    let facts = dispatcher.backend.facts(&cluster.id).await;
+    let channel = facts.get(&member.server).and_then(|facts| cluster.channel_of(&member, facts));
+    let source = channel.filter(|it| it.receiver == Receiver::Running).and_then(|it| cluster.source_of(it));
+    or_status(source.map_or(Ok(()), |source| {
+        Err(Refusal::Invalid(format!(
+            "{0} replicates from {1}, so it would be discovered again, without its promotion rule and its tags. Shut it \
+             down first, or run `quorate detach {0}`",
+            member.address, source.address
+        )))
+    }))
 }
 
 async fn forget_cluster(

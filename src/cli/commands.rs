@@ -49,8 +49,17 @@ fn recovery(channel: Channel) -> RecoveryClient<Channel> {
 }
 
 /// Calls a gRPC method through the session, which tries each endpoint: `ask!(session, client, method,
-/// request)`.
+/// request)`. With a last argument, the user first confirms the plan, as in [`crate::confirm::after_confirmation`].
 macro_rules! ask {
+    ($session:expr, $client:expr, $method:ident, $request:expr, $agrees:expr) => {
+        $crate::confirm::after_confirmation(
+            $session,
+            $request,
+            |channel, request| async move { $client(channel).$method(request).await },
+            $agrees,
+        )
+        .await
+    };
     ($session:expr, $client:expr, $method:ident, $request:expr) => {
         $session
             .call($request, |channel, request| async move { $client(channel).$method(request).await })
@@ -197,6 +206,7 @@ async fn headline_on_terminal(
 
 async fn clusters(session: &mut Session, out: &Printer, page: &PageArgs) -> Result<(), CliError> {
     let request = pb::ListClustersRequest {
+        servers: out.json,
         stale: session.stale,
         page_size: page.page_size.unwrap_or(0),
         page_token: page.token(),

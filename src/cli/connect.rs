@@ -52,6 +52,8 @@ pub struct Session {
     has_given_request_id: bool,
     /// The value of the HTTP `authorization` header.
     login: Option<MetadataValue<Ascii>>,
+    /// The header of the plan in the last response.
+    pub shown_plan: Option<MetadataValue<Ascii>>,
 }
 
 impl Session {
@@ -80,6 +82,7 @@ impl Session {
             request_id: connect.request_id.clone().unwrap_or_else(|| uuid::Uuid::new_v4().to_string()),
             has_given_request_id: connect.request_id.is_some(),
             login,
+            shown_plan: None,
         })
     }
 
@@ -149,7 +152,10 @@ impl Session {
             // tonic's own timeout only starts once the connection is open.
             let response = timeout(left, call(channel, request)).await;
             match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time"))) {
-                Ok(response) => return Ok(response.into_inner()),
+                Ok(response) => {
+                    self.shown_plan = response.metadata().get(quorate_proto::PLAN_HEADER).cloned();
+                    return Ok(response.into_inner());
+                }
                 Err(status) if is_timeout(&status) && I::FATE == RetrySafety::Read => timed_out.push(name),
                 Err(status) if error_info(&status).is_none() && is_outcome_unknown(&status, I::FATE) => {
                     let cause = match is_timeout(&status) {

@@ -23,6 +23,7 @@ pub mod publish;
 pub mod reconcile;
 pub mod refusal;
 pub mod replicated;
+pub mod report;
 #[cfg(any(test, feature = "testing"))]
 pub mod samples;
 pub mod step;

@@ -9,6 +9,7 @@ mod limits;
 mod overrides;
 #[cfg(test)]
 mod tests;
+mod value;
 
 use std::collections::BTreeMap;
 
@@ -28,6 +29,7 @@ use super::{
     replication_tls::ReplicationTls,
     sinks::{AskFirst, PreHook, Sink},
 };
+pub use value::parse_value;
 
 const BREAKER_RECOVERIES: u32 = 5;
 

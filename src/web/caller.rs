@@ -7,16 +7,12 @@ use axum::{
     Json,
     body::Body,
     extract::State,
-    http::{HeaderValue, Request, StatusCode, header},
+    http::{HeaderValue, Request, header},
     response::{IntoResponse, Response},
 };
 use serde::Serialize;
 
-use super::{
-    HttpState,
-    error::{HttpError, PASSWORD_CHALLENGE},
-    json_api,
-};
+use super::{HttpState, error::HttpError, json_api};
 
 /// The body of the response.
 #[derive(Serialize)]
@@ -30,9 +26,12 @@ struct Caller {
     /// Whether the caller has given no password yet, and could.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     can_log_in: bool,
+    /// Whether the caller has a session.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    can_log_out: bool,
 }
 
-/// Responds with the caller's name and role. With `?login=true`, makes a browser ask for a password first.
+/// Responds with the caller's name and role.
 pub async fn handle(
     State(state): State<Arc<HttpState>>,
     request: Request<Body>,
@@ -44,13 +43,9 @@ pub async fn handle(
         Err(_) => json_api::admitted(&state.api, &parts, false).await?,
     };
     let (grant, can_log_in) = (admitted.grant, admitted.can_log_in);
-    if can_log_in && parts.uri.query() == Some("login=true") {
-        return Ok(
-            (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, PASSWORD_CHALLENGE)]).into_response()
-        );
-    }
     let caller = Caller {
         can_log_in,
+        can_log_out: state.sessions.login(&parts.headers).is_some(),
         name: grant.name.map(|name| name.text()).unwrap_or_default(),
         role: grant.role.map(|role| role.name()).unwrap_or_default(),
         operator_of: grant.clusters,

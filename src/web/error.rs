@@ -75,7 +75,7 @@ fn http_code(code: Code) -> StatusCode {
     }
 }
 
-pub(super) const PASSWORD_CHALLENGE: &str = "Basic realm=\"quorate\"";
+const PASSWORD_CHALLENGE: &str = "Basic realm=\"quorate\"";
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {

@@ -25,6 +25,7 @@ use tonic::{
 
 use super::{HttpState, csrf, error::HttpError, json};
 use quorate_api::{Admitted, AuthenticationRequired, DeferredBudget, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
+use quorate_proto::PLAN_HEADER;
 
 /// Handles one API request.
 pub async fn handle(
@@ -42,11 +43,11 @@ pub async fn handle(
         )));
     }
     let (parts, body) = request.into_parts();
-    let response = match parts.method {
+    let (plan, response) = match parts.method {
         Method::GET | Method::HEAD if json::is_read_only(&method) => {
             refuse_body(&body)?;
             let input = json::read_query(method.input(), &pairs).map_err(HttpError::invalid)?;
-            unary(&state.api, &method, input, &parts).await?
+            (None, unary(&state.api, &method, input, &parts).await?)
         }
         Method::POST if !pairs.is_empty() => {
             return Err(HttpError::invalid(
@@ -58,7 +59,8 @@ pub async fn handle(
     };
     let json = HeaderValue::from_static("application/json");
     let no_store = HeaderValue::from_static("no-store");
-    Ok(([(header::CONTENT_TYPE, json), (header::CACHE_CONTROL, no_store)], json::write(&response))
+    let plan = plan.map(|plan| [(PLAN_HEADER, plan)]);
+    Ok((plan, [(header::CONTENT_TYPE, json), (header::CACHE_CONTROL, no_store)], json::write(&response))
         .into_response())
 }
 
@@ -79,13 +81,13 @@ pub(crate) fn refuse_body(body: &Body) -> Result<(), HttpError> {
 }
 
 /// Calls a method with the JSON in `body`. The body is read only when the API asks for the message, which is
-/// after the caller was authorized and the request was counted against the limits.
+/// after the caller was authorized and the request was counted against the limits. Also returns the header of the plan.
 async fn post(
     api: &Routes,
     method: &MethodDescriptor,
     body: Body,
     parts: &Parts,
-) -> Result<DynamicMessage, HttpError> {
+) -> Result<(Option<HeaderValue>, DynamicMessage), HttpError> {
     let (report, mut bad_body) = oneshot::channel();
     let descriptor = method.input();
     let budget = DeferredBudget::default();
@@ -98,7 +100,10 @@ async fn post(
     request.extensions_mut().insert(budget);
     let (mut client, path) = client(api, &json::path(method)).await?;
     match client.client_streaming(request, path, DynamicCodec(method.output())).await {
-        Ok(response) => Ok(response.into_inner()),
+        Ok(response) => {
+            let (headers, message, _) = response.into_parts();
+            Ok((headers.into_headers().remove(PLAN_HEADER), message))
+        }
         Err(status) => Err(bad_body.try_recv().unwrap_or_else(|_| status.into())),
     }
 }

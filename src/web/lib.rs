@@ -15,12 +15,13 @@ mod json_api;
 pub mod metrics;
 mod orchestrator;
 mod page;
+mod session;
 
 use std::sync::{Arc, Mutex};
 
 use axum::{
     Router, middleware,
-    routing::{any, get},
+    routing::{any, get, post},
 };
 use tokio::net::TcpListener;
 use tonic::{service::Routes, transport::Server};
@@ -62,12 +63,14 @@ struct HttpState {
     gauge: metrics::Gauge,
     phases: Arc<Mutex<metrics::Phases>>,
     last_scrape: metrics::ScrapeCache,
+    sessions: session::Sessions,
 }
 
 impl Port {
     /// Serves the port until the future is dropped.
     pub async fn serve(self, node: Arc<dyn Backend>, api: Routes) -> anyhow::Result<()> {
         let Self { listener, tls, connections, names, answers_alone, changes_by_get, gauge } = self;
+        let sessions = session::Sessions::new(listener.local_addr()?.port(), tls.is_some());
         let bounded = BoundedListener::new(TcpListener::from_std(listener)?, "the HTTP port", connections);
         let phases = Arc::<Mutex<metrics::Phases>>::default();
         tokio::spawn(metrics::follow(node.clone(), phases.clone()));
@@ -83,6 +86,7 @@ impl Port {
             gauge,
             phases,
             last_scrape,
+            sessions,
         };
         let routes = routes(Arc::new(state));
         let server = Server::builder()
@@ -101,7 +105,9 @@ fn routes(state: Arc<HttpState>) -> Router {
     let guarded = Router::new()
         .route("/api/v1/caller", get(caller::handle))
         .route("/api/v1/events", get(events::watch))
+        .route("/api/v1/session", post(session::handle).delete(session::handle))
         .route("/api/v1/{service}/{method}", any(json_api::handle))
+        .layer(middleware::from_fn_with_state(state.clone(), session::resume))
         .layer(middleware::from_fn_with_state(state.clone(), csrf::guard));
     guarded
         .route(

@@ -37,12 +37,12 @@ const INDEX: &str = include_str!("page/index.html");
 /// The JavaScript modules of the first view. Each also needs a link in `index.html`.
 const FIRST_MODULES: &[File] = &modules![
     "api.js" "clusters.js" "header.js" "lag.js" "lazy.js" "live.js" "main.js" "preact.js" "reads.js"
-    "routes.js" "rows.js" "status.js" "store.js" "totals.js" "words.js" "writes.js"
+    "routes.js" "rows.js" "running.js" "sign-in.js" "status.js" "store.js" "totals.js" "words.js" "writes.js"
 ];
 
 /// The JavaScript modules that are loaded on demand, through `views.js`.
 const LATER_MODULES: &[File] = &modules![
-    "audit.js" "cluster.js" "commands.js" "dialog.js" "drag.js" "events.js" "failover-plan.js" "fields.js"
+    "actions.js" "audit.js" "cluster.js" "dialog.js" "drag.js" "events.js" "failover-plan.js" "fields.js"
     "graph.js" "guide.js" "health.js" "layout.js" "nodes.js" "operations.js" "outcome.js" "palette.js"
     "plan.js" "policy-keys.js" "policy.js" "recovery.js" "reseed.js" "server.js" "tree.js" "views.js"
     "work.js"

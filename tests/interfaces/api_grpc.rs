@@ -1,5 +1,6 @@
 //! Tests of the gRPC API, with a real listener in front of a fake backend.
 
+mod confirmation;
 mod drain;
 mod errors;
 mod events;

@@ -15,6 +15,7 @@ after(() => browser.close())
 const address = (/** @type {number} */ number) => member(number).address
 const below = (/** @type {number} */ number, depth = 2) => ({ depth, source_server: member(number).server, source: address(number) })
 const ROOT = { depth: 0, source: '', source_server: '' }
+const health = (/** @type {string} */ level, /** @type {string} */ text) => ({ health: { level, text } })
 
 /** @param {number} number @param {object} overrides @param {object} [probe] */
 const server = (number, overrides, probe = {}) => member(number, { ...overrides, live: { ...member(number).live, ...probe } })
@@ -23,12 +24,12 @@ const server = (number, overrides, probe = {}) => member(number, { ...overrides,
 const troubled = () => [
   server(1, {}, { semi_sync_source: true }),
   server(2, { role: 'ROLE_INTERMEDIATE' }, { semi_sync_replica: true }),
-  server(5, { ...below(2), status: 'lag' }, { lag_s: 340 }),
-  server(8, { ...below(2), status: 'nonreplicating' }, { applier_running: false, applier_error: '1062: Duplicate entry', lag_s: undefined }),
-  server(3, { status: 'invalid' }, { fresh: false }),
+  server(5, { ...below(2), status: 'lag', ...health('warn', 'lagging') }, { lag_s: 340 }),
+  server(8, { ...below(2), status: 'nonreplicating', ...health('bad', 'not replicating') }, { applier_running: false, applier_error: '1062: Duplicate entry', lag_s: undefined }),
+  server(3, { status: 'invalid', ...health('bad', 'unreachable') }, { fresh: false }),
   server(4, {}),
-  server(6, { ...ROOT, role: 'ROLE_DETACHED', status: 'invalid', state: 'MEMBER_STATE_REPLACED', standing_order: 'waiting' }, { fresh: false }),
-  server(7, { ...ROOT, role: 'ROLE_DETACHED', state: 'MEMBER_STATE_QUARANTINED', standing_order: 'quarantined' }, { receiver: '', gtid_ahead: 'a:1-8' }),
+  server(6, { ...ROOT, role: 'ROLE_DETACHED', status: 'invalid', state: 'MEMBER_STATE_REPLACED', standing_order: 'waiting', ...health('bad', 'unreachable, fence pending') }, { fresh: false }),
+  server(7, { ...ROOT, role: 'ROLE_DETACHED', state: 'MEMBER_STATE_QUARANTINED', standing_order: 'quarantined', ...health('bad', 'quarantined') }, { receiver: '', gtid_ahead: 'a:1-8' }),
 ]
 
 /** @param {string} text */

@@ -63,7 +63,7 @@ test('a switchover states its result, and names a server that it left behind', a
   assert.match(await page.locator('.timeline').innerText(), /Result: db2.example:3306 is the primary/)
   assert.doesNotMatch(await page.locator('main').innerText(), /reason|left behind/i)
 
-  state.members[0] = member(1, { state: 'MEMBER_STATE_REPLACED', role: 'ROLE_DETACHED' })
+  state.context = { tasks: [{ level: 'warn', server: member(1).address, text: 'Repair db1: the password is too long', acknowledge: 0 }] }
   await show('recovery/2', '.task-link')
   assert.match(await page.locator('.verdict.warn h1').innerText(), /but db1.example:3306 was left behind/)
   assert.match(await page.locator('.outcomes li').innerText(), /Repair db1.*the password is too long/)

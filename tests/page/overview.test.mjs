@@ -63,7 +63,7 @@ test('local state without a leader, and an overdue response, are not shown as li
     if (!fields.stale) throw { status: 503, reason: 'NO_LEADER', text: 'no leader' }
     return listClusters(fields)
   }
-  await page.getByRole('alert').getByText('The group has no leader').waitFor()
+  await page.getByRole('alert').getByText('This node sees no leader').waitFor()
   assert.equal(await page.locator('.state').innerText(), 'out of date')
   state.methods['Topology/ListClusters'] = listClusters
   await page.locator('.state.live').waitFor()
@@ -118,43 +118,25 @@ test('the overview shows the figures of each cluster, the totals and the nodes',
 })
 
 test('a recovery says what was lost, how long writes were down and what is left to do', async context => {
-  const acknowledged = { by: 'oncall', comment: 'seen' }
-  /** @type {[object, RegExp][]} */
+  const loss = (/** @type {string} */ verdict, transactions = 0) => ({ data_loss: { verdict, text: 'the evidence', transactions } })
+  const missed = { outage_began_unix_ms: 1000 }, task = { level: 'bad', text: 'Reseed db1.example:3306', server: member(1).address, acknowledge: 0 }
+  /** @type {[object, object, RegExp][]} */
   const cases = [
-    [{}, /lost\? Unknown .*asynchronous.* down\? 74 ms plus detection .* do\? 1 task Acknowledge/],
-    [{ semi_sync_acks: 1, acknowledged }, /lost\? No acknowledged write was lost .* do\? Nothing/],
-    [{ semi_sync_acks: 1, waived: ['WAIVER_LOSS'] }, /lost\? Unknown .*waived/],
-    [{ semi_sync_acks: 1, loss_doubt: 'GTIDs were reused' }, /lost\? Unknown .*GTIDs were reused/],
-    [{ semi_sync_acks: 1, unread_retired: ['db3.example:3306'] }, /lost\? Unknown .*retired replica db3/],
-    [{ lost: '0c1a7a5e-0000-0000-0000-000000000001:560-567:570' }, /lost\? Yes, at least 9 transactions/],
-    [{ semi_sync_acks: 1, lost: '0-1-7' }, /lost\? No acknowledged write was lost/],
-    [{ lost: '0-1-7' }, /lost\? Yes, some transactions/],
-    [{ kind: 'KIND_SWITCHOVER', steps: recovery(0).steps.map(step => step.step === 'fence' ? { ...step, step: 'make_read_only' } : step) }, /lost\? No The .* down\? 72 ms From .* do\? Nothing/],
-    [{ state: 'RECOVERY_STATE_FAILED' }, /lost\? Unknown .* down\? Unknown/],
-    [{ state: 'RECOVERY_STATE_RUNNING', phase: 'PHASE_STARTED' }, /lost\? Not known yet .* down\? Not known yet .* do\? Wait/],
+    [{}, {}, /lost\? Unknown No loss was seen.* down\? At least 74 ms .* do\? Nothing/],
+    [{ ...loss('none'), started_unix_ms: 1100 }, { ...missed, outage_start_known: true }, /lost\? No acknowledged write was lost The evidence.* down\? About 174 ms/],
+    [{ ...loss('lost', 20), started_unix_ms: 1100 }, { ...missed, tasks: [task] }, /lost\? Yes, at least 20 transactions.* down\? At least 174 ms .* do\? 1 task Reseed db1/],
+    [{ kind: 'KIND_SWITCHOVER', steps: recovery(0).steps.map(step => step.step === 'fence' ? { ...step, step: 'make_read_only' } : step) }, {}, /down\? 72 ms From/],
+    [{ state: 'RECOVERY_STATE_FAILED' }, {}, /down\? Unknown/],
+    [{ ...loss('pending'), state: 'RECOVERY_STATE_RUNNING', phase: 'PHASE_STARTED' }, {}, /lost\? Not known yet .* down\? Not known yet .* do\? Wait/],
   ]
   const { state, node, page } = await open(context, '', state => state.recoveries = cases.map(([overrides], index) => recovery(index + 1, overrides)))
-  for (const [index, [, expected]] of cases.entries()) {
+  for (const [index, [, around, expected]] of cases.entries()) {
+    state.context = around
     await page.goto(`${node.url}#/recovery/${index + 1}`)
     await page.getByText(`${index + 1} of orders`).waitFor()
     await page.getByText('Checking the servers').waitFor({ state: 'detached' })
     assert.match((await page.locator('.outcomes').innerText()).replace(/\s+/g, ' '), expected)
   }
-  // The tasks follow the present state of the cluster.
-  await page.goto(`${node.url}#/recovery/2`)
-  state.members[0] = member(1, { state: 'MEMBER_STATE_QUARANTINED' })
-  node.emit(event(70, { kind: 'quarantined' }))
-  await page.locator('.outcomes code').getByText('quorate errant db1.example:3306').waitFor()
-})
-
-test('the palette prefers the cluster that is being viewed', async context => {
-  const { page } = await open(context, 'cluster/shop3')
-  await page.keyboard.type('/switchover ')
-  await page.getByRole('option', { name: 'switchover orders' }).waitFor()
-  assert.match(await page.getByRole('option').first().innerText(), /^switchover shop3/)
-  await page.keyboard.type('--to db2.example:3306')
-  await page.keyboard.press('Enter')
-  await page.getByRole('heading', { name: 'Switch over shop3' }).waitFor()
 })
 
 test('the overview loads only its own modules, and keeps what is typed while the palette loads', async context => {

@@ -1,6 +1,7 @@
 // End-to-end tests of the web UI against real nodes and database servers, including a failover.
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
+import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { after, before, test as nodeTest } from 'node:test'
 import { accessibilityViolations, launch, screenshot, visit } from './browser.mjs'
 
@@ -71,8 +72,8 @@ async function confirm(name) {
 }
 
 test('a cluster is forgotten, and discovered again from one of its replicas', async () => {
-  await page.locator('.cluster').waitFor()
-  await type(`forget ${env.servers[0].address}`)
+  await page.locator('.cluster').click()
+  await page.getByRole('button', { name: 'Forget' }).click()
   await confirm('Forget')
   await page.locator('.cluster').waitFor({ state: 'detached' })
   await page.getByRole('button', { name: 'Add a cluster' }).click()
@@ -100,12 +101,19 @@ async function open(row, heading) {
   assert.fail(`${heading} does not open`)
 }
 
-/** Types a command into the palette and runs it. @param {string} words */
-async function type(words) {
+/** Types into the palette, and opens the first match. @param {string} words */
+async function find(words) {
   await page.keyboard.press('/')
-  const command = page.getByRole('combobox', { name: 'Cluster or command' })
-  await command.pressSequentially(words)
-  await command.press('Enter')
+  const input = page.getByRole('combobox', { name: 'Cluster, server or action' })
+  await input.pressSequentially(words)
+  await page.getByRole('option').first().waitFor()
+  await input.press('Enter')
+}
+
+/** Opens the cluster's page. @param {typeof page} [tab] */
+async function showCluster(tab = page) {
+  await tab.goto(`${tab.url().split('#')[0]}#/cluster/orders`)
+  await tab.locator('.server.primary').waitFor()
 }
 
 test('a healthy cluster is shown with its replication tree', async () => {
@@ -217,6 +225,52 @@ async function primary() {
   return env.servers.find(server => server.address === address) ?? assert.fail(`${address} is not a known server`)
 }
 
+/**
+ * Lets two operators open the same dialog. One confirms it, and when that change has ended the other does.
+ * @param {string} opens The button that opens it. @param {string} confirms The button that confirms it.
+ */
+async function confirmTwice(opens, confirms) {
+  const second = await visit(browser, env.nodes[1]), late = second.getByRole('dialog')
+  second.setDefaultTimeout(60_000)
+  for (const tab of [page, second]) {
+    await showCluster(tab)
+    await tab.getByRole('button', { name: opens, exact: true }).click()
+    await tab.getByRole('dialog').getByRole('button', { name: confirms }).click({ trial: true })
+  }
+  await confirm(confirms)
+  await page.getByRole('heading', { name: 'took over' }).waitFor()
+  await page.getByText('Wait for the outcome').waitFor({ state: 'detached' })
+  const before = await recoveries()
+  await late.getByRole('button', { name: confirms }).click()
+  await late.locator('.refusal').first().waitFor()
+  await screenshot(second, `second-${confirms.toLowerCase().replaceAll(' ', '-')}`)
+  assert.equal(await recoveries(), before)
+  await late.getByText('The plan has changed, so nothing was done').waitFor()
+  await second.context().close()
+  await showCluster()
+}
+
+/** Returns the number of recoveries, as the API lists them. */
+async function recoveries() {
+  const response = await fetch(new URL('/api/v1/Recovery/ListRecoveries', env.nodes[2]))
+  return /** @type {{ recoveries: object[] }} */ (await response.json()).recoveries.length
+}
+
+test('of two operators who confirm the same switchover, the second changes nothing', () => confirmTwice('Switch over', 'Switch over'))
+
+test('a plan that could not be loaded cannot be confirmed', async () => {
+  const dialog = page.getByRole('dialog'), before = await recoveries()
+  await page.route('**/Recovery/Switchover', route => route.abort())
+  await page.getByRole('button', { name: 'Switch over' }).click()
+  await dialog.getByText('The plan could not be loaded').waitFor()
+  await screenshot(page, 'no-plan')
+  assert.ok(await dialog.getByRole('button', { name: 'Switch over' }).isDisabled())
+  await page.unroute('**/Recovery/Switchover')
+  await dialog.getByText('Steps').waitFor()
+  await dialog.getByRole('button', { name: 'Cancel' }).click()
+  assert.equal(await recoveries(), before)
+})
+
 test('draining a primary switches over first, and the server can be returned to service', async () => {
   const { address } = await primary()
   const dialog = page.getByRole('dialog')
@@ -226,6 +280,8 @@ test('draining a primary switches over first, and the server can be returned to 
   await dialog.getByText('Steps').waitFor()
   await screenshot(page, 'drain')
   await confirm('Drain')
+  await page.getByRole('button', { name: 'Return to service' }).waitFor()
+  assert.equal(await page.getByRole('button', { name: 'End downtime' }).count(), 0)
   await page.getByRole('button', { name: 'Return to service' }).click()
   await confirm('Return to service')
   await page.getByRole('main').getByRole('button', { name: 'Drain' }).waitFor()
@@ -233,6 +289,108 @@ test('draining a primary switches over first, and the server can be returned to 
   await page.getByRole('link', { name: '←' }).click()
   await page.locator('.server.primary').waitFor()
   assert.notEqual((await primary()).address, address)
+})
+
+/** Opens the page of a replica without replicas of its own, and returns its address. */
+async function openReplica() {
+  await showCluster()
+  const address = await page.locator('.server:not(.primary)').last().getAttribute('data-address') ?? ''
+  await open(page.getByRole('treeitem', { name: address }), address)
+  return address
+}
+
+test('a replica is not forgotten while it replicates, and a timed rule keeps its expiry', async () => {
+  const dialog = page.getByRole('dialog')
+  await openReplica()
+  await page.getByRole('button', { name: 'Forget' }).click()
+  await dialog.getByText('it would be discovered again').waitFor()
+  await dialog.getByRole('button', { name: 'Cancel' }).click()
+  await page.getByRole('button', { name: 'Promotion rule' }).click()
+  await dialog.getByRole('combobox').selectOption('prefer_not')
+  await dialog.getByLabel('Duration').fill('1h30m')
+  await confirm('Set rule')
+  await page.getByRole('main').getByText('prefer not for another').waitFor()
+  await page.getByRole('button', { name: 'Promotion rule' }).click()
+  assert.match(await dialog.getByLabel('Duration').inputValue(), /^1h(29|30)m/)
+  await dialog.getByRole('button', { name: 'Cancel' }).click()
+})
+
+test('running work is shown and can be cancelled, and its end stays on the page', async () => {
+  const dialog = page.getByRole('dialog'), address = await openReplica()
+  await page.getByRole('button', { name: 'Drain' }).click()
+  await dialog.getByLabel('Reason').fill('a new disk')
+  await confirm('Drain')
+  await page.getByRole('button', { name: 'Return to service' }).waitFor()
+  // A return waits until the server has caught up, which a frozen one never does.
+  const { pid } = env.servers.find(server => server.address === address) ?? assert.fail(address)
+  await page.getByRole('button', { name: 'Return to service' }).click()
+  await dialog.getByRole('button', { name: 'Return to service' }).click({ trial: true })
+  process.kill(pid, 'SIGSTOP')
+  try {
+    await page.getByRole('main').getByText('unreachable').first().waitFor()
+    await confirm('Return to service')
+    await page.getByRole('button', { name: 'Cancel it' }).click()
+    await screenshot(page, 'running')
+    await confirm('Stop and roll back')
+    await page.getByText('Not completed: ').waitFor()
+  } finally {
+    process.kill(pid, 'SIGCONT')
+  }
+  await page.reload()
+  await page.getByText('Not completed: ').waitFor()
+  await screenshot(page, 'not-completed')
+  await page.getByRole('button', { name: 'Dismiss' }).click()
+  await page.getByRole('button', { name: 'Return to service' }).click()
+  await confirm('Return to service')
+  await page.getByRole('main').getByRole('button', { name: 'Drain' }).waitFor()
+})
+
+test("tags and a cluster's own policy are shown and set", async () => {
+  const dialog = page.getByRole('dialog')
+  await showCluster()
+  await page.getByRole('button', { name: 'Tag', exact: true }).click()
+  await dialog.getByLabel('Tag', { exact: true }).fill('team')
+  await dialog.getByLabel('Value').fill('shop')
+  await confirm('Save')
+  await page.getByRole('list', { name: 'Tags' }).getByText('team=shop').waitFor()
+  await page.getByRole('link', { name: 'Policy of this cluster' }).click()
+  for (const [key, typed, stored] of [['silence_ms', '3s', '3000'], ['on_writable_replica', 'refuse', 'refuse']]) {
+    await page.getByRole('button', { name: `Change ${key}`, exact: true }).click()
+    await dialog.getByRole('textbox').first().fill(typed)
+    await dialog.locator('.effects').getByText(stored).waitFor()
+    await confirm('Save')
+  }
+  await page.getByText('The cluster overrides 2 settings').waitFor()
+  await screenshot(page, 'cluster-policy')
+  assert.deepEqual(await accessibilityViolations(page), [])
+})
+
+test('a renamed cluster stays on the screen, and the overview finds it by a replica', async () => {
+  await showCluster()
+  for (const name of ['shop', 'orders']) {
+    await page.getByRole('button', { name: 'Rename' }).click()
+    await page.getByRole('dialog').getByLabel('Name', { exact: true }).fill(name)
+    await confirm('Rename')
+    await page.getByRole('heading', { name, exact: true }).waitFor()
+  }
+  const address = await openReplica(), filter = page.getByRole('searchbox', { name: 'Filter the clusters' })
+  await page.getByRole('link', { name: 'Clusters' }).click()
+  await filter.fill('no-such-server')
+  await page.locator('.cluster').waitFor({ state: 'detached' })
+  await filter.fill(address)
+  await page.locator('.cluster').waitFor()
+})
+
+test('a read-only primary is made writable from the banner', async () => {
+  await showCluster()
+  const { address } = await primary()
+  await open(page.getByRole('treeitem', { name: address }), address)
+  await page.getByRole('button', { name: 'Make read-only' }).click()
+  await confirm('Make read-only')
+  await showCluster()
+  await page.locator('.writes').getByRole('button', { name: 'Make writable' }).click()
+  await confirm('Make writable')
+  await page.locator('.writes').waitFor({ state: 'detached' })
 })
 
 test('a failover is shown and can be acknowledged', async () => {
@@ -250,12 +408,52 @@ test('a failover is shown and can be acknowledged', async () => {
   await page.getByText('<b>killed</b> by a test').first().waitFor()
 })
 
-test('a command typed into the palette opens its dialog', async () => {
+test('the palette opens dialogs, and offers nothing for options', async () => {
   const dialog = page.getByRole('dialog')
-  await type(`downtime ${env.servers[3].address}`)
-  await dialog.getByLabel('Reason').fill('a new disk')
-  await confirm('Begin downtime')
-  await page.getByText('a new disk').first().waitFor({ state: 'attached' })
+  await showCluster()
+  await page.keyboard.press('/')
+  await page.getByRole('option', { name: 'Switch over orders' }).waitFor()
+  for (const words of ['recoveries-enabled observe', 'policy set --cluster orders allow_known_loss=false', 'switchover orders --dry-run']) {
+    await page.getByRole('combobox').fill(words)
+    await dialog.getByText('Nothing matches').waitFor()
+  }
+  await page.keyboard.press('Escape')
+  await find('disable recovery orders')
+  await dialog.getByLabel('Reason').fill('a test of the manual way')
+  await confirm('Disable')
+  await page.getByText('a test of the manual way').first().waitFor()
+})
+
+test('of two operators who confirm the same failover, the second leaves the new primary alone', async () => {
+  process.kill((await primary()).pid, 'SIGKILL')
+  await page.locator('.writes').getByRole('button', { name: 'Fail over' }).waitFor()
+  await screenshot(page, 'ways-out')
+  await confirmTwice('Fail over', 'Fail over now')
+})
+
+test('a user signs in with the form, however slowly, and signs out', async () => {
+  const pid = env.processes[2], args = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0'), config = args[args.indexOf('--config') + 1]
+  writeFileSync(`${config}.users`, `anna:${execFileSync('openssl', ['passwd', '-6', 'correct horse'])}`, { mode: 0o600 })
+  appendFileSync(config, `\n[rights]\nadmins = ["anna"]\nusers_file = "${config}.users"\n`)
+  process.kill(pid, 'SIGHUP')
+  while ((await fetch(new URL('/api/v1/Topology/ListClusters', env.nodes[2]))).ok) await new Promise(later => setTimeout(later, 100))
+  const tab = await visit(browser, 'about:blank')
+  await tab.clock.install()
+  await tab.goto(env.nodes[2])
+  await tab.getByLabel('User name').fill('anna')
+  await tab.getByLabel('Password').fill('correct')
+  await tab.clock.runFor(30_000)
+  assert.equal(await tab.getByLabel('Password').inputValue(), 'correct')
+  await tab.getByLabel('Password').press('Enter')
+  await tab.getByText('Wrong user name or password').waitFor()
+  await screenshot(tab, 'sign-in')
+  assert.deepEqual(await accessibilityViolations(tab), [])
+  await tab.getByLabel('Password').fill('correct horse')
+  await tab.getByLabel('Password').press('Enter')
+  await tab.locator('.cluster').waitFor()
+  await tab.getByRole('button', { name: 'Sign out' }).click()
+  await tab.getByLabel('Password').waitFor()
+  await tab.context().close()
 })
 
 test('a banner appears when the node dies', async () => {

@@ -28,7 +28,7 @@ test('a reseed shows its plan, starts only after confirmation, reports progress 
   /** @param {object} fields */
   const update = fields => {
     const reseed = state.reseeds[0] = { ...PLAN, id: 71, ...state.reseeds[0], ...fields }
-    state.members[2] = reseed.status === 'done' ? member(3) : member(3, { ...quarantined, standing_order: reseed.status === 'running' ? 'reseeding' : 'half_copied' })
+    state.members[2] = reseed.status === 'done' ? member(3) : member(3, { ...quarantined, standing_order: reseed.status === 'running' ? 'reseeding' : 'half_copied', health: reseed.status === 'running' ? { level: 'busy', text: 'reseeding' } : { level: 'bad', text: 'half-copied' } })
     node.emit(event(100 + state.events.length, { kind: 'maintenance', text: reseed.message }))
     return reseed
   }

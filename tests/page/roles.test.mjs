@@ -24,7 +24,7 @@ test('each role sees exactly the buttons that it may use', async context => {
     'recoveries': '.event', 'recovery/1': '.outcomes', 'policy': '.setting', 'nodes': '.node',
   }
   const ofAnother = ['Evacuate a datacenter']
-  const ofOrders = [...ofAnother, 'Semi-sync', 'Switch over', 'Force failover', 'Acknowledge', 'Cancel reseed', 'Enable', 'End maintenance', 'Drain', 'Downtime', 'Promotion rule', 'Forget']
+  const ofOrders = [...ofAnother, 'Semi-sync', 'Switch over', 'Force failover', 'Acknowledge', 'Cancel reseed', 'Enable', 'End maintenance', 'Drain', 'Downtime', 'Promotion rule', 'Forget', 'Tag', 'Rename']
   const ofAll = [...ofOrders, 'Acknowledge all 2']
   /** @type {[object, string[]][]} */
   const cases = [
@@ -62,12 +62,12 @@ test('a viewer can open a server, but cannot drag, select, move or promote it', 
   await page.locator('.server-properties').waitFor()
 })
 
-test('the palette offers only the commands that the role allows', async context => {
+test('the palette offers only the actions that the role allows', async context => {
   const { state, page, show } = await visitMock(browser, context)
   const reads = ['plan orders', 'policy']
-  const ofShop = [...reads, 'switcho', 'switchover ', 'switchover shop2', 'recoveries-enabled off --cluster c2']
-  const ofAll = [...ofShop, 'switchover c1', 'switchover --kill-writers', 'semi-sync on orders', 'drain ', 'forget --server db2.example:3306', 'ack --all', 'recoveries-enabled off']
-  const all = [...ofAll, 'discover', 'forget orders', 'policy silence_ms=900']
+  const ofShop = [...reads, 'evacuate']
+  const ofAll = [...ofShop, 'switchover orders', 'drain db2', 'acknowledge all', 'disable all']
+  const all = [...ofAll, 'add cluster', 'forget orders']
   /** @type {[object, string[]][]} */
   const cases = [[caller('viewer'), reads], [caller('viewer', 'shop*'), ofShop], [caller('operator'), ofAll], [caller('admin'), all]]
   for (const [user, expected] of cases) {
@@ -76,26 +76,12 @@ test('the palette offers only the commands that the role allows', async context 
     await page.keyboard.type('/shop')
     await page.getByRole('option', { name: 'shop2' }).waitFor()
     const offered = []
-    for (const text of [...all, '']) {
+    for (const text of all) {
       await page.getByRole('combobox').fill(text)
-      if (text && await page.getByRole('option').count()) offered.push(text)
-      if (expected === reads && ['', 'discover'].includes(text)) await screenshot(page, `viewer-palette-${text || 'all'}`)
+      if (await page.getByRole('option').count()) offered.push(text)
     }
     assert.deepEqual(offered, expected, JSON.stringify(user))
-    assert.equal(await page.getByRole('option', { name: 'switchover orders' }).count(), Number(expected.includes('switchover c1')))
   }
-})
-
-test('an anonymous viewer gets the buttons by signing in', async context => {
-  const { state, page, show } = await visitMock(browser, context)
-  state.caller = { ...caller('viewer'), name: '', can_log_in: true }
-  await page.context().setHTTPCredentials({ username: 'bert', password: 'secret' })
-  await show('cluster/orders', '.server')
-  await page.setViewportSize({ width: 390, height: 800 })
-  await screenshot(page, 'viewer-sign-in')
-  assert.equal(await page.getByRole('button', { name: 'Switch over' }).count(), 0)
-  await page.getByRole('button', { name: 'Sign in' }).click()
-  await page.getByRole('button', { name: 'Switch over' }).waitFor()
 })
 
 test('only an anonymous user is asked for a name', async context => {

@@ -24,9 +24,16 @@ function sampleFleet() {
     primary: 'db2.example:3306', primary_epoch: 2, blocked: true, readiness: { ready: false, obstacles: [cooldown], datacenter: '' },
   })
   state.figures = { c1: { unhealthy_members: 1 }, c3: { datacenters: ['north', 'south'] }, c6: { datacenters: ['north'] } }
+  state.context = {
+    outage_began_unix_ms: NOW - 4 * MINUTE - 12, outage_start_known: true,
+    tasks: [
+      { level: 'warn', text: 'Bring db1.example:3306 back, or forget it. It is fenced as soon as it responds', server: member(1).address },
+      { level: 'warn', text: 'Acknowledge recovery 1815. Otherwise automatic failover stays blocked for another 26m', acknowledge: 1815 },
+    ],
+  }
   state.problems = [{ cluster: 'c2', alias: 'analytics', severity: 'warning', text: 'analytics-db7.example:3306 lags by 34 s' }]
   state.recoveries = [
-    recovery(1815, { semi_sync_acks: 1, started_unix_ms: NOW - 4 * MINUTE }),
+    recovery(1815, { semi_sync_acks: 1, started_unix_ms: NOW - 4 * MINUTE, data_loss: { verdict: 'none', text: 'semi-sync protected each commit, assuming that db1.example:3306 was not shut down while commits waited' } }),
     recovery(920, { cluster: 'c4', alias: 'billing', started_unix_ms: NOW - 17_431 * MINUTE + 13_000, acknowledged: { by: 'oncall', comment: 'a failed disk' } }),
   ]
 
@@ -39,9 +46,9 @@ function sampleFleet() {
     primary,
     replica(3, 'south', 2, { semi_sync_replica: true }),
     replica(4, 'west', 2, {}, { role: 'ROLE_INTERMEDIATE' }),
-    replica(5, 'west', 4, { lag_s: 14 }, { status: 'lag' }),
+    replica(5, 'west', 4, { lag_s: 14 }, { status: 'lag', health: { level: 'warn', text: 'lagging' } }),
     replica(6, 'west', 4, {}),
-    member(1, { ...root, role: 'ROLE_DETACHED', datacenter: 'north', state: 'MEMBER_STATE_REPLACED', status: 'invalid', last_attempt: 'connection refused', live: { ...member(1).live, fresh: false } }),
+    member(1, { ...root, role: 'ROLE_DETACHED', datacenter: 'north', state: 'MEMBER_STATE_REPLACED', status: 'invalid', health: { level: 'bad', text: 'unreachable, fence pending' }, last_attempt: 'connection refused', live: { ...member(1).live, fresh: false } }),
   ]
   const getCluster = state.methods['Topology/GetCluster']
   state.methods['Topology/GetCluster'] = fields => ({

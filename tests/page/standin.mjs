@@ -23,7 +23,7 @@ export function member(number, overrides = {}) {
     server: `00000000-0000-0000-0000-${String(number).padStart(12, '0')}`, address: `db${number}.example:3306`, version: '8.4.8', role: primary ? 'ROLE_PRIMARY' : 'ROLE_REPLICA',
     source_server: primary ? '' : '00000000-0000-0000-0000-000000000001', source: primary ? '' : 'db1.example:3306', depth: primary ? 0 : 1, state: 'MEMBER_STATE_NORMAL', state_text: '',
     datacenter: ['north', 'south', 'west'][number % 3], promotion_rule: 'neutral', channels: primary ? 0 : 1, server_id: number, last_attempt: 'answered', last_attempt_age_ms: 40,
-    standing_order: '', status: 'ok', fence_unknown: false,
+    standing_order: '', status: 'ok', fence_unknown: false, health: { level: 'good', text: 'healthy' }, drained: false, tags: {},
     live: {
       age_ms: 40, fresh: true, read_only: !primary, writable: primary, lag_s: 0, receiver: primary ? '' : 'running', receiver_error: '', applier_running: !primary, applier_error: '',
       gtid_executed: '0c1a7a5e-0000-0000-0000-000000000001:1-481516', gtid_ahead: '', gtid_on: true, by_gtid: true, log_bin: true, log_replica_updates: true, binlog_format: 'ROW', filtered: false, delay_s: 0, dump_clients: [],
@@ -48,7 +48,7 @@ function members(count) {
 export function fleet({ clusters = 12, servers = 6 } = {}) {
   const now = Date.now()
   const summary = (/** @type {number} */ n) => ({
-    cluster: `c${n}`, alias: n === 1 ? 'orders' : `shop${n}`, flavor: n % 2 ? 'mysql' : 'mariadb', primary: 'db1.example:3306', primary_epoch: 1, members: servers, problems: [], blocked: false, recoveries_enabled: true, durability: 'async',
+    cluster: `c${n}`, alias: n === 1 ? 'orders' : `shop${n}`, flavor: n % 2 ? 'mysql' : 'mariadb', primary: 'db1.example:3306', primary_epoch: 1, members: servers, servers: [], problems: [], blocked: false, recoveries_enabled: true, durability: 'async',
     readiness: { ready: true, obstacles: [], datacenter: '' },
   })
   const all = Array.from({ length: clusters }, (_, index) => summary(index + 1))
@@ -60,9 +60,9 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
       blocks: [], recoveries: { enabled: true, by: 'default', why: '' }, paused: [], log_index: 1,
     }
   }
-  /** @type {{ clusters: any[], members: any[], problems: any[], recoveries: any[], reseeds: any[], events: any[], figures: Record<string, object>, assessments: Record<string, object>, group: any, caller: object, methods: Record<string, (incoming: any) => any> }} */
+  /** @type {{ clusters: any[], members: any[], problems: any[], recoveries: any[], reseeds: any[], events: any[], figures: Record<string, object>, assessments: Record<string, object>, group: any, context: object, caller: object, methods: Record<string, (incoming: any) => any> }} */
   const state = {
-    clusters: all, members: members(servers), problems: [], recoveries: [], reseeds: [], figures: {}, assessments: {},
+    clusters: all, members: members(servers), problems: [], recoveries: [], reseeds: [], figures: {}, assessments: {}, context: {},
     group: {
       group: 'production', leader: 1, term: 4, log_index: 1815, answered_by: 1, initialised: true, wiped: '',
       nodes: ['north', 'south', 'west'].map((datacenter, index) => ({
@@ -83,7 +83,8 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
       }),
       'Topology/ListProblems': () => ({ problems: state.problems }),
       'Recovery/ListRecoveries': ({ cluster }) => ({ recoveries: state.recoveries.filter(record => !cluster || [record.cluster, record.alias].includes(cluster)) }),
-      'Recovery/GetRecoveryContext': () => ({ outage_began_unix_ms: 0, problems_before: [], problems_now: [] }),
+      'Recovery/GetRecoveryContext': () => ({ outage_began_unix_ms: 0, problems_before: [], problems_now: [], tasks: [], ...state.context }),
+      'Arrange/ListOperations': () => ({ operations: [] }),
       'Recovery/GetRecovery': ({ recovery: id }) => {
         const found = state.recoveries.find(record => record.id === Number(id))
         if (!found) throw { status: 404, reason: 'NOT_FOUND', text: `no recovery \`${id}\`` }
@@ -115,7 +116,8 @@ export function recovery(id, overrides = {}) {
       step('fence', old, 2, 1, 'unknown: connection refused'), step('stop_receiver', promoted, 2, 9), step('stop_receiver', other, 2, 11), step('drain', promoted, 18, 12),
       step('detach', promoted, 34, 14), step('point', other, 34, 30), step('make_writable', promoted, 70, 4), step('verify_write', promoted, 75, 8),
     ],
-    lost: '', left_behind: [], semi_sync_acks: 0, given_up: '', fence_unknown: false, unprotected: '', unread_retired: [], loss_doubt: '', ...overrides,
+    lost: '', left_behind: [], semi_sync_acks: 0, given_up: '', fence_unknown: false, unprotected: '', unread_retired: [], loss_doubt: '',
+    data_loss: { verdict: 'unknown', text: `no loss was seen, but ${old} may have commits that no replica received`, transactions: 0 }, ...overrides,
   }
 }
 
@@ -153,12 +155,6 @@ export async function startMockNode(state, { port = 0, node, standalone = false 
       response.writeHead(200, { 'content-type': 'text/event-stream' }).write(':\n\n')
       watchers.add(response)
       return void response.on('close', () => watchers.delete(response))
-    }
-    if (url.pathname === '/api/v1/caller') {
-      // Any password signs the user in as an operator.
-      const [name] = atob(incoming.headers.authorization?.replace('Basic ', '') ?? '').split(':')
-      if (name) return respond(200, { name, role: 'operator', operator_of: [] })
-      if (url.searchParams.has('login')) return void response.writeHead(401, { 'www-authenticate': 'Basic realm="quorate"' }).end()
     }
     if (url.pathname.startsWith('/api/v1/')) {
       const method = state?.methods[url.pathname.slice(8)]

@@ -115,7 +115,7 @@ pub async fn plan(actors: &Actors, id: &ClusterId, procedure: Procedure) -> Resu
     let member = |at: usize| members[at % members.len()];
     let drain = |goal, at| {
         let targets = vec![(id.clone(), vec![member(at).server.clone()])];
-        Change::StartDrain(Box::new(StartDrain { goal, targets, denied: [].into() }))
+        Change::StartDrain(Box::new(StartDrain { goal, targets, denied: [].into(), successors: [].into() }))
     };
     Ok(Some(match procedure {
         Procedure::Drain(at) => {

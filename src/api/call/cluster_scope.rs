@@ -39,7 +39,7 @@ fn content_of(field: &str) -> Option<Content> {
         }
         "targets" => Some(Content::ServerOrCluster),
         "tag" | "tag_value" | "request_id" | "by" | "why" | "comment" | "alias" | "rule" | "matching"
-        | "purge_logs" | "datacenter" | "errant" => Some(Content::Text),
+        | "purge_logs" | "datacenter" => Some(Content::Text),
         _ => None,
     }
 }
@@ -137,7 +137,11 @@ fn resolve_name<'a>(field: &str, name: &mut String, state: &'a State) -> Result<
 fn cluster_of_record<'a>(kind: &str, id: u64, state: &'a State) -> Result<&'a Cluster, Refusal> {
     let cluster = match kind {
         "recovery" => state.recoveries.get(&id).map(|recovery| &recovery.cluster),
-        _ => state.operations.get(&id).map(|operation| &operation.cluster),
+        // A drain of several clusters needs the role for all of them, so it is not found.
+        _ => match state.drains.get(&id).map(|drain| &drain.parts[..]) {
+            Some([part]) => Some(&part.cluster),
+            _ => state.operations.get(&id).map(|operation| &operation.cluster),
+        },
     };
     let cluster = cluster.and_then(|cluster| state.clusters.get(cluster));
     cluster.ok_or_else(|| Refusal::Unknown { what: kind.into(), name: id.to_string(), near: vec![] })

@@ -18,7 +18,7 @@ use crate::{
     status::as_message,
 };
 use quorate_core::{
-    analysis::{Class, heartbeats, observation::ProbeResult},
+    analysis::{Class, binlog_clients, heartbeats, observation::ProbeResult},
     plan::proxies::Verification,
     replicated::{State, state::Cooldown},
     structure::{
@@ -181,6 +181,7 @@ pub fn summary(state: &State, cluster: &Cluster, problems: Vec<String>) -> pb::C
         recovery: cluster.active_recovery,
         recoveries_enabled: state.recovers_primary(cluster),
         durability: durability_mode(&shown_durability(state, cluster)).to_owned(),
+        servers: Vec::new(),
         readiness: None,
         datacenter_readiness: None,
     }
@@ -345,6 +346,11 @@ impl MemberView<'_> {
             last_attempt: attempt.map(|(end, _)| attempt_text(end)).unwrap_or_default(),
             last_attempt_age_ms: attempt.map(|(_, age)| *age),
             fence_unknown: self.fence_unknown(member),
+            health: None,
+            promotion_rule_left_ms: self.state.and_then(|state| {
+                Some(state.rules.get(&member.server)?.until_ms?.saturating_sub(self.now_ms))
+            }),
+            drained: self.state.is_some_and(|state| state.is_drained(&member.server)),
             standing_order: task.map_or("", |task| self.task_stage(member, &task.stage)).to_owned(),
         }
     }
@@ -416,7 +422,13 @@ impl MemberView<'_> {
             all
         });
         let ahead = ahead.map(|ahead| ahead.to_string()).unwrap_or_default();
-        live(facts, health.channel, age_ms, fresh, ahead)
+        let members = self.live.values().filter_map(|other| Some(&*other.facts.as_ref()?.0));
+        let has_clients = facts.dump_clients.as_ref().is_some_and(|clients| !clients.is_empty());
+        let strangers = has_clients.then(|| binlog_clients::strangers(facts, &Vec::from_iter(members)));
+        pb::Live {
+            dump_clients: strangers.into_iter().flatten().collect(),
+            ..live(facts, health.channel, age_ms, fresh, ahead)
+        }
     }
 }
 

@@ -2,10 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backend::LiveServer;
+use crate::{backend::LiveServer, topology::stalled::is_stalled};
 use quorate_core::{
-    analysis::observation::ProbeResult,
+    analysis::{Code, observation::ProbeResult},
     replicated::State,
+    report::{
+        Level,
+        member::{self, Reading},
+    },
     structure::{Cluster, Member},
 };
 use quorate_model::{
@@ -49,13 +53,42 @@ impl<'a> MemberHealth<'a> {
     }
 }
 
-/// Returns the figures that an overview shows. `is_stalled` tells whether a replica receives nothing although
-/// it reports running replication.
+/// Returns the level and the text of a member's health.
+pub(crate) fn health(
+    state: &State,
+    (cluster, member): (&Cluster, &Member),
+    live: &BTreeMap<ServerId, LiveServer>,
+    problems: &[pb::Problem],
+) -> (Level, String) {
+    let has = |server: &Member, is_meant: fn(Code) -> bool| {
+        let mut meant = problems.iter().filter(|it| Code::from_name(&it.code).is_some_and(is_meant));
+        meant.any(|problem| problem.server == server.address.to_string())
+    };
+    let is_dead = |code| matches!(code, Code::DeadPrimary | Code::DeadPrimaryAndSomeReplicas);
+    let source = member.source.as_ref().and_then(|source| cluster.members.get(source));
+    let probed = live.get(&member.server);
+    let is_fresh = probed
+        .and_then(|it| MemberHealth::new(state.policy_of(&cluster.id), cluster, member, it))
+        .is_some_and(|it| it.is_fresh);
+    let reading = match probed.and_then(|it| it.facts.as_ref()) {
+        None => Reading::Never,
+        Some(_) if !is_fresh => Reading::Outdated,
+        Some((facts, _)) => Reading::Fresh {
+            facts,
+            receives_nothing: is_stalled(cluster, member, problems)
+                || source.is_some_and(|source| has(source, is_dead)),
+            is_errant: has(member, |code| code == Code::ErrantReplica),
+        },
+    };
+    member::health(state, cluster, member, reading)
+}
+
+/// Returns the figures that an overview shows.
 pub(crate) fn cluster_figures(
     state: &State,
     cluster: &Cluster,
     live: &BTreeMap<ServerId, LiveServer>,
-    is_stalled: impl Fn(&Member) -> bool,
+    problems: &[pb::Problem],
 ) -> pb::ClusterFigures {
     let policy = state.policy_of(&cluster.id);
     let (mut worst_lag_s, mut unhealthy_members, mut datacenters) = (None, 0, BTreeSet::new());
@@ -63,8 +96,10 @@ pub(crate) fn cluster_figures(
         let is_replica = cluster.primary.as_ref() != Some(&member.server);
         let health =
             live.get(&member.server).and_then(|live| MemberHealth::new(policy, cluster, member, live));
-        let health = health.filter(|health| health.is_fresh && !(is_replica && is_stalled(member)));
-        unhealthy_members += u32::from(health.as_ref().is_none_or(|health| health.status != "ok"));
+        let health =
+            health.filter(|health| health.is_fresh && !(is_replica && is_stalled(cluster, member, problems)));
+        unhealthy_members +=
+            u32::from(self::health(state, (cluster, member), live, problems).0 < Level::Note);
         let channel = health.filter(|_| is_replica).and_then(|health| health.channel);
         let lag_s = channel.and_then(|channel| Some(channel.lag_s?.saturating_sub(channel.delay_s)));
         worst_lag_s = worst_lag_s.max(lag_s);
@@ -102,11 +137,16 @@ mod tests {
             member.datacenter = Some(name.into());
         }
         let live = [replica(2, 0, 3, 0), replica(3, 0, 3_601, 3_600), replica(4, 60_000, 90, 0)].into();
-        let found = cluster_figures(&samples::state(), &cluster, &live, |_| false);
+        let found = cluster_figures(&samples::state(), &cluster, &live, &[]);
         assert_eq!(found.worst_lag_s, Some(3));
         assert_eq!(found.datacenters, ["east", "west"]);
-        assert_eq!(found.unhealthy_members, 3, "one was never probed, one lags, and one is out of date");
-        let stalled = cluster_figures(&samples::state(), &cluster, &live, |_| true);
+        assert_eq!(found.unhealthy_members, 2, "one was never probed, and one is out of date");
+        let silent = |n| pb::Problem {
+            code: Code::StalledReplica.to_string(),
+            server: samples::address(n).to_string(),
+            ..Default::default()
+        };
+        let stalled = cluster_figures(&samples::state(), &cluster, &live, &[2, 3, 4].map(silent));
         assert_eq!((stalled.worst_lag_s, stalled.unhealthy_members), (None, 4));
     }
 

@@ -37,12 +37,7 @@ pub(super) fn live(
         sync_binlog: facts.durability.map(|(sync, _)| sync),
         flush_log_at_trx_commit: facts.durability.map(|(_, flush)| flush),
         filtered: facts.channels.iter().any(|c| c.filtered),
-        dump_clients: facts
-            .dump_clients
-            .iter()
-            .flatten()
-            .map(|client| format!("{}@{}", client.user, client.host))
-            .collect(),
+        dump_clients: Vec::new(),
         uptime_s: facts.uptime_s,
         gtid_purged: facts.purged.as_ref().map(ToString::to_string).unwrap_or_default(),
         delay_s: channel.map(|c| c.delay_s).unwrap_or_default(),

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{backend::PlanView, status::as_message};
 use quorate_core::{
+    refusal::Refusal,
     replicated::RecoveryKind,
     step::{Action, Step},
     structure::Cluster,
@@ -16,6 +17,10 @@ use quorate_proto::v1 as pb;
 pub fn plan(cluster: &Cluster, change_kind: RecoveryKind, view: &PlanView, log_index: u64) -> pb::Plan {
     let addresses = Addresses::from_cluster(Some(cluster));
     let lost = view.lost.as_ref().filter(|lost| !lost.is_empty());
+    let unproven = view.refused_by.iter().find_map(|refusal| match refusal {
+        Refusal::PossibleDataLoss { why } => Some(why.clone()),
+        _ => None,
+    });
     pb::Plan {
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
@@ -30,7 +35,8 @@ pub fn plan(cluster: &Cluster, change_kind: RecoveryKind, view: &PlanView, log_i
         generation: cluster.generation,
         primary_epoch: cluster.epoch,
         log_index,
-        loss_doubt: cluster.history_loss_warning().unwrap_or_default(),
+        loss_doubt: cluster.history_loss_warning().or(unproven).unwrap_or_default(),
+        lost_transactions: view.lost_count,
     }
 }
 

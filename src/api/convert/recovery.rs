@@ -11,12 +11,18 @@ use quorate_core::{
         problems::RecordedProblem,
         recovery::{StepRecord, StepResult, Waiver},
     },
+    report::recovery::{DataLoss, Task, data_loss, tasks},
 };
 use quorate_model::text::sanitize_text;
 use quorate_proto::v1 as pb;
 
 /// Returns what was wrong before a recovery and what is wrong now. `shown` holds the current problems of its cluster.
-pub(crate) fn context(state: &State, recovery: &Recovery, shown: &[ProblemView]) -> pb::RecoveryContext {
+pub(crate) fn context(
+    state: &State,
+    recovery: &Recovery,
+    shown: &[ProblemView],
+    now_ms: u64,
+) -> pb::RecoveryContext {
     let addresses = Addresses::from_cluster(state.clusters.get(&recovery.cluster));
     let before = |problem: &RecordedProblem| pb::RecordedProblem {
         code: problem.code.to_string(),
@@ -41,7 +47,14 @@ pub(crate) fn context(state: &State, recovery: &Recovery, shown: &[ProblemView])
         outage_began_unix_ms: state.outage_began_wall_ms(recovery).unwrap_or_default(),
         problems_before: state.problems_before(recovery).iter().map(before).collect(),
         problems_now,
+        outage_start_known: state.is_outage_start_known(recovery),
+        tasks: tasks(state, recovery, now_ms).into_iter().map(task).collect(),
     }
+}
+
+fn task(Task { level, text, server, acknowledge }: Task) -> pb::Task {
+    let server = server.map(|address| address.to_string()).unwrap_or_default();
+    pb::Task { level: level.name().to_owned(), text, server, acknowledge: acknowledge.unwrap_or(0) }
 }
 
 pub fn record(state: &State, recovery: &Recovery, now_ms: u64) -> pb::RecoveryRecord {
@@ -49,7 +62,9 @@ pub fn record(state: &State, recovery: &Recovery, now_ms: u64) -> pb::RecoveryRe
     let addresses = Addresses::from_cluster(cluster);
     let decision = recovery.decision.as_ref();
     let lost = state.lost_by(recovery).map(|lost| lost.to_string());
+    let DataLoss { verdict, text, transactions } = data_loss(state, recovery);
     pb::RecoveryRecord {
+        data_loss: Some(pb::DataLoss { verdict: verdict.to_owned(), text, transactions }),
         id: recovery.id,
         cluster: recovery.cluster.0.clone(),
         alias: alias_of(state, &recovery.cluster),

@@ -10,6 +10,7 @@ use crate::{
     status::refused,
 };
 use quorate_core::{
+    migrate::OLDEST_LEVEL,
     plan::drain::DrainView,
     refusal::Refusal,
     replicated::{
@@ -53,7 +54,15 @@ pub(crate) async fn start_or_follow(
     let id = match dispatcher.replayed(&key) {
         Some(Outcome::Done { id, .. }) => id,
         _ => {
-            let start = dispatcher.read_state(|state| command(state, request, selection))?;
+            let mut start = dispatcher.read_state(|state| command(state, request, selection))?;
+            if dispatcher.confirmation.is_due() {
+                let targets = dispatcher.read_state(|state| selection.resolve(state))?;
+                start.successors = Box::pin(super::dry_run::run(dispatcher, request, targets)).await?.1;
+                // Release 0.5.0 cannot record them, and its drain chooses again.
+                start
+                    .successors
+                    .retain(|_, _| dispatcher.read_state(|state| state.feature_level > OLDEST_LEVEL));
+            }
             if start.targets.is_empty() {
                 return Ok(pb::DrainStatus::default());
             }
@@ -87,6 +96,7 @@ fn command(state: &State, request: &Request, selection: &Selection) -> Result<St
     Ok(StartDrain {
         goal: request.goal.clone(),
         denied,
+        successors: Default::default(),
         targets: targets.into_iter().map(|target| (target.cluster, target.servers)).collect(),
     })
 }
@@ -95,7 +105,7 @@ fn status(state: &State, drain: &Drain, now_ms: u64) -> pb::DrainStatus {
     let parts = drain.parts.iter().enumerate();
     let clusters =
         parts.map(|(index, part)| cluster_status(&DrainView { state, drain, index, part }, now_ms));
-    pb::DrainStatus { running: drain.is_running(), clusters: clusters.collect() }
+    pb::DrainStatus { running: drain.is_running(), clusters: clusters.collect(), id: drain.id }
 }
 
 fn cluster_status(view: &DrainView<'_>, now_ms: u64) -> pb::ClusterDrain {

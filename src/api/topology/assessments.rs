@@ -26,9 +26,9 @@ pub async fn list_assessments(
         let (mut writes, wall_ms) = dispatcher.backend.writes(&id);
         if let Writes::Down(outage) = &mut writes
             && let Some(server) = outage.locked.as_ref().filter(|_| queries.next().is_some())
-            && let Some(holders) = dispatcher.backend.lock_holders(server).await
         {
-            outage.why = format!("{}. {holders}", outage.why);
+            let holdup = dispatcher.backend.holdup(server).await;
+            outage.explain(holdup);
         }
         assessments.push(pb::Assessment {
             cluster: id.0,
@@ -53,6 +53,7 @@ fn message(writes: Writes, wall_ms: u64) -> pb::Assessment {
             reason: outage.reason.name().to_owned(),
             why: outage.why,
             since_unix_ms: outage.since_wall_ms,
+            may_be_longer: outage.may_be_longer,
             down_for_ms: outage.since_wall_ms.map_or(0, |since| wall_ms.saturating_sub(since)),
             ends_by_itself: outage.waiting_for.is_some(),
             waiting_for: outage.waiting_for.unwrap_or_default(),

@@ -1,6 +1,8 @@
 //! The reads of the `Topology` service. A list takes the state's lock for one cluster at a time, and lets other
 //! requests run in between.
 
+use std::collections::BTreeMap;
+
 use tokio::task::coop::consume_budget;
 use tonic::Status;
 
@@ -9,16 +11,18 @@ use super::{
     stalled,
 };
 use crate::{
+    backend::LiveServer,
     convert::{
         cluster::{cluster_details, summary},
-        health::cluster_figures,
+        health::{cluster_figures, health},
     },
     dispatcher::{Dispatcher, or_status},
     lists::cluster_filter,
     pages::PageRequest,
     readiness,
 };
-use quorate_model::server::ClusterId;
+use quorate_core::{plan::readiness::Readiness, replicated::State, structure::Cluster};
+use quorate_model::server::{ClusterId, ServerId};
 use quorate_proto::v1 as pb;
 
 pub async fn list_clusters(
@@ -63,30 +67,36 @@ fn append_cluster(
         let now_ms = now_ms.max(state.log_time_ms);
         let (readiness, datacenter_readiness) = readiness::messages(answers.as_ref(), state, now_ms);
         let summary = summary(state, cluster, problems::codes(&problems));
-        response.clusters.push(pb::ClusterSummary { readiness, datacenter_readiness, ..summary });
+        let servers =
+            cluster.members.values().filter(|_| input.servers).map(|it| it.address.to_string()).collect();
+        response.clusters.push(pb::ClusterSummary { readiness, datacenter_readiness, servers, ..summary });
         if input.figures {
-            let is_stalled = |member: &_| stalled::is_stalled(cluster, member, &problems);
-            response.figures.push(cluster_figures(state, cluster, &live, is_stalled));
+            response.figures.push(cluster_figures(state, cluster, &live, &problems));
         }
         if input.whole {
-            let details = cluster_details(state, cluster, &live, index, now_ms);
-            response.whole.push(with_findings(
-                details,
-                problems,
-                readiness::messages(answers.as_ref(), state, now_ms),
-            ));
+            response.whole.push(report((state, cluster), &live, (problems, answers.as_ref()), index, now_ms));
         }
     });
 }
 
-fn with_findings(
-    details: pb::Cluster,
-    problems: Vec<pb::Problem>,
-    (readiness, datacenter_readiness): (Option<pb::Readiness>, Option<pb::Readiness>),
+/// Returns the full description of a cluster.
+fn report(
+    (state, cluster): (&State, &Cluster),
+    live: &BTreeMap<ServerId, LiveServer>,
+    (problems, answers): (Vec<pb::Problem>, Option<&Readiness>),
+    index: u64,
+    now_ms: u64,
 ) -> pb::Cluster {
-    let mut cluster = pb::Cluster { problems, readiness, datacenter_readiness, ..details };
-    stalled::correct_status(&mut cluster);
-    cluster
+    let (readiness, datacenter_readiness) = readiness::messages(answers, state, now_ms);
+    let mut details = cluster_details(state, cluster, live, index, now_ms);
+    for shown in &mut details.members {
+        let member = cluster.members.get(&ServerId(shown.server.clone()));
+        let health = member.map(|member| health(state, (cluster, member), live, &problems));
+        shown.health = health.map(|(level, text)| pb::Health { level: level.name().to_owned(), text });
+    }
+    let mut report = pb::Cluster { problems, readiness, datacenter_readiness, ..details };
+    stalled::correct_status(&mut report);
+    report
 }
 
 pub async fn get_cluster(
@@ -102,8 +112,7 @@ pub async fn get_cluster(
     let index = *dispatcher.backend.applied().borrow();
     dispatcher.read_with_time(|state, now_ms| {
         let cluster = or_status(state.find_cluster(&id.0))?;
-        let details = cluster_details(state, cluster, &live, index, now_ms);
-        Ok(with_findings(details, problems, readiness::messages(answers.as_ref(), state, now_ms)))
+        Ok(report((state, cluster), &live, (problems, answers.as_ref()), index, now_ms))
     })
 }
 

@@ -19,7 +19,7 @@ pub(super) fn correct_status(cluster: &mut pb::Cluster) {
 }
 
 /// Returns whether `problems` show that a replica receives nothing.
-pub(super) fn is_stalled(cluster: &Cluster, replica: &Member, problems: &[pb::Problem]) -> bool {
+pub(crate) fn is_stalled(cluster: &Cluster, replica: &Member, problems: &[pb::Problem]) -> bool {
     let source = || {
         let source = replica.source.as_ref().and_then(|source| cluster.members.get(source));
         source.map(|source| source.address.to_string()).unwrap_or_default()

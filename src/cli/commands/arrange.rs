@@ -105,11 +105,7 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeCommand) -> 
             return retire::run(session, out, server, yes, dry_run).await;
         }
         ArrangeCommand::Arrange { cluster, file, yes, way: flags, .. } => {
-            let Some(change) = desired_tree(session, cluster, file.as_deref(), yes || flags.dry_run).await?
-            else {
-                return Ok(());
-            };
-            (change, flags)
+            return rearrange(session, out, (cluster, file.as_deref()), yes, flags).await;
         }
         ArrangeCommand::Drain { servers, work } => {
             return drain::drain_servers(session, out, servers, &work).await;
@@ -186,6 +182,15 @@ async fn execute(
     flags: RunFlags,
 ) -> Result<(), CliError> {
     let started = ask!(session, client, arrange, request(session, change, flags.dry_run))?;
+    finish(session, out, started, flags).await
+}
+
+async fn finish(
+    session: &mut Session,
+    out: &Printer,
+    started: pb::Operation,
+    flags: RunFlags,
+) -> Result<(), CliError> {
     let waits = started.id != 0 && !flags.no_wait;
     let notes = started.notes.clone();
     let operation =
@@ -245,33 +250,44 @@ async fn wait(
     }
 }
 
-/// Reads the desired topology from a file or an editor and, unless `confirmed`, shows the changes and asks
-/// for confirmation. Returns `None` if nothing is to be done.
-async fn desired_tree(
+/// Reads the desired topology from a file or an editor, and applies it once the user has confirmed the changes.
+async fn rearrange(
     session: &mut Session,
-    cluster: String,
-    file: Option<&str>,
-    confirmed: bool,
-) -> Result<Option<Wish>, CliError> {
+    out: &Printer,
+    (cluster, file): (String, Option<&str>),
+    yes: bool,
+    flags: RunFlags,
+) -> Result<(), CliError> {
     let parse = |text: String| {
         let edges = tree::edges(&text).map_err(CliError::usage)?;
         Ok::<_, CliError>(Wish::Tree(Tree { edges, cluster: cluster.clone() }))
     };
-    if let Some(file) = file.filter(|_| confirmed) {
-        return parse(tree::read(file)?).map(Some);
+    let is_confirmed = yes || flags.dry_run;
+    if let Some(file) = file.filter(|_| is_confirmed) {
+        return execute(session, out, parse(tree::read(file)?)?, flags).await;
     }
-    let request = pb::GetClusterRequest { cluster: cluster.clone(), stale: session.stale };
-    let before = ask!(session, topology, get_cluster, request)?;
+    let before = ask!(
+        session,
+        topology,
+        get_cluster,
+        pb::GetClusterRequest { cluster: cluster.clone(), stale: session.stale }
+    )?;
     let change = parse(file.map_or_else(|| tree::edited(&before), tree::read)?)?;
-    if confirmed {
-        return Ok(Some(change));
+    if is_confirmed {
+        return execute(session, out, change, flags).await;
     }
-    let planned = ask!(session, client, arrange, self::request(session, change.clone(), true))?;
-    if planned.jobs.is_empty() {
-        eprint!("{}", show::details(&planned, Style(false)));
-        return Ok(None);
+    let agrees = |planned: &pb::Operation| {
+        if planned.jobs.is_empty() {
+            eprint!("{}", show::details(planned, Style(false)));
+            return Ok(false);
+        }
+        eprint!("{}", tree::planned_tree(&before, planned));
+        planned.notes.iter().for_each(|note| eprintln!("note: {note}"));
+        confirm("Apply these changes?")
+    };
+    let request = request(session, change, false);
+    match ask!(session, client, arrange, request, agrees)? {
+        started if started.id != 0 => finish(session, out, started, flags).await,
+        _ => Ok(()),
     }
-    eprint!("{}", tree::planned_tree(&before, &planned));
-    planned.notes.iter().for_each(|note| eprintln!("note: {note}"));
-    Ok(confirm("Apply these changes?")?.then_some(change))
 }

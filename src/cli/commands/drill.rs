@@ -12,7 +12,7 @@ use super::{
 use crate::{
     Printer,
     args::{DrillArgs, DrillsArgs},
-    confirm::{confirm, declined},
+    confirm::insist,
     connect::Session,
     error::{CliError, EXIT_FAILED, EXIT_FOUND},
     json,
@@ -22,25 +22,26 @@ use quorate_proto::v1 as pb;
 
 /// Runs a drill, or prints its plan.
 pub async fn run(session: &mut Session, out: &Printer, args: DrillArgs) -> Result<(), CliError> {
-    let mut request = pb::StartDrillRequest {
+    let request = pb::StartDrillRequest {
         cluster: args.cluster,
         to: args.to.unwrap_or_default(),
         wait_ms: args.wait.ms(),
         request_id: session.request_id.clone(),
-        validate_only: args.dry_run || !args.yes,
+        validate_only: args.dry_run,
         by: session.by.clone(),
     };
-    let mut response = ask!(session, recovery, start_drill, request.clone()).map_err(explain_refusal)?;
+    let agrees = |response: &pb::StartDrillResponse| {
+        let Some(plan) = &response.plan else { return Ok(false) };
+        eprint!("{}", sanitize(&show::drill::plan(plan), false));
+        insist("Run this drill?")
+    };
+    let response = match args.dry_run || args.yes {
+        true => ask!(session, recovery, start_drill, request),
+        false => ask!(session, recovery, start_drill, request, agrees),
+    };
+    let response = response.map_err(explain_refusal)?;
     if let Some(plan) = response.plan {
-        if args.dry_run {
-            return out.print_verbatim(|| json::derive(&plan), || show::drill::plan(&plan));
-        }
-        eprint!("{}", sanitize(&show::drill::plan(&plan), false));
-        if !confirm("Run this drill?")? {
-            return Err(declined());
-        }
-        (request.to, request.validate_only) = (plan.new_primary, false);
-        response = ask!(session, recovery, start_drill, request).map_err(explain_refusal)?;
+        return out.print_verbatim(|| json::derive(&plan), || show::drill::plan(&plan));
     }
     let started = response.drill.ok_or_else(|| CliError::local("the node's response contains no drill"))?;
     let shows_progress = !out.json && !args.quiet && std::io::stderr().is_terminal();

@@ -2,6 +2,7 @@
 
 use std::{fs, io::Write, os::unix::fs::OpenOptionsExt as _, path::Path};
 
+use futures::StreamExt as _;
 use serde_json::json;
 use tonic::transport::Channel;
 
@@ -15,6 +16,8 @@ use crate::{
 };
 use quorate_proto::v1::{self as pb, nodes_client::NodesClient};
 
+/// How long the other endpoints get to answer, once the first one sees no leader.
+const OTHERS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 /// Only the owner may read a backup.
 const BACKUP_MODE: u32 = 0o600;
 
@@ -76,13 +79,31 @@ async fn init(session: &mut Session, out: &Printer, texts: &[String]) -> Result<
     out.print(|| json::derive(&group), |_| show::group::initialised(&group))
 }
 
+/// Returns the group as a node sees it that has a leader, if one of the endpoints does. The others may be cut off or removed.
+pub(super) async fn group_status(session: &mut Session, out: &Printer) -> Result<pb::GroupStatus, CliError> {
+    let request = pb::StatusRequest { stale: session.stale, skip_state_hashes: !out.json };
+    let is_in_contact = |group: &pb::GroupStatus| group.leader != 0 && group.wiped.is_empty();
+    let first = ask!(session, nodes, status, request);
+    if session.stale || first.as_ref().map_or_else(|error| error.exit != EXIT_NO_LEADER, is_in_contact) {
+        return first;
+    }
+    let others =
+        (1..session.endpoint_count()).map(|skipped| {
+            let mut other = session.clone();
+            (0..skipped).for_each(|_| other.next_endpoint());
+            async move {
+                ask!(other, nodes, status, request).ok().filter(is_in_contact).map(|group| (other, group))
+            }
+        });
+    let answers = futures::stream::FuturesUnordered::from_iter(others).filter_map(std::future::ready);
+    let found = tokio::time::timeout(OTHERS_TIMEOUT, std::pin::pin!(answers).next()).await;
+    let Ok(Some((other, group))) = found else { return first };
+    *session = other;
+    Ok(group)
+}
+
 async fn status(session: &mut Session, out: &Printer) -> Result<(), CliError> {
-    let group = ask!(
-        session,
-        nodes,
-        status,
-        pb::StatusRequest { stale: session.stale, skip_state_hashes: !out.json }
-    )?;
+    let group = group_status(session, out).await?;
     out.print(|| json::derive(&group), |paint| show::group::status(&group, paint))?;
     if !group.initialised && !session.stale {
         return Err(CliError::new(

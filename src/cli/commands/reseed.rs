@@ -13,7 +13,7 @@ use super::{
 use crate::{
     Printer,
     args::{ReseedArgs, ReseedsArgs, RewindArgs},
-    confirm::{confirm, declined},
+    confirm::insist,
     connect::Session,
     error::{CliError, EXIT_FAILED},
     json,
@@ -66,25 +66,16 @@ fn check_success(reseed: &pb::Reseed) -> Result<(), CliError> {
 pub async fn rewind(session: &mut Session, out: &Printer, args: RewindArgs) -> Result<(), CliError> {
     let request = pb::StartRewindRequest {
         server: args.server,
-        errant: String::new(),
         request_id: session.request_id.clone(),
-        validate_only: true,
+        validate_only: args.dry_run,
         by: session.by.clone(),
     };
-    let mut rewind = ask!(session, client, start_rewind, request.clone())?;
-    // A repeated request id returns the rewind that it started.
-    if !args.dry_run && rewind.id == 0 {
-        if !(args.yes && out.json) {
-            eprint!("{}", sanitize(&show::reseed::plan(&rewind), false));
-        }
-        if !args.yes
-            && !confirm(&format!("Undo these transactions on {}?", sanitize(&rewind.address, false)))?
-        {
-            return Err(declined());
-        }
-        let confirmed = pb::StartRewindRequest { validate_only: false, errant: rewind.errant, ..request };
-        rewind = ask!(session, client, start_rewind, confirmed)?;
-    }
+    let agrees =
+        |plan: &pb::Reseed| review(plan, args.yes, &format!("Undo these transactions on {}?", plan.address));
+    let mut rewind = match args.dry_run || args.yes && out.json {
+        true => ask!(session, client, start_rewind, request)?,
+        false => ask!(session, client, start_rewind, request, agrees)?,
+    };
     if !args.no_wait && rewind.status == "running" {
         rewind = follow(session, out, rewind).await?;
     }
@@ -100,22 +91,26 @@ async fn start(session: &mut Session, out: &Printer, args: &ReseedArgs) -> Resul
         cluster: args.cluster.clone().unwrap_or_default(),
         discard_unsaved: args.discard_unsaved,
         request_id: session.request_id.clone(),
-        validate_only: true,
+        validate_only: args.dry_run,
         by: session.by.clone(),
     };
-    if args.dry_run || !(args.yes && out.json) {
-        let plan = ask!(session, client, start_reseed, request.clone())?;
-        // A repeated request id returns the reseed that it started.
-        if args.dry_run || plan.id != 0 {
-            return Ok(plan);
-        }
-        eprint!("{}", sanitize(&show::reseed::plan(&plan), false));
-        let question = format!("Delete all data on {} and reseed it?", sanitize(&plan.address, false));
-        if !args.yes && !confirm(&question)? {
-            return Err(declined());
-        }
+    let agrees = |plan: &pb::Reseed| {
+        review(plan, args.yes, &format!("Delete all data on {} and reseed it?", plan.address))
+    };
+    match args.dry_run || args.yes && out.json {
+        true => ask!(session, client, start_reseed, request),
+        false => ask!(session, client, start_reseed, request, agrees),
     }
-    ask!(session, client, start_reseed, pb::StartReseedRequest { validate_only: false, ..request })
+}
+
+/// Shows a plan, and returns whether to start it.
+fn review(plan: &pb::Reseed, yes: bool, question: &str) -> Result<bool, CliError> {
+    // A repeated request id returns the reseed that it started.
+    if plan.id != 0 {
+        return Ok(false);
+    }
+    eprint!("{}", sanitize(&show::reseed::plan(plan), false));
+    Ok(yes || insist(&sanitize(question, false))?)
 }
 
 async fn cancel(session: &mut Session, name: &str) -> Result<pb::Reseed, CliError> {

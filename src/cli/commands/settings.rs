@@ -8,11 +8,10 @@ use crate::{
     Printer,
     args::{Command, PolicyCommand, RecoveryMode, Rule, SuspensionArgs},
     connect::Session,
-    duration::parse_duration,
     error::{CliError, EXIT_FAILED},
     json, show,
 };
-use quorate_model::suggest::similar_names;
+use quorate_model::{policy::parse_value, suggest::similar_names};
 use quorate_proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient};
 
 /// The policy keys that refer to commands, webhooks or stores in the nodes' files.
@@ -312,28 +311,14 @@ fn unknown_key(key: &str, document: &pb::PolicyDocument) -> CliError {
     CliError::new(EXIT_FAILED, "INVALID_ARGUMENT", format!("unknown policy key `{key}`; {hint}"))
 }
 
-/// Parses `KEY=VALUE`. Valid JSON is kept, a duration is converted to the unit in the key's name, and
-/// anything else becomes a string.
+/// Parses `KEY=VALUE`.
 fn setting(text: &str) -> Result<pb::Setting, CliError> {
     let Some((key, value)) = text.split_once('=') else {
         return Err(CliError::usage(format!("`{text}`: write KEY=VALUE")));
     };
-    let is_json = serde_json::from_str::<serde_json::Value>(value).is_ok();
-    let value = match key.rsplit('_').next() {
-        _ if is_json => value.to_owned(),
-        Some("ms") => duration_in_unit(key, value, 1)?,
-        Some("s") => duration_in_unit(key, value, 1_000)?,
-        _ => serde_json::Value::from(value).to_string(),
-    };
-    Ok(pb::Setting { key: key.to_owned(), value, default_value: String::new() })
-}
-
-fn duration_in_unit(key: &str, value: &str, unit_ms: u64) -> Result<String, CliError> {
-    let ms = parse_duration(value).map_err(|why| CliError::usage(format!("policy key `{key}`: {why}")))?.ms();
-    match ms % unit_ms {
-        0 => Ok((ms / unit_ms).to_string()),
-        _ => Err(CliError::usage(format!("policy key `{key}` takes whole seconds, not `{value}`"))),
-    }
+    let value =
+        parse_value(key, value).map_err(|why| CliError::usage(format!("policy key `{key}`: {why}")))?;
+    Ok(pb::Setting { key: key.to_owned(), value: value.to_string(), default_value: String::new() })
 }
 
 #[cfg(test)]

@@ -19,8 +19,7 @@ const PAGE_SIZE: u32 = 500;
 /// Prints the status of one cluster or of all. Without a leader it prints what the node knows, and then fails
 /// with exit code 4.
 pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) -> Result<(), CliError> {
-    let request = pb::StatusRequest { stale: session.stale, skip_state_hashes: !out.json };
-    let group = ask!(session, nodes::nodes, status, request)?;
+    let group = nodes::group_status(session, out).await?;
     if !group.initialised || !group.wiped.is_empty() {
         let message = show::group::status(&group, show::style::Style(false));
         let reason = if group.wiped.is_empty() { "NOT_INITIALISED" } else { "NOT_A_MEMBER" };

@@ -122,9 +122,9 @@ impl Bundle {
         add!("reseeds", reseed::client, list_reseeds, ListReseedsRequest { limit: RECORDS }, |list| {
             derive_all(&list.reseeds)
         });
-        let list = add!("clusters", topology, list_clusters, ListClustersRequest {}, |list| derive_all(
-            &list.clusters
-        ));
+        let list = add!("clusters", topology, list_clusters, ListClustersRequest { servers: true }, |list| {
+            derive_all(&list.clusters)
+        });
         for id in list.into_iter().flat_map(|list| list.clusters).map(|cluster| cluster.cluster) {
             add!(
                 format!("{id}/topology"),

@@ -38,7 +38,8 @@ fn describe(assessment: &pb::Assessment, paint: Style) -> String {
             let time = format_utc(since);
             let (time, _) = time.split_once('.').unwrap_or((&time, ""));
             paint.bad(&format!(
-                "DOWN in {name} for {}, since {time} UTC",
+                "DOWN in {name} for {}{}, since {time} UTC",
+                if assessment.may_be_longer { "at least " } else { "" },
                 format_duration(assessment.down_for_ms)
             ))
         }

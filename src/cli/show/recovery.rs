@@ -13,7 +13,7 @@ use crate::{
     duration::format_duration,
     json::{kind_name, state_name},
 };
-use quorate_model::{gtid::GtidSet, server::Flavor};
+use quorate_model::text::count;
 use quorate_proto::v1 as pb;
 
 fn state(record: &pb::RecoveryRecord, paint: Style) -> String {
@@ -38,70 +38,23 @@ fn reason(record: &pb::RecoveryRecord) -> String {
     }
 }
 
-/// What a recovery's record says about lost transactions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DataLoss {
-    /// The recovery is still running.
-    Pending,
-    /// The recovery was rolled back before it promoted a server.
-    NotPromoted,
-    /// A switchover, a failover that semi-sync protected, or one whose old primary has shown that.
-    None,
-    /// No loss was seen, but the old primary may have committed transactions that no replica received.
-    Unknown,
-    /// The new primary lacks transactions that the old primary is known to have committed.
-    Known,
-}
-
-impl DataLoss {
-    fn of(record: &pb::RecoveryRecord) -> Self {
-        let is_protected = record.loss_doubt.is_empty()
-            && match record.kind() {
-                pb::Kind::Switchover => record.lost.is_empty(),
-                _ => record.semi_sync_acks > 0 && !record.waived().any(|waiver| waiver == pb::Waiver::Loss),
-            };
-        let comparison = comparison(record);
-        match record.state() {
-            pb::RecoveryState::Succeeded if comparison == Some("done") => Self::None,
-            pb::RecoveryState::Succeeded if comparison == Some("unknown") => Self::Unknown,
-            pb::RecoveryState::Running => Self::Pending,
-            pb::RecoveryState::Cancelled => Self::NotPromoted,
-            pb::RecoveryState::Succeeded if is_protected && !record.unread_retired.is_empty() => {
-                Self::Unknown
-            }
-            // Under semi-sync, `lost` holds only transactions that no client saw commit.
-            pb::RecoveryState::Succeeded if is_protected => Self::None,
-            pb::RecoveryState::Succeeded if !record.lost.is_empty() => Self::Known,
-            _ => Self::Unknown,
-        }
-    }
-}
-
-/// Returns the result of comparing the old primary with the new one.
-fn comparison(record: &pb::RecoveryRecord) -> Option<&str> {
-    record.steps.iter().rfind(|step| step.step == "compare").map(|step| step.result.as_str())
+fn verdict(record: &pb::RecoveryRecord) -> &str {
+    record.data_loss.as_ref().map_or("unknown", |loss| &loss.verdict)
 }
 
 /// Returns the end of a recovery's first line, which says whether data was lost.
 fn data_loss_summary(record: &pb::RecoveryRecord, paint: Style) -> String {
-    let summary = match DataLoss::of(record) {
-        DataLoss::Pending => return String::new(),
-        DataLoss::NotPromoted => "no server was promoted".to_owned(),
-        DataLoss::None => paint.good("no acknowledged writes lost"),
-        DataLoss::Unknown => paint.warn("data loss unknown"),
-        DataLoss::Known => paint.bad(&format!("DATA LOST: {}", transactions(&record.lost))),
+    let summary = match verdict(record) {
+        "pending" => return String::new(),
+        "not_promoted" => "no server was promoted".to_owned(),
+        "none" => paint.good("no acknowledged writes lost"),
+        "lost" => {
+            let least = record.data_loss.as_ref().map_or(0, |loss| loss.transactions);
+            paint.bad(&format!("DATA LOST: at least {}", count(least, "transaction")))
+        }
+        _ => paint.warn("data loss unknown"),
     };
     format!("; {summary}")
-}
-
-/// Describes the size of a loss, of which the nodes may have seen only a part.
-/// A MariaDB position does not say how many transactions it stands for.
-fn transactions(gtids: &str) -> String {
-    match GtidSet::parse(Flavor::MySql, gtids).map(|set| GtidSet::empty(Flavor::MySql).count_missing(&set)) {
-        Ok(1) => "at least 1 transaction".to_owned(),
-        Ok(count) => format!("at least {count} transactions"),
-        Err(_) => "some transactions".to_owned(),
-    }
 }
 
 /// Returns the name of a kind of recovery, for a sentence.
@@ -121,11 +74,11 @@ pub fn list(records: &[pb::RecoveryRecord], paint: Style) -> String {
             cluster_name(&record.alias, &record.cluster).to_owned(),
             kind_name(record.kind()),
             state(record, paint),
-            match DataLoss::of(record) {
-                DataLoss::Pending | DataLoss::NotPromoted => "-".to_owned(),
-                DataLoss::None => "no".to_owned(),
-                DataLoss::Unknown => paint.warn("unknown"),
-                DataLoss::Known => paint.bad("YES"),
+            match verdict(record) {
+                "pending" | "not_promoted" => "-".to_owned(),
+                "none" => "no".to_owned(),
+                "lost" => paint.bad("YES"),
+                _ => paint.warn("unknown"),
             },
             format_duration(record.took_ms),
             format!("{} -> {}", record.old_primary, or_dash(&record.new_primary)),
@@ -197,12 +150,6 @@ pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryCont
             text.push_str(&format!("  {label:<12}{NARROW_COLUMN}{}\n", value.replace(MARKERS, " ")));
         }
     };
-    if DataLoss::of(record) == DataLoss::None
-        && record.kind() != pb::Kind::Switchover
-        && comparison(record).is_none()
-    {
-        line("assuming", "the old primary was not shut down while commits waited");
-    }
     for problem in &context.problems_before {
         line(
             "before",
@@ -211,9 +158,13 @@ pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryCont
     }
     if context.outage_began_unix_ms > 0 {
         let earlier = format_duration(record.started_unix_ms.saturating_sub(context.outage_began_unix_ms));
+        let doubt = if context.outage_start_known { "" } else { "; it may have begun earlier" };
         line(
             "outage",
-            &format!("first seen {}, {earlier} before the start", format_utc(context.outage_began_unix_ms)),
+            &format!(
+                "first seen {}, {earlier} before the start{doubt}",
+                format_utc(context.outage_began_unix_ms)
+            ),
         );
     }
     line("primary", &format!("{} -> {}", record.old_primary, or_dash(&record.new_primary)));
@@ -231,27 +182,8 @@ pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryCont
         );
         line("fence", &paint.bad(&warning));
     }
-    match DataLoss::of(record) {
-        DataLoss::Known => line("lost", &record.lost),
-        DataLoss::Unknown if !record.lost.is_empty() => line("at risk", &record.lost),
-        DataLoss::Unknown
-            if record.state() == pb::RecoveryState::Succeeded && !record.loss_doubt.is_empty() =>
-        {
-            line("lost", &format!("nothing known, but {}", record.loss_doubt));
-        }
-        DataLoss::Unknown
-            if record.state() == pb::RecoveryState::Succeeded
-                && record.waived().any(|it| it == pb::Waiver::Loss) =>
-        {
-            line(
-                "lost",
-                "nothing known, but `loss` was waived: confirmed writes that only other servers had are missing",
-            );
-        }
-        DataLoss::Unknown if record.state() == pb::RecoveryState::Succeeded => {
-            line("lost", "nothing known, but the old primary may have commits that no replica received");
-        }
-        DataLoss::None => line("unconfirmed", &record.lost),
+    match &record.data_loss {
+        Some(loss) if record.state() == pb::RecoveryState::Succeeded => line("data loss", &loss.text),
         _ => line("at risk", &record.lost),
     }
     if !record.unprotected.is_empty() {
@@ -265,6 +197,9 @@ pub(crate) fn details_in(record: &pb::RecoveryRecord, context: &pb::RecoveryCont
     }
     for problem in &context.problems_now {
         line("wrong now", &format!("{}: {}", problem.code, problem.text));
+    }
+    for task in &context.tasks {
+        line("to do", &task.text);
     }
     for verdict in &record.evidence {
         line("evidence", &verdict_line(verdict));
@@ -337,8 +272,8 @@ pub fn plan(plan: &pb::Plan, paint: Style) -> String {
         _ if !plan.loss_doubt.is_empty() => text.push_str(&format!("data loss: unknown; {}\n", plan.loss_doubt)),
         "" => text.push_str("data loss: none, according to the latest probes\n"),
         lost => text.push_str(&format!(
-            "data loss: {} ({lost}) had reached no usable replica at the latest probes; while replication runs, these are usually just in transit\n",
-            transactions(lost)
+            "data loss: at least {} ({lost}) had reached no usable replica at the latest probes; while replication runs, these are usually just in transit\n",
+            count(plan.lost_transactions, "transaction")
         )),
     }
     let row = |step: &pb::PlannedStep| {
@@ -454,32 +389,16 @@ mod tests {
 
     #[test]
     fn the_first_line_of_a_recovery_says_whether_data_was_lost() {
-        use pb::{Kind::*, RecoveryState::*};
-        let lost = "11111111-1111-1111-1111-111111111111:560-567";
-        for (kind, state, semi_sync_acks, waives_loss, lost, ending) in [
-            (Failover, Succeeded, 0, false, lost, "; DATA LOST: at least 8 transactions"),
-            (Failover, Succeeded, 0, false, "0-1-500", "; DATA LOST: some transactions"),
-            (Failover, Succeeded, 0, false, "", "; data loss unknown"),
-            (Failover, Succeeded, 1, false, "", "; no acknowledged writes lost"),
-            (Failover, Succeeded, 1, false, lost, "; no acknowledged writes lost"),
-            (Forced, Succeeded, 1, true, lost, "; DATA LOST: at least 8 transactions"),
-            (Forced, Succeeded, 1, true, "", "; data loss unknown"),
-            (Switchover, Succeeded, 0, false, "", "; no acknowledged writes lost"),
-            (Failover, Failed, 1, false, "", "; data loss unknown"),
-            (Failover, Cancelled, 0, false, lost, "; no server was promoted"),
-            (Failover, Running, 0, false, lost, "running after 0 ms"),
+        for (verdict, transactions, ending) in [
+            ("lost", 8, "; DATA LOST: at least 8 transactions"),
+            ("unknown", 8, "; data loss unknown"),
+            ("none", 8, "; no acknowledged writes lost"),
+            ("not_promoted", 0, "; no server was promoted"),
+            ("pending", 0, " after 0 ms"),
         ] {
-            let record = pb::RecoveryRecord {
-                kind: kind.into(),
-                state: state.into(),
-                semi_sync_acks,
-                waived: waives_loss.then_some(pb::Waiver::Loss.into()).into_iter().collect(),
-                lost: lost.into(),
-                ..Default::default()
-            };
-            let text = details(&record, Style(false));
+            let data_loss = Some(pb::DataLoss { verdict: verdict.into(), transactions, text: "why".into() });
+            let text = details(&pb::RecoveryRecord { data_loss, ..Default::default() }, Style(false));
             assert!(text.lines().next().unwrap().ends_with(ending), "{text}");
-            assert_eq!(text.contains("assuming"), kind == Failover && ending.contains("no ack"), "{text}");
         }
     }
 

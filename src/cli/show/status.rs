@@ -71,7 +71,10 @@ fn name(cluster: &pb::Cluster) -> &str {
 fn nodes(status: &Status<'_>, paint: Style) -> String {
     let group = status.group;
     let leader = match group.leader {
-        0 => paint.bad("no leader, so no failover is possible"),
+        0 => paint.bad(&format!(
+            "node {} sees no leader, so no failover is possible unless the others have one",
+            group.answered_by
+        )),
         id => format!("leader is node {id}"),
     };
     let mut text = format!("group {}: {leader}\n", paint.bold(&group.group));
@@ -97,7 +100,9 @@ fn clusters(status: &Status<'_>, paint: Style) -> String {
     });
     let row = |cluster: &&pb::Cluster| {
         let replicas = || cluster.members.iter().filter(|member| member.role() != pb::Role::Primary);
-        let is_healthy = |member: &&pb::Member| is_healthy_replica(cluster, member);
+        let is_healthy = |member: &&pb::Member| {
+            member.health.as_ref().is_some_and(|it| matches!(&*it.level, "good" | "note"))
+        };
         let (healthy, total) = (replicas().filter(is_healthy).count(), replicas().count());
         let is_refused =
             status.assessments.iter().any(|it| it.cluster == cluster.cluster && assessment::is_refused(it));
@@ -121,17 +126,6 @@ fn clusters(status: &Status<'_>, paint: Style) -> String {
     let rows: Vec<Vec<String>> = clusters.iter().take(ROWS_MAX).map(row).collect();
     table(&["CLUSTER", "PRIMARY", "REPLICAS", "DURABILITY", "AUTO-RECOVERY"], &rows)
         + &omitted(clusters.len(), "clusters")
-}
-
-/// Returns whether a replica is in service and gets the primary's writes in time. Its own status counts a configured
-/// delay as lag, and does not show that the primary has gone silent.
-fn is_healthy_replica(cluster: &pb::Cluster, member: &pb::Member) -> bool {
-    let lags = cluster.problems.iter().any(|it| it.code == "LaggingReplica" && it.server == member.address);
-    let is_delayed = member.live.as_ref().is_some_and(|live| live.delay_s > 0);
-    (member.status == "ok" || member.status == "lag" && is_delayed && !lags)
-        && !member.source.is_empty()
-        && matches!(member.state(), pb::MemberState::Normal | pb::MemberState::Unspecified)
-        && !cluster.problems.iter().any(|it| it.code.starts_with("DeadPrimary"))
 }
 
 fn primary(cluster: &pb::Cluster, paint: Style) -> String {

@@ -98,6 +98,9 @@ impl<'a> DrainView<'a> {
             }
             _ => {}
         }
+        if let Some(by) = &self.drain.cancelled_by {
+            return self.fail(DrainFailure::Incomplete(format!("{by} has cancelled it")));
+        }
         if self.drain.is_stale_at(now_ms, wall_ms) {
             let limit = format_seconds(IDLE_LIMIT_MS / 1_000);
             return self.fail(DrainFailure::Incomplete(format!(
@@ -318,7 +321,7 @@ pub fn rehearse(
         }
     };
     // This replaces the record of an earlier rehearsal.
-    let start = StartDrain { goal, targets: vec![target], denied: [].into() };
+    let start = StartDrain { goal, targets: vec![target], denied: [].into(), successors: [].into() };
     commit(copy, Change::StartDrain(Box::new(start)))?;
     loop {
         let view = DrainView::current(copy, ID).expect("a rehearsal is never ended");
@@ -387,7 +390,12 @@ mod tests {
 
         fn start(&mut self, goal: DrainGoal, server: &ServerId) -> u64 {
             let targets = vec![(self.state.cluster_of(server).unwrap().id.clone(), vec![server.clone()])];
-            self.commit(Change::StartDrain(Box::new(StartDrain { goal, targets, denied: [].into() })))
+            self.commit(Change::StartDrain(Box::new(StartDrain {
+                goal,
+                targets,
+                denied: [].into(),
+                successors: [].into(),
+            })))
         }
 
         fn update(&mut self, drain: u64, update: DrainUpdate) {
@@ -546,6 +554,7 @@ mod tests {
             goal: drain(),
             targets,
             denied: [].into(),
+            successors: [].into(),
         })));
         log.state.log_time_ms += IDLE_LIMIT_MS + 1;
         log.update(id, failure());

@@ -6,23 +6,20 @@
 use super::{
     choose::DecisionInputs,
     readiness::{self, Probes},
+    view::ClusterView,
 };
 use crate::mutant::{Mutant, is_injected};
-use crate::{
-    analysis::cut_off,
-    refusal::Refusal,
-    replicated::{Decision, State},
-    structure::Cluster,
-};
+use crate::{analysis::cut_off, refusal::Refusal, replicated::Decision};
 use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
 
 /// Returns why the primary must stay: the failover would be refused, would give up semi-sync, or would lose a
 /// transaction that the primary has committed and can still send.
-pub fn refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
+pub fn refusal(view: ClusterView<'_>) -> Option<Refusal> {
+    let ClusterView { cluster, probes, .. } = view;
     if is_injected(Mutant::FencedBeforeDecision) {
         return None;
     }
-    let decision = match readiness::predicted_decision(state, cluster, probes)? {
+    let decision = match readiness::predicted_decision(view)? {
         Ok(decision) => decision,
         Err(refusal) => return Some(refusal),
     };
@@ -89,7 +86,7 @@ mod tests {
     fn a_live_primary_stays_unless_a_successor_has_all_its_transactions() {
         let stays = |mut fixture: Fixture, change: fn(&mut Fixture)| {
             change(&mut fixture);
-            refusal(&fixture.state, fixture.cluster(), &fixture.probes).is_some()
+            refusal(fixture.view()).is_some()
         };
         for flavor in [Flavor::MySql, Flavor::MariaDb] {
             assert!(!stays(Fixture::new(flavor, 3), |_| {}));

@@ -4,7 +4,7 @@
 
 use super::{
     choose::{self, DecisionInputs},
-    proof, revoked,
+    guard, proof, revoked,
 };
 use crate::{
     agreement::{AgreedFailure, DatedVerdict},
@@ -83,6 +83,11 @@ pub fn semi_sync(cluster: &Cluster) -> Option<(u32, Vec<ServerId>)> {
         Durability::SemiSync { acks, ackers } => Some((*acks, ackers.clone())),
         _ => None,
     }
+}
+
+/// Returns whether the log allows promoting a member that no operator has named.
+pub fn may_be_chosen(state: &State, cluster: &Cluster, member: &Member) -> bool {
+    guard::may(state, cluster, (member, None), guard::Use::Promote, guard::Chosen::Automatically).is_ok()
 }
 
 /// Returns the decision that would be made from these inputs.
@@ -267,7 +272,10 @@ fn fence_stages(
         let mut steps =
             request.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)).collect::<Vec<_>>();
         if let Some(channel) = channel_from_co_primary(cluster, request.to.as_ref()) {
-            steps.push(step(old, Action::StopReceiver { channel }));
+            let until = quorate_model::gtid::GtidSet::empty(old.identity.flavor);
+            let actions =
+                [Action::StopReceiver { channel: channel.clone() }, Action::Drain { channel, until }];
+            steps.extend(actions.map(|action| step(old, action)));
         }
         steps.push(step(old, Action::MakeReadOnly { lock_wait_s }));
         stages.push(("fence".into(), steps));

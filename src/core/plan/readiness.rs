@@ -25,11 +25,13 @@ use super::{
     choose::{DecisionInputs, Setbacks},
     compatibility::lacks_tls_for,
     guard::{self, Chosen, Use},
+    obstacles::obstacles,
     opening::{
         self,
         returned::{Opening, Returned},
     },
     preview::{self, PreviewRequest},
+    view::ClusterView,
 };
 use crate::{
     agreement::{AgreedFailure, DatedVerdict},
@@ -149,9 +151,10 @@ impl Readiness {
 }
 
 /// Returns the readiness of a cluster.
-pub fn evaluate(state: &State, cluster: &Cluster, probes: &Probes) -> Readiness {
+pub fn evaluate(view: ClusterView<'_>) -> Readiness {
+    let ClusterView { state, cluster, .. } = view;
     let Some(primary) = cluster.primary_member() else {
-        let obstacles = vec![Obstacle::new(Cause::NoPrimary, state, cluster, probes, None)];
+        let obstacles = vec![Obstacle::new(Cause::NoPrimary, view, None)];
         return Readiness { primary_loss: Answer { obstacles, ..Answer::default() }, datacenter_loss: None };
     };
     let is_elsewhere = |member: &Member, datacenter: &String| {
@@ -161,17 +164,17 @@ pub fn evaluate(state: &State, cluster: &Cluster, probes: &Probes) -> Readiness 
         .datacenter_of_member(primary)
         .filter(|datacenter| cluster.members.values().any(|member| is_elsewhere(member, datacenter)));
     Readiness {
-        primary_loss: answer(state, cluster, primary, probes, None),
+        primary_loss: answer(view, primary, None),
         datacenter_loss: datacenter.map(|name| {
-            let answer = answer(state, cluster, primary, probes, Some(&name));
+            let answer = answer(view, primary, Some(&name));
             (name, answer)
         }),
     }
 }
 
 /// Returns why a failover that started now would find no replica that it may promote.
-pub fn promotion_refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
-    predicted_decision(state, cluster, probes)?.err()
+pub fn promotion_refusal(view: ClusterView<'_>) -> Option<Refusal> {
+    predicted_decision(view)?.err()
 }
 
 /// Returns a refusal if no replica's host name resolves any more. The nodes remember the addresses, but the servers do
@@ -195,32 +198,29 @@ pub fn unresolved_refusal(cluster: &Cluster, is_unresolved: impl Fn(&Address) ->
 
 /// Returns whether a failover would stop a receiver that cannot be started again without deleting its relay log. Even
 /// a failover that is refused would then do harm.
-pub fn would_strand_a_replica(state: &State, cluster: &Cluster, probes: &Probes) -> bool {
-    let present = aftermath::Present { cluster, policy: state.policy_of(&cluster.id), probes };
-    let in_service = cluster.members.values().filter(|member| member.is_in_service());
-    in_service.filter_map(|member| present.facts(member)).any(|facts| {
+pub fn would_strand_a_replica(view: ClusterView<'_>) -> bool {
+    let in_service = view.cluster.members.values().filter(|member| member.is_in_service());
+    in_service.filter_map(|member| view.facts(member)).any(|facts| {
         let mut receiving = facts.channels.iter().filter(|channel| channel.receiver != Receiver::Stopped);
         receiving.any(|channel| super::applied::stop_would_strand(facts, channel).is_some())
     })
 }
 
 /// Returns the decision of a failover that started now, or `None` if the cluster has no primary.
-pub(crate) fn predicted_decision(
-    state: &State,
-    cluster: &Cluster,
-    probes: &Probes,
-) -> Option<Result<Decision, Refusal>> {
+pub(crate) fn predicted_decision(view: ClusterView<'_>) -> Option<Result<Decision, Refusal>> {
+    let ClusterView { state, cluster, .. } = view;
     let primary = cluster.primary_member()?;
-    let aftermath = Aftermath::predict(state, cluster, primary, probes, None);
+    let aftermath = Aftermath::predict(view, primary, None);
     let finding = aftermath.finding();
     let start = start_after(state, cluster, primary, |_| Some(finding.clone()));
     Some(decide(state, cluster, start, aftermath, &Setbacks::default()))
 }
 
 /// Returns whether a failover that an operator started now with the waiver `loss` would find a candidate.
-fn has_candidate_with_waiver(state: &State, cluster: &Cluster, probes: &Probes) -> bool {
+fn has_candidate_with_waiver(view: ClusterView<'_>) -> bool {
+    let ClusterView { state, cluster, .. } = view;
     cluster.primary_member().is_some_and(|primary| {
-        let aftermath = Aftermath::predict(state, cluster, primary, probes, None);
+        let aftermath = Aftermath::predict(view, primary, None);
         let finding = aftermath.finding();
         let start = start_after(state, cluster, primary, |_| Some(finding.clone()));
         let start = StartRecovery { kind: RecoveryKind::Forced, waived: vec![Waiver::Loss], ..start };
@@ -229,14 +229,9 @@ fn has_candidate_with_waiver(state: &State, cluster: &Cluster, probes: &Probes) 
 }
 
 /// Returns the answer for the death of the primary, or for the loss of `datacenter` with its servers and nodes.
-fn answer(
-    state: &State,
-    cluster: &Cluster,
-    primary: &Member,
-    probes: &Probes,
-    datacenter: Option<&str>,
-) -> Answer {
-    let aftermath = Aftermath::predict(state, cluster, primary, probes, datacenter).of_a_death();
+fn answer(view: ClusterView<'_>, primary: &Member, datacenter: Option<&str>) -> Answer {
+    let ClusterView { state, cluster, probes } = view;
+    let aftermath = Aftermath::predict(view, primary, datacenter).of_a_death();
     let finding = aftermath.finding();
     let survivors = Survivors::new(state, probes, datacenter);
     let start = start_after(state, cluster, primary, |node| {
@@ -252,24 +247,25 @@ fn answer(
     // If no node would report the failure, the lack of a quorum is only a consequence.
     let is_consequence =
         |refusal: &Refusal| undetected.is_some() && matches!(refusal, Refusal::NoMajority { .. });
-    let of_start = match probes.only_observes {
-        true => Some(Refusal::OnlyObserves),
-        false => state.check_start(&start).err().filter(|refusal| !is_consequence(refusal)),
-    };
+    let mut of_start = obstacles(view, RecoveryKind::Failover, &[]);
+    if of_start.is_empty() {
+        of_start.extend(state.check_start(&start).err().filter(|refusal| !is_consequence(refusal)));
+    }
     let setbacks = Setbacks { failed_ackers: aftermath.slow_to_repoint(), ..Setbacks::default() };
     let decision = decide(state, cluster, start, aftermath, &setbacks);
     let unmatchable = unmatchable(state, cluster, decision.as_ref().ok(), probes);
     let backlog = decision.as_ref().ok().and_then(|decision| backlog(cluster, decision, probes));
     let of_promotion = match decision {
         Ok(decision) => missing_grant(&decision, probes).or_else(|| blocked_applier(&decision, probes)),
-        Err(refusal) => Some(Cause::Refused(refusal)),
+        Err(refusal) => (!of_start.contains(&refusal)).then_some(Cause::Refused(refusal)),
     };
     let mut causes: Vec<Cause> = undetected.into_iter().chain(of_promotion).collect();
     let is_unprobed = |server: &ServerId| {
         probes.observations.get(server).is_none_or(|seen| seen.last_attempt.is_none() && seen.facts.is_none())
     };
-    if matches!(of_start, Some(Refusal::RecoveryLockHeld { .. })) {
+    if matches!(of_start.first(), Some(Refusal::RecoveryLockHeld { .. })) {
         // The running recovery is changing the servers.
+        of_start.truncate(1);
         let running = cluster
             .active_recovery
             .and_then(|id| state.recoveries.get(&id))
@@ -281,28 +277,28 @@ fn answer(
     } else if !causes.is_empty() && (probes.is_settling || cluster.members.keys().any(is_unprobed)) {
         causes = vec![Cause::NotProbed];
     }
-    causes.extend(of_start.map(|refusal| survivors.explain(cluster, refusal)));
+    causes.extend(of_start.into_iter().map(|refusal| survivors.explain(cluster, refusal)));
     causes.extend(survivors.without_electable());
-    causes.extend(stays_read_only(state, cluster, primary, probes));
+    causes.extend(stays_read_only(view, primary));
     causes.sort_by_key(Cause::nature);
-    let obstacle = |cause| Obstacle::new(cause, state, cluster, probes, datacenter);
+    let obstacle = |cause| Obstacle::new(cause, view, datacenter);
     Answer {
         obstacles: causes.into_iter().map(obstacle).collect(),
         unmatchable,
-        warnings: backlog.into_iter().chain(stranding(state, cluster, probes)).collect(),
+        warnings: backlog.into_iter().chain(stranding(view)).collect(),
     }
 }
 
 /// Returns the obstacle if the primary is back and read-only, and can be neither made writable nor replaced.
-fn stays_read_only(state: &State, cluster: &Cluster, primary: &Member, probes: &Probes) -> Option<Cause> {
-    let why = decide_return(state, cluster, primary, probes)?.err()?.to_string();
+fn stays_read_only(view: ClusterView<'_>, primary: &Member) -> Option<Cause> {
+    let why = decide_return(view, primary)?.err()?.to_string();
     Some(Cause::StaysReadOnly { primary: primary.address.clone(), why })
 }
 
 /// Returns what a plan says about a primary that is back and read-only.
-pub fn describe_return(state: &State, cluster: &Cluster, probes: &Probes) -> Option<String> {
-    let primary = cluster.primary_member()?;
-    let outcome = match decide_return(state, cluster, primary, probes)? {
+pub fn describe_return(view: ClusterView<'_>) -> Option<String> {
+    let primary = view.cluster.primary_member()?;
+    let outcome = match decide_return(view, primary)? {
         Ok(Opening::Reopen) => "can be made writable without a failover".to_owned(),
         Ok(Opening::Replace { .. }) => {
             "must be replaced by a replica, because its restart may have cost it transactions".to_owned()
@@ -312,21 +308,16 @@ pub fn describe_return(state: &State, cluster: &Cluster, probes: &Probes) -> Opt
     Some(format!("{} is back, and {outcome}", primary.address))
 }
 
-fn decide_return(
-    state: &State,
-    cluster: &Cluster,
-    primary: &Member,
-    probes: &Probes,
-) -> Option<Result<Opening, opening::Obstacle>> {
+fn decide_return(view: ClusterView<'_>, primary: &Member) -> Option<Result<Opening, opening::Obstacle>> {
+    let ClusterView { state, cluster, probes } = view;
     cluster
         .primary_run()
         .filter(|run| run.mode == WriteMode::LeftReadOnly && cluster.active_recovery.is_none())?;
-    let present = aftermath::Present { cluster, policy: state.policy_of(&cluster.id), probes };
-    let facts = cluster.members.values().filter_map(|member| Some((&member.server, present.facts(member)?)));
+    let facts = cluster.members.values().filter_map(|member| Some((&member.server, view.facts(member)?)));
     let returned = Returned {
         state,
         cluster,
-        primary: (primary, present.facts(primary).filter(|facts| !facts.writable())?),
+        primary: (primary, view.facts(primary).filter(|facts| !facts.writable())?),
         facts: facts.collect(),
         watermarks: &probes.known.marks,
         seen: probes.observations.get(&primary.server),
@@ -349,11 +340,11 @@ fn backlog(cluster: &Cluster, decision: &Decision, probes: &Probes) -> Option<St
 }
 
 /// Describes the replicas that may be promoted although the encrypted channels of the others could not connect to them.
-fn stranding(state: &State, cluster: &Cluster, probes: &Probes) -> Vec<String> {
+fn stranding(view: ClusterView<'_>) -> Vec<String> {
+    let ClusterView { state, cluster, .. } = view;
     let replicas =
         cluster.members.values().filter(|member| member.source.is_some() && member.source == cluster.primary);
-    let replicas = replicas
-        .filter_map(|member| Some((member, probes.observations.get(&member.server)?.facts.as_deref()?)));
+    let replicas = replicas.filter_map(|member| Some((member, view.last_facts(member)?)));
     let describe = |(candidate, facts): (&Member, &ServerFacts)| {
         let stranded = replicas
             .clone()

@@ -214,6 +214,8 @@ mod tests {
             updated_wall_ms: 0,
             is_stale: false,
             is_failure_reported: false,
+            successors: [].into(),
+            cancelled_by: None,
         };
         state.drains.insert(9, drain);
         assert!(preceding_failover(&state, &cluster, "us").is_none());

@@ -182,8 +182,7 @@ mod tests {
 
     fn refused_by(is_by_position: bool, change: impl Fn([&mut ServerFacts; 3])) -> String {
         let mut fixture = Fixture::new(Flavor::MySql, 3);
-        let mut decision =
-            predicted_decision(&fixture.state, fixture.cluster(), &fixture.probes).unwrap().unwrap();
+        let mut decision = predicted_decision(fixture.view()).unwrap().unwrap();
         decision.special.by_position = is_by_position.then(Box::default);
         let mut servers = [2; 3].map(|n| fixture.facts(n).clone());
         change(servers.each_mut());
@@ -230,8 +229,7 @@ mod tests {
     #[test]
     fn a_delayed_acker_lags_only_beyond_its_delay() {
         let fixture = Fixture::new(Flavor::MariaDb, 3);
-        let mut decision =
-            predicted_decision(&fixture.state, fixture.cluster(), &fixture.probes).unwrap().unwrap();
+        let mut decision = predicted_decision(fixture.view()).unwrap().unwrap();
         (decision.ackers, decision.semi_sync_acks) = (decision.siblings.clone(), Some(1));
         for (lag_s, is_refused) in [(4, false), (15, true)] {
             let mut facts = samples::facts(Flavor::MariaDb, 3);
@@ -268,8 +266,7 @@ mod tests {
     #[test]
     fn the_plan_names_a_locked_replica() {
         let fixture = Fixture::new(Flavor::MariaDb, 4);
-        let decision =
-            predicted_decision(&fixture.state, fixture.cluster(), &fixture.probes).unwrap().unwrap();
+        let decision = predicted_decision(fixture.view()).unwrap().unwrap();
         let locked = &decision.siblings[1].target;
         let held_off = [(locked.server.clone(), "a lock".to_owned())].into();
         let warnings = blocked_replicas(&decision, &DecisionInputs { held_off, ..DecisionInputs::default() });

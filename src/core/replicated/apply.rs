@@ -263,6 +263,10 @@ impl State {
                 Ok(Applied::default())
             }
             Change::RecordFence { recovery, reading } => self.record_fence(*recovery, reading),
+            Change::RecordWatch { recovery, began_ms_ago, answered_ms_ago } => self.record_watch(
+                *recovery,
+                [began_ms_ago, answered_ms_ago].map(|ago| context.command.wall_ms.saturating_sub(*ago)),
+            ),
             Change::RecordComparison { recovery, finding } => {
                 self.record_comparison(context, *recovery, finding)
             }

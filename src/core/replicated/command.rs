@@ -484,6 +484,8 @@ pub enum Change {
     RecordProblems { changes: Vec<ProblemChange> },
     /// Records what a fence has measured on the old primary of a recovery.
     RecordFence { recovery: u64, reading: FenceReading },
+    /// Records how long ago the leader began to probe the old primary of a recovery, and last saw it respond.
+    RecordWatch { recovery: u64, began_ms_ago: u64, answered_ms_ago: u64 },
     /// Records the result of comparing the old primary of a recovery with the current one.
     RecordComparison { recovery: u64, finding: Finding },
     /// Replaces or ends the baselines of some members.

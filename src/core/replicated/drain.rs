@@ -1,7 +1,7 @@
 //! The record of a drain, or of a return to service. One request may cover several clusters, which are handled one
 //! after the other. Its switchovers and operations have records of their own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +36,9 @@ pub struct StartDrain {
     pub targets: Vec<(ClusterId, Vec<ServerId>)>,
     /// The clusters among the targets that the requester may not change.
     pub denied: BTreeSet<ClusterId>,
+    /// The new primaries that an operator has confirmed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub successors: BTreeMap<ClusterId, ServerId>,
 }
 
 /// A drain or a return.
@@ -58,6 +61,11 @@ pub struct Drain {
     pub is_stale: bool,
     /// Whether a failure has been returned to a client. Its next request starts a new drain.
     pub is_failure_reported: bool,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub successors: BTreeMap<ClusterId, ServerId>,
+    /// The operator who has cancelled it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancelled_by: Option<String>,
 }
 
 /// The work on one cluster.
@@ -131,6 +139,8 @@ pub enum DrainUpdate {
         notes: Vec<String>,
     },
     FailureReported,
+    /// Makes the drain fail before its next action.
+    Cancel,
 }
 
 impl Drain {

@@ -181,6 +181,15 @@ impl State {
         self.recovery_notes.get(&recovery.id).map_or(&[], |notes| &notes.problems)
     }
 
+    /// Returns whether the old primary was seen to work until it was first missed. Otherwise the outage may be longer.
+    pub fn is_outage_start_known(&self, recovery: &Recovery) -> bool {
+        let watched = self.recovery_notes.get(&recovery.id).and_then(|notes| notes.watched_wall_ms);
+        watched.zip(self.outage_began_wall_ms(recovery)).is_some_and(|([began, answered], missed)| {
+            began.saturating_add(RECORDED_WITHIN_MS) <= missed
+                && missed <= answered.saturating_add(RECORDED_WITHIN_MS)
+        })
+    }
+
     /// Returns the wall time at which a node first missed the primary that a failover was to replace.
     pub fn outage_began_wall_ms(&self, recovery: &Recovery) -> Option<u64> {
         let of_primary =

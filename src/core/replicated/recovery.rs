@@ -221,6 +221,9 @@ pub struct RecoveryNotes {
     pub fence: Option<FenceReading>,
     /// The transactions of the old primary that its comparison has found missing.
     pub missing: Option<GtidSet>,
+    /// The wall times at which the leader began to probe the old primary, and last saw it respond.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watched_wall_ms: Option<[u64; 2]>,
 }
 
 /// An operator's acknowledgement of a recovery.

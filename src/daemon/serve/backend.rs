@@ -301,11 +301,11 @@ impl Backend for NodeBackend {
         (self.assess(cluster, wall_ms), wall_ms)
     }
 
-    async fn lock_holders(&self, server: &Address) -> Option<String> {
+    async fn holdup(&self, server: &Address) -> quorate_core::plan::readiness::assessment::Holdup {
         let address = server.clone();
-        let read = async move |node: Self| node.describe_lock_holders(&address).await;
+        let read = async move |node: Self| node.read_holdup(&address).await;
         let holders = self.shared(Line::Queries(server.clone()), "lock holders".to_owned(), read);
-        self.context.within(LOCK_HOLDERS_TIMEOUT, holders).await?.ok()?
+        self.context.within(LOCK_HOLDERS_TIMEOUT, holders).await.and_then(Result::ok).unwrap_or_default()
     }
 
     async fn group_problems(&self) -> Vec<(Code, String)> {
@@ -430,8 +430,14 @@ impl Backend for NodeBackend {
         .await?
     }
 
-    async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
-        self.start_in_turn(request, by, request_id).await
+    async fn start(
+        &self,
+        request: &RoleChange,
+        epoch: u64,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<u64, Failure> {
+        self.start_in_turn(request, epoch, by, request_id).await
     }
 
     async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure> {

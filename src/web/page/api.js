@@ -8,6 +8,10 @@ import { store } from './store.js'
 
 /** Request timeout. It must exceed the two seconds that a node waits for a leader before it reports that there is none. */
 const TIMEOUT_MS = 8000
+/** A change may read the servers several times. */
+const CHANGE_TIMEOUT_MS = 30000
+const PLAN_HEADER = 'quorate-plan'
+const JSON_BODY = { 'content-type': 'application/json' }
 
 /** An error response from the node. */
 export class Refused extends Error {
@@ -23,11 +27,17 @@ export class Refused extends Error {
 /** No response arrived: the node or the network is down. */
 export class Unreachable extends Error {}
 
+/** The node's reason for showing nothing to this browser until it has authenticated. */
+export const lockedOut = store(/** @type {Refused | undefined} */ (undefined))
+
 /** @param {string} path @param {RequestInit} [options] */
-async function request(path, options = {}) {
+const request = async (path, options) => (await exchange(path, options)).answer
+
+/** @param {string} path @param {RequestInit} [options] @returns {Promise<{ answer: any, plan: string }>} */
+async function exchange(path, options = {}) {
   let response, text
   try {
-    response = await fetch(path, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS), credentials: 'same-origin' })
+    response = await fetch(path, { ...options, signal: AbortSignal.timeout(options.method ? CHANGE_TIMEOUT_MS : TIMEOUT_MS), credentials: 'same-origin' })
     text = await response.text()
   } catch {
     throw new Unreachable('This node is not responding.')
@@ -38,8 +48,10 @@ async function request(path, options = {}) {
   } catch {
     throw new Refused({ text: text.slice(0, 300) }, response.status)
   }
-  if (!response.ok) throw new Refused(body, response.status)
-  return body
+  if (response.ok) return { answer: body, plan: response.headers.get(PLAN_HEADER) ?? '' }
+  const refusal = new Refused(body, response.status)
+  if (response.status === 401 && !options.method && !lockedOut.get()) lockedOut.set(refusal)
+  throw refusal
 }
 
 /**
@@ -64,12 +76,17 @@ export async function read(service, method, fields = {}) {
 }
 
 /** The name and the role that the node gives to this browser. No change is offered until they are known. */
-export const caller = store(/** @type {{ name: string, role: string, operator_of: string[], can_log_in?: boolean } | undefined} */ (undefined))
+export const caller = store(/** @type {{ name: string, role: string, operator_of: string[], can_log_in?: boolean, can_log_out?: boolean } | undefined} */ (undefined))
 
 export const refreshCaller = () => request('api/v1/caller').then(caller.set)
 
-/** Makes the browser prompt for a password. The request has no timeout, because it lasts while the user types. */
-export const signIn = () => fetch('api/v1/caller?login=true').then(refreshCaller)
+/** Begins a session, which the node keeps in a cookie. @param {string} name @param {string} password */
+export function signIn(name, password) {
+  const authorization = `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${name}:${password}`)))}`
+  return request('api/v1/session', { method: 'POST', headers: { ...JSON_BODY, authorization } })
+}
+
+export const signOut = () => request('api/v1/session', { method: 'DELETE', headers: JSON_BODY })
 
 // These checks mirror `Grant` in src/authorization/lib.rs. They only decide what is offered; the node enforces the roles.
 
@@ -85,14 +102,12 @@ export function mayOperate({ cluster, alias }) {
   return mayOperateAll() || Boolean(caller.get()?.operator_of.some(matches))
 }
 
-/** Calls a method with POST. @param {Service} service @param {string} method @param {object} body @returns {Promise<any>} */
-export function change(service, method, body) {
-  return request(`api/v1/${service}/${method}`, {
-    method: 'POST',
-    headers: { 'content-type': 'application/json' },
-    body: JSON.stringify(body),
-  })
-}
+/**
+ * Calls a method with POST. A dry run also returns its `plan`. With that, the node does what the dry run has shown, or nothing.
+ * @param {Service} service @param {string} method @param {object} body @param {string} [plan]
+ */
+export const change = (service, method, body, plan) =>
+  exchange(`api/v1/${service}/${method}`, { method: 'POST', headers: { ...JSON_BODY, ...plan && { [PLAN_HEADER]: plan } }, body: JSON.stringify(body) })
 
 /** Returns an id that makes a change safe to retry. `crypto.randomUUID` is not available over plain HTTP, except on loopback. */
 export function requestId() {

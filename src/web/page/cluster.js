@@ -1,6 +1,7 @@
 // The cluster view: problems, the latest recovery, the live replication topology and the available actions.
 
-import { mayOperate } from './api.js'
+import { Buttons, clusterActions, Tags } from './actions.js'
+import { mayOperate, Refused } from './api.js'
 import { openDialog } from './dialog.js'
 import { EventList } from './events.js'
 import { HealthIcon } from './graph.js'
@@ -10,13 +11,14 @@ import { ClusterLag } from './lag.js'
 import { branchesOf } from './layout.js'
 import { useLive } from './live.js'
 import { operations } from './operations.js'
-import { html, useMemo, useRef, useState } from './preact.js'
+import { html, useEffect, useMemo, useRef, useState } from './preact.js'
 import { useRead } from './reads.js'
 import { nounOf, ReseedCard } from './reseed.js'
-import { navigate, routeTo } from './routes.js'
-import { assess, describeReadiness, describeRecovery, hasFault, isUnknown, isUnready, LEVEL_LABELS, needsAcknowledgement } from './status.js'
+import { currentRoute, navigate, routeTo } from './routes.js'
+import { RunningWork } from './running.js'
+import { assess, describeReadiness, describeRecovery, hasFault, isUnknown, isUnready, LEVEL_LABELS, lostData, needsAcknowledgement } from './status.js'
 import { Topology } from './tree.js'
-import { formatAgo, formatDuration, nameOf, pluralize, withCode } from './words.js'
+import { capitalize, formatAgo, formatDuration, nameOf, pluralize, withCode } from './words.js'
 import { useAssessments, Writes } from './writes.js'
 
 /** @import { Assessment, Cluster as ClusterInfo, Member, Problem, RecoveryRecord } from 'api' */
@@ -50,7 +52,7 @@ export const ProblemCard = ({ problem, member }) => html`<article class="card pr
   ${!isPartOfReseed(problem, member) && html`<${Runbook} code=${problem.code} />`}
 </article>`
 
-/** Shows the latest recovery while it is running, in cooldown or unacknowledged. @param {{ record: RecoveryRecord, info: ClusterInfo }} props */
+/** Shows a recovery while it is running, in cooldown or unacknowledged. @param {{ record: RecoveryRecord, info: ClusterInfo }} props */
 function RecoveryCard({ record, info }) {
   const running = record.state === 'RECOVERY_STATE_RUNNING'
   const block = info.blocks.find(block => block.recovery === record.id)
@@ -59,8 +61,8 @@ function RecoveryCard({ record, info }) {
   return html`<article class="card recovery-card ${tone}">
     <div>
       <p><strong>${withCode(describeRecovery(record))}</strong> <span class="quiet">${formatAgo(record.started_unix_ms)}</span></p>
-      ${record.lost && html`<p class="loss">Transactions that the new primary lacks: <code>${record.lost}</code></p>`}
-      ${record.unprotected && html`<p class="loss">${withCode(record.unprotected)}</p>`}
+      ${record.lost && !running && html`<p class=${record.data_loss?.verdict === 'none' ? '' : 'loss'}>${lostData(record) && 'Data was lost. '}${withCode(capitalize(record.data_loss?.text ?? ''))}.</p>`}
+      ${record.unprotected && info.durability?.mode === 'unprotected' && html`<p class="loss">${withCode(record.unprotected)}</p>`}
       ${block && html`<p>Cooldown: automatic failover is blocked for another ${formatDuration(block.left_ms)}, or until you acknowledge this recovery.</p>`}
     </div>
     <p class="actions">
@@ -111,7 +113,7 @@ const clusterLevel = (info, last, assessment) => assess({ ...info, blocked: info
 /** @param {{ info: ClusterInfo, branches: Branch[] }} props */
 function Summary({ info, branches }) {
   const { mode = '', acks = 0, conditions = [] } = info.durability ?? {}
-  const healthy = branches.filter(({ health }) => health.level === 'good').length
+  const healthy = branches.filter(({ health }) => ['good', 'note'].includes(health.level)).length
   const durability = mode === 'semi_sync' ? `Semi-sync, waits for ${pluralize(acks, 'replica')}${info.durability?.across_datacenters ? ' in other datacenters' : ''}` : mode === 'unprotected' ? 'Semi-sync degraded' : 'Asynchronous'
   return html`<dl class="cluster-summary">
     <div><dt>Primary</dt><dd class=${info.primary ? 'name' : 'bad'}>${info.primary || 'None'}</dd></div>
@@ -149,26 +151,33 @@ function useHold(current) {
   }]
 }
 
+/** Keeps a cluster current. If it is renamed, the view goes on under its id. @param {string} name */
+export function useCluster(name) {
+  const id = useRef('')
+  const isRelevant = (/** @type {{ cluster: string, alias: string }} */ event) => !event.cluster || [name, id.current].includes(event.cluster) || event.alias === name
+  const { value, error } = useRead('Topology', 'GetCluster', { cluster: name }, { every: 1000, on: isRelevant })
+  id.current = value?.cluster ?? id.current
+  const isRenamed = error instanceof Refused && error.reason === 'NOT_FOUND' && ![name, ''].includes(id.current)
+  useEffect(() => void (isRenamed && location.replace(routeTo(...currentRoute().with(1, id.current)))), [isRenamed])
+  return { value, error: isRenamed ? undefined : error, isRelevant }
+}
+
 /** @param {{ name: string }} props */
 export function Cluster({ name: requested }) {
-  const id = useRef('')
-  const isRelevant = (/** @type {{ cluster: string, alias: string }} */ event) => !event.cluster || [requested, id.current].includes(event.cluster) || event.alias === requested
-  const { value, error } = useRead('Topology', 'GetCluster', { cluster: requested }, { every: 1000, on: isRelevant })
-  const { value: list } = useRead('Recovery', 'ListRecoveries', { cluster: requested, limit: 5 }, { on: isRelevant })
+  const { value, error, isRelevant } = useCluster(requested)
+  const { value: list } = useRead('Recovery', 'ListRecoveries', { cluster: requested, limit: 20 }, { on: isRelevant })
   const { value: assessed } = useAssessments(requested)
   const { events } = useLive()
   // A drag holds the whole view, because a card that appears above the topology would also move the drop target.
-  const [{ info, assessment, last, recentEvents }, hold] = useHold({
-    info: value, assessment: assessed?.assessments[0], last: list?.recoveries[0], recentEvents: events.filter(event => event.cluster === value?.cluster).slice(-EVENTS_SHOWN).reverse(),
+  const [{ info, assessment, recoveries, recentEvents }, hold] = useHold({
+    info: value, assessment: assessed?.assessments[0], recoveries: list?.recoveries ?? [], recentEvents: events.filter(event => event.cluster === value?.cluster).slice(-EVENTS_SHOWN).reverse(),
   })
   // Its banner says all that matters then.
   const needsOperator = assessment?.writes === 'down' && !assessment.ends_by_itself
-  const running = last?.id === info?.recovery && assessment?.reason !== 'FAILOVER_REFUSED' ? last : undefined
-  const branches = useMemo(() => info ? branchesOf(info, running) : [], [info, running])
+  const branches = useMemo(() => info ? branchesOf(info) : [], [info])
   if (!info) return html`<p class="quiet">${withCode(error?.message ?? 'Loading …')}</p>`
 
-  id.current = info.cluster
-  const name = nameOf(info)
+  const name = nameOf(info), last = recoveries.at(0), [usual, rare] = clusterActions(info)
   const scope = { cluster: info.cluster, name }
   const level = clusterLevel(info, last, assessment)
   const reseeded = info.members.filter(isHeldByReseed)
@@ -180,17 +189,15 @@ export function Cluster({ name: requested }) {
       <${HealthBadge} level=${level} text=${LEVEL_LABELS[level]} />
       <p class="actions">
         <a class="button" href=${routeTo('plan', name)}>Failover plan</a>
-        ${mayOperate(info) && html`
-          <button onClick=${() => openDialog(operations.semiSync({ ...scope, acks: info.durability?.acks || 1, across_datacenters: info.durability?.across_datacenters }))}>Semi-sync</button>
-          ${!info.maintenance && html`<button onClick=${() => openDialog(operations.maintenance(scope))}>Maintenance</button>`}
-          <button onClick=${() => openDialog(operations.switchover(scope))}>Switch over</button>
-          <button class="destructive" onClick=${() => openDialog(operations.failover(scope))}>Force failover</button>`}
+        <${Buttons} actions=${usual} />
       </p>
     </header>
     <${Writes} assessment=${assessment} />
     <${Summary} info=${info} branches=${branches} />
     ${!needsOperator && info.recovery === undefined && isUnready(info.readiness) && isUnexplained(info) && html`<article class="card note"><p>${withCode(describeReadiness(info.readiness))}</p></article>`}
-    ${last && !needsOperator && html`<${RecoveryCard} record=${last} info=${info} />`}
+    ${!needsOperator && recoveries.filter(record => record === last || info.blocks.some(block => block.recovery === record.id))
+      .map(record => html`<${RecoveryCard} key=${record.id} record=${record} info=${info} />`)}
+    <${RunningWork} cluster=${info.cluster} />
     ${reseeded.length > 0 && html`<${ReseedCards} cluster=${info.cluster} members=${reseeded} />`}
     <${Problems} problems=${info.problems} members=${info.members} needsOperator=${needsOperator} />
     ${Boolean(info.readiness?.unmatchable?.length) && html`<article class="card note"><p>A failover leaves these replicas stopped if they are behind: ${info.readiness?.unmatchable.join(', ')}.</p></article>`}
@@ -202,5 +209,9 @@ export function Cluster({ name: requested }) {
       move=${(/** @type {Member[]} */ moved, /** @type {Member | undefined} */ target) => openDialog(operations.move({ ...scope, servers: addresses(moved), below: target?.address }))}
       promote=${(/** @type {Member} */ member) => openDialog(operations.switchover({ ...scope, to: member.address }))}
       drain=${(/** @type {Member[]} */ members) => openDialog(operations.drain({ servers: addresses(members) }))} />
+    <section><h2>Settings</h2>
+      <${Tags} tags=${info.tags} target=${info.cluster} name=${name} editable=${mayOperate(info)} />
+      <p class="actions"><a class="button" href=${routeTo('policy', name)}>Policy of this cluster</a><${Buttons} actions=${rare} /></p>
+    </section>
     <section><h2>Recent events</h2><${EventList} events=${recentEvents} /></section>`
 }

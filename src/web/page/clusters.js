@@ -1,13 +1,14 @@
 // The overview: a headline that says whether anything needs attention, the totals of the fleet, and all clusters,
 // most severe first.
 
-import { isAdmin, mayOperate } from './api.js'
+import { isAdmin, mayOperate, read } from './api.js'
 import { Lag } from './lag.js'
 import { startOperation } from './lazy.js'
-import { html, useMemo, useRef, useState } from './preact.js'
+import { html, useEffect, useMemo, useRef, useState } from './preact.js'
 import { Pending, useRead } from './reads.js'
 import { navigate, routeTo } from './routes.js'
 import { scrollToRow, Rows } from './rows.js'
+import { RunningWork } from './running.js'
 import { LEVEL_LABELS, clusterStatuses, describeReadiness, hasFault, headline, isUnknown, lostData, withNodes } from './status.js'
 import { Totals } from './totals.js'
 import { formatAgo, formatTime, pluralize, withCode } from './words.js'
@@ -75,7 +76,14 @@ function ClusterList({ statuses, figures, isComplete }) {
   const frame = useRef(/** @type {HTMLElement | null} */ (null))
   const [filter, setFilter] = useState('')
   const words = filter.toLowerCase().split(/\s+/).filter(Boolean)
-  const texts = useMemo(() => filter ? statuses.map(status => searchText(status, figures.get(status.cluster.cluster))) : [], [statuses, figures, !filter])
+  const [servers, setServers] = useState(/** @type {Map<string, string>} */ (new Map()))
+  // The names of a fleet's servers are too many to fetch with every refresh.
+  useEffect(() => void (filter && read('Topology', 'ListClusters', { servers: true })
+    .then(({ value }) => setServers(new Map(value.clusters.map(one => [one.cluster, one.servers.join(' ').toLowerCase()]))), () => {})), [!filter])
+  const texts = useMemo(
+    () => filter ? statuses.map(status => `${searchText(status, figures.get(status.cluster.cluster))} ${servers.get(status.cluster.cluster) ?? ''}`) : [],
+    [statuses, figures, servers, !filter],
+  )
   const shown = statuses.filter((_, index) => words.every(word => texts[index].includes(word)))
 
   /** Moves through the list with the arrow keys, also while the filter has the focus. @param {KeyboardEvent} event */
@@ -93,7 +101,7 @@ function ClusterList({ statuses, figures, isComplete }) {
 
   return html`<div ref=${frame} onKeyDown=${key}>
     <div class="tools">
-      <input type="search" class="filter" placeholder="Filter by name, datacenter or problem" aria-label="Filter the clusters" value=${filter} onInput=${(/** @type {any} */ event) => setFilter(event.target.value)} />
+      <input type="search" class="filter" placeholder="Filter by cluster, server, datacenter or problem" aria-label="Filter the clusters" value=${filter} onInput=${(/** @type {any} */ event) => setFilter(event.target.value)} />
       <span class="quiet grow" role="status">${filter ? `${shown.length} of ${pluralize(statuses.length, 'cluster')}` : ''}</span>
       ${statuses.some(({ cluster }) => mayOperate(cluster)) && html`<button class="destructive" onClick=${() => startOperation('evacuate')}>Evacuate a datacenter</button>`}
       ${isAdmin() && html`<button class="main" onClick=${() => startOperation('discover')}>Add a cluster</button>`}
@@ -129,6 +137,7 @@ export function Clusters({ group }) {
     ${down.map(assessment => html`<${Writes} key=${assessment.cluster} assessment=${assessment} />`)}
     <section class="verdict ${summary.level}" aria-live="polite"><h1>${summary.title}</h1>${!down.length && html`<p>${withCode(summary.text)}</p>`}</section>
     ${nodeProblems.map(problem => html`<section class="verdict ${problem.severity === 'critical' ? 'bad' : 'warn'}"><p><strong>${problem.code}</strong>: ${withCode(problem.text)}</p></section>`)}
+    <${RunningWork} />
     ${statuses.length === 0 ? isAdmin() && html`<button class="main" onClick=${() => startOperation('discover')}>Add a cluster</button>` : html`
       <${Totals} statuses=${statuses} figures=${figures} recoveries=${recoveries} isComplete=${isComplete} group=${group} />
       <${ClusterList} statuses=${statuses} figures=${figures} isComplete=${isComplete} />`}`

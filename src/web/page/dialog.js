@@ -11,7 +11,7 @@ import { store } from './store.js'
 import { parseSpan, withCode } from './words.js'
 
 /** @import { Field } from './fields.js' */
-/** @import { Operation, Values, RunContext } from './operations.js' */
+/** @import { Operation, Values } from './operations.js' */
 
 const currentOperation = store(/** @type {Operation | undefined} */ (undefined))
 const toast = store('')
@@ -37,30 +37,16 @@ function validate(operation, values) {
   for (const field of operation.fields) {
     const value = values[field.name]
     if (field.required && !value) return `${field.label} is required.`
-    if (field.kind === 'duration' && value && parseSpan(value) === undefined) return `${field.label} must be a number with a unit, such as 30m, 2h or 1d.`
+    if (field.kind === 'duration' && value && parseSpan(value) === undefined) return `${field.label} must be a number with a unit, such as 30m, 1h30m or 1d.`
   }
 }
 
-/** Previews the operation without changing anything. @param {Operation} operation @param {Values} values @param {string} by */
-async function dryRun(operation, values, by) {
-  return operation.dryRun ? operation.dryRun(values, by) : send(operation, values, { validate_only: true, by })
-}
-
-/** Executes the operation. @param {Operation} operation @param {Values} values @param {RunContext} context */
-async function execute(operation, values, context) {
-  const idFields = operation.unchecked ? {} : { request_id: context.id }
-  return operation.execute ? operation.execute(values, context) : send(operation, values, { ...idFields, by: context.by })
-}
-
-/** @param {Operation} operation @param {Values} values @param {object} extra */
-function send({ call, body }, values, extra) {
-  if (!call) throw new Error('the operation defines no API call')
-  return change(...call, { ...body?.(values), ...extra })
-}
+/** @param {Operation} operation @param {Values} values @param {object} extra @param {string} [plan] */
+const send = ({ call, body }, values, extra, plan) => change(...call, { ...body(values), ...extra }, plan)
 
 /** Returns whether a dry run was refused. @param {{ error?: Error, answer?: any }} preview @returns {boolean} */
 const isRefused = ({ error, answer }) =>
-  !!error || answer?.plan?.blocked_by.length > 0 || answer?.blocked_by?.length > 0 || (answer?.parts?.every(isRefused) ?? false)
+  !!error || answer?.plan?.blocked_by.length > 0 || answer?.blocked_by?.length > 0 || (answer?.clusters?.every((/** @type {any} */ one) => one.error) ?? false)
 
 /** Returns whether a failed request may have taken effect. @param {unknown} error */
 const isUnknown = error => error instanceof Unreachable || (error instanceof Refusal && error.status === 504)
@@ -87,8 +73,9 @@ function OperationDialog({ operation }) {
   const [typedName, setTypedName] = useState(userName.get)
   const signedInAs = caller.use()?.name
   const by = signedInAs || typedName
-  const [preview, setPreview] = useState(/** @type {{ answer?: any, error?: Error }} */ ({}))
-  const [progress, setProgress] = useState('')
+  const [preview, setPreview] = useState(/** @type {{ answer?: any, plan?: string, error?: Error }} */ ({}))
+  // `unknown`: the confirmed request got no response, and only that same request may be sent again.
+  const [stage, setStage] = useState(/** @type {'open' | 'sent' | 'unknown'} */ ('open'))
   const [refused, setRefused] = useState(/** @type {Error | undefined} */ (undefined))
   const validationError = validate(operation, values)
   const state = JSON.stringify(values)
@@ -99,7 +86,7 @@ function OperationDialog({ operation }) {
     setPreview({})
     if (validationError || operation.unchecked) return
     let cancelled = false
-    const refresh = () => dryRun(operation, values, by).then(answer => ({ answer }), error => ({ error })).then(now => {
+    const refresh = () => send(operation, values, { validate_only: true, by }).catch(error => ({ error })).then(now => {
       if (cancelled) return
       setPreview(now)
       // The cause of a refusal may be temporary.
@@ -112,17 +99,16 @@ function OperationDialog({ operation }) {
     }
   }, [state, refused])
 
-  const ready = !progress && !validationError && (operation.unchecked || preview.answer) && !isRefused(preview)
-  const unknown = isUnknown(preview.error)
+  const ready = stage !== 'sent' && !validationError && (operation.unchecked || preview.answer) && !isRefused(preview)
 
   /** @param {Event} event */
   async function confirm(event) {
     event.preventDefault()
-    if (!ready && !unknown) return
-    setProgress('Submitting …')
+    if (!ready) return
+    setStage('sent')
     userName.set(typedName)
     try {
-      const answer = await execute(operation, values, { id: id.current, by, onProgress: setProgress })
+      const { answer } = await send(operation, values, { by, ...!operation.unchecked && { request_id: id.current } }, preview.plan)
       frame.current?.close()
       showToast(operation.ended || operation.started ? `Started: ${operation.title}` : `Done: ${answer.effects?.join('; ') || answer.text || operation.title}`)
       operation.ended?.(answer).then(showToast, error => showToast(`The outcome is unknown: ${error.message}`))
@@ -130,35 +116,38 @@ function OperationDialog({ operation }) {
       if (next) navigate(next)
     } catch (error) {
       if (error instanceof Unreachable) connectionLost()
-      // If the change may have been applied, a retry must reuse the request id. After a refusal, use a new id
-      // and repeat the dry run, because the cause may be temporary.
-      if (isUnknown(error)) setPreview({ error: /** @type {Error} */ (error) })
-      else {
-        id.current = requestId()
-        setRefused(/** @type {Error} */ (error))
-      }
-      setProgress('')
+      if (!frame.current?.open) showToast(`${isUnknown(error) ? 'The outcome is unknown' : 'Not done'}: ${operation.title}: ${/** @type {Error} */ (error).message}`)
+      // A node without a leader cannot tell whether the first attempt has taken effect.
+      if (isUnknown(error) || (stage === 'unknown' && error instanceof Refusal && error.status === 503)) return setStage('unknown')
+      id.current = requestId()
+      setPreview({})
+      setRefused(/** @type {Error} */ (error))
+      setStage('open')
     }
   }
 
-  return html`<dialog ref=${frame} aria-labelledby="question" onClose=${() => currentOperation.set(undefined)}>
+  const hasChanged = refused instanceof Refusal && refused.reason === 'PLAN_CHANGED'
+  return html`<dialog ref=${frame} aria-labelledby="question" onClose=${() => currentOperation.get() === operation && currentOperation.set(undefined)}>
     <form onSubmit=${confirm}>
       <h2 id="question">${unbroken(operation.title)}</h2>
       <p class="quiet">${withCode(operation.about)}</p>
-      ${operation.fields.map((field, index) => html`<${Input} field=${field} value=${values[field.name]} first=${index === 0}
-        set=${(/** @type {any} */ value) => setValues(now => ({ ...now, [field.name]: value }))} />`)}
+      <fieldset disabled=${stage !== 'open'}>${operation.fields.map((field, index) => html`<${Input} field=${field} value=${values[field.name]} first=${index === 0}
+        set=${(/** @type {any} */ value) => setValues(now => ({ ...now, [field.name]: value }))} />`)}</fieldset>
       <div class="answer" aria-live="polite">
-        ${refused && !progress && !preview.error && html`<p class="refusal"><strong>Failed:</strong> ${withCode(refused.message)}</p>`}
-        ${validationError || progress ? html`<p class="quiet">${validationError || progress}</p>`
-          : unknown ? html`<p class="refusal"><strong>The outcome is unknown.</strong> It is safe to retry: the change is not applied twice.</p>`
+        ${stage === 'sent' ? html`<p class="quiet">The request has been sent. Closing this dialog does not stop it.</p>`
+          : stage === 'unknown' ? html`<p class="refusal"><strong>The outcome is unknown.</strong> It is safe to retry: this plan is carried out at most once, and no other.</p>`
+          : hasChanged ? html`<p class="refusal"><strong>The plan has changed, so nothing was done.</strong> Review the new one.</p>`
+          : refused && !preview.error && html`<p class="refusal"><strong>Failed:</strong> ${withCode(refused.message)}</p>`}
+        ${validationError ? html`<p class="quiet">${validationError}</p>`
+          : isUnknown(preview.error) ? html`<p class="refusal"><strong>The plan could not be loaded.</strong> Nothing was changed. Trying again …</p>`
           : preview.error ? html`<${ErrorMessage} error=${preview.error} />`
-          : preview.answer ? html`<${Outcome} answer=${preview.answer} />`
+          : preview.answer ? html`<${Outcome} answer=${operation.shown?.(preview.answer) ?? preview.answer} />`
           : !operation.unchecked && html`<p class="quiet">Loading preview …</p>`}
       </div>
       <footer>
         ${!signedInAs && html`<label class="by">Your name <input value=${by} placeholder="for the audit log" onInput=${(/** @type {any} */ event) => setTypedName(event.target.value)} /></label>`}
-        <button type="button" onClick=${() => frame.current?.close()}>Cancel</button>
-        <button class=${operation.destructive ? 'danger' : 'main'} disabled=${!ready && !unknown}>${unknown ? 'Retry' : operation.confirm}</button>
+        <button type="button" onClick=${() => frame.current?.close()}>${stage === 'open' ? 'Cancel' : 'Close'}</button>
+        <button class=${operation.destructive ? 'danger' : 'main'} disabled=${!ready}>${stage === 'unknown' ? 'Retry' : operation.confirm}</button>
       </footer>
     </form>
   </dialog>`

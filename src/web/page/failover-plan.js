@@ -1,6 +1,5 @@
 // The failover plan view: what would happen if the primary failed now, and each node's current verdict on it.
 
-import { FENCE_STAGES } from './health.js'
 import { PlanView, Refused, unbroken } from './plan.js'
 import { html } from './preact.js'
 import { useRead } from './reads.js'
@@ -29,5 +28,5 @@ export function FailoverPlan({ name }) {
     ${value.plan && html`<${PlanView} plan=${{ ...value.plan, blocked_by: [] }} />`}
     <h2>Node verdicts</h2>
     <ul class="witnesses">${value.witnesses.map(verdict => html`<${NodeVerdict} verdict=${verdict} />`)}</ul>
-    ${value.orders.length > 0 && html`<h2>Pending fences and rejoins</h2><ul>${value.orders.map(order => html`<li><span class="name">${order.server}</span> ${FENCE_STAGES[order.stage]?.[1] ?? order.stage}: ${withCode(order.text)}</li>`)}</ul>`}`
+    ${value.orders.length > 0 && html`<h2>Pending fences and rejoins</h2><ul>${value.orders.map(order => html`<li><span class="name">${order.server}</span> ${order.stage}: ${withCode(order.text)}</li>`)}</ul>`}`
 }

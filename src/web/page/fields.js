@@ -11,7 +11,7 @@ import { read } from './api.js'
 /** @type {Field} */
 export const WHY = { name: 'why', label: 'Reason', hint: 'recorded in the audit log', required: true }
 /** @type {Field} */
-export const FOR = { name: 'for', label: 'Duration', hint: '30m, 2h, 1d', kind: 'duration', required: true }
+export const FOR = { name: 'for', label: 'Duration', hint: '30m, 1h30m, 1d', kind: 'duration', required: true }
 
 const PLACEHOLDER = { value: '', label: 'Select …' }
 const choice = (/** @type {string} */ value) => ({ value, label: value })

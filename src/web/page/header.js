@@ -1,7 +1,7 @@
 // The header of every view, and the banner below it that warns of data that is not live.
 
-import { caller as currentCaller, isAdmin, refreshCaller, signIn } from './api.js'
-import { live, useLive } from './live.js'
+import { caller as currentCaller, isAdmin, lockedOut, refreshCaller, signOut } from './api.js'
+import { connectionLost, live, useLive } from './live.js'
 import { html, useEffect, useState } from './preact.js'
 import { routeTo } from './routes.js'
 import { formatDuration, withCode } from './words.js'
@@ -15,13 +15,14 @@ const CALLER_RETRY_MS = 2000
 
 /** Returns the class and the label of the connection indicator. */
 function indicator() {
+  if (lockedOut.get()) return ['connecting', 'not signed in']
   if (live.state === 'lost') return ['lost', 'disconnected']
   if (live.failure || live.stale) return ['outdated', 'out of date']
   return live.state === 'live' && !live.behind ? ['live', 'live'] : ['connecting', 'updating']
 }
 
-/** Shows the name and the role with which the node accepts this browser's requests. */
-function Caller() {
+/** Shows the name and the role with which the node accepts this browser's requests. @param {{ openSignIn: () => void }} props */
+function Caller({ openSignIn }) {
   const { state } = useLive()
   const caller = currentCaller.use()
   const [failures, setFailures] = useState(0)
@@ -30,7 +31,6 @@ function Caller() {
     if (state === 'lost') return
     /** @type {number | undefined} */
     let timer
-    // A retry after status 401 would reopen the password prompt that the user has just cancelled.
     refreshCaller().catch(error => error.status !== 401 && (timer = setTimeout(() => setFailures(failures + 1), CALLER_RETRY_MS)))
     return () => clearTimeout(timer)
   }, [state, failures])
@@ -38,11 +38,12 @@ function Caller() {
   const role = caller.role === 'viewer' && caller.operator_of.length ? `operator of ${caller.operator_of.join(', ')}` : caller.role
   const name = caller.name || 'Not signed in'
   return html`<span class="caller" title=${`${name}, ${role}`}><span>${name}</span> <span class="caller-role">${role}</span></span>
-    ${caller.can_log_in && !isAdmin() && html`<button onClick=${() => signIn().catch(() => {})}>Sign in</button>`}`
+    ${caller.can_log_in && !isAdmin() && html`<button onClick=${openSignIn}>Sign in</button>`}
+    ${caller.can_log_out && html`<button onClick=${() => signOut().then(() => location.reload(), connectionLost)}>Sign out</button>`}`
 }
 
-/** @param {{ tab: string, group?: GroupStatus, openPalette: () => void }} props */
-export function Header({ tab, group, openPalette }) {
+/** @param {{ tab: string, group?: GroupStatus, openPalette: () => void, openSignIn: () => void }} props */
+export function Header({ tab, group, openPalette, openSignIn }) {
   useLive()
   const [state, label] = indicator()
   return html`<header class="top">
@@ -50,8 +51,8 @@ export function Header({ tab, group, openPalette }) {
     ${group?.group && html`<span class="group-name" title="Group"><span class="sr-only">Group </span>${group.group}</span>`}
     <nav aria-label="Main">${Object.entries(TABS).map(([name, text]) => html`<a href=${routeTo(name)} aria-current=${name === tab ? 'page' : undefined}>${text}</a>`)}</nav>
     <span class="state ${state}" title="Connection to this node">${label}</span>
-    <button class="open-palette" onClick=${openPalette}>Command <kbd>/</kbd></button>
-    <${Caller} />
+    <button class="open-palette" onClick=${openPalette}>Find <kbd>/</kbd></button>
+    <${Caller} openSignIn=${openSignIn} />
   </header>`
 }
 
@@ -67,7 +68,7 @@ export function Banner({ loadError }) {
   const message = () => {
     if (lost) return html`<strong>No connection to this node for ${formatDuration(Math.max(1000, Date.now() - since))}.</strong> The data shown may be out of date. Reconnecting … You can also open the web UI of another node.`
     if (loadError) return html`<strong>${loadError.message}</strong> <button onClick=${() => location.reload()}>Reload</button>`
-    if (stale) return html`<strong>The group has no leader, so automatic recovery is unavailable.</strong> Showing this node's local state. <a href=${routeTo('nodes')}>View nodes</a>`
+    if (stale) return html`<strong>This node sees no leader.</strong> Its local state may be out of date. Another node may know more; if none has a leader, automatic recovery is unavailable. <a href=${routeTo('nodes')}>View nodes</a>`
     if (failure) return html`<strong>The data shown is out of date.</strong> It could not be refreshed: ${withCode(failure.message)}`
   }
   const text = message()

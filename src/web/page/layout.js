@@ -2,7 +2,7 @@
 
 import { healthOf, linkOf } from './health.js'
 
-/** @import { Cluster, Member, RecoveryRecord } from 'api' */
+/** @import { Cluster, Member } from 'api' */
 /** @import { Health, Link } from './health.js' */
 /**
  * @typedef {{ key: string, member: Member, health: Health, link?: Link, source?: Branch, replicas: Branch[], level: number, position: number, siblings: number }} Branch
@@ -27,9 +27,9 @@ const MIN_CARD_WIDTH = 236, MAX_CARD_WIDTH = 620
 
 /**
  * Returns the tree of a cluster, in the depth-first order in which the API lists its members.
- * @param {Pick<Cluster, 'members' | 'durability'>} cluster @param {RecoveryRecord} [recovery] The running recovery. @returns {Branch[]}
+ * @param {Pick<Cluster, 'members' | 'durability'>} cluster @returns {Branch[]}
  */
-export function branchesOf({ members, durability }, recovery) {
+export function branchesOf({ members, durability }) {
   /** @type {Branch[]} */
   const roots = []
   /** The previous branch and its ancestors, by level. @type {Branch[]} */
@@ -39,7 +39,7 @@ export function branchesOf({ members, durability }, recovery) {
     const siblings = source?.replicas ?? roots
     /** @type {Branch} */
     const branch = {
-      key: member.server, member, health: healthOf(member, recovery), link: source && linkOf(member, source.member, durability),
+      key: member.server, member, health: healthOf(member), link: source && linkOf(member, source.member, durability),
       source, replicas: [], level, position: siblings.length + 1, siblings: 0,
     }
     siblings.push(branch)

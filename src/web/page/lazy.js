@@ -1,4 +1,4 @@
-// Loads the other views, the dialogs and the command palette on demand, so that the overview appears quickly.
+// Loads the other views, the dialogs and the palette on demand, so that the overview appears quickly.
 
 import { listen, live, setFreshness } from './live.js'
 import { store } from './store.js'
@@ -27,8 +27,8 @@ function reloadAfterReconnect() {
   })
 }
 
-/** Opens the dialog of an operation that needs no arguments. @param {string} name */
-export async function startOperation(name) {
+/** Opens the dialog of an operation from a view that is not loaded on demand. @param {string} name @param {object} [subject] */
+export async function startOperation(name, subject = {}) {
   const loaded = await loadViews()
-  loaded?.openDialog(loaded.operations[name]({}))
+  loaded?.openDialog(loaded.operations[name](subject))
 }

@@ -1,13 +1,14 @@
-// Entry point of the web UI: the header, the current view and the keyboard shortcut of the command palette.
+// Entry point of the web UI: the header, the current view and the keyboard shortcut of the palette.
 
-import { caller } from './api.js'
+import { caller, lockedOut } from './api.js'
 import { Clusters } from './clusters.js'
 import { Banner, Header, TABS } from './header.js'
 import { loadViews, views } from './lazy.js'
 import { startLive, useLive } from './live.js'
-import { html, render, useEffect, useLayoutEffect } from './preact.js'
+import { html, render, useEffect, useLayoutEffect, useState } from './preact.js'
 import { Pending, useRead } from './reads.js'
 import { routeTo, useRoute } from './routes.js'
+import { SignIn } from './sign-in.js'
 
 /** @import { GroupStatus } from 'api' */
 /** @import { Views } from './lazy.js' */
@@ -23,7 +24,7 @@ function view([name, ...rest], loaded, group) {
     case 'recoveries': return html`<${loaded.Recoveries} />`
     case 'recovery': return html`<${loaded.Recovery} key=${rest[0]} id=${rest[0]} />`
     case 'audit': return html`<${loaded.Audit} key=${rest[0]} words=${rest[0]} />`
-    case 'policy': return html`<${loaded.Policy} />`
+    case 'policy': return html`<${loaded.Policy} key=${rest[0]} cluster=${rest[0]} />`
     case 'nodes': return html`<${loaded.Nodes} status=${group.value} error=${group.error} />`
     default: return html`<h1>Page not found</h1><p><a href=${routeTo('')}>All clusters</a></p>`
   }
@@ -58,18 +59,21 @@ function Page() {
   const group = useRead('Nodes', 'Status', { skip_state_hashes: true }, { every: 2000, on: event => event.kind === 'group' })
   // Every view depends on the caller's role.
   caller.use()
+  const demand = lockedOut.use(), [isSigningIn, setSigningIn] = useState(false)
   const lazy = views.use()
   const loaded = lazy instanceof Error ? undefined : lazy
   const tab = TAB_OF_VIEW[route[0]] ?? route[0]
 
   useLayoutEffect(() => void (route[0] && loadViews()), [route[0]])
   useEffect(() => {
-    const subject = route[0] === 'recovery' ? `Recovery ${route[1]}` : route[2] ?? route[1] ?? TABS[tab]
+    const subject = route[0] === 'recovery' ? `Recovery ${route[1] ?? ''}` : route[2] ?? route[1] ?? TABS[tab]
     document.title = [subject, group.value?.group, 'Quorate'].filter(Boolean).join(' · ')
   }, [route, group.value?.group])
 
+  const header = html`<${Header} tab=${tab} group=${group.value} openPalette=${openPalette} openSignIn=${() => setSigningIn(true)} />`
+  if (demand || isSigningIn) return html`${header}<main><${SignIn} demand=${demand} close=${() => setSigningIn(false)} /></main>`
   return html`
-    <${Header} tab=${tab} group=${group.value} openPalette=${openPalette} />
+    ${header}
     <${Banner} loadError=${lazy instanceof Error ? lazy : undefined} />
     <main class=${state === 'lost' || failure ? 'stale' : ''}>${view(route, loaded, group)}</main>
     ${loaded && html`<${loaded.Dialog} /><${loaded.Palette} />`}`

@@ -4,31 +4,20 @@
 import { FOR, source, successor, WHY } from './fields.js'
 import { reseeds } from './reseed.js'
 import { routeTo } from './routes.js'
-import { waitForOperation, work } from './work.js'
-import { pluralize, parseSpan } from './words.js'
+import { awaitOutcome, work } from './work.js'
+import { formatSpan, pluralize, parseSpan } from './words.js'
 
 /** @import { Services } from 'api' */
 /** @import { Field } from './fields.js' */
 /** @typedef {Record<string, any>} Values */
-/** @typedef {{ id: string, by: string, onProgress: (text: string) => void }} RunContext The request id, the user's name, and a callback that shows progress. */
 /**
  * @typedef {{ title: string, about: string, confirm: string, destructive?: boolean, fields: Field[], values: Values, unchecked?: boolean, started?: boolean,
- *   call?: [service: keyof Services, method: string], body?: (values: Values) => object,
- *   dryRun?: (values: Values, by: string) => Promise<any>, execute?: (values: Values, context: RunContext) => Promise<any>,
+ *   call: [service: keyof Services, method: string], body: (values: Values) => object, shown?: (answer: any) => object,
  *   after?: (answer: any) => string, ended?: (answer: any) => Promise<string> }} Operation
- *   An operation is either one API call (`call` and `body`), or has its own dry run (`dryRun`) and action (`execute`).
  *   `about` is the description and `confirm` the button label. `destructive` makes the button red. `unchecked` means that
- *   there is no dry run. `after` returns the route to open on success. `ended` waits for work that continues after the
- *   response, and returns a message about its outcome. `started` marks such work if a view shows its outcome instead.
+ *   there is no dry run, and `shown` converts its result. `after` returns the route to open on success. `ended` waits for work that
+ *   continues after the response, and returns a message about its outcome. `started` marks such work if a view shows its outcome instead.
  */
-
-/** @import { Operation as TopologyOperation } from 'api' */
-
-/** Waits for a topology operation and returns a message about its outcome. @param {TopologyOperation} started */
-async function awaitOutcome(started) {
-  const finished = await waitForOperation(started)
-  return finished.state === 'done' || !finished.id ? `Done: ${finished.wish}` : `Not completed (${finished.state}): ${finished.wish}. ${finished.why}`
-}
 
 /** Returns the API call of an operation that changes the replication topology. @param {(values: Values) => object} body @returns {Pick<Operation, 'call' | 'body' | 'ended'>} */
 const topologyChange = body => ({ call: ['Arrange', 'Arrange'], body, ended: awaitOutcome })
@@ -38,7 +27,7 @@ export const operations = {
   ...work,
   ...reseeds,
 
-  switchover: ({ cluster, name = cluster, to: candidate = '', kill_writers = false }) => ({
+  switchover: ({ cluster, name = cluster, to: candidate = '' }) => ({
     title: `Switch over ${name}`,
     about: 'Replaces a healthy primary without losing any writes. The old primary becomes a replica. Writes pause briefly.',
     confirm: 'Switch over',
@@ -47,13 +36,14 @@ export const operations = {
       { name: 'kill_writers', label: 'Kill client sessions that would block the switchover', kind: 'check' },
       { name: 'prepared_xa', label: 'Proceed despite a prepared XA transaction', kind: 'check' },
     ],
-    values: { to: candidate, kill_writers },
+    values: { to: candidate },
     call: ['Recovery', 'Switchover'],
     body: ({ to, kill_writers, prepared_xa }) => ({ cluster, to, kill_writers, ...(prepared_xa && { waive: ['WAIVER_PREPARED_XA'] }) }),
+    started: true,
     after: answer => routeTo('recovery', answer.recovery.id),
   }),
 
-  failover: ({ cluster, name = cluster, to: candidate = '', waive = [] }) => ({
+  failover: ({ cluster, name = cluster, waive = [] }) => ({
     title: `Force a failover of ${name}`,
     about: 'Use this if the primary is dead but the nodes cannot confirm it. To replace a healthy primary, use a switchover, which loses no data.',
     confirm: 'Fail over now',
@@ -65,9 +55,10 @@ export const operations = {
       { name: 'WAIVER_DISABLED', label: 'Proceed despite disabled recoveries, downtime or maintenance', kind: 'check' },
       { name: 'WAIVER_LOSS', label: 'Proceed even if writes will or may be lost', kind: 'check' },
     ],
-    values: { to: candidate, ...Object.fromEntries(waive.map((/** @type {string} */ rule) => [`WAIVER_${rule.toUpperCase()}`, true])) },
+    values: { to: '', ...Object.fromEntries(waive.map((/** @type {string} */ rule) => [`WAIVER_${rule.toUpperCase()}`, true])) },
     call: ['Recovery', 'Failover'],
     body: ({ to, ...rules }) => ({ cluster, to, waive: Object.keys(rules).filter(rule => rule.startsWith('WAIVER_') && rules[rule]) }),
+    started: true,
     after: answer => routeTo('recovery', answer.recovery.id),
   }),
 
@@ -117,6 +108,35 @@ export const operations = {
     fields: [], values: {},
     ...topologyChange(() => ({ tend: { server, replicate: start } })),
   }),
+  readOnly: ({ server, on }) => ({
+    title: `Make ${server} ${on ? 'read-only' : 'writable'}`,
+    about: on ? 'Clients can no longer write to it. A primary stays read-only until you make it writable.' : 'Clients can write to it again.',
+    confirm: on ? 'Make read-only' : 'Make writable',
+    destructive: on,
+    fields: [], values: {},
+    ...topologyChange(() => ({ tend: { server, read_only: on } })),
+  }),
+  setPrimary: ({ server }) => ({
+    title: `Accept ${server} as the primary`,
+    about: 'Records a promotion that was made by hand. The former primary is fenced, and the replicas are moved.',
+    confirm: 'Accept as primary',
+    destructive: true,
+    fields: [{ name: 'accept_loss', label: 'Proceed although another server has transactions that this one lacks', kind: 'check' }],
+    values: {},
+    call: ['Arrange', 'SetPrimary'],
+    body: values => ({ server, ...values }),
+  }),
+  cancel: ({ id, wish }) => ({
+    title: `Cancel “${wish}”`,
+    about: 'The work is stopped and rolled back. A switchover that has begun still ends, and is not reversed.',
+    confirm: 'Stop and roll back',
+    destructive: true,
+    fields: [], values: {},
+    call: ['Arrange', 'CancelOperation'],
+    body: () => ({ operation: id }),
+    shown: () => ({}),
+    started: true,
+  }),
   detach: ({ server }) => ({
     title: `Detach ${server}`,
     about: 'The server applies its relay log and then stops replicating until it is attached again.',
@@ -133,22 +153,22 @@ export const operations = {
     ...topologyChange(() => ({ attach: { servers: [server] } })),
   }),
 
-  acknowledge: ({ recovery, cluster, name, all, comment = '' }) => ({
-    title: recovery ? `Acknowledge recovery ${recovery}` : `Acknowledge the recoveries ${all ? 'of all clusters' : `of ${name ?? cluster}`}`,
+  acknowledge: ({ recovery }) => ({
+    title: recovery ? `Acknowledge recovery ${recovery}` : 'Acknowledge the recoveries of all clusters',
     about: 'Records that you have reviewed the recovery and ends its cooldown, so that the next failure is handled automatically.',
     confirm: 'Acknowledge',
     fields: [{ name: 'comment', label: 'Comment', hint: 'cause of the failure, or what was done', required: true }],
-    values: { comment },
+    values: { comment: '' },
     call: ['Recovery', 'Acknowledge'],
-    body: ({ comment }) => ({ comment, ...recovery ? { recovery } : all ? { all: true } : { cluster } }),
+    body: ({ comment }) => ({ comment, ...recovery ? { recovery } : { all: true } }),
   }),
 
-  downtime: ({ server, for: time = '1h', why = '' }) => ({
+  downtime: ({ server }) => ({
     title: `Downtime for ${server}`,
     about: 'During a downtime, a failure of this server does not trigger automatic recovery.',
     confirm: 'Begin downtime',
     fields: [FOR, WHY],
-    values: { for: time, why },
+    values: { for: '1h', why: '' },
     call: ['Operations', 'SetDowntime'],
     body: values => ({ server, for_ms: parseSpan(values.for), why: values.why }),
   }),
@@ -161,12 +181,12 @@ export const operations = {
     body: () => ({ server, for_ms: 0 }),
   }),
 
-  maintenance: ({ cluster, name = cluster, for: time = '1h', why = '' }) => ({
+  maintenance: ({ cluster, name = cluster }) => ({
     title: `Maintenance of ${name}`,
     about: 'Suspends automatic recovery of this cluster.',
     confirm: 'Begin maintenance',
     fields: [FOR, WHY],
-    values: { for: time, why },
+    values: { for: '1h', why: '' },
     call: ['Operations', 'SetMaintenance'],
     body: values => ({ cluster, for_ms: parseSpan(values.for), why: values.why }),
   }),
@@ -179,18 +199,18 @@ export const operations = {
     body: () => ({ cluster, for_ms: 0 }),
   }),
 
-  recoveries: ({ cluster = '', name = cluster, enabled, why = '' }) => ({
+  recoveries: ({ cluster = '', name = cluster, enabled }) => ({
     title: `${enabled ? 'Enable' : 'Disable'} automatic recovery ${cluster ? `for ${name}` : 'for all clusters'}`,
     about: enabled ? 'Failures are handled automatically again.' : 'No failure is handled automatically until recovery is enabled again. Manual operations remain available.',
     confirm: enabled ? 'Enable' : 'Disable',
     destructive: !enabled,
-    fields: [{ ...WHY, required: !enabled }],
-    values: { why },
+    fields: enabled ? [] : [WHY, { name: 'observe', label: 'Record what would have been done (observe mode)', kind: 'check' }],
+    values: { why: '' },
     call: ['Operations', 'SetRecoveries'],
-    body: ({ why }) => ({ cluster, enabled, why }),
+    body: values => ({ cluster, enabled, ...values }),
   }),
 
-  rule: ({ server, rule = 'neutral', for: time = '' }) => ({
+  rule: ({ server, rule, leftMs }) => ({
     title: `Promotion rule of ${server}`,
     about: 'Sets how strongly this server is preferred or avoided as the new primary.',
     confirm: 'Set rule',
@@ -198,7 +218,7 @@ export const operations = {
       { name: 'rule', label: 'Rule', kind: 'choice', options: async () => ['must', 'prefer', 'neutral', 'prefer_not', 'must_not'].map(value => ({ value, label: value.replace('_', ' ') })) },
       { name: 'for', label: 'Duration', hint: 'leave empty for no expiry', kind: 'duration' },
     ],
-    values: { rule, for: time },
+    values: { rule, for: leftMs === undefined ? '' : formatSpan(leftMs) },
     call: ['Operations', 'SetPromotionRule'],
     body: values => ({ server, rule: values.rule, for_ms: parseSpan(values.for) ?? 0 }),
   }),
@@ -213,7 +233,7 @@ export const operations = {
     body: () => ({ server }),
   }),
 
-  discover: ({ address = '', alias = '', take_over = false }) => ({
+  discover: () => ({
     title: 'Add a cluster',
     about: 'Enter any server of the cluster. Its sources and replicas are discovered from there. Replication is not changed.',
     confirm: 'Add cluster',
@@ -222,7 +242,7 @@ export const operations = {
       { name: 'alias', label: 'Cluster name', hint: 'orders' },
       { name: 'take_over', label: 'Take over the cluster if another Quorate group manages it', kind: 'check' },
     ],
-    values: { address, alias, take_over },
+    values: { address: '', alias: '' },
     call: ['Topology', 'Discover'],
     body: values => values,
     after: answer => routeTo('cluster', answer.alias || answer.cluster),
@@ -250,14 +270,31 @@ export const operations = {
     after: () => server ? '' : routeTo(''),
   }),
 
-  policy: ({ version = 0, settings }) => ({
-    title: `Change ${pluralize(settings.length, 'setting')} of the policy`,
-    about: 'The change applies to all nodes immediately.',
+  tag: ({ target, name = target, tag = '', value = '' }) => ({
+    title: `Tag ${name}`,
+    about: 'Tags are for operators and scripts, and affect no decision.',
     confirm: 'Save',
-    fields: settings.map((/** @type {{ key: string, description?: string }} */ { key, description }) => ({ name: key, label: key, help: description, required: true })),
-    values: Object.fromEntries(settings.map((/** @type {{ key: string, value: string }} */ { key, value }) => [key, value])),
-    call: ['Policy', 'SetPolicy'],
-    body: values => ({ version, settings: Object.entries(values).map(([key, value]) => ({ key, value })) }),
+    fields: [{ name: 'tag', label: 'Tag', required: true }, { name: 'tag_value', label: 'Value', hint: 'may be empty' }, { name: 'remove', label: 'Remove the tag', kind: 'check' }],
+    values: { tag, tag_value: value },
+    call: ['Operations', 'SetTag'],
+    body: values => ({ targets: [target], ...values, ...values.remove && { tag_value: '' } }),
+  }),
+
+  policy: ({ cluster, key, value, description, isOverridden }) => ({
+    title: `Change ${key} for ${cluster ?? 'all clusters'}`,
+    about: cluster ? 'The value overrides that of the group for this cluster only.' : 'The change applies at once to every cluster that does not override it.',
+    confirm: 'Save',
+    fields: [
+      { name: 'value', label: key, help: description, required: true },
+      ...isOverridden ? [/** @type {Field} */ ({ name: 'unset', label: 'Remove the override, and follow the group', kind: 'check' })] : [],
+    ],
+    values: { value },
+    call: ['Policy', cluster ? 'SetClusterPolicy' : 'SetPolicy'],
+    body: ({ value, unset }) => ({ cluster, ...unset ? { unset: [key] } : { settings: [{ key, value }] } }),
+    shown(answer) {
+      const { settings, warnings } = /** @type {import('api').PolicyDocument} */ (answer.policy ?? answer)
+      return { effects: [`${key} becomes \`${settings.find(setting => setting.key === key)?.value}\``], warnings }
+    },
   }),
 
   leader: ({ to: node = 0 }) => ({

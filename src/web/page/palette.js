@@ -1,95 +1,57 @@
-// The command palette, opened with `/`. It jumps to a cluster or runs a subcommand in the syntax of the CLI.
+// The palette, opened with `/`. It finds clusters, servers, views and actions, and opens their page or dialog. It takes no
+// arguments, so it cannot misread any.
 
-import { caller, isAdmin, mayOperateSome, read } from './api.js'
-import { html, useEffect, useLayoutEffect, useRef, useState } from './preact.js'
+import { clusterActions, fleetActions, serverActions } from './actions.js'
+import { caller, isAdmin, read } from './api.js'
+import { openDialog } from './dialog.js'
+import { TABS } from './header.js'
+import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from './preact.js'
 import { currentRoute, navigate, routeTo } from './routes.js'
 import { store } from './store.js'
-import { availableCommands, mayRun, parse } from './commands.js'
 import { nameOf } from './words.js'
 
-/** @import { ClusterSummary } from 'api' */
-/** @import { Command } from './commands.js' */
-/** @typedef {{ text: string, about: string, run?: () => void, complete?: string }} Suggestion */
+/** @import { Cluster, ClusterSummary } from 'api' */
+/** @import { Action } from './actions.js' */
+/** @typedef {{ text: string, about: string, run: () => void }} Suggestion */
+/** @typedef {{ clusters: ClusterSummary[], current?: Cluster }} Names All clusters, and the one being viewed. */
 
 const typed = store(/** @type {string | undefined} */ (undefined))
-const MAX_SUGGESTIONS = 12
+const MAX_SUGGESTIONS = 30
 
 /** @param {string} [text] */
 export const openPalette = (text = '') => typed.set(text)
 
-/** @typedef {{ clusters: ClusterSummary[], servers: string[], current?: string }} Names All clusters, and the name and the servers of the one being viewed. */
-
-/** Returns the cluster that the URL names. */
-function clusterInRoute() {
-  const [view, name] = currentRoute()
-  return ['cluster', 'plan', 'server'].includes(view) ? name : undefined
-}
-
-/** Fetches the names to complete. @returns {Promise<Names>} */
+/** @returns {Promise<Names>} */
 async function names() {
   const [view, id] = currentRoute()
-  const clusters = read('Topology', 'ListClusters').then(({ value }) => value.clusters, () => [])
-  const cluster = view === 'recovery' ? await read('Recovery', 'GetRecovery', { recovery: id }).then(({ value }) => value.cluster, () => '') : clusterInRoute()
-  const info = cluster ? await read('Topology', 'GetCluster', { cluster }).then(({ value }) => value, () => undefined) : undefined
-  return { clusters: await clusters, servers: info?.members.map(member => member.address) ?? [], current: info && nameOf(info) }
+  const clusters = read('Topology', 'ListClusters', { servers: true }).then(({ value }) => value.clusters, () => [])
+  const cluster = view === 'recovery' ? await read('Recovery', 'GetRecovery', { recovery: id }).then(({ value }) => value.cluster, () => '') : view !== 'audit' && id
+  const current = cluster ? await read('Topology', 'GetCluster', { cluster }).then(({ value }) => value, () => undefined) : undefined
+  return { clusters: await clusters, current }
 }
 
-/** The subcommands that are offered first, ready to run on the cluster being viewed. */
-const SHORTCUTS = ['plan', 'switchover', 'maintenance', 'failover', 'topology']
-
-/** @param {string} text @param {Names} known @returns {Suggestion[]} */
-export function suggestions(text, { clusters, servers, current }) {
-  const parsed = parse(text)
-  const commands = availableCommands()
-  /** @type {Map<string | undefined, ClusterSummary> | undefined} */
-  let byName
-  const clusterOf = (/** @type {string} */ name) => {
-    byName ??= new Map(clusters.flatMap(one => [[one.cluster, one], [nameOf(one), one]]))
-    return byName.get(servers.includes(name) ? current : name)
-  }
-  const isAllowed = (/** @type {Command} */ command, /** @type {string[]} */ words) => mayRun(command, { ...parsed, words }, clusterOf)
-  const command = commands.find(command => command.name === parsed.command)
-  const ordered = current ? [current, ...clusters.map(nameOf).filter(name => name !== current)] : clusters.map(nameOf)
-  if (command && /\s/.test(text.trimStart())) return argumentSuggestions(text, command, command.takes === 'server' ? servers : ordered, words => isAllowed(command, words), current)
-
-  const word = parsed.command.toLowerCase()
-  const matches = (/** @type {string[]} */ all) => word ? all.filter(name => name.toLowerCase().includes(word)).slice(0, 6) : []
-  const places = [
-    ...matches(ordered).map(name => ({ text: name, about: 'cluster', run: () => navigate(routeTo('cluster', name)) })),
-    ...matches(servers).map(address => ({ text: address, about: `server of ${current}`, run: () => navigate(routeTo('server', current ?? '', address)) })),
+/** Returns everything that can be found, with what concerns the current view first. @param {Names} known @returns {Suggestion[]} */
+function everything({ clusters, current }) {
+  const place = (/** @type {string} */ text, /** @type {string} */ about, /** @type {string[]} */ ...route) => ({ text, about, run: () => navigate(routeTo(...route)) })
+  const dialogs = (/** @type {Action[]} */ actions, subject = '') =>
+    actions.map(([label, operation]) => ({ text: `${label} ${subject}`.trim(), about: 'opens a dialog', run: () => openDialog(operation) }))
+  const name = current ? nameOf(current) : ''
+  return [
+    ...current ? [place(name, 'this cluster', 'cluster', name), place(`Failover plan ${name}`, 'view', 'plan', name), place(`Policy ${name}`, 'view', 'policy', name)] : [],
+    ...dialogs(current ? clusterActions(current).flat() : [], name),
+    ...Object.entries(TABS).map(([route, text]) => place(text, 'view', route)),
+    ...clusters.filter(one => one.cluster !== current?.cluster).map(one => place(nameOf(one), 'cluster', 'cluster', nameOf(one))),
+    ...clusters.flatMap(one => one.servers.map(address => place(address, `server of ${nameOf(one)}`, 'server', nameOf(one), address))),
+    ...current?.members.flatMap(member => dialogs(serverActions(current, member), member.address)) ?? [],
+    ...dialogs(fleetActions()),
   ]
-  const matching = commands.filter(command => command.name.includes(word)).sort((a, b) => Number(b.name.startsWith(word)) - Number(a.name.startsWith(word)))
-  const shortcuts = !current ? [] : SHORTCUTS.flatMap(name => matching.filter(command => command.name === name && name.startsWith(word) && isAllowed(command, [current])))
-    .map(command => ({ text: `${command.name} ${current}`, about: command.about, run: () => command.run({ ...parsed, words: [current] }) }))
-  const generic = matching.map(command => ({
-    text: `${command.name} ${command.usage}`.trim(),
-    about: command.about,
-    ...command.usage && !command.usage.startsWith('[') ? { complete: `${command.name} ` } : { run: () => command.run(parsed) },
-  }))
-  return [...places, ...shortcuts, ...generic].slice(0, word ? MAX_SUGGESTIONS : undefined)
 }
 
-/**
- * Completes the first argument of a subcommand. A subcommand that names no cluster applies to the one being viewed.
- * @param {string} text @param {Command} command @param {string[]} candidates @param {(words: string[]) => boolean} isAllowed @param {string} [current]
- * @returns {Suggestion[]}
- */
-function argumentSuggestions(text, command, candidates, isAllowed, current) {
-  const parsed = parse(text)
-  if (!isAllowed(parsed.words)) return []
-  const hasOptions = Object.keys(parsed.options).length > 0
-  const lacksCluster = command.name === 'semi-sync' ? parsed.words.length === 1 && ['on', 'off'].includes(parsed.words[0]) : !parsed.words.length && hasOptions && !parsed.options.server
-  if (current && command.takes === 'cluster' && lacksCluster) {
-    if (!isAllowed([current])) return []
-    return [{ text: `${text.trim()} ${current}`, about: command.about, run: () => command.run({ ...parsed, words: [...parsed.words, current] }) }]
-  }
-  const asTyped = { text: text.trim(), about: `${command.about}: ${command.usage}`, run: () => command.run(parsed) }
-  const isFinished = parsed.words.length > (/\s$/.test(text) ? 0 : 1)
-  if (!command.takes || hasOptions || isFinished) return [asTyped]
-  const prefix = parsed.words[0] ?? ''
-  const completed = candidates.filter(name => name !== prefix && name.includes(prefix) && isAllowed([name])).slice(0, MAX_SUGGESTIONS)
-    .map(name => ({ text: `${command.name} ${name}`, about: name === current ? 'this cluster' : '', run: () => command.run({ ...parsed, words: [name] }) }))
-  return prefix ? [asTyped, ...completed] : completed
+/** Returns the entries that contain every word, exact matches first. @param {string} text @param {Suggestion[]} all */
+function matching(text, all) {
+  const words = text.toLowerCase().split(/\s+/).filter(Boolean), squeezed = (/** @type {Suggestion} */ one) => one.text.toLowerCase().replaceAll(' ', '')
+  const found = all.filter(one => words.every(word => squeezed(one).includes(word)))
+  return [...found.filter(one => squeezed(one) === words.join('')), ...found.filter(one => squeezed(one) !== words.join(''))].slice(0, MAX_SUGGESTIONS)
 }
 
 export function Palette() {
@@ -100,10 +62,10 @@ export function Palette() {
 /** @param {{ text: string }} props */
 function PaletteDialog({ text }) {
   const frame = useRef(/** @type {HTMLDialogElement | null} */ (null))
-  const [known, setKnown] = useState(/** @type {Names} */ ({ clusters: [], servers: [], current: clusterInRoute() }))
+  const [known, setKnown] = useState(/** @type {Names} */ ({ clusters: [] }))
   const [cursor, setCursor] = useState(0)
-  caller.use()
-  const found = suggestions(text, known)
+  const user = caller.use()
+  const found = matching(text, useMemo(() => everything(known), [known, user]))
   const chosen = Math.min(cursor, found.length - 1)
 
   // A layout effect moves the focus before the next keystroke arrives.
@@ -116,29 +78,27 @@ function PaletteDialog({ text }) {
 
   const accept = (/** @type {Suggestion | undefined} */ suggestion) => {
     if (!suggestion) return
-    if (suggestion.complete) return typed.set(suggestion.complete)
     frame.current?.close()
-    suggestion.run?.()
+    suggestion.run()
   }
   /** @param {KeyboardEvent} event */
   const key = event => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key]
     if (step) setCursor((chosen + step + found.length) % found.length)
-    else if (event.key === 'Tab' && found[chosen]) typed.set(found[chosen].complete ?? `${found[chosen].text} `)
     else if (event.key === 'Enter') accept(found[chosen])
     else return
     event.preventDefault()
   }
 
-  return html`<dialog ref=${frame} class="palette" aria-label="Command" onClose=${() => typed.set(undefined)} onClick=${(/** @type {Event} */ event) => event.target === frame.current && frame.current?.close()}>
-    <input autofocus role="combobox" aria-expanded="true" aria-controls="offers" aria-activedescendant=${found.length ? `offer-${chosen}` : undefined} aria-label="Cluster or command"
-      placeholder="Cluster or command, e.g. ${mayOperateSome() ? 'switchover CLUSTER --to SERVER' : 'plan CLUSTER'}" autocomplete="off" spellcheck=${false} value=${text} onKeyDown=${key}
+  return html`<dialog ref=${frame} class="palette" aria-label="Find" onClose=${() => typed.set(undefined)} onClick=${(/** @type {Event} */ event) => event.target === frame.current && frame.current?.close()}>
+    <input autofocus role="combobox" aria-expanded="true" aria-controls="offers" aria-activedescendant=${found.length ? `offer-${chosen}` : undefined} aria-label="Cluster, server or action"
+      placeholder="Cluster, server or action" autocomplete="off" spellcheck=${false} value=${text} onKeyDown=${key}
       onInput=${(/** @type {any} */ event) => { setCursor(0); typed.set(event.target.value) }} />
-    <ul id="offers" role="listbox" aria-label="Commands">
+    <ul id="offers" role="listbox" aria-label="Matches">
       ${found.map((suggestion, index) => html`<li id=${`offer-${index}`} role="option" aria-selected=${index === chosen} onClick=${() => accept(suggestion)}>
         <span class="name">${suggestion.text}</span> <span class="quiet">${suggestion.about}</span>
       </li>`)}
     </ul>
-    ${!found.length && html`<p class="empty" role="status">Nothing matches${isAdmin() ? '' : ' that your role allows'}.</p>`}
+    ${!found.length && html`<p class="empty" role="status">Nothing matches${isAdmin() ? '' : ' that your role allows'}. Open a cluster to find its actions; their dialogs take the options.</p>`}
   </dialog>`
 }

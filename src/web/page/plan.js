@@ -2,7 +2,7 @@
 
 import { Advice } from './guide.js'
 import { html } from './preact.js'
-import { withCode } from './words.js'
+import { pluralize, withCode } from './words.js'
 
 /** @import { Considered, Operation, Plan, PlannedStep, Refusal } from 'api' */
 
@@ -46,7 +46,9 @@ export function PlanView({ plan }) {
     ${plan.new_primary
       ? html`<p class="exchange"><span class="name">${plan.old_primary}</span> <span aria-label="is replaced by">→</span> <span class="name">${plan.new_primary}</span></p>`
       : !blocked && html`<p>No replica can be promoted.</p>`}
-    <p class=${plan.lost || plan.loss_doubt ? 'loss' : 'quiet'}>${plan.loss_doubt ? `The data loss is unknown: ${plan.loss_doubt}.` : plan.lost ? html`<strong>Transactions that would be lost:</strong> <code>${plan.lost}</code>` : 'No data loss is expected.'}</p>
+    ${plan.lost && html`<p class="loss"><strong>At least ${pluralize(plan.lost_transactions, 'transaction')} would be lost,</strong> unless they are still on their way: <code>${plan.lost}</code></p>`}
+    ${plan.loss_doubt ? html`<p class="loss">${plan.lost ? 'More may be lost' : 'The data loss is unknown'}: ${withCode(plan.loss_doubt)}.</p>`
+      : !plan.lost && plan.new_primary && html`<p class="quiet">No data loss is expected.</p>`}
     ${plan.warnings.length > 0 && html`<ul class="warnings">${plan.warnings.map(text => html`<li>${withCode(text)}</li>`)}</ul>`}
     ${plan.considered.length > 0 && html`<details><summary>Candidates (${plan.considered.length} considered)</summary><${Candidates} considered=${plan.considered} /></details>`}
     ${plan.steps.length > 0 && html`<details open=${!blocked}><summary>Steps (${plan.steps.length})</summary><${Steps} steps=${plan.steps} /></details>`}

@@ -4,7 +4,7 @@
 import { mayOperate, mayOperateAll } from './api.js'
 import { openDialog } from './dialog.js'
 import { operations } from './operations.js'
-import { dataLoss, remainingTasks, writeDowntime } from './outcome.js'
+import { dataLoss, writeDowntime } from './outcome.js'
 import { Candidates } from './plan.js'
 import { html, useRef } from './preact.js'
 import { Pending, useRead } from './reads.js'
@@ -37,7 +37,7 @@ export function Recoveries() {
   const unacknowledged = value.recoveries.filter(needsAcknowledgement)
   return html`
     <header class="title"><h1>Recoveries</h1><p class="quiet">Failovers and switchovers, newest first.</p>
-      ${unacknowledged.length > 1 && mayOperateAll() && html`<p class="actions"><button onClick=${() => openDialog(operations.acknowledge({ all: true }))}>Acknowledge all ${unacknowledged.length}</button></p>`}
+      ${unacknowledged.length > 1 && mayOperateAll() && html`<p class="actions"><button onClick=${() => openDialog(operations.acknowledge({}))}>Acknowledge all ${unacknowledged.length}</button></p>`}
     </header>
     <div class="sheet events">
       ${value.recoveries.map(record => html`<${RecoveryRow} key=${record.id} record=${record} />`)}
@@ -86,25 +86,22 @@ const AnswerCard = ({ question, level, answer, detail, children }) => html`<sect
   <h2>${question}</h2><p class="outcome-answer">${answer}</p>${detail && html`<p>${withCode(detail)}</p>`}${children}
 </section>`
 
-/** Answers the three questions. Two of the answers depend on the present state of the cluster. @param {{ record: RecoveryRecord, context?: RecoveryContext }} props */
+/** Answers the three questions. @param {{ record: RecoveryRecord, context?: RecoveryContext }} props */
 function Outcome({ record, context }) {
-  const { value: cluster, error } = useRead('Topology', 'GetCluster', { cluster: record.cluster }, { every: 2000, on: event => event.cluster === record.cluster })
-  const tasks = remainingTasks(record, cluster)
-  const named = new Set(tasks.map(task => task.server))
-  for (const { server, text } of record.state === 'RECOVERY_STATE_RUNNING' ? [] : context?.problems_now ?? []) {
-    if (!named.has(server)) tasks.push({ level: 'warn', server, text: capitalize(text) })
-  }
-  const unchecked = cluster ? '' : error ? `The servers could not be checked: ${error.message}` : 'Checking the servers …'
+  const isRunning = record.state === 'RECOVERY_STATE_RUNNING', recorded = context?.tasks ?? []
+  const problems = (isRunning ? [] : context?.problems_now ?? []).filter(problem => recorded.every(task => task.server !== problem.server))
+  const tasks = [...problems.map(({ server, text }) => ({ level: 'warn', server, text: capitalize(text), acknowledge: 0 })), ...recorded]
   /** @type {Omit<Answer, 'detail'>} */
   const summary = tasks.length ? { level: tasks.some(task => task.level === 'bad') ? 'bad' : 'warn', answer: pluralize(tasks.length, 'task') }
-    : record.state === 'RECOVERY_STATE_RUNNING' ? { level: 'busy', answer: 'Wait for the outcome' }
-    : cluster ? { level: 'good', answer: 'Nothing' } : { level: 'note', answer: 'Unknown' }
+    : isRunning ? { level: 'busy', answer: 'Wait for the outcome' }
+    : context ? { level: 'good', answer: 'Nothing' } : { level: 'note', answer: 'Unknown' }
   return html`<div class="outcomes">
-    <${AnswerCard} question="Was anything lost?" ...${dataLoss(record, cluster)} />
-    <${AnswerCard} question="How long were writes down?" ...${writeDowntime(record, context?.outage_began_unix_ms)} />
-    <${AnswerCard} question="What is left to do?" ...${summary} detail=${unchecked}>
-      ${tasks.length > 0 && html`<ul>${tasks.map(({ text, server }) => html`<li>${withCode(text)} ${server && html`<a class="task-link" href=${routeTo('server', nameOf(record), server)}>View server</a>`}</li>`)}</ul>`}
-      ${needsAcknowledgement(record) && mayOperate(cluster ?? record) && html`<button class="main" onClick=${() => openDialog(operations.acknowledge({ recovery: record.id }))}>Acknowledge</button>`}
+    <${AnswerCard} question="Was anything lost?" ...${dataLoss(record)} />
+    <${AnswerCard} question="How long were writes down?" ...${writeDowntime(record, context)} />
+    <${AnswerCard} question="What is left to do?" ...${summary} detail=${context ? '' : 'Checking the servers …'}>
+      ${tasks.length > 0 && html`<ul>${tasks.map(({ text, server, acknowledge }) => html`<li>${withCode(text)}.${' '}
+        ${server && html`<a class="task-link" href=${routeTo('server', nameOf(record), server)}>View server</a>`}
+        ${acknowledge > 0 && mayOperate(record) && html`<button class="main" onClick=${() => openDialog(operations.acknowledge({ recovery: acknowledge }))}>Acknowledge</button>`}</li>`)}</ul>`}
     <//>
   </div>`
 }
@@ -122,7 +119,7 @@ const Timeline = ({ record, context }) => html`<ol class="timeline">
     <ul>${record.left_behind.map(({ address, why }) => html`<li><span class="name">${address}</span> ${withCode(why)}</li>`)}</ul></li>`}
   ${record.state !== 'RECOVERY_STATE_RUNNING' && html`<li class=${tone(record)}><h3>${capitalize(enumLabel(record.state))} after ${formatDuration(record.took_ms)}</h3>
     ${record.state === 'RECOVERY_STATE_SUCCEEDED' && html`<p><strong>Result:</strong> ${withCode(record.reason)}</p>`}
-    ${record.unprotected && html`<p class="loss">${withCode(record.unprotected)}</p>`}</li>`}
+    ${record.unprotected && html`<p class="loss">At the time: ${withCode(record.unprotected)}</p>`}</li>`}
   ${comparisonOf(record) && html`<li><h3>Comparison of <span class="name">${record.old_primary}</span> with the new primary</h3><p>${withCode(comparisonOf(record)?.outcome ?? '')}</p></li>`}
   ${record.acknowledged && html`<li><h3>Acknowledged by ${record.acknowledged.by}</h3><p>${record.acknowledged.comment}</p></li>`}
 </ol>`
@@ -134,7 +131,7 @@ export function Recovery({ id }) {
     every: hasEnded.current ? undefined : 1000,
     on: event => event.recovery === Number(id) || event.kind === 'acknowledged',
   })
-  const { value: context } = useRead('Recovery', 'GetRecoveryContext', { recovery: id }, { every: 2000 })
+  const { value: context } = useRead('Recovery', 'GetRecoveryContext', { recovery: id }, { every: 2000, on: event => event.cluster === record?.cluster })
   if (!record) return html`<${Pending} error=${error} />`
   hasEnded.current = record.state !== 'RECOVERY_STATE_RUNNING'
   const name = nameOf(record)

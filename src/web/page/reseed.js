@@ -22,16 +22,16 @@ const donorField = (cluster, server) => ({
 
 /** @type {Record<string, (subject: Values) => Operation>} */
 export const reseeds = {
-  reseed: ({ server, cluster = '', from = '', discard_unsaved = false }) => ({
+  reseed: ({ server, cluster }) => ({
     title: `Reseed ${server}`,
     about: 'Saves the transactions that only this server has, deletes all of its data, and replaces it with a copy of another member.',
     confirm: 'Delete data and reseed',
     destructive: true,
     fields: [
-      donorField(cluster || from || server, server),
+      donorField(cluster, server),
       { name: 'discard_unsaved', label: 'Proceed even if some errant transactions cannot be saved', kind: 'check' },
     ],
-    values: { donor: from, discard_unsaved },
+    values: { donor: '', discard_unsaved: false },
     call: ['Reseeds', 'StartReseed'],
     body: values => ({ server, cluster, ...values }),
     started: true,

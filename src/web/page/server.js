@@ -1,15 +1,14 @@
 // The server view: its properties, its recent events and the available actions.
 
+import { Buttons, serverActions, Tags } from './actions.js'
 import { mayOperate } from './api.js'
-import { HealthBadge, ProblemCard, ReseedCards } from './cluster.js'
-import { openDialog } from './dialog.js'
+import { HealthBadge, ProblemCard, ReseedCards, useCluster } from './cluster.js'
 import { EventList } from './events.js'
-import { formatLag, healthOf, isHeldByReseed, isReseeding, lagSeconds, roleLabel } from './health.js'
+import { formatLag, healthOf, isHeldByReseed, lagSeconds, roleLabel } from './health.js'
 import { useLive } from './live.js'
-import { operations } from './operations.js'
 import { html } from './preact.js'
-import { useRead } from './reads.js'
 import { routeTo } from './routes.js'
+import { RunningWork } from './running.js'
 import { enumLabel, formatDuration, nameOf, withCode } from './words.js'
 import { WritesOf } from './writes.js'
 
@@ -31,7 +30,7 @@ function properties(member) {
     ['Writable', yesNo(live?.writable)],
     ['IO thread', live && [live.receiver, live.receiver_error].filter(Boolean).join(': ')],
     ['SQL thread', live?.applier_running === undefined ? undefined : live.applier_running ? 'running' : `stopped${live.applier_error && `: ${live.applier_error}`}`],
-    ['Promotion rule', member.promotion_rule.replace('_', ' ')],
+    ['Promotion rule', member.promotion_rule.replace('_', ' ') + (member.promotion_rule_left_ms === undefined ? '' : ` for another ${formatDuration(member.promotion_rule_left_ms)}`)],
     ['Datacenter', member.datacenter],
     ['Version', member.version],
     ['Connections', live?.connections === undefined ? undefined : `${live.connections}${live.max_connections ? ` of ${live.max_connections}` : ''}`],
@@ -53,49 +52,24 @@ const wrapAtDots = address => address.split(/(?<=\.)(?=\D)/).map(part => html`<s
 
 /** @param {{ cluster: string, address: string }} props */
 export function Server({ cluster, address }) {
-  const { value, error } = useRead('Topology', 'GetCluster', { cluster }, { every: 1000, on: event => event.alias === cluster || event.cluster === cluster })
+  const { value, error } = useCluster(cluster)
   const { events } = useLive()
   if (!value) return html`<p class="quiet">${withCode(error?.message ?? 'Loading …')}</p>`
   const back = html`<p class="crumb"><a href=${routeTo('cluster', nameOf(value))}>← ${nameOf(value)}</a></p>`
   const member = value.members.find(member => [member.address, member.server].includes(address))
   if (!member) return html`${back}<h1>${address}</h1><p>This server is not a member of ${nameOf(value)}.</p>`
 
-  const server = member.address, replicas = value.members.filter(other => other.source_server === member.server).length
-  const scope = { cluster: value.cluster, name: nameOf(value) }
-  const isReplicating = member.live?.receiver === 'running' && member.live.applier_running
+  const server = member.address
   const changed = !isHeldByReseed(member) && ['MEMBER_STATE_CHANGED', 'MEMBER_STATE_QUARANTINED'].includes(member.state)
   return html`${back}
     <${WritesOf} cluster=${cluster} />
     <header class="subject stacked">
       <h1 class="name host">${wrapAtDots(server)}</h1>
       <${HealthBadge} ...${healthOf(member)} />
-      ${mayOperate(value) && html`<p class="actions">
-        ${member.role !== 'ROLE_PRIMARY' && !isHeldByReseed(member) && html`
-          <button onClick=${() => openDialog(operations.switchover({ ...scope, to: server }))}>Promote to primary</button>
-          <button onClick=${() => openDialog(operations.move({ ...scope, servers: [server] }))}>Move below …</button>
-          ${member.role === 'ROLE_DETACHED'
-            ? html`<button onClick=${() => openDialog(operations.attach({ server }))}>Attach</button>`
-            : html`<button class="destructive" onClick=${() => openDialog(operations.detach({ server }))}>Detach</button>`}`}
-        ${member.role !== 'ROLE_PRIMARY' && member.live?.receiver && !isHeldByReseed(member) && html`
-          ${!isReplicating && html`<button onClick=${() => openDialog(operations.replication({ server, start: true }))}>Start replication</button>`}
-          ${(member.live.receiver !== 'stopped' || member.live.applier_running) && html`<button class="destructive" onClick=${() => openDialog(operations.replication({ server, start: false }))}>Stop replication</button>`}`}
-        ${member.depth > 1 && html`<button onClick=${() => openDialog(operations.swap({ server }))}>Swap with source</button>`}
-        ${replicas > 1 && html`<button onClick=${() => openDialog(operations.regroup({ server }))}>Regroup replicas</button>`}
-        ${member.role === 'ROLE_INTERMEDIATE' && html`<button onClick=${() => openDialog(operations.clear({ server }))}>Move replicas away</button>`}
-        ${member.downtime
-          ? html`<button onClick=${() => openDialog(operations.return({ servers: [server] }))}>Return to service</button>`
-          : html`<button onClick=${() => openDialog(operations.drain({ servers: [server] }))}>Drain</button>`}
-        ${member.role !== 'ROLE_PRIMARY' && !isHeldByReseed(member) && (member.state === 'MEMBER_STATE_QUARANTINED' || member.live?.gtid_ahead) && html`
-          <button class="destructive" onClick=${() => openDialog(operations.rewind({ server }))}>Rewind</button>`}
-        ${member.role !== 'ROLE_PRIMARY' && !isReseeding(member) && html`<button class="destructive" onClick=${() => openDialog(operations.reseed({ server, cluster: value.cluster }))}>Reseed</button>`}
-        ${changed && html`<button class="destructive" onClick=${() => openDialog(operations.confirm({ server }))}>Confirm</button>`}
-        ${member.downtime
-          ? html`<button onClick=${() => openDialog(operations.downtimeEnd({ server }))}>End downtime</button>`
-          : html`<button onClick=${() => openDialog(operations.downtime({ server }))}>Downtime</button>`}
-        <button onClick=${() => openDialog(operations.rule({ server, rule: member.promotion_rule }))}>Promotion rule</button>
-        ${member.role !== 'ROLE_PRIMARY' && html`<button class="destructive" onClick=${() => openDialog(operations.forget({ ...scope, server }))}>Forget</button>`}
-      </p>`}
+      ${mayOperate(value) && html`<p class="actions"><${Buttons} actions=${serverActions(value, member)} /></p>`}
     </header>
+    <${Tags} tags=${member.tags} target=${server} editable=${mayOperate(value)} />
+    <${RunningWork} cluster=${value.cluster} />
     ${member.standing_order === 'waiting' && html`<p class="card bad"><strong>Fence pending.</strong> This former primary has not been made read-only yet, and may still accept writes. The first node that reaches it fences it.</p>`}
     <${ReseedCards} cluster=${value.cluster} members=${[member]} recent />
     ${changed && member.state_text && html`<p class="card warn"><strong>Why it is ${member.state === 'MEMBER_STATE_CHANGED' ? 'not trusted' : enumLabel(member.state)}:</strong> ${withCode(member.state_text)}</p>`}

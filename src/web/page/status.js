@@ -155,7 +155,7 @@ export function quorumStatus(status) {
   const voters = status.nodes.filter(node => node.voter)
   const quorum = Math.floor(voters.length / 2) + 1
   const unreachable = voters.filter(node => node.role === 'NODE_ROLE_UNREACHABLE')
-  if (!status.leader) return { level: 'bad', title: 'The group has no leader', text: `Automatic recovery is unavailable until ${quorum} of ${voters.length} nodes can reach each other.` }
+  if (!status.leader) return { level: 'bad', title: 'This node sees no leader', text: `It may be cut off or removed, so ask another node. Automatic recovery needs ${quorum} of ${voters.length} nodes that reach each other.` }
   const spare = voters.length - unreachable.length - quorum
   if (!unreachable.length) return { level: 'good', title: voters.length === 1 ? 'The only node is reachable' : `All ${voters.length} nodes are reachable`, text: spare ? `The group keeps its quorum if ${spare} of them fail${spare === 1 ? 's' : ''}.` : 'The group loses its quorum if any node fails.' }
   return { level: spare > 0 ? 'warn' : 'bad', title: `${listed(unreachable.map(node => `Node ${node.id}`))} ${unreachable.length === 1 ? 'is' : 'are'} unreachable`, text: spare > 0 ? `Failover still works. The group can lose ${spare} more and keep its quorum.` : 'Failover still works, but the group loses its quorum if one more node fails.' }
@@ -173,11 +173,8 @@ export function withNodes(summary, group) {
 /** Returns the level of one node. @param {GroupStatus['nodes'][number]} node @returns {Level} */
 export const nodeLevel = node => node.role === 'NODE_ROLE_UNREACHABLE' ? 'bad' : node.role === 'NODE_ROLE_UNKNOWN' ? 'note' : 'good'
 
-/** Returns whether semi-sync protected a failover. Its `lost` then holds only transactions that no client saw commit. @param {RecoveryRecord} record */
-export const wasProtected = record => record.semi_sync_acks > 0 && !record.waived.includes('WAIVER_LOSS') && !record.loss_doubt && !(record.kind === 'KIND_SWITCHOVER' && record.lost)
-
 /** Returns whether a recovery is known to have lost writes that clients may have seen commit. @param {RecoveryRecord} record */
-export const lostData = record => comparisonOf(record) ? comparisonOf(record)?.result === 'failed' : Boolean(record.lost) && !wasProtected(record)
+export const lostData = record => record.data_loss?.verdict === 'lost'
 
 /** Returns the step that has compared the old primary with the new one, or that is awaited. @param {RecoveryRecord} record */
 export const comparisonOf = record => record.steps.findLast(step => step.step === 'compare')

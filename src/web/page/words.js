@@ -41,12 +41,23 @@ export const withCode = text => text.split(/(`[^`]+`|(?<!\S)\w+-[\w.-]+:\d+[.,:;
 /** @param {string} text */
 export const capitalize = text => text.charAt(0).toUpperCase() + text.slice(1)
 
-/** Parses a duration such as 250ms, 90s, 30m, 2h or 1d, and returns milliseconds. @param {string} text */
+/** The length of each unit in milliseconds, and its spellings. @type {[number, RegExp][]} */
+const UNITS = [[1, /^(ms|msecs?)$/], [1e3, /^(s|secs?|seconds?)$/], [6e4, /^(m|mins?|minutes?)$/], [36e5, /^(h|hrs?|hours?)$/], [864e5, /^(d|days?)$/], [6048e5, /^(w|weeks?)$/]]
+
+/** Parses a positive duration such as 250ms, 90s, 2h or 1h30m, and returns milliseconds. @param {string} text */
 export function parseSpan(text) {
-  const found = text.trim().match(/^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)$/)
-  /** @type {Record<string, number>} */
-  const units = { ms: 1, s: 1000, m: 60000, min: 60000, h: 3600000, d: 86400000 }
-  return found ? Math.round(Number(found[1]) * units[found[2]]) : undefined
+  let ms = 0
+  const rest = text.replace(/(\d+(?:\.\d+)?)\s*([a-z]+)/g, (_, count, unit) => {
+    ms += Number(count) * (UNITS.find(([, spelling]) => spelling.test(unit))?.[0] ?? NaN)
+    return ''
+  })
+  return !rest.trim() && ms >= 1 ? Math.round(ms) : undefined
+}
+
+/** Returns a duration as `parseSpan` takes it, to the minute unless it is shorter. @param {number} ms */
+export function formatSpan(ms) {
+  const minutes = Math.round(ms / 60000)
+  return [minutes >= 60 && `${Math.floor(minutes / 60)}h`, minutes % 60 && `${minutes % 60}m`].filter(Boolean).join('') || `${Math.ceil(ms / 1000) || 1}s`
 }
 
 /** Converts a protobuf enum name to a label: KIND_SWITCHOVER becomes "switchover". @param {string} name */

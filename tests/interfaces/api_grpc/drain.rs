@@ -71,3 +71,15 @@ async fn a_datacenter_is_drained_only_in_the_allowed_clusters() {
     assert_eq!(result.error.unwrap().reason, "PERMISSION_DENIED");
     assert!(fake.log().state.downtimes.is_empty());
 }
+
+#[tokio::test]
+async fn a_drain_is_listed_and_can_be_cancelled() {
+    let fake = Fake::leading(Log::with_orders());
+    let mut client = ArrangeClient::new(connect(fake.serve().await).await);
+    let id = client.drain_servers(request("db4")).await.unwrap().into_inner().id;
+    let listed = client.list_operations(pb::ListOperationsRequest::default()).await.unwrap().into_inner();
+    assert_eq!(Vec::from_iter(listed.operations.iter().map(|it| it.id)), [id]);
+    let cancel = pb::CancelOperationRequest { operation: id, by: "anna".into(), ..Default::default() };
+    client.cancel_operation(cancel).await.unwrap();
+    assert_eq!(fake.log().state.drains[&id].cancelled_by.as_deref(), Some("anna"));
+}

@@ -200,6 +200,7 @@ impl Backend for Fake {
             waiting_for: None,
             ways_out: vec![way_out],
             locked: None,
+            may_be_longer: false,
         };
         (
             if has_failed { assessment::Writes::Down(outage) } else { assessment::Writes::Working },
@@ -303,7 +304,13 @@ impl Backend for Fake {
         self.plan.lock().unwrap().clone()
     }
 
-    async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
+    async fn start(
+        &self,
+        request: &RoleChange,
+        _epoch: u64,
+        by: &str,
+        request_id: Option<&str>,
+    ) -> Result<u64, Failure> {
         let mut wanted = start(request.kind);
         let cluster = self.log().state.clusters.get(&request.cluster).cloned();
         wanted.generation = cluster.map_or(1, |c| c.generation);
@@ -431,8 +438,8 @@ impl Backend for Fake {
         None
     }
 
-    async fn lock_holders(&self, _: &Address) -> Option<String> {
-        None
+    async fn holdup(&self, _: &Address) -> assessment::Holdup {
+        assessment::Holdup::default()
     }
 
     async fn group_problems(&self) -> Vec<(Code, String)> {

@@ -25,7 +25,7 @@ async fn a_repeated_request_id_takes_effect_once_and_gets_the_first_response() {
         ..Default::default()
     };
     let first = topology.forget_server(request.clone()).await.unwrap().into_inner();
-    assert_eq!(first.effects, ["removed db3:3306 from the cluster"]);
+    assert_eq!(first.effects, ["db3:3306 is removed from the cluster"]);
     // The server no longer exists, so the response can only come from the stored outcome.
     let again = topology.forget_server(request).await.unwrap().into_inner();
     assert_eq!(again, first);
@@ -273,4 +273,14 @@ async fn a_bare_host_name_does_not_forget_its_cluster() {
     let refusal = topology.forget_cluster(forget("db4")).await.unwrap_err();
     assert_eq!(refusal.code(), tonic::Code::InvalidArgument, "{refusal}");
     topology.forget_cluster(forget("orders")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_replica_that_would_be_discovered_again_is_not_forgotten() {
+    let fake = Fake::leading(Log::with_orders());
+    let mut topology = TopologyClient::new(connect(fake.serve().await).await);
+    let request = pb::ForgetServerRequest { server: "db4:3306".into(), ..Default::default() };
+    let refusal = topology.forget_server(request).await.unwrap_err();
+    assert!(refusal.message().contains("`quorate detach db4:3306`"), "{refusal}");
+    assert!(fake.submitted.lock().unwrap().is_empty());
 }

@@ -23,7 +23,14 @@ async fn serve(log: Log) -> (Arc<Fake>, Channel) {
 
 async fn clusters(channel: &Channel, page_size: u32, page_token: &str) -> pb::ListClustersResponse {
     let page_token = page_token.to_owned();
-    let request = pb::ListClustersRequest { figures: true, whole: true, page_size, page_token, stale: false };
+    let request = pb::ListClustersRequest {
+        servers: false,
+        figures: true,
+        whole: true,
+        page_size,
+        page_token,
+        stale: false,
+    };
     TopologyClient::new(channel.clone()).list_clusters(request).await.unwrap().into_inner()
 }
 

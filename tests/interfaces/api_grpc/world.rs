@@ -274,6 +274,9 @@ pub fn considered() -> Vec<Considered> {
 pub fn plan_view() -> PlanView {
     let step = |n, action| Step::new(target(n), action);
     PlanView {
+        epoch: 1,
+        is_unprotected: false,
+        lost_count: 0,
         left_alone: Vec::new(),
         old_primary: server(1),
         candidate: Some(server(2)),

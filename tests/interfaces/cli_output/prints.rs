@@ -101,8 +101,8 @@ async fn settings_are_changed_and_listed() {
         &["maintenance", "sales", "--end"],
         &["recoveries-enabled", "on"],
         &["confirm", "db4:3306"],
-        &["forget", "--server", "db4:3306", "--dry-run"],
-        &["forget", "--server", "db4:3306"],
+        &["forget", "--server", "db3:3306", "--dry-run"],
+        &["forget", "--server", "db3:3306"],
         &["forget", "sales"],
         &["clusters"],
     ] {

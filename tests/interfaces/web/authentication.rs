@@ -87,8 +87,17 @@ async fn configured_roles_apply_to_http_and_grpc() {
     );
     assert_eq!(caller(http, &[WRONG]).await["reason"], "NAME_NEEDED");
     assert_eq!(caller(http, &[]).await["can_log_in"], true);
-    for (headers, prompts) in [(&[][..], true), (&[ANNA], false)] {
-        let head = send_request(http, "GET", "/api/v1/caller?login=true", headers, "").await.head;
+    let sign_in = async |login| send_request(http, "POST", "/api/v1/session", &[JSON, login], "{}").await;
+    assert_eq!(sign_in(WRONG).await.code, 401);
+    let head = sign_in(ANNA).await.head;
+    let (cookie, attributes) = head.split_once("set-cookie: ").unwrap().1.split_once(';').unwrap();
+    assert!(attributes.starts_with(" httponly; samesite=strict"), "{head}");
+    let cookie = format!("cookie: other=1; {cookie}");
+    assert_eq!(caller(http, &[&cookie]).await["name"], "anna");
+    send_request(http, "DELETE", "/api/v1/session", &[JSON, &cookie], "{}").await;
+    assert_eq!(caller(http, &[&cookie]).await, caller(http, &[]).await);
+    for (mode, prompts) in [("sec-fetch-mode: navigate", true), ("sec-fetch-mode: cors", false)] {
+        let head = send_request(http, "GET", "/api/v1/caller", &[WRONG, mode], "").await.head;
         assert_eq!(head.contains("www-authenticate: basic"), prompts, "{head}");
     }
 

@@ -43,7 +43,7 @@ async fn a_change_is_a_post_and_takes_effect_once() {
         let answer = post(http, "/api/v1/Topology/ForgetServer", forget).await;
         assert_eq!(
             (answer.code, &answer.json()["effects"]),
-            (200, &json!(["removed db3:3306 from the cluster"]))
+            (200, &json!(["db3:3306 is removed from the cluster"]))
         );
     }
     let submitted = fake.submitted.lock().unwrap().clone();

@@ -137,7 +137,7 @@ generators! {
         cluster: None, server: None, text: why() },
     StartDrain => Change::StartDrain(Box::new(StartDrain { goal: if i.flag() { DrainGoal::Drain { for_ms:
         30_000, why: why(), waived: vec![] } } else { DrainGoal::Return }, targets: vec![(i.id(),
-        vec![i.server()])], denied: [].into() })),
+        vec![i.server()])], denied: [].into(), successors: [].into() })),
     UpdateDrain => Change::UpdateDrain { drain: last(&i.state.drains), update: Box::new(i.drain_update()) },
     SetPolicy => Change::SetPolicy { version: i.state.policy_version, policy: Box::new(i.policy()) },
     DeclarePrimary => i.declaration(),
@@ -146,6 +146,7 @@ generators! {
     RecordProblems => Change::RecordProblems { changes: vec![ProblemChange { cluster: i.id(), server: i.server(),
         code: Code::DeadPrimary, ago_ms: i.draw.extra.into(), transition: if i.flag() { Transition::Began { text:
         why() } } else { Transition::Ended { returns: 0, is_unread: false } } }] },
+    RecordWatch => Change::RecordWatch { recovery: i.recovery(), began_ms_ago: 9_000, answered_ms_ago: 100 },
     RecordFence => Change::RecordFence { recovery: i.recovery(), reading: FenceReading { committed: i.gtids(),
         written: i.gtids() } },
     RecordComparison => Change::RecordComparison { recovery: i.recovery(), finding: if i.flag() { Finding::Nothing }

@@ -1,14 +1,7 @@
 //! `quorate retire`: stops a silent semi-sync replica from blocking a failover.
 
 use super::client;
-use crate::{
-    Printer,
-    commands::ask,
-    confirm::{confirm, declined},
-    connect::Session,
-    error::CliError,
-    json, show,
-};
+use crate::{Printer, commands::ask, confirm::insist, connect::Session, error::CliError, json, show};
 use quorate_proto::v1 as pb;
 
 const RISK: &str = "\
@@ -23,11 +16,12 @@ pub async fn run(
     yes: bool,
     dry_run: bool,
 ) -> Result<(), CliError> {
-    if !yes && !dry_run && !confirm(&format!("{RISK}\nRetire {server}?"))? {
-        return Err(declined());
-    }
+    let agrees = |_: &pb::Changed| insist(&format!("{RISK}\nRetire {server}?"));
     let (request_id, by) = (session.request_id.clone(), session.by.clone());
-    let request = pb::RetireReplicaRequest { server, request_id, validate_only: dry_run, by };
-    let changed = ask!(session, client, retire_replica, request)?;
+    let request = pb::RetireReplicaRequest { server: server.clone(), request_id, validate_only: dry_run, by };
+    let changed = match yes || dry_run {
+        true => ask!(session, client, retire_replica, request)?,
+        false => ask!(session, client, retire_replica, request, agrees)?,
+    };
     out.print(|| json::derive(&changed), |_| show::changed(&changed))
 }

@@ -1,14 +1,7 @@
 //! `quorate set-primary`: declares that a server is already the primary.
 
 use super::client;
-use crate::{
-    Printer,
-    commands::ask,
-    confirm::{confirm, declined},
-    connect::Session,
-    error::CliError,
-    json, show,
-};
+use crate::{Printer, commands::ask, confirm::insist, connect::Session, error::CliError, json, show};
 use quorate_proto::v1 as pb;
 
 /// Sends the request. Unless `yes` is set, the operator first confirms the result of a dry run.
@@ -19,13 +12,12 @@ pub async fn run(
     yes: bool,
 ) -> Result<(), CliError> {
     (request.request_id, request.by) = (session.request_id.clone(), session.by.clone());
-    if !yes && !request.validate_only {
-        let dry_run = pb::SetPrimaryRequest { validate_only: true, ..request.clone() };
-        let plan = ask!(session, client, set_primary, dry_run)?;
-        if !confirm(&format!("{}\nProceed?", plan.effects.join("\n")))? {
-            return Err(declined());
-        }
-    }
-    let changed = ask!(session, client, set_primary, request)?;
+    let agrees = |plan: &pb::Changed| {
+        insist(&format!("{}Proceed?", show::style::sanitize(&show::changed(plan), false)))
+    };
+    let changed = match yes || request.validate_only {
+        true => ask!(session, client, set_primary, request)?,
+        false => ask!(session, client, set_primary, request, agrees)?,
+    };
     out.print(|| json::derive(&changed), |_| show::changed(&changed))
 }

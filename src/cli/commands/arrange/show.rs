@@ -44,7 +44,7 @@ pub fn notes(notes: &[String], paint: Style) -> String {
 
 /// Formats one operation in full: its plan if it has not started, and otherwise its result.
 pub fn details(operation: &pb::Operation, paint: Style) -> String {
-    if operation.jobs.is_empty() {
+    if operation.jobs.is_empty() && operation.id == 0 {
         return format!(
             "{}: nothing to do, this is already the case\n{}",
             operation.wish,
@@ -72,7 +72,9 @@ pub fn details(operation: &pb::Operation, paint: Style) -> String {
         };
         vec![format!("  {}", job.stage), job.server.clone(), change]
     };
-    if operation.id == 0 || operation.state != "done" || operation.jobs.len() <= 20 {
+    if !operation.jobs.is_empty()
+        && (operation.id == 0 || operation.state != "done" || operation.jobs.len() <= 20)
+    {
         let rows: Vec<Vec<String>> = operation.jobs.iter().map(row).collect();
         text.push_str(&table(&["  STAGE", "SERVER", "CHANGE"], &rows));
     }

@@ -444,7 +444,7 @@ impl PromotionMachine {
         if !decision.lost.is_empty() {
             // MariaDB's set has only the last GTID of each writer.
             let extent = if matches!(decision.lost, GtidSet::MariaDb(_)) { "up to " } else { "" };
-            reason += &format!("; transactions known to be lost: {extent}{}", decision.lost);
+            reason += &format!("; it lacks the transactions {extent}{}", decision.lost);
         }
         if let Some(catch_up) = decision.catch_up() {
             reason += &format!("; it caught up from {}", catch_up.donor.address);

@@ -15,16 +15,15 @@ use crate::{
         Finding,
         observation::{Observation, ProbeResult},
         problem::{self, NO_SERVERS, View},
-        receiver, unsent,
+        unsent,
     },
-    plan::{choose::DecisionInputs, proof::PrimaryState},
+    plan::{choose::DecisionInputs, proof::PrimaryState, view::ClusterView},
     replicated::{State, recovery::Revoked},
     structure::{Cluster, Member},
 };
 use quorate_model::{
     facts::{Channel, Receiver, ServerFacts},
     gtid::GtidSet,
-    policy::Policy,
     server::{Flavor, ServerId},
 };
 
@@ -52,22 +51,15 @@ pub(super) struct Aftermath<'a> {
 
 impl<'a> Aftermath<'a> {
     /// Predicts the death of `primary`, together with all servers in `datacenter` if that is given.
-    pub(super) fn predict(
-        state: &'a State,
-        cluster: &'a Cluster,
-        primary: &Member,
-        probes: &'a Probes,
-        datacenter: Option<&str>,
-    ) -> Self {
-        let policy = state.policy_of(&cluster.id);
-        let present = Present { cluster, policy, probes };
+    pub(super) fn predict(view: ClusterView<'a>, primary: &Member, datacenter: Option<&str>) -> Self {
+        let (ClusterView { state, cluster, probes }, policy) = (view, view.policy());
         let waits = [policy.silence_ms, policy.soft_confirm_for_ms, policy.hard_confirm_for_ms, 1];
         let at_ms = waits.into_iter().fold(probes.now_ms, u64::saturating_add);
         let dies = |member: &Member| {
             member.server == primary.server
                 || datacenter.is_some() && state.datacenter_of_member(member).as_deref() == datacenter
         };
-        let written = present.written_by_primary(primary);
+        let written = written_by_primary(view, primary);
         let predict = |member: &Member| {
             let seen = probes.observations.get(&member.server);
             let mut after = Observation {
@@ -77,12 +69,11 @@ impl<'a> Aftermath<'a> {
                 last_attempt: Some((at_ms, ProbeResult::Refused)),
                 ..Observation::default()
             };
-            let Some(mut facts) = present.facts(member).filter(|_| !dies(member)).cloned() else {
+            let Some(mut facts) = view.facts(member).filter(|_| !dies(member)).cloned() else {
                 return after;
             };
-            if let Some(written) = written.as_ref().filter(|_| present.receives_everything(member)) {
-                let unsent =
-                    present.facts(primary).and_then(|primary| unsent::never_reaching(primary, &facts));
+            if let Some(written) = written.as_ref().filter(|_| view.receives_everything(member)) {
+                let unsent = view.facts(primary).and_then(|primary| unsent::never_reaching(primary, &facts));
                 let sent = unsent.map(|unsent| written.subtract(&unsent));
                 catch_up(cluster, member, &mut facts, sent.as_ref().unwrap_or(written));
             }
@@ -210,74 +201,13 @@ fn catch_up(cluster: &Cluster, member: &Member, facts: &mut ServerFacts, written
     }
 }
 
-/// Returns a server's facts if it responds. One late response does not make it unreachable.
-pub(super) fn current_facts<'a>(
-    seen: &'a Observation,
-    is_primary: bool,
-    policy: &Policy,
-    now_ms: u64,
-) -> Option<&'a ServerFacts> {
-    let interval_ms =
-        if is_primary { policy.primary_probe_interval_ms } else { policy.replica_probe_interval_ms };
-    let age_ms = |at_ms: u64| now_ms.saturating_sub(at_ms);
-    let is_overdue = age_ms(seen.answered_ms?) >= interval_ms.saturating_add(policy.silence_ms);
-    let hangs = seen.waiting_since_ms.is_some_and(|since| age_ms(since) >= policy.silence_ms);
-    let responds = match seen.last_attempt.as_ref().map(|(_, result)| result) {
-        None | Some(ProbeResult::Answered) => !(is_overdue && hangs),
-        Some(ProbeResult::Silent { .. } | ProbeResult::Closed) => !is_overdue,
-        Some(_) => false,
-    };
-    seen.facts.as_deref().filter(|_| responds)
-}
-
-/// A cluster as the probes show it now.
-pub(super) struct Present<'a> {
-    pub cluster: &'a Cluster,
-    pub policy: &'a Policy,
-    pub probes: &'a Probes,
-}
-
-impl<'a> Present<'a> {
-    /// Returns a server's facts if it responds.
-    pub(super) fn facts(&self, member: &Member) -> Option<&'a ServerFacts> {
-        let is_primary = self.cluster.primary.as_ref() == Some(&member.server);
-        current_facts(
-            self.probes.observations.get(&member.server)?,
-            is_primary,
-            self.policy,
-            self.probes.now_ms,
-        )
+/// Returns the primary's transactions, including those that a replica was seen with after the primary's last
+/// probe. Returns `None` if the primary does not respond.
+fn written_by_primary(view: ClusterView<'_>, primary: &Member) -> Option<GtidSet> {
+    let mut written = view.facts(primary)?.executed.clone();
+    for facts in view.cluster.members.values().filter_map(|member| view.facts(member)) {
+        let sets = facts.channels.iter().map(|channel| &channel.received).chain([&facts.executed]);
+        sets.for_each(|set| written.merge(&set.written_by(&primary.identity)));
     }
-
-    /// Returns the primary's transactions, including those that a replica was seen with after the primary's last
-    /// probe. Returns `None` if the primary does not respond.
-    fn written_by_primary(&self, primary: &Member) -> Option<GtidSet> {
-        let mut written = self.facts(primary)?.executed.clone();
-        for facts in self.cluster.members.values().filter_map(|member| self.facts(member)) {
-            let sets = facts.channels.iter().map(|channel| &channel.received).chain([&facts.executed]);
-            sets.for_each(|set| written.merge(&set.written_by(&primary.identity)));
-        }
-        Some(written)
-    }
-
-    /// Returns whether the primary's transactions reach a replica without a stop or a delay on the way.
-    pub(super) fn receives_everything(&self, replica: &Member) -> bool {
-        let mut member = replica;
-        // The limit ends the walk in a replication loop.
-        for depth in 0..self.cluster.members.len() {
-            let Some(channel) = self.facts(member).and_then(|facts| self.cluster.channel_of(member, facts))
-            else {
-                return false;
-            };
-            let is_connected = channel.receiver == Receiver::Running
-                && receiver::silent_for_ms(&self.probes.observations[&member.server], channel).is_none();
-            let passes_on = depth == 0 || channel.applier_running && channel.delay_s == 0;
-            match self.cluster.source_of(channel).filter(|_| is_connected && passes_on) {
-                Some(source) if self.cluster.primary.as_ref() == Some(&source.server) => return true,
-                Some(source) => member = source,
-                None => return false,
-            }
-        }
-        false
-    }
+    Some(written)
 }

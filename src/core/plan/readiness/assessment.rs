@@ -6,7 +6,7 @@
 mod tests;
 mod unreachable;
 
-use super::{Probes, aftermath::Present, decide_return};
+use super::{Probes, decide_return};
 use crate::{
     analysis::{
         derive::{PrimaryView, Reachability},
@@ -17,7 +17,9 @@ use crate::{
     },
     plan::{
         applied::{KEEPING_RISK, how_to_keep_relay_log},
+        obstacles::obstacles,
         opening::{Obstacle, returned::Opening},
+        view::ClusterView,
     },
     replicated::{Recovery, RecoveryKind, State, recovery::Phase},
     structure::{Cluster, Durability, Member},
@@ -59,8 +61,19 @@ pub struct Outage {
     pub waiting_for: Option<String>,
     /// What an operator can do, safest first. Empty while Quorate is expected to end the outage.
     pub ways_out: Vec<WayOut>,
-    /// The server on which a session's lock holds everything up.
+    /// The server on which a lock may hold everything up. [`Outage::explain`] takes what it shows.
     pub locked: Option<Address>,
+    /// Whether the outage may have begun earlier, because this node has never seen the primary respond.
+    pub may_be_longer: bool,
+}
+
+/// What a server shows about the sessions that hold its SQL thread or its commits up.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Holdup {
+    /// Whether an SQL thread waits for a lock. `None` if that could not be read.
+    pub applier_waits: Option<bool>,
+    /// A sentence about the sessions that hold a lock, or may.
+    pub holders: Option<String>,
 }
 
 /// The kind of an outage. docs/operate/on-call.md has a section for each.
@@ -112,7 +125,30 @@ impl WayOut {
 
 impl Outage {
     fn new(reason: Reason, why: String, ways_out: Vec<WayOut>) -> Self {
-        Self { since_wall_ms: None, reason, why, waiting_for: None, ways_out, locked: None }
+        Self {
+            since_wall_ms: None,
+            reason,
+            why,
+            waiting_for: None,
+            ways_out,
+            locked: None,
+            may_be_longer: false,
+        }
+    }
+
+    /// Adds what the server `locked` shows. A failover's wait is blamed on a lock only if its SQL thread waits for one.
+    pub fn explain(&mut self, holdup: Holdup) {
+        if let (Reason::FailoverWaits, Some(server)) = (self.reason, &self.locked) {
+            match holdup.applier_waits {
+                None => return,
+                Some(false) => return self.why += ". It is applying a long statement or transaction",
+                Some(true) => {
+                    self.why += ". It waits for a lock";
+                    (self.waiting_for, self.ways_out) = (None, vec![end_the_lock(server)]);
+                }
+            }
+        }
+        self.why.extend(holdup.holders.map(|holders| format!(". {holders}")));
     }
 
     fn waiting_for(self, what: impl Into<Option<String>>) -> Self {
@@ -147,6 +183,29 @@ pub struct Assessor<'a> {
 
 impl<'a> Assessor<'a> {
     pub fn writes(&self) -> Writes {
+        let writes = self.as_seen();
+        let Some(doubt) = self.doubt_about_primary(&writes) else { return writes };
+        Writes::Unknown(format!(
+            "node {} sees no leader, and {doubt}, so the other nodes may have replaced the primary. Ask one of them",
+            self.node
+        ))
+    }
+
+    /// Returns why a node that does not follow the log cannot tell whether its record still names the primary.
+    fn doubt_about_primary(&self, writes: &Writes) -> Option<String> {
+        if self.has_leader || matches!(writes, Writes::Unknown(_)) {
+            return None;
+        }
+        if let Some(writer) = self.other_writer() {
+            return Some(format!("{} is writable", writer.address));
+        }
+        let mut others =
+            self.cluster.members.values().filter(|it| self.cluster.primary.as_ref() != Some(&it.server));
+        let unread = others.find(|it| it.is_in_service() && self.facts(it).is_none());
+        unread.filter(|_| *writes != Writes::Working).map(|it| format!("cannot read {}", it.address))
+    }
+
+    fn as_seen(&self) -> Writes {
         let view = self.view();
         let Some(primary) = PrimaryView::new(&view) else { return self.without_primary() };
         let address = &primary.primary.address;
@@ -192,7 +251,11 @@ impl<'a> Assessor<'a> {
     }
 
     fn facts(&self, member: &Member) -> Option<&'a ServerFacts> {
-        Present { cluster: self.cluster, policy: self.policy(), probes: self.probes }.facts(member)
+        self.cluster_view().facts(member)
+    }
+
+    fn cluster_view(&self) -> ClusterView<'a> {
+        ClusterView { state: self.state, cluster: self.cluster, probes: self.probes }
     }
 
     fn recovery(&self) -> Option<&'a Recovery> {
@@ -211,8 +274,10 @@ impl<'a> Assessor<'a> {
         let seen_since = seen_for_ms.map(|ms| self.wall_ms.saturating_sub(ms));
         outage.since_wall_ms = self.state.writes_down_since_wall_ms(self.cluster, seen_since);
         let for_ms = outage.since_wall_ms.map_or(0, |since| self.wall_ms.saturating_sub(since));
+        outage.may_be_longer =
+            self.cluster.primary_member().is_none_or(|it| self.cluster_view().last_facts(it).is_none());
         if !self.has_leader {
-            outage.why += ". The Quorate nodes have no leader, so they can repair nothing";
+            outage.why += &format!(". Node {} sees no leader, without which nothing is repaired", self.node);
             outage.waiting_for = None;
             let action = "Start or reconnect a majority of the Quorate nodes. This lists them";
             outage.ways_out.insert(0, WayOut::run(action, "quorate nodes status".into(), "nothing"));
@@ -241,14 +306,15 @@ impl<'a> Assessor<'a> {
         let (address, name, semi_sync) = (&primary.address, self.cluster.name(), &facts.semi_sync);
         if let Some(stall) = seen.pending_commits.stall() {
             let cause = if stall.disk_is_full { "its disk is full" } else { "its disks may have stalled" };
-            let ways = vec![
-                WayOut::free(format!("Free or repair the disks of {address}")),
-                self.forced_failover(true),
+            let ways = [
+                Some(WayOut::free(format!("Free or repair the disks of {address}"))),
+                self.end_of_cooldown(),
+                Some(self.forced_failover(true)),
             ];
             let outage = Outage::new(
                 Reason::CommitsHang,
                 format!("commits on {address} do not complete: {cause}"),
-                ways,
+                ways.into_iter().flatten().collect(),
             );
             return self.down(outage.waiting_for(self.failover_of_live_primary()), Some(stall.for_ms));
         }
@@ -302,10 +368,24 @@ impl<'a> Assessor<'a> {
     /// Names the failover of a primary that cannot commit, if one runs or nothing would refuse it.
     fn failover_of_live_primary(&self) -> Option<String> {
         let is_due = self.policy().failover_stalled_commits_ms > 0
-            && self.has_no_suspension()
-            && self.state.automatic_rate_refusal(self.cluster, crate::analysis::Class::Primary).is_none()
-            && crate::plan::live_primary::refusal(self.state, self.cluster, self.probes).is_none();
+            && obstacles(self.cluster_view(), RecoveryKind::Failover, &[]).is_empty()
+            && crate::plan::live_primary::refusal(self.cluster_view()).is_none();
         (is_due || self.recovery().is_some()).then(|| "the failover".to_owned())
+    }
+
+    /// Returns the acknowledgement that lets the failover start, if a cooldown holds it back.
+    fn end_of_cooldown(&self) -> Option<WayOut> {
+        let crate::refusal::Refusal::ClusterBlocked { recovery, .. } =
+            self.state.block_refusal(self.cluster, crate::analysis::Class::Primary)?
+        else {
+            return None;
+        };
+        let command = format!("quorate ack {recovery} --comment reviewed");
+        Some(WayOut::run(
+            "Acknowledge the last failover",
+            command,
+            "a second failover follows, whatever caused the first",
+        ))
     }
 
     fn has_no_suspension(&self) -> bool {
@@ -387,7 +467,7 @@ impl<'a> Assessor<'a> {
         }
         let reopens = self.policy().reopen_restarted_primary && self.has_no_suspension();
         let back = format!("primary {address} is back, but read-only");
-        let outage = match decide_return(self.state, self.cluster, primary, self.probes) {
+        let outage = match decide_return(self.cluster_view(), primary) {
             None => {
                 let repairs = repairable::makes_primary_writable(self.policy()) && self.has_no_suspension();
                 let cost = "nothing, unless somebody made it read-only on purpose";
@@ -455,9 +535,14 @@ impl<'a> Assessor<'a> {
                 Outage::new(Reason::FailoverWaits, why, start.into_iter().chain([keep]).collect())
             }
             Some(candidate) => {
-                let why =
-                    format!("{why}. Its {kind} waits for {candidate}, whose SQL thread applies nothing");
-                let outage = Outage::new(Reason::FailoverWaits, why, vec![end_the_lock(candidate)]);
+                let why = format!(
+                    "{why}. Its {kind} waits for {candidate}, whose SQL thread has not finished its transaction"
+                );
+                let look = WayOut::free(format!(
+                    "On {candidate}, see what the SQL thread does (SHOW FULL PROCESSLIST)"
+                ));
+                let outage = Outage::new(Reason::FailoverWaits, why, vec![look])
+                    .waiting_for(format!("{candidate} to apply its relay log"));
                 Outage { locked: Some(candidate.clone()), ..outage }
             }
             None => {

@@ -107,7 +107,11 @@ impl Fixture {
     }
 
     pub fn readiness(&self) -> Readiness {
-        evaluate(&self.state, self.cluster(), &self.probes)
+        evaluate(self.view())
+    }
+
+    pub fn view(&self) -> crate::plan::view::ClusterView<'_> {
+        crate::plan::view::ClusterView { state: &self.state, cluster: self.cluster(), probes: &self.probes }
     }
 
     pub fn warning(&self, plan: impl FnOnce(&mut Outlook)) -> String {

@@ -1,13 +1,11 @@
 //! The reasons why a primary would not be replaced, and what an operator can do about each.
 
-use super::{Probes, aftermath::Present};
 use crate::{
     agreement::majority,
     analysis::unsent,
-    plan::{applied::how_to_keep_relay_log, proof, proxies::ProxyFault},
+    plan::{applied::how_to_keep_relay_log, proof, proxies::ProxyFault, view::ClusterView},
     refusal::{Considered, Refusal},
-    replicated::State,
-    structure::{Cluster, Durability, Member},
+    structure::{Durability, Member},
 };
 use quorate_model::address::Address;
 
@@ -47,7 +45,9 @@ pub enum Cause {
         node_list(nodes)
     )]
     NoElectableNode { nodes: Vec<u64> },
-    #[error("the failover would wait for {candidate}, which has a backlog and applies nothing")]
+    #[error(
+        "the failover would wait for {candidate}, which has a backlog and has finished no transaction for some seconds"
+    )]
     AppliersBlocked { candidate: Address },
     #[error("{primary} is back but stays read-only: {why}")]
     StaysReadOnly { primary: Address, why: String },
@@ -123,16 +123,16 @@ pub struct Obstacle {
 
 impl Obstacle {
     /// Adds the fix to a cause. `datacenter` is the datacenter whose loss is assumed, if any.
-    pub(super) fn new(
-        cause: Cause,
-        state: &State,
-        cluster: &Cluster,
-        probes: &Probes,
-        datacenter: Option<&str>,
-    ) -> Self {
-        let present = Present { cluster, policy: state.policy_of(&cluster.id), probes };
-        let of_datacenter = datacenter.and_then(|name| datacenter_fix(&cause, state, cluster, probes, name));
-        Self { fix: of_datacenter.unwrap_or_else(|| fix(&cause, state, &present)), cause }
+    pub(super) fn new(cause: Cause, view: ClusterView<'_>, datacenter: Option<&str>) -> Self {
+        let fix = datacenter
+            .and_then(|name| datacenter_fix(&cause, view, name))
+            .unwrap_or_else(|| fix(&cause, view));
+        match (cause, datacenter) {
+            (Cause::Refused(refusal), Some(name)) => {
+                Self { cause: Cause::Refused(as_assumed(refusal, view, name)), fix }
+            }
+            (cause, _) => Self { cause, fix },
+        }
     }
 
     pub(super) fn no_leader() -> Self {
@@ -163,14 +163,52 @@ fn refusal_text(refusal: &Refusal) -> String {
     }
 }
 
+/// Rewords a refusal that follows from the assumed loss of a datacenter, whose servers and nodes work at present.
+fn as_assumed(mut refusal: Refusal, view: ClusterView<'_>, datacenter: &str) -> Refusal {
+    let ClusterView { state, cluster, probes } = view;
+    let inside = |server| {
+        cluster.members.get(server).filter(|it| state.datacenter_of_member(it).as_deref() == Some(datacenter))
+    };
+    let is_lost = format!("would be lost with {datacenter}");
+    match &mut refusal {
+        Refusal::NoSafeCandidate { considered } => {
+            for one in considered {
+                if cluster.members.keys().any(|server| *server == one.server && inside(server).is_some()) {
+                    one.why = format!("it {is_lost}");
+                }
+            }
+        }
+        Refusal::NoMajority { missing, .. } => {
+            let is_inside =
+                |node: &u64| probes.node_datacenters.get(node).is_some_and(|own| own == datacenter);
+            missing
+                .iter_mut()
+                .filter(|(node, _)| is_inside(node))
+                .for_each(|(_, why)| why.clone_from(&is_lost));
+        }
+        Refusal::PossibleDataLoss { why } => {
+            let ackers: Vec<String> = cluster
+                .durability
+                .ackers()
+                .iter()
+                .filter_map(inside)
+                .map(|it| it.address.to_string())
+                .collect();
+            if !ackers.is_empty() {
+                *why = format!(
+                    "{} may acknowledge writes that no other replica has, and {is_lost}",
+                    ackers.join(" and ")
+                );
+            }
+        }
+        _ => {}
+    }
+    refusal
+}
+
 /// Returns the fix of an obstacle that the loss of the datacenter itself causes.
-fn datacenter_fix(
-    cause: &Cause,
-    state: &State,
-    cluster: &Cluster,
-    probes: &Probes,
-    datacenter: &str,
-) -> Option<String> {
+fn datacenter_fix(cause: &Cause, view: ClusterView<'_>, datacenter: &str) -> Option<String> {
+    let ClusterView { state, cluster, probes } = view;
     let name = cluster.name();
     let survives = |node: &&u64| probes.node_datacenters.get(node).is_none_or(|own| own != datacenter);
     let has_quorum_elsewhere = state.voters.keys().filter(survives).count() >= majority(state.voters.len());
@@ -193,8 +231,8 @@ fn datacenter_fix(
     })
 }
 
-fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
-    let (cluster, name) = (present.cluster, present.cluster.name());
+fn fix(cause: &Cause, view: ClusterView<'_>) -> String {
+    let (ClusterView { state, cluster, .. }, name) = (view, view.cluster.name());
     let refusal = match cause {
         Cause::Refused(refusal) => refusal,
         Cause::NoPrimary => return "Make every server but one a read-only replica".into(),
@@ -205,7 +243,7 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
         }
         Cause::NotProbed | Cause::VotersNotAsked => return "Ask again in a few seconds".into(),
         Cause::NoLeader | Cause::NoQuorum { .. } => return QUORUM_FIX.into(),
-        Cause::AppliersBlocked { candidate } if super::cannot_start(cluster, present.probes, candidate) => {
+        Cause::AppliersBlocked { candidate } if super::cannot_start(cluster, view.probes, candidate) => {
             return how_to_keep_relay_log(candidate);
         }
         Cause::AppliersBlocked { .. } => {
@@ -218,7 +256,7 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
         Cause::MissingGrant { .. } | Cause::StaysReadOnly { .. } => return String::new(),
     };
     match refusal {
-        Refusal::PossibleDataLoss { .. } => loss_fix(state, present),
+        Refusal::PossibleDataLoss { .. } => loss_fix(view),
         Refusal::NoSafeCandidate { .. } => {
             format!("Make one replica eligible; `quorate plan {name}` shows what rules each one out")
         }
@@ -249,26 +287,26 @@ fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
 }
 
 /// Returns the fix for a failover that could lose transactions.
-fn loss_fix(state: &State, present: &Present<'_>) -> String {
-    let (cluster, name) = (present.cluster, present.cluster.name());
+fn loss_fix(view: ClusterView<'_>) -> String {
+    let (ClusterView { state, cluster, .. }, name) = (view, view.cluster.name());
     let ackers = cluster.durability.ackers();
     let members = || ackers.iter().filter_map(|acker| cluster.members.get(acker));
-    let is_primary_up = cluster.primary_member().is_some_and(|primary| present.facts(primary).is_some());
-    let max_lag_s = present.policy.failover_lag_max_s;
+    let is_primary_up = cluster.primary_member().is_some_and(|primary| view.facts(primary).is_some());
+    let max_lag_s = view.policy().failover_lag_max_s;
     let lags = |member: &Member| {
-        let reported = present.facts(member).and_then(|facts| cluster.channel_of(member, facts)?.lag_s);
-        max_lag_s > 0 && present.probes.known.lags.get(&member.server).copied().or(reported) > Some(max_lag_s)
+        let reported = view.facts(member).and_then(|facts| cluster.channel_of(member, facts)?.lag_s);
+        max_lag_s > 0 && view.probes.known.lags.get(&member.server).copied().or(reported) > Some(max_lag_s)
     };
     let accept = format!("accept the risk with `quorate failover {name} --waive loss`");
     let is_unproven =
-        proof::refusal(state, cluster).is_some() || proof::is_in_doubt(state, cluster, &present.probes.known);
+        proof::refusal(state, cluster).is_some() || proof::is_in_doubt(state, cluster, &view.probes.known);
     if is_unproven && !is_primary_up {
         return format!("Bring the primary back, or {accept}");
     }
-    let primary = cluster.primary_member().and_then(|primary| Some((primary, present.facts(primary)?)));
+    let primary = cluster.primary_member().and_then(|primary| Some((primary, view.facts(primary)?)));
     if let Some((primary, facts)) = primary {
         let is_incomplete = |replica: &&Member| {
-            present.facts(replica).is_some_and(|it| unsent::never_reaching(facts, it).is_some())
+            view.facts(replica).is_some_and(|it| unsent::never_reaching(facts, it).is_some())
         };
         if let Some(replica) = cluster.replicas_of(&primary.server).find(is_incomplete) {
             return format!("Copy the primary's data with `quorate reseed {}`", replica.address);
@@ -283,8 +321,8 @@ fn loss_fix(state: &State, present: &Present<'_>) -> String {
             "Let a replica acknowledge the commits; `quorate problems {name}` says what prevents that"
         );
     }
-    match members().find(|acker| present.facts(acker).is_none()).map(|acker| &acker.address) {
-        Some(down) if is_primary_up && members().all(|acker| present.facts(acker).is_none()) => {
+    match members().find(|acker| view.facts(acker).is_none()).map(|acker| &acker.address) {
+        Some(down) if is_primary_up && members().all(|acker| view.facts(acker).is_none()) => {
             format!("Bring {down} back. `quorate retire {down}` works only once another replica acknowledges")
         }
         Some(down) if is_primary_up => {

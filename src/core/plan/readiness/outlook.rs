@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use super::{Answer, Nature, Obstacle, Probes, Readiness, aftermath::Present, evaluate};
+use super::{Answer, Nature, Obstacle, Probes, Readiness, evaluate};
 use crate::{
     analysis::observation::ProbeResult,
     plan::{
         durability,
         preview::{self, PreviewRequest},
+        view::ClusterView,
     },
     replicated::{Change, Command, Decision, Job, JobKind, State},
     step::ServerCommand,
@@ -176,7 +177,7 @@ impl Outlook {
                 watermark.caught_up.insert(started_at_s);
             }
         }
-        evaluate(&self.state, self.cluster(), &self.probes)
+        evaluate(self.present())
     }
 
     /// Shuts replicas down. Their own replicas have been moved away, or stop receiving.
@@ -278,8 +279,8 @@ impl Outlook {
         self.state.clusters.get_mut(&self.id).expect("an outlook never forgets its cluster")
     }
 
-    fn present(&self) -> Present<'_> {
-        Present { cluster: self.cluster(), policy: self.state.policy_of(&self.id), probes: &self.probes }
+    fn present(&self) -> ClusterView<'_> {
+        ClusterView { state: &self.state, cluster: self.cluster(), probes: &self.probes }
     }
 
     fn facts_mut(&mut self, server: &ServerId) -> Option<&mut ServerFacts> {

@@ -50,6 +50,29 @@ fn each_obstacle_has_its_reason() {
 }
 
 #[test]
+fn whatever_stops_the_leader_is_an_obstacle_to_readiness() {
+    let cases: [fn(&mut Fixture); 4] = [
+        |f| f.probes.only_observes = true,
+        |f| f.state.recoveries_switch.enabled = false,
+        |f| {
+            (f.cluster_mut().durability, f.state.policy.failover_without_semi_sync) =
+                (Durability::Async, false)
+        },
+        |f| {
+            let by_hand = f.facts(2);
+            (by_hand.read_only, by_hand.super_read_only, by_hand.channels) = (false, Some(false), Vec::new());
+        },
+    ];
+    for (number, change) in cases.into_iter().enumerate() {
+        let mut fixture = Fixture::semi_sync(3);
+        change(&mut fixture);
+        let (obeyed, shown) = (obstacles(fixture.view(), RecoveryKind::Failover, &[]), fixture.readiness());
+        let is_shown = |refusal: &Refusal| reasons(&shown.primary_loss).contains(&refusal.reason());
+        assert!(!obeyed.is_empty() && obeyed.iter().all(is_shown), "case {number}: {obeyed:?}, {shown:?}");
+    }
+}
+
+#[test]
 fn a_frozen_acker_counts_once_it_is_overdue_and_the_fix_names_it() {
     let mut fixture = Fixture::semi_sync(3);
     let mut freeze = |for_ms: u64| {
@@ -92,6 +115,8 @@ fn the_loss_of_a_datacenter_has_its_own_answer() {
     assert!(fixture.readiness().primary_loss.is_ready());
     assert_eq!(reasons(&answer), ["POSSIBLE_DATA_LOSS"]);
     assert!(answer.obstacles[0].fix.contains("`quorate semi-sync on c --across-datacenters`"));
+    let said = answer.obstacles[0].cause.to_string();
+    assert!(said.contains("would be lost with east") && !said.contains("unreachable"), "{said}");
     fixture.cluster_mut().durability = Durability::SemiSync { acks: 1, ackers: vec![id(3), id(4)] };
     assert!(of_datacenter(&fixture).unwrap().is_ready());
     fixture.probes.node_datacenters = [(1, "east".into()), (2, "east".into())].into();
@@ -247,6 +272,6 @@ fn a_primary_that_is_back_without_ackers_is_not_ready() {
     assert_eq!(reasons(&fixture.readiness().primary_loss), [""; 0]);
     (fixture.facts(1).read_only, fixture.facts(1).semi_sync.source_clients) = (true, Some(0));
     assert_eq!(reasons(&fixture.readiness().primary_loss), ["STAYS_READ_ONLY"]);
-    let said = describe_return(&fixture.state, fixture.cluster(), &fixture.probes).unwrap();
+    let said = describe_return(fixture.view()).unwrap();
     assert!(said.contains("is back, and stays read-only"), "{said}");
 }

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Cause, Probes, aftermath};
+use super::{Cause, Probes};
 use crate::{
     agreement::majority,
     analysis::problem::View,
+    plan::view::current_facts,
     refusal::Refusal,
     replicated::State,
     structure::{Cluster, Member},
@@ -34,9 +35,7 @@ pub fn unread_servers(view: &View<'_>) -> Vec<ServerId> {
     let is_unread = |member: &&Member| {
         let seen = view.observations.get(&member.server).filter(|seen| seen.last_attempt.is_some());
         let is_primary = view.cluster.primary.as_ref() == Some(&member.server);
-        seen.is_some_and(|seen| {
-            aftermath::current_facts(seen, is_primary, view.policy, view.now_ms).is_none()
-        })
+        seen.is_some_and(|seen| current_facts(seen, is_primary, view.policy, view.now_ms).is_none())
     };
     view.cluster.members.values().filter(is_unread).map(|member| member.server.clone()).collect()
 }

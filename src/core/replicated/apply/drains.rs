@@ -53,6 +53,8 @@ impl State {
             updated_wall_ms: context.command.wall_ms,
             is_stale: false,
             is_failure_reported: false,
+            successors: start.successors.clone(),
+            cancelled_by: None,
         };
         self.drains.insert(drain.id, drain);
         self.change_drain(context, context.index, |_| {});
@@ -71,6 +73,11 @@ impl State {
                 drain.is_failure_reported = true;
                 return Ok(Applied::default());
             }
+            DrainUpdate::Cancel if drain.is_running() => {
+                drain.cancelled_by = Some(context.command.by.clone());
+                return Ok(Applied::default());
+            }
+            DrainUpdate::Cancel => return Err(Refusal::Invalid(format!("operation {id} has ended"))),
             DrainUpdate::Begin { part }
             | DrainUpdate::Planned { part, .. }
             | DrainUpdate::End { part, .. } => *part,
@@ -156,6 +163,16 @@ impl State {
         self.drains.values().flat_map(|drain| &drain.parts).filter(move |part| part.servers.contains(server))
     }
 
+    /// Returns whether a server has the promotion rule that a drain has given it, which a return ends.
+    pub fn is_drained(&self, server: &ServerId) -> bool {
+        let until_ms = self
+            .rules
+            .get(server)
+            .filter(|set| set.rule == PromotionRule::MustNot)
+            .and_then(|set| set.until_ms);
+        until_ms.is_some() && self.drains_of(server).any(|part| part.until_ms == until_ms)
+    }
+
     /// Returns whether a drained server's rule, which expires at `until_ms`, was set by none of its drains.
     fn is_operators_rule(&self, server: &ServerId, until_ms: u64) -> bool {
         let by_drains: Vec<u64> = self.drains_of(server).filter_map(|part| part.until_ms).collect();
@@ -230,7 +247,7 @@ impl State {
     }
 
     /// Describes the work on one cluster, such as `drain db1:3306, db2:3306`.
-    fn describe_drain(&self, goal: &DrainGoal, part: &DrainPart) -> String {
+    pub fn describe_drain(&self, goal: &DrainGoal, part: &DrainPart) -> String {
         let verb = if *goal == DrainGoal::Return { "return" } else { "drain" };
         format!("{verb} {}", self.drained_addresses(part).join(", "))
     }

@@ -42,7 +42,7 @@ impl State {
         let (id, address) = (cluster.id.clone(), cluster.members[server].address.to_string());
         let held = self.locks.get(server).filter(|held| lock.is_none_or(|lock| lock == held.id));
         let held = held.ok_or_else(|| Refusal::Invalid(format!("{address} has no such maintenance lock")))?;
-        let text = format!("the maintenance lock of {} on {address} was released", held.pause.by);
+        let text = format!("the maintenance lock of {} on {address} is released", held.pause.by);
         self.locks.remove(server);
         self.audit(context, EventKind::Maintenance, Some(&id), Some(address), None, text);
         Ok(Applied::default())

@@ -26,6 +26,12 @@ impl State {
         Ok(Applied::default())
     }
 
+    pub(super) fn record_watch(&mut self, id: u64, wall_ms: [u64; 2]) -> Result<Applied, Refusal> {
+        self.recoveries.get(&id).ok_or_else(|| unknown("recovery", &id.to_string()))?;
+        self.recovery_notes.entry(id).or_default().watched_wall_ms = Some(wall_ms);
+        Ok(Applied::default())
+    }
+
     /// Records the verdict, and a step that describes it. The first one stands, because a later one may follow a rebuild.
     pub(super) fn record_comparison(
         &mut self,

@@ -275,7 +275,7 @@ impl State {
         self.confirmed.remove(server);
         self.forget_records_of(server);
         let address = member.address.to_string();
-        let text = format!("removed {address} from the cluster");
+        let text = format!("{address} is removed from the cluster");
         self.audit(context, EventKind::Forgotten, Some(id), Some(address), None, text);
         Ok(Applied::default())
     }
@@ -289,7 +289,8 @@ impl State {
         if let Some(recovery_id) = cluster.active_recovery {
             return Err(Refusal::RecoveryLockHeld { what: "recovery".into(), id: recovery_id });
         }
-        let text = format!("removed cluster {} and its {} members", cluster.name(), cluster.members.len());
+        let text =
+            format!("cluster {} and its {} members are removed", cluster.name(), cluster.members.len());
         let servers: Vec<ServerId> = cluster.members.keys().cloned().collect();
         self.forget_reseeded(id, None)?;
         self.clusters.remove(id);
@@ -341,7 +342,7 @@ impl State {
         self.cluster_mut(id)?.alias = alias.clone();
         let text = match alias {
             Some(alias) => format!("cluster {id} now has the alias {alias}"),
-            None => format!("the alias of cluster {id} was removed"),
+            None => format!("the alias of cluster {id} is removed"),
         };
         self.audit(context, EventKind::Policy, Some(id), None, None, text);
         Ok(Applied::default())
@@ -406,7 +407,7 @@ impl State {
         }
         let accepted =
             if self.trust_tables(server) { ", and its tables are trusted despite its crash" } else { "" };
-        let text = format!("{address} was confirmed as a member{accepted}");
+        let text = format!("{address} is confirmed as a member{accepted}");
         self.audit(context, EventKind::Discovered, Some(id), Some(address), None, text);
         Ok(Applied::default())
     }

@@ -78,7 +78,7 @@ impl State {
             self.audit(context, EventKind::Acknowledged, Some(cluster), None, Some(*id), text);
         }
         for (id, cluster) in &lifted {
-            let text = format!("the cooldown after recovery {id} was lifted: {comment}");
+            let text = format!("the cooldown after recovery {id} is lifted: {comment}");
             self.audit(context, EventKind::Unblocked, Some(cluster), None, Some(*id), text);
         }
         if matches!(scope, AckScope::All) {
@@ -144,7 +144,7 @@ impl State {
             }
             None => {
                 self.downtimes.remove(server);
-                format!("the downtime of {address} was ended")
+                format!("the downtime of {address} ends")
             }
         };
         self.audit(context, EventKind::Maintenance, Some(&id), Some(address), None, text);
@@ -169,7 +169,7 @@ impl State {
             }
             None => {
                 self.maintenance.remove(id);
-                "the maintenance of the cluster was ended".to_owned()
+                "the maintenance of the cluster ends".to_owned()
             }
         };
         self.audit(context, EventKind::Maintenance, Some(id), None, None, text);
@@ -210,7 +210,7 @@ impl State {
                 self.rules.insert(server.clone(), Rule { rule, by: context.command.by.clone(), until_ms });
             }
         }
-        let text = format!("the promotion rule of {address} was set to {rule}");
+        let text = format!("the promotion rule of {address} is set to {rule}");
         self.audit(context, EventKind::Policy, Some(&id), Some(address), None, text);
         Ok(Applied::default())
     }

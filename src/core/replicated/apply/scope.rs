@@ -73,6 +73,7 @@ impl State {
             | Change::RecordLateWrites { recovery, .. }
             | Change::RecordJunction { recovery, .. }
             | Change::RecordFence { recovery, .. }
+            | Change::RecordWatch { recovery, .. }
             | Change::RecordComparison { recovery, .. }
             | Change::FinishRecovery { recovery, .. } => self.recoveries.get(recovery).map(|r| &r.cluster),
             Change::AdvanceOperation { operation, .. }

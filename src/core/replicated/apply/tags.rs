@@ -46,7 +46,7 @@ impl State {
         };
         for (cluster, server) in names {
             let subject = server.as_deref().unwrap_or("the cluster");
-            let text = format!("{subject} {}{change}", if value.is_some() { "was " } else { "" });
+            let text = format!("{subject} {}{change}", if value.is_some() { "is " } else { "" });
             self.audit(context, EventKind::Policy, Some(&cluster), server.clone(), None, text);
         }
         Ok(Applied::default())

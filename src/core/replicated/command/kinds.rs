@@ -133,6 +133,11 @@ impl Change {
             Self::AdoptWithCredentials { .. } => ("adopt_with_credentials", OLDEST_LEVEL),
             Self::ReplacePrimary { .. } => ("replace_primary", OLDEST_LEVEL),
             Self::NoteAbout { .. } => ("note_about", OLDEST_LEVEL),
+            Self::StartDrain(start) if !start.successors.is_empty() => ("start_confirmed_drain", 14),
+            Self::UpdateDrain { update, .. } if **update == crate::replicated::drain::DrainUpdate::Cancel => {
+                ("cancel_drain", 14)
+            }
+            Self::RecordWatch { .. } => ("record_watch", 14),
             Self::StartDrain(_) => ("start_drain", OLDEST_LEVEL),
             Self::UpdateDrain { .. } => ("update_drain", OLDEST_LEVEL),
             Self::DeclarePrimary { .. } => ("declare_primary", OLDEST_LEVEL),

@@ -126,7 +126,12 @@ impl Leader {
         let is_refused = self.context.read(|state| {
             let servers = &self.context.ports.servers;
             state.clusters.get(id).is_some_and(|cluster| {
-                readiness::promotion_refusal(state, cluster, &probes).is_some()
+                readiness::promotion_refusal(quorate_core::plan::view::ClusterView {
+                    state,
+                    cluster,
+                    probes: &probes,
+                })
+                .is_some()
                     || readiness::unresolved_refusal(cluster, |at| servers.has_stopped_resolving(at))
                         .is_some()
             })

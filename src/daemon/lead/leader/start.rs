@@ -10,18 +10,19 @@ use crate::{
 pub use quorate_core::plan::preview::{semi_sync, start_command};
 use quorate_core::{
     agreement::{self, AgreedFailure, DatedVerdict},
-    analysis::{Code, Finding, PrimaryEvidence, Repair, Verdict, observation::ProbeResult, rows},
+    analysis::{Code, Finding, PrimaryEvidence, Repair, Verdict, rows},
     plan::{
         admission::Demand,
-        external_change, live_primary,
+        live_primary, obstacles,
         proof::{self, PrimaryState},
         readiness::{Probes, promotion_refusal, would_strand_a_replica},
+        view::ClusterView,
     },
     refusal::Refusal,
     replicated::{Change, Outcome, Recovery, RecoveryKind, State, command::StartRecovery},
-    structure::{Cluster, Member},
+    structure::Cluster,
 };
-use quorate_model::{address::Address, policy::OnWritableReplica, server::ClusterId};
+use quorate_model::server::ClusterId;
 use quorate_raft::{Committed, ProposeError};
 
 /// How long after its timeout an urgent round still shows that a voter does not respond.
@@ -191,22 +192,22 @@ impl Leader {
         if let Some(probes) = probes.as_mut().filter(|_| !is_alive) {
             probes.known.primary = PrimaryState::Unreachable;
         }
-        if let Some(promoted) = probes.as_ref().and_then(|probes| promoted_by_hand(cluster, probes))
-            && self.context.read(|state| state.policy_of(&cluster.id).on_writable_replica)
-                != OnWritableReplica::Tell
-        {
-            return Some(Some(Refusal::Invalid(format!(
-                "{promoted} is writable and has no source. If it is the primary now, run `quorate set-primary \
-                 {promoted}`; otherwise make it read-only"
-            ))));
+        let observed = |probes| {
+            self.context.read(|state| {
+                obstacles::observed(ClusterView { state, cluster, probes }, RecoveryKind::Failover)
+            })
+        };
+        if let Some(refusal) = probes.iter().flat_map(observed).next() {
+            return Some(Some(refusal));
         }
         let is_repetition = self.was_just_refused(cluster);
         let is_futile = |probes: &Probes| {
             self.context.read(|state| {
+                let view = ClusterView { state, cluster, probes };
                 (is_repetition
                     || proof::is_in_doubt(state, cluster, &probes.known)
-                    || would_strand_a_replica(state, cluster, probes))
-                    && promotion_refusal(state, cluster, probes).is_some()
+                    || would_strand_a_replica(view))
+                    && promotion_refusal(view).is_some()
             })
         };
         if !is_alive && !probes.as_ref().is_some_and(is_futile) {
@@ -218,7 +219,7 @@ impl Leader {
             .into_iter()
             .for_each(|more| probes.known.merge_watermarks(more));
         let refusal = if is_alive { live_primary::refusal } else { promotion_refusal };
-        Some(self.context.read(|state| refusal(state, cluster, &probes)))
+        Some(self.context.read(|state| refusal(ClusterView { state, cluster, probes: &probes })))
     }
 
     /// Forgets a failure that is over, so that the next one is reported again.
@@ -254,10 +255,7 @@ impl Leader {
             if !agreement::is_failover_due(&agreed, state.voters.len(), dated_verdicts, stalled_for_ms) {
                 return None;
             }
-            let refusal = state
-                .suspension_refusal(cluster)
-                .or_else(|| proof::refusal(state, cluster))
-                .or_else(|| state.automatic_rate_refusal(cluster, agreed.class));
+            let refusal = obstacles::recorded(state, cluster, RecoveryKind::Failover, &[]).into_iter().next();
             Some((cluster.clone(), agreed, refusal))
         })
     }
@@ -295,6 +293,7 @@ impl Leader {
                 self.verdict_log.forget_proposals(id);
                 self.verdict_log.expedite(id, self.context.now_ms());
                 self.begin_recovery(recovery, term, proposed);
+                self.record_watch(id, recovery);
                 Ok(recovery)
             }
             Ok(Committed { outcome: Outcome::Refused(refusal), .. }) => {
@@ -316,6 +315,38 @@ impl Leader {
         if let Some(reply) = reply {
             let _ = reply.send(response);
         }
+    }
+
+    /// Records this node's readings of the old primary once a failover has ended, which date its outage.
+    fn record_watch(&mut self, id: &ClusterId, recovery: u64) {
+        let old_primary = self.context.read(|state| {
+            let record = state.recoveries.get(&recovery).filter(|it| it.kind != RecoveryKind::Switchover)?;
+            (state.feature_level > quorate_core::migrate::OLDEST_LEVEL)
+                .then(|| record.old_primary.server.clone())
+        });
+        let watch = self.observer.views().with_observations(id, |all| {
+            let seen = all.get(old_primary.as_ref()?)?;
+            seen.watched_since_ms.zip(seen.answered_ms)
+        });
+        let Some((began_ms, answered_ms)) = watch.flatten() else { return };
+        let (node, term) = (self.context.clone(), self.leadership.term);
+        self.work.spawn(self.context.task(async move {
+            node.wait_until(|state| state.recoveries.get(&recovery).is_none_or(|it| !it.running())).await;
+            let [began_ms_ago, answered_ms_ago] =
+                [began_ms, answered_ms].map(|at_ms| node.now_ms().saturating_sub(at_ms));
+            if node.read(|state| state.recoveries.get(&recovery).is_some_and(|it| it.undo.is_none())) {
+                // Without it, the outage is only known to have lasted at least as long as recorded.
+                let _ = node
+                    .group
+                    .propose(
+                        term,
+                        Change::RecordWatch { recovery, began_ms_ago, answered_ms_ago },
+                        SYSTEM_USER,
+                        None,
+                    )
+                    .await;
+            }
+        }));
     }
 
     /// Asks every voter, including this node, to probe the cluster's primary at once.
@@ -358,21 +389,6 @@ fn awaits_isolated_fence(state: &State, id: &ClusterId, evidence: &[DatedVerdict
     });
     let needed_ms = policy.replica_probe_interval_ms + ISOLATED_FENCE_MS;
     policy.demote_isolated_ms > 0 && silences.max().is_some_and(|for_ms| for_ms < needed_ms)
-}
-
-/// Returns the address of a responding member that an operator seems to have promoted.
-fn promoted_by_hand<'a>(cluster: &'a Cluster, probes: &Probes) -> Option<&'a Address> {
-    let is_promoted = |member: &&Member| {
-        probes.observations.get(&member.server).is_some_and(|seen| {
-            matches!(seen.last_attempt, Some((_, ProbeResult::Answered)))
-                && !probes.is_settling
-                && seen
-                    .facts
-                    .as_ref()
-                    .is_some_and(|facts| external_change::is_promoted_by_hand(cluster, member, facts))
-        })
-    };
-    cluster.members.values().find(is_promoted).map(|member| &member.address)
 }
 
 async fn request_urgent_verdict(

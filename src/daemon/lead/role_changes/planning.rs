@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::RoleChanges;
 use crate::{
     base::watermarks,
-    lead::leader::{replication_group_reason, start},
+    lead::leader::start,
     observe::observer::{ProbeSnapshot, readiness},
 };
 use quorate_api::backend::{Failure, PlanView, RoleChange};
@@ -18,13 +18,17 @@ use quorate_core::{
     plan::{
         channels::Channels,
         choose::DecisionInputs,
-        live_primary, manual, outside_channel, preview,
+        live_primary, manual,
+        obstacles::obstacles,
+        outside_channel, preview,
         proof::PrimaryState,
         readiness::{blocked_applier, describe_return},
         revoked, switchover,
+        view::ClusterView,
     },
     refusal::Refusal,
     replicated::{Decision, RecoveryKind, State, recovery::Waiver},
+    report::recovery::count_lost,
     step::{Action, Blocker, BlockerKind, Step, StepEnd},
     structure::{Cluster, Member, Target},
 };
@@ -92,7 +96,11 @@ impl RoleChanges {
             .await;
         warnings.extend(schema_changes.into_iter().flatten());
         lock_checks.iter().for_each(|(server, end)| inputs.record_lock_check(server, end));
+        if request.kind == RecoveryKind::Failover {
+            inputs.primary = PrimaryState::Unreachable;
+        }
         let preview_request = self.preview_request(&cluster, request, &inputs);
+        let probes = readiness::probes(snapshot.seen.clone());
         let (decision, mut refused_by, stages) = self.node.read(|state| {
             let state = assumed.unwrap_or(state);
             let (decision, unproven) = preview::decide_for_plan(state, &cluster, &preview_request, &inputs);
@@ -100,13 +108,14 @@ impl RoleChanges {
                 .as_ref()
                 .map(|d| preview::stages(state, &cluster, &preview_request, d))
                 .unwrap_or_default();
-            (
-                decision,
-                [self.precondition_refusals(state, &cluster, request), Vec::from_iter(unproven)].concat(),
-                stages,
-            )
+            let mut refusals = obstacles(
+                ClusterView { state, cluster: &cluster, probes: &probes },
+                request.kind,
+                &request.waived,
+            );
+            refusals.extend(unproven.filter(|refusal| !refusals.contains(refusal)));
+            (decision, refusals, stages)
         });
-        refused_by.extend(replication_group_refusal(&cluster, &snapshot.seen));
         if request.kind == RecoveryKind::Switchover {
             let primary = snapshot.seen.observations.get(&old_primary).and_then(|seen| seen.facts.as_ref());
             if let (Ok(decision), Some(primary)) = (&decision, primary) {
@@ -140,7 +149,6 @@ impl RoleChanges {
                     "{why}. A failover waits for it, and if that takes too long, `on_too_few_ackers` applies"
                 )
             }));
-            let probes = readiness::probes(snapshot.seen.clone());
             warnings.extend(blocked_applier(decision, &probes).map(|cause| cause.to_string()));
             if is_primary_writable && request.waived.contains(&Waiver::Verdict) {
                 refused_by.extend(live_primary::blocked_successor(decision, &inputs, &probes));
@@ -151,8 +159,10 @@ impl RoleChanges {
             warnings.push(format!("unprotected: {why}"));
         }
         if !is_primary_writable {
-            let probes = readiness::probes(snapshot.seen.clone());
-            warnings.extend(self.node.read(|state| describe_return(state, &cluster, &probes)));
+            warnings
+                .extend(self.node.read(|state| {
+                    describe_return(ClusterView { state, cluster: &cluster, probes: &probes })
+                }));
         }
         warnings.extend(conditional_protection(&cluster));
         warnings
@@ -162,15 +172,33 @@ impl RoleChanges {
         }
         warnings.extend(decision.as_ref().ok().and_then(|d| d.unprotected.clone()));
         let (candidate, considered, lost) = match &decision {
-            Ok(d) => (Some(d.candidate.server.clone()), d.considered.clone(), Some(d.lost.clone())),
+            Ok(d) => (
+                Some(d.candidate.server.clone()),
+                d.considered.clone(),
+                Some((d.lost.clone(), count_lost(&d.must_hold, &d.lost))),
+            ),
             Err(Refusal::NoSafeCandidate { considered }) => (None, considered.clone(), None),
             Err(_) => (None, Vec::new(), None),
         };
         refused_by.extend(decision.as_ref().err().cloned());
         let left_alone =
             decision.iter().flat_map(|it| &it.special.left_alone).map(|(server, _)| server.clone()).collect();
+        let ((lost, lost_count), epoch) = (lost.unzip(), cluster.epoch);
+        let is_unprotected = decision.as_ref().is_ok_and(|it| it.unprotected.is_some());
         Ok((
-            PlanView { old_primary, candidate, considered, lost, stages, refused_by, warnings, left_alone },
+            PlanView {
+                epoch,
+                old_primary,
+                candidate,
+                considered,
+                lost,
+                lost_count: lost_count.unwrap_or(0),
+                is_unprotected,
+                stages,
+                refused_by,
+                warnings,
+                left_alone,
+            },
             decision.ok(),
         ))
     }
@@ -356,22 +384,6 @@ impl RoleChanges {
         }
     }
 
-    /// Returns the refusals that do not depend on the choice of candidate.
-    fn precondition_refusals(&self, state: &State, cluster: &Cluster, request: &RoleChange) -> Vec<Refusal> {
-        let mut refusals: Vec<Refusal> =
-            state.recovery_lock_refusal(cluster, request.kind).into_iter().collect();
-        refusals.extend(state.start_lock_refusal(cluster, request.kind));
-        if request.kind == RecoveryKind::Switchover {
-            return refusals;
-        }
-        if !request.waived.contains(&Waiver::Disabled) {
-            refusals.extend(state.suspension_refusal(cluster));
-        }
-        let class = quorate_core::analysis::Class::Primary;
-        refusals.extend(state.rate_refusal(cluster, request.kind, class, &request.waived));
-        refusals
-    }
-
     /// Returns the sessions on the primary that would delay a fence, and the writers that a fence does not
     /// stop. A switchover is refused if a long statement or table lock would prolong its write pause; a
     /// failover is not. The list is empty if the primary does not respond.
@@ -455,14 +467,6 @@ fn describe_blockers(blockers: &[Blocker]) -> String {
         if each.len() == 1 { "a session" } else { "sessions" },
         each.join("; ")
     )
-}
-
-/// Refuses any role change if the primary belongs to Group Replication or Galera, which elect their own
-/// primary.
-fn replication_group_refusal(cluster: &Cluster, snapshot: &ProbeSnapshot) -> Option<Refusal> {
-    let primary = cluster.primary_member()?;
-    let facts = snapshot.observations.get(&primary.server)?.facts.as_ref()?;
-    Some(Refusal::Invalid(replication_group_reason(facts.replication_group.as_ref()?, primary)))
 }
 
 /// Returns the refusals for what would block the fence. What only deserves a warning is added to `warnings`.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{NodeBackend, problems::is_large_fleet};
-use quorate_core::plan::readiness::assessment::{Assessor, Writes};
+use quorate_core::plan::readiness::assessment::{Assessor, Holdup, Writes};
 use quorate_model::{address::Address, server::ClusterId, text::sanitize_text};
 
 const QUERY_TIMEOUT: Duration = Duration::from_millis(400);
@@ -25,6 +25,10 @@ const LOCK_HOLDERS: [&str; 3] = [
      FROM information_schema.INNODB_LOCK_WAITS w JOIN information_schema.INNODB_TRX x ON x.trx_id=w.blocking_trx_id \
      JOIN information_schema.PROCESSLIST p ON p.ID=x.trx_mysql_thread_id WHERE p.USER<>'system user'",
 ];
+/// Counts the SQL threads that wait for a lock.
+const WAITING_APPLIERS: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE (USER='system user' OR HOST='') \
+    AND (STATE LIKE 'Waiting for%lock' OR STATE IN ('Waiting for table flush','User lock') \
+    OR ID IN (SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX WHERE trx_state='LOCK WAIT'))";
 /// Lists the clients that wait for no lock themselves, those with the oldest statement first.
 const SUSPECTS: &str = "SELECT GROUP_CONCAT(CONCAT(ID,' (',USER,'@',HOST,', ',COMMAND,' for ',TIME,' s)') ORDER BY TIME DESC SEPARATOR ', ') \
     FROM (SELECT * FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query','Sleep','Execute') \
@@ -52,18 +56,23 @@ impl NodeBackend {
         })
     }
 
-    pub(super) async fn describe_lock_holders(&self, server: &Address) -> Option<String> {
-        let sessions = async |sql| {
-            let row =
-                self.context.within(QUERY_TIMEOUT, self.context.ports.servers.query(server, sql)).await?;
-            Some(sanitize_text(&row.ok()?.into_iter().next()??, TEXT_MAX))
-        };
+    pub(super) async fn read_holdup(&self, server: &Address) -> Holdup {
+        let applier_waits = self.read_value(server, WAITING_APPLIERS).await.map(|count| count != "0");
+        Holdup { applier_waits, holders: self.describe_lock_holders(server).await }
+    }
+
+    async fn read_value(&self, server: &Address, sql: &str) -> Option<String> {
+        let row = self.context.within(QUERY_TIMEOUT, self.context.ports.servers.query(server, sql)).await?;
+        Some(sanitize_text(&row.ok()?.into_iter().next()??, TEXT_MAX))
+    }
+
+    async fn describe_lock_holders(&self, server: &Address) -> Option<String> {
         for query in LOCK_HOLDERS {
-            if let Some(holders) = sessions(query).await {
+            if let Some(holders) = self.read_value(server, query).await {
                 return Some(format!("The lock is held by session {holders}"));
             }
         }
-        let oldest = sessions(SUSPECTS).await?;
+        let oldest = self.read_value(server, SUSPECTS).await?;
         Some(format!(
             "The server does not show who holds a lock, so check before you kill one of its oldest sessions: {oldest}"
         ))

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 use futures::future::{BoxFuture, FutureExt as _};
 use tokio::time::MissedTickBehavior;
 
-use super::{NodeBackend, readiness::readiness_problem};
+use super::NodeBackend;
 use crate::observe::observer::{
     ProbeSnapshot, SETTLED_MS,
     problem_cache::{Evaluation, Fingerprint, ProblemCache},
@@ -13,25 +13,17 @@ use crate::observe::observer::{
 use quorate_api::backend::ProblemView;
 use quorate_core::{
     analysis::{
-        Class, Code, Repair, Severity, members,
         observation::{Observation, ProbeResult},
-        problem::{Problem, View},
-        repairable,
+        problem::View,
     },
-    plan::{
-        arrange::rules,
-        readiness::{Answer, Cause},
-        unrecorded,
-    },
-    reconcile::problem_history,
-    refusal::Refusal,
-    replicated::{State, problems::RecordedProblem},
+    plan::unrecorded,
+    replicated::State,
+    report::problems,
     structure::Cluster,
 };
 use quorate_model::{
     access::LoginTls,
     address::Address,
-    policy::{Ackers, Policy},
     server::{ClusterId, ServerId},
 };
 use quorate_proto::v1::{self as pb, topology_client::TopologyClient};
@@ -58,17 +50,12 @@ impl NodeBackend {
             let readiness = self.evaluate_readiness(state, cluster, &probes);
             let is_settled = snapshot.now_ms.saturating_sub(snapshot.shape_since_ms) >= SETTLED_MS;
             let answer = is_settled.then_some(&readiness.primary_loss);
-            let mut of_members = member_problems(me, state, cluster, snapshot, answer);
-            let of_readiness = answer.and_then(|answer| {
-                let others = published.problems.iter().map(|problem| (problem.code, problem.severity));
-                let others = others.chain(of_members.iter().map(|problem| (problem.code, problem.severity)));
-                readiness_problem(me, cluster, answer, others)
-            });
-            of_members.extend(of_readiness);
+            let view = analysis_view(state, cluster, snapshot);
+            let of_members = problems::of_members(me, state, &view, answer, &published.problems);
             let (fingerprint, at_ms) = (Fingerprint::new(snapshot, policy), self.context.now_ms());
             let evaluation = Evaluation { fingerprint, at_ms, problems: of_members.clone(), readiness };
             self.current_cache(state).insert(id.clone(), state.last_change_index(), evaluation);
-            let of_primary = primary_problems(me, state, id, &published.problems);
+            let of_primary = problems::of_primary(me, state, id, &published.problems);
             of_primary.chain(of_members).collect()
         })
     }
@@ -84,7 +71,7 @@ impl NodeBackend {
         let ((of_primary, fingerprint), me) = (self.views.summary(id)?, self.raft.node_id());
         self.raft.read(|state| {
             let of_members = self.current_cache(state).get(id, fingerprint, self.context.now_ms())?;
-            let of_primary = primary_problems(me, state, id, &of_primary);
+            let of_primary = problems::of_primary(me, state, id, &of_primary);
             Some(of_primary.chain(of_members).collect())
         })
     }
@@ -209,94 +196,6 @@ pub(super) fn is_large_fleet(state: &State) -> bool {
     state.clusters.len() > UNCACHED_CLUSTERS_MAX
 }
 
-/// Returns the problems of a cluster's primary. That of a standby is meant to be read-only.
-fn primary_problems<'a>(
-    node: u64,
-    state: &'a State,
-    id: &'a ClusterId,
-    problems: &'a [Problem],
-) -> impl Iterator<Item = ProblemView> + 'a {
-    let is_standby = state.outside_channel(id).is_some()
-        && state.clusters.get(id).is_some_and(Cluster::is_read_only_by_request);
-    let shown = problems.iter().filter(move |problem| !is_standby || problem.code != Code::ReadOnlyPrimary);
-    shown.map(move |problem| problem_view(node, state.policy_of(id), problem))
-}
-
-/// Evaluates the problem table for every member. `answer` is the cluster's readiness, once its topology has settled.
-fn member_problems(
-    node: u64,
-    state: &State,
-    cluster: &Cluster,
-    snapshot: &ProbeSnapshot,
-    answer: Option<&Answer>,
-) -> Vec<ProblemView> {
-    let policy = state.policy_of(&cluster.id);
-    let view = analysis_view(state, cluster, snapshot);
-    let mut obstacles = answer.into_iter().flat_map(|answer| &answer.obstacles);
-    let no_candidate = obstacles.find_map(|obstacle| match &obstacle.cause {
-        Cause::Refused(refusal @ (Refusal::NoSafeCandidate { .. } | Refusal::TooFewAckers { .. })) => {
-            Some(refusal)
-        }
-        _ => None,
-    });
-    let mut problems = members::problems(&view, no_candidate);
-    problems.retain(|problem| {
-        problem.code != Code::ErrantReplica || !is_only_fed(state, &view, &problem.subject)
-    });
-    let unverifiable = problem_history::unverifiable(state, &view).filter(|recorded| {
-        problems.iter().all(|problem| (&problem.subject, problem.code) != (&recorded.server, recorded.code))
-    });
-    let as_recorded = |recorded: &RecordedProblem| ProblemView {
-        code: recorded.code,
-        orchestrator: None,
-        class: Class::None,
-        severity: Severity::Warning,
-        repair: "nothing",
-        server: Some(recorded.server.clone()),
-        text: format!("{} (seen earlier; it cannot be checked now)", recorded.text),
-        nodes: vec![node],
-    };
-    problems
-        .iter()
-        .map(|problem| problem_view(node, policy, problem))
-        .chain(unverifiable.map(as_recorded))
-        .chain(crashed_primary(node, state, cluster))
-        .collect()
-}
-
-/// Returns the problem of a primary whose tables may lack commits that its replicas have.
-fn crashed_primary(node: u64, state: &State, cluster: &Cluster) -> Option<ProblemView> {
-    let primary = cluster.primary_member()?;
-    let doubt = state.table_doubt(&primary.server, None)?;
-    Some(ProblemView {
-        code: Code::HistoryRewritten,
-        orchestrator: None,
-        class: Class::None,
-        severity: Severity::Critical,
-        repair: "nothing",
-        server: Some(primary.server.clone()),
-        text: format!(
-            "primary {0} {doubt}. Promote a replica and reseed this server, or compare the tables and run `quorate confirm {0}`",
-            primary.address
-        ),
-        nodes: vec![node],
-    })
-}
-
-/// Returns whether a replica is ahead of the primary's last probe only in the primary's own transactions, and in those
-/// from the outside source.
-fn is_only_fed(state: &State, view: &View<'_>, server: &ServerId) -> bool {
-    let facts = |server: &ServerId| view.observations.get(server)?.facts.as_deref();
-    let both = facts(server).zip(view.cluster.primary.as_ref().and_then(facts));
-    let both = both.filter(|_| {
-        view.cluster.history_losses.is_empty() && state.outside_channel(&view.cluster.id).is_some()
-    });
-    both.is_some_and(|(replica, primary)| {
-        let ahead = rules::errant(replica, primary);
-        state.from_outside(view.cluster, primary, &ahead) == ahead
-    })
-}
-
 pub(super) fn analysis_view<'a>(
     state: &'a State,
     cluster: &'a Cluster,
@@ -312,25 +211,5 @@ pub(super) fn analysis_view<'a>(
         urgent_round_done_ms: None,
         recoveries_running: cluster.active_recovery.is_some() || snapshot.settles,
         moving: &snapshot.moving,
-    }
-}
-
-fn problem_view(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
-    ProblemView {
-        code: problem.code,
-        orchestrator: problem.orchestrator,
-        class: problem.class,
-        severity: problem.severity,
-        repair: match problem.repair {
-            Repair::ReplacePrimary => "replace_primary",
-            Repair::MoveReplicas => "move_replicas",
-            Repair::AdjustAckers if policy.semi_sync_ackers != Ackers::AsTheyAre => "adjust_ackers",
-            Repair::OpenPrimary if repairable::makes_primary_writable(policy) => "open_primary",
-            Repair::RestoreDesiredState => "restore_desired_state",
-            Repair::AdjustAckers | Repair::OpenPrimary | Repair::RejoinTask | Repair::Nothing => "nothing",
-        },
-        server: Some(problem.subject.clone()),
-        text: problem.text.clone(),
-        nodes: vec![node],
     }
 }

@@ -2,20 +2,17 @@
 
 use super::{NodeBackend, problems::is_large_fleet};
 use crate::observe::observer::{ProbeSnapshot, readiness::probes_from};
-use quorate_api::backend::{CheckFinding, Failure, PlanView, ProblemView, RoleChange};
+use quorate_api::backend::{CheckFinding, Failure, PlanView, RoleChange};
 use quorate_core::{
-    analysis::{Class, Code, Severity},
     plan::{
         proxies::{ProxyFault, Verification},
-        readiness::{self, Answer, Nature, Probes, Readiness, outlook::Outlook},
+        readiness::{self, Probes, Readiness, outlook::Outlook},
+        view::ClusterView,
     },
     replicated::{RecoveryKind, State},
     structure::Cluster,
 };
 use quorate_model::server::{ClusterId, ServerId};
-
-/// The problems that already say that a cluster cannot fail over.
-const SPECIFIC_CODES: [Code; 3] = [Code::UnclearPrimary, Code::PrimaryWithoutReplicas, Code::NobodyToPromote];
 
 impl NodeBackend {
     /// Returns a cluster's readiness. In a large fleet it comes from the latest evaluation of the problems.
@@ -34,7 +31,7 @@ impl NodeBackend {
 
     /// Returns a cluster's readiness, including what this node's lookups of host names show.
     pub(super) fn evaluate_readiness(&self, state: &State, cluster: &Cluster, probes: &Probes) -> Readiness {
-        let mut readiness = readiness::evaluate(state, cluster, probes);
+        let mut readiness = readiness::evaluate(ClusterView { state, cluster, probes });
         readiness
             .note_unresolved(cluster, |address| self.context.ports.servers.has_stopped_resolving(address));
         readiness.note_unplaced_nodes(state, probes);
@@ -91,71 +88,5 @@ impl NodeBackend {
         let mut probes = probes_from(&self.context, &self.views, id, snapshot);
         probes.voters = self.voters_for(id);
         probes
-    }
-}
-
-/// Returns the problem that reports a cluster which cannot fail over, unless one of the `others` says so already.
-/// A cooldown and a switch that is off are no problems: they have their own place in every view, and own alerts.
-pub(super) fn readiness_problem(
-    node: u64,
-    cluster: &Cluster,
-    answer: &Answer,
-    mut others: impl Iterator<Item = (Code, Severity)>,
-) -> Option<ProblemView> {
-    let obstacle = answer.obstacles.first()?;
-    let is_reported = matches!(obstacle.cause.nature(), Nature::Fault | Nature::Suspended)
-        && !others.any(|(code, severity)| SPECIFIC_CODES.contains(&code) && severity != Severity::Info);
-    let primary = cluster.primary_member().filter(|_| is_reported)?;
-    Some(ProblemView {
-        code: Code::CannotFailOver,
-        class: Class::None,
-        severity: answer.severity(obstacle),
-        repair: "nothing",
-        orchestrator: None,
-        server: Some(primary.server.clone()),
-        text: format!("primary {} would not be replaced: {}", primary.address, obstacle.text()),
-        nodes: vec![node],
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use quorate_core::{plan::readiness::fixture::Fixture, samples::id, structure::Suspension};
-
-    fn severity(change: impl FnOnce(&mut Fixture), others: &[(Code, Severity)]) -> Option<Severity> {
-        let mut fixture = Fixture::semi_sync(3);
-        change(&mut fixture);
-        let answer = fixture.readiness().primary_loss;
-        assert!(!answer.is_ready());
-        Some(readiness_problem(1, fixture.cluster(), &answer, others.iter().copied())?.severity)
-    }
-
-    #[test]
-    fn only_a_fault_is_a_warning_and_no_downtime_hides_it() {
-        let downtime = |fixture: &mut Fixture, n| {
-            let suspension = Suspension { by: "anna".into(), why: "patch".into(), until_ms: u64::MAX };
-            fixture.state.downtimes.insert(id(n), suspension);
-        };
-        for server in [1, 3] {
-            let down = |fixture: &mut Fixture| {
-                downtime(fixture, server);
-                fixture.kill(3);
-            };
-            assert_eq!(severity(down, &[]), Some(Severity::Warning));
-        }
-        assert_eq!(severity(|fixture| downtime(fixture, 1), &[]), Some(Severity::Info));
-        assert_eq!(severity(|fixture| fixture.state.recoveries_switch.enabled = false, &[]), None);
-        let off_and_down = |fixture: &mut Fixture| {
-            fixture.state.recoveries_switch.enabled = false;
-            fixture.kill(3);
-        };
-        assert_eq!(severity(off_and_down, &[]), Some(Severity::Info));
-    }
-
-    #[test]
-    fn a_more_specific_problem_replaces_it_unless_a_downtime_hides_that() {
-        let with = |other| severity(|fixture| fixture.kill(3), &[(Code::NobodyToPromote, other)]);
-        assert_eq!((with(Severity::Critical), with(Severity::Info)), (None, Some(Severity::Warning)));
     }
 }

@@ -58,6 +58,7 @@ impl NodeBackend {
     pub(super) async fn start_in_turn(
         &self,
         request: &RoleChange,
+        epoch: u64,
         by: &str,
         id: Option<&str>,
     ) -> Result<u64, Failure> {
@@ -66,7 +67,7 @@ impl NodeBackend {
         let _turn = self.readings.turn(Line::Changes { cluster: cluster.id, is_failover }).await?;
         match self.context.read(|state| state.requests.get(id?).cloned()) {
             Some(Outcome::Done { id, .. }) => Ok(id),
-            _ => self.role_changes().start(request, Some(cluster.epoch), by, id).await,
+            _ => self.role_changes().start(request, Some(epoch), by, id).await,
         }
     }
 

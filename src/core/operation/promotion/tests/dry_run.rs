@@ -1,44 +1,109 @@
-//! Tests that a dry run shows exactly the steps that the real run takes.
+//! Compares the dry run of every fixture with its real run. [`World::feed`] passes each event and its effects here.
+//!
+//! Until a server or the log does something that no dry run can know, each step must have been shown. If that lasts to
+//! the end, each step that was shown must have been taken, and a refusal must have been foreseen.
 
 use super::{super::*, world::*};
 use crate::{
+    analysis::Code,
     plan::{choose::DecisionInputs, preview},
     replicated::recovery::Ending,
 };
 
-/// Returns the steps that a dry run shows for the recovery in `world`.
-fn dry_run_steps(world: &World) -> BTreeSet<String> {
-    let (state, recovery) = (&world.state, world.recovery());
-    let cluster = &state.clusters[&recovery.cluster];
-    let request = preview::PreviewRequest {
-        kind: recovery.kind,
-        to: recovery.to.clone(),
-        waived: recovery.waived.clone(),
-        kill_writers: recovery.kill_writers,
-        revoked: recovery.revoked.clone(),
-        semi_sync: recovery.semi_sync.clone(),
+/// A dry run that the real run has agreed with so far.
+pub(super) struct Comparison {
+    shown: Result<BTreeSet<String>, Refusal>,
+    taken: BTreeSet<String>,
+}
+
+/// Returns the names of the changes that a step makes.
+fn names(step: &Step) -> Vec<String> {
+    let actions = match &step.action {
+        Action::Promote { test_row, .. } => ["drain", "detach", "make_writable"]
+            .into_iter()
+            .chain(test_row.as_ref().map(|_| "verify_write"))
+            .collect(),
+        // These only read, or end Quorate's own sessions.
+        Action::ReadFacts | Action::KillPredecessors => Vec::new(),
+        action => vec![action.name()],
     };
-    let inputs = DecisionInputs { facts: world.facts.clone(), ..world.known.clone() };
-    let decision = preview::decide(state, cluster, &request, &inputs).expect("a replica can be promoted");
-    let stages = preview::stages(state, cluster, &request, &decision);
-    let steps = stages.iter().flat_map(|(_, steps)| steps);
-    steps.map(|step| format!("{} {}", step.action.name(), step.target.address.host)).collect()
+    actions.iter().map(|action| format!("{action} {}", step.target.address.host)).collect()
+}
+
+impl Comparison {
+    /// Makes the dry run of the recovery in `world`.
+    pub(super) fn begin(world: &World) -> Self {
+        let (mut state, recovery) = (world.state.clone(), &world.machine.recovery);
+        state.policy.verify_by_write = world.machine.policy.verify_by_write;
+        let cluster = &state.clusters[&recovery.cluster];
+        let request = preview::PreviewRequest {
+            kind: recovery.kind,
+            to: recovery.to.clone(),
+            waived: recovery.waived.clone(),
+            kill_writers: recovery.kill_writers,
+            revoked: recovery.revoked.clone(),
+            semi_sync: recovery.semi_sync.clone(),
+        };
+        let mut inputs = DecisionInputs { facts: world.facts.clone(), ..world.known.clone() };
+        let is_down = |server: &ServerId| {
+            matches!(world.ends.get(&("start_receiver", server.clone())), Some(StepEnd::Refused { .. }))
+        };
+        inputs.facts.retain(|server, _| !is_down(server));
+        let shown = preview::decide(&state, cluster, &request, &inputs).map(|decision| {
+            let stages = preview::stages(&state, cluster, &request, &decision);
+            let certain = stages.iter().filter(|(name, _)| !name.starts_with("only if"));
+            certain.flat_map(|(_, steps)| steps).flat_map(names).collect()
+        });
+        Self { shown, taken: BTreeSet::new() }
+    }
+
+    /// Returns whether a dry run assumes that this happens.
+    pub(super) fn foresees(event: &Event, machine: &PromotionMachine) -> bool {
+        match event {
+            Event::StepEnded { end, .. } => matches!(end, StepEnd::Done(report) if report.held_off.is_none()),
+            Event::Committed { outcome } => matches!(outcome, Outcome::Done { .. }),
+            Event::Begin { resumed } => !resumed,
+            // The primary of an automatic failover is dead, or its commits are stalled.
+            Event::FenceEnded { end: StepEnd::Done(report), .. } => {
+                report.fence.was_blocked || machine.recovery.kind != RecoveryKind::Failover
+            }
+            Event::FenceEnded { .. } => machine.recovery.code != Some(Code::PrimaryCannotCommit),
+            // No step is slow.
+            Event::Tick => machine.running.is_empty(),
+            Event::PrimaryAnswers { .. } | Event::Cancel { .. } => false,
+        }
+    }
+
+    pub(super) fn follow(&mut self, effects: &[Effect], recovery: &Recovery) {
+        for effect in effects {
+            match (effect, &self.shown) {
+                (Effect::Run { step, .. } | Effect::FenceEverywhere { step, .. }, Ok(shown)) => {
+                    self.taken.extend(names(step));
+                    assert!(
+                        self.taken.is_subset(shown),
+                        "the dry run lacks {step}: {shown:?}, {:?}",
+                        recovery.undo
+                    );
+                }
+                (Effect::Over, Ok(shown)) => assert_eq!(*shown, self.taken, "{}", recovery.reason),
+                (Effect::Propose(Change::DecidePromotion { .. }), Err(refusal)) => {
+                    panic!("the dry run has refused: {refusal}")
+                }
+                _ => {}
+            }
+        }
+    }
 }
 
 #[test]
-fn a_dry_run_shows_every_step_that_is_taken_and_no_other() {
+fn a_plain_promotion_is_compared_to_its_end() {
     for kind in [RecoveryKind::Failover, RecoveryKind::Forced, RecoveryKind::Switchover] {
         for semi_sync in [None, Some((1, vec![id(2), id(3), id(4)]))] {
-            let mut world = World::new(kind, semi_sync.clone());
-            let shown = dry_run_steps(&world);
+            let mut world = World::new(kind, semi_sync);
             assert!(world.run(false));
             assert_eq!(world.recovery().ending, Some(Ending::Succeeded), "{}", world.recovery().reason);
-            // Log commands name no server, so they are filtered out. The trace lacks a failover's fence,
-            // because each node runs its own.
-            let steps = world.trace.iter().filter(|step| step.contains(' ')).cloned();
-            let fence = (kind != RecoveryKind::Switchover).then(|| "fence db1".to_owned());
-            let taken: BTreeSet<String> = steps.chain(fence).collect();
-            assert_eq!(shown, taken, "{kind:?}, {semi_sync:?}");
+            let Comparison { shown, taken } = world.dry_run.expect("nothing unforeseen has happened");
+            assert_eq!(shown, Ok(taken));
         }
     }
 }

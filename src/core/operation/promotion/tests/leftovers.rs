@@ -214,6 +214,7 @@ fn an_applier_that_was_stopped_inside_an_incomplete_transaction_can_be_promoted(
     for (received, promoted) in [(10, 2), (11, 3)] {
         let mut world = World::new(RecoveryKind::Failover, None);
         let mut stopped = facts(2, &format!("{OLD}:1-10"), &format!("{OLD}:1-{received}"));
+        stopped.channels[0].applier_running = false;
         stopped.channels[0].applier_error = Some((1756, "stopped".into()));
         world.facts.insert(id(2), stopped);
         assert!(world.run(false));

@@ -285,7 +285,7 @@ fn readiness_agrees_with_the_real_failover() {
     for _ in 0..CASES {
         let case = cases().new_tree(&mut runner).unwrap().current();
         let fixture = case.build(|replica| replica.probed);
-        let readiness = readiness::evaluate(&fixture.state, fixture.cluster(), &fixture.probes);
+        let readiness = readiness::evaluate(fixture.view());
         let of_datacenter = readiness.datacenter_loss.map(|(_, answer)| (true, answer));
         for (loses_datacenter, answer) in [(false, readiness.primary_loss)].into_iter().chain(of_datacenter) {
             assert_eq!(

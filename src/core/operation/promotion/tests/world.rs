@@ -2,7 +2,7 @@
 
 pub(super) use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::super::*;
+use super::{super::*, dry_run::Comparison};
 pub(super) use crate::{
     analysis::Class,
     plan::watermarks::{self, Watermarks},
@@ -75,6 +75,8 @@ pub(super) struct World {
     pub(super) dies_before: Option<&'static str>,
     /// Effects that are still to be carried out, for tests that stop part of the way.
     pub(super) pending_effects: VecDeque<Effect>,
+    /// The dry run, while nothing has happened that it could not know.
+    pub(super) dry_run: Option<Comparison>,
 }
 
 impl World {
@@ -109,6 +111,7 @@ impl World {
             late_watermarks: None,
             dies_before: None,
             pending_effects: VecDeque::new(),
+            dry_run: None,
         };
         let evidence = if kind == RecoveryKind::Switchover { vec![] } else { vec![dead(1), dead(2)] };
         let revoked =
@@ -149,6 +152,10 @@ impl World {
     }
 
     pub(super) fn feed(&mut self, event: Event) -> Vec<Effect> {
+        if matches!(event, Event::Begin { .. }) && self.late_watermarks.is_none() {
+            self.dry_run = Some(Comparison::begin(self));
+        }
+        self.dry_run.take_if(|_| !Comparison::foresees(&event, &self.machine));
         let context = Context {
             state: &self.state,
             known: &self.known,
@@ -156,7 +163,9 @@ impl World {
             fencers: &self.fencers,
             now_ms: self.now_ms,
         };
-        self.machine.advance(event, &context)
+        let effects = self.machine.advance(event, &context);
+        self.dry_run.iter_mut().for_each(|dry_run| dry_run.follow(&effects, &self.machine.recovery));
+        effects
     }
 
     /// Runs the recovery to its end. Returns `false` if the leader died first (`dies_before`).
@@ -254,6 +263,7 @@ impl World {
     pub(super) fn end_of(&mut self, step: &Step) -> StepEnd {
         let server = &step.target.server;
         if let Some(end) = self.ends.get(&(step.action.name(), server.clone())) {
+            self.dry_run = None;
             return end.clone();
         }
         let mut facts = self.facts[server].clone();

@@ -145,3 +145,39 @@ fn only_a_detached_writer_can_be_declared_the_primary_and_that_may_lose_writes()
     assert_eq!(ways[1].command.as_deref(), Some("quorate set-primary db2:3306"));
     assert!(ways[1].cost.ends_with("are lost"), "{ways:?}");
 }
+
+#[test]
+fn a_node_without_a_leader_does_not_speak_for_the_group() {
+    type Arrange = fn(&mut Fixture);
+    let promoted: Arrange = |fixture| {
+        let replica = fixture.facts(2);
+        (replica.read_only, replica.super_read_only, replica.channels) = (false, Some(false), Vec::new());
+    };
+    let cut_off: Arrange = |fixture| (2..=3).for_each(|n| fixture.kill(n));
+    for arrange in [promoted, cut_off] {
+        let mut fixture = with_dead_primary();
+        arrange(&mut fixture);
+        assert_eq!((assess(&fixture, true).name(), assess(&fixture, false).name()), ("down", "unknown"));
+    }
+}
+
+#[test]
+fn the_start_of_an_outage_is_in_doubt_if_the_primary_was_never_seen() {
+    let mut fixture = with_dead_primary();
+    assert!(!outage(&fixture).may_be_longer);
+    let primary = seen(&mut fixture, 1);
+    (primary.facts, primary.answered_ms) = (None, None);
+    assert!(outage(&fixture).may_be_longer);
+}
+
+#[test]
+fn a_wait_is_blamed_on_a_lock_only_if_the_applier_waits_for_one() {
+    let explained = |applier_waits| {
+        let waits =
+            Outage::new(Reason::FailoverWaits, "It waits".into(), Vec::new()).waiting_for("db2".to_owned());
+        let mut outage = Outage { locked: Some(crate::samples::address(2)), ..waits };
+        outage.explain(Holdup { applier_waits, holders: None });
+        (outage.why.contains("lock"), outage.waiting_for.is_some())
+    };
+    assert_eq!([None, Some(false), Some(true)].map(explained), [(false, true), (false, true), (true, false)]);
+}

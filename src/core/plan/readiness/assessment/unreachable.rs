@@ -8,6 +8,7 @@ use crate::{
         problem::{self, View},
     },
     plan::{
+        obstacles::obstacles,
         proof,
         readiness::{Cause, Voter, predicted_decision},
     },
@@ -59,7 +60,11 @@ impl Assessor<'_> {
             return self
                 .down(Outage::new(Reason::PrimaryDown, why, vec![compare, accept]), primary.silent_ms);
         }
-        let ways = [bring_back].into_iter().chain(self.ways_to_a_candidate(!is_proven)).collect();
+        let ways = [bring_back]
+            .into_iter()
+            .chain(self.end_of_cooldown())
+            .chain(self.ways_to_a_candidate(!is_proven))
+            .collect();
         let outage = match self.refusal(primary, running.is_some()) {
             Some(refusal) => Outage::new(
                 Reason::FailoverRefused,
@@ -111,17 +116,20 @@ impl Assessor<'_> {
     /// Returns why no automatic failover replaces the primary.
     fn refusal(&self, primary: &PrimaryView<'_>, is_running: bool) -> Option<String> {
         let (state, cluster) = (self.state, self.cluster);
-        let of_start = (self.probes.only_observes.then_some(Refusal::OnlyObserves))
-            .or_else(|| state.suspension_refusal(cluster))
-            .or_else(|| state.automatic_rate_refusal(cluster, Class::Primary))
-            .filter(|refusal| !is_running && !matches!(refusal, Refusal::BackOff { .. }));
+        let is_shown = |refusal: &Refusal| match refusal {
+            Refusal::BackOff { .. } | Refusal::RecoveryLockHeld { .. } => false,
+            Refusal::PossibleDataLoss { .. } => true,
+            _ => !is_running,
+        };
+        let mut refusals = obstacles(self.cluster_view(), RecoveryKind::Failover, &[]);
+        refusals.retain(is_shown);
         // Until every replica has been probed since the failure, a prediction may be wrong.
         let is_settled = primary.unseen.is_empty() && primary.silent_ms >= Some(HANGS_AFTER_MS);
-        let of_promotion = proof::refusal(state, cluster).or_else(|| {
-            predicted_decision(state, cluster, self.probes).and_then(Result::err).filter(|_| is_settled)
-        });
-        let all: Vec<String> =
-            of_promotion.into_iter().chain(of_start).map(|it| Cause::Refused(it).to_string()).collect();
+        let predicted = predicted_decision(self.cluster_view()).and_then(Result::err);
+        if let Some(refusal) = predicted.filter(|_| is_settled && proof::refusal(state, cluster).is_none()) {
+            refusals.insert(0, refusal);
+        }
+        let all: Vec<String> = refusals.into_iter().map(|it| Cause::Refused(it).to_string()).collect();
         if !all.is_empty() {
             return Some(all.join(". Also, "));
         }
@@ -135,7 +143,7 @@ impl Assessor<'_> {
     fn ways_to_a_candidate(&self, waives_verdict: bool) -> Vec<WayOut> {
         let unreachable = self.replicas().filter(|(_, facts)| facts.is_none()).take(NAMES_MAX);
         let names: Vec<String> = unreachable.map(|(member, _)| member.address.to_string()).collect();
-        let refusal = predicted_decision(self.state, self.cluster, self.probes).and_then(Result::err);
+        let refusal = predicted_decision(self.cluster_view()).and_then(Result::err);
         let cost = match self.cluster.flavor {
             Flavor::MySql => "nothing, but a replica that has restarted may not end the refusal",
             Flavor::MariaDb => {
@@ -171,13 +179,13 @@ impl Assessor<'_> {
     /// Returns whether the only candidates have errant transactions or have lost some, which an operator can accept.
     fn needs_doubtful_candidate(&self, refusal: Option<&Refusal>) -> bool {
         matches!(refusal, Some(Refusal::NoSafeCandidate { .. }))
-            && crate::plan::readiness::has_candidate_with_waiver(self.state, self.cluster, self.probes)
+            && crate::plan::readiness::has_candidate_with_waiver(self.cluster_view())
     }
 
     /// Returns the command that forces a failover, with every waiver that it needs now.
     pub(super) fn forced_failover(&self, waives_verdict: bool) -> WayOut {
         let (state, cluster) = (self.state, self.cluster);
-        let decision = predicted_decision(state, cluster, self.probes);
+        let decision = predicted_decision(self.cluster_view());
         let refusal = decision.and_then(Result::err);
         let is_doubtful = self.needs_doubtful_candidate(refusal.as_ref());
         let waives_loss = is_doubtful || matches!(refusal, Some(Refusal::PossibleDataLoss { .. }));

@@ -1,0 +1,4 @@
+// Runs the end-to-end tests on MySQL too.
+process.env.FLAVOR = 'mysql'
+await import('./real.test.mjs')
+export {}
