@@ -108,6 +108,11 @@ pub fn decide_for_plan(
     request: &PreviewRequest,
     inputs: &DecisionInputs,
 ) -> (Result<Decision, Refusal>, Option<Refusal>) {
+    // A plan has read every member, but a recovery reads only some.
+    let inputs = &mut inputs.clone();
+    if let Ok(Recovery { revoked, .. }) = recovery(state, cluster, request) {
+        inputs.facts.retain(|server, _| revoked.iter().any(|read| read.target.server == *server));
+    }
     match decide(state, cluster, request, inputs) {
         Err(refusal) if proof::refusal(state, cluster).as_ref() == Some(&refusal) => {
             let mut request = request.clone();

@@ -49,7 +49,8 @@ impl Comparison {
             matches!(world.ends.get(&("start_receiver", server.clone())), Some(StepEnd::Refused { .. }))
         };
         inputs.facts.retain(|server, _| !is_down(server));
-        let shown = preview::decide(&state, cluster, &request, &inputs).map(|decision| {
+        let (decision, unproven) = preview::decide_for_plan(&state, cluster, &request, &inputs);
+        let shown = unproven.map_or(decision, Err).map(|decision| {
             let stages = preview::stages(&state, cluster, &request, &decision);
             let certain = stages.iter().filter(|(name, _)| !name.starts_with("only if"));
             certain.flat_map(|(_, steps)| steps).flat_map(names).collect()
@@ -79,11 +80,7 @@ impl Comparison {
             match (effect, &self.shown) {
                 (Effect::Run { step, .. } | Effect::FenceEverywhere { step, .. }, Ok(shown)) => {
                     self.taken.extend(names(step));
-                    assert!(
-                        self.taken.is_subset(shown),
-                        "the dry run lacks {step}: {shown:?}, {:?}",
-                        recovery.undo
-                    );
+                    assert!(self.taken.is_subset(shown), "the dry run lacks {step}: {shown:?}");
                 }
                 (Effect::Over, Ok(shown)) => assert_eq!(*shown, self.taken, "{}", recovery.reason),
                 (Effect::Propose(Change::DecidePromotion { .. }), Err(refusal)) => {
