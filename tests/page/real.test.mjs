@@ -1,6 +1,7 @@
 // End-to-end tests of the web UI against real nodes and database servers, including a failover.
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { after, before, test as nodeTest } from 'node:test'
 import { accessibilityViolations, launch, screenshot, visit } from './browser.mjs'
@@ -238,7 +239,7 @@ async function confirmTwice(opens, confirms) {
     await tab.getByRole('dialog').getByRole('button', { name: confirms }).click({ trial: true })
   }
   await confirm(confirms)
-  await page.getByRole('heading', { name: 'took over' }).waitFor()
+  await page.getByRole('heading', { name: /took over|replaced/ }).waitFor()
   await page.getByText('Wait for the outcome').waitFor({ state: 'detached' })
   const before = await recoveries()
   await late.getByRole('button', { name: confirms }).click()
@@ -315,29 +316,40 @@ test('a replica is not forgotten while it replicates, and a timed rule keeps its
   await dialog.getByRole('button', { name: 'Cancel' }).click()
 })
 
+/** Sends SQL to a server as the harness's root, and leaves the session open. @param {string} address @param {string} sql */
+function session(address, sql) {
+  const [host, port] = address.split(':'), client = new URL(`../../target/servers/${flavor}/bin/${flavor}`, import.meta.url).pathname
+  const child = spawn(client, ['--no-defaults', '--unbuffered', `-h${host}`, `-P${port}`, '-uroot'], { env: { MYSQL_PWD: 'rig-root-4711' }, stdio: ['pipe', 'pipe', 'inherit'] })
+  child.stdin.write(`${sql}\n`)
+  return child
+}
+
 test('running work is shown and can be cancelled, and its end stays on the page', async () => {
   const dialog = page.getByRole('dialog'), address = await openReplica()
   await page.getByRole('button', { name: 'Drain' }).click()
   await dialog.getByLabel('Reason').fill('a new disk')
   await confirm('Drain')
   await page.getByRole('button', { name: 'Return to service' }).waitFor()
-  // A return waits until the server has caught up, which a frozen one never does.
-  const { pid } = env.servers.find(server => server.address === address) ?? assert.fail(address)
-  await page.getByRole('button', { name: 'Return to service' }).click()
-  await dialog.getByRole('button', { name: 'Return to service' }).click({ trial: true })
-  process.kill(pid, 'SIGSTOP')
+  // A return waits until the server has caught up, which the lock prevents.
+  const lock = session(address, 'FLUSH TABLES WITH READ LOCK; SELECT 1;')
   try {
-    await page.getByRole('main').getByText('unreachable').first().waitFor()
+    await once(lock.stdout, 'data')
+    const { primary: writer } = await (await fetch(new URL('/api/v1/Topology/GetCluster?cluster=orders', env.nodes[0]))).json()
+    const write = session(writer, 'CREATE DATABASE held_back;')
+    write.stdin.end()
+    await once(write, 'exit')
+    await page.getByRole('button', { name: 'Return to service' }).click()
     await confirm('Return to service')
-    await page.getByRole('button', { name: 'Cancel it' }).click()
+    await page.getByRole('button', { name: 'Cancel it' }).waitFor()
     await screenshot(page, 'running')
+    await page.getByRole('button', { name: 'Cancel it' }).click()
     await confirm('Stop and roll back')
-    await page.getByText('Not completed: ').waitFor()
+    await page.getByRole('main').getByText('Not completed: ').waitFor()
   } finally {
-    process.kill(pid, 'SIGCONT')
+    lock.stdin.end()
   }
   await page.reload()
-  await page.getByText('Not completed: ').waitFor()
+  await page.getByRole('main').getByText('Not completed: ').waitFor()
   await screenshot(page, 'not-completed')
   await page.getByRole('button', { name: 'Dismiss' }).click()
   await page.getByRole('button', { name: 'Return to service' }).click()
@@ -354,7 +366,7 @@ test("tags and a cluster's own policy are shown and set", async () => {
   await confirm('Save')
   await page.getByRole('list', { name: 'Tags' }).getByText('team=shop').waitFor()
   await page.getByRole('link', { name: 'Policy of this cluster' }).click()
-  for (const [key, typed, stored] of [['silence_ms', '3s', '3000'], ['on_writable_replica', 'refuse', 'refuse']]) {
+  for (const [key, typed, stored] of [['silence_ms', '3s', '3000'], ['drain_policy', 'refuse', 'refuse']]) {
     await page.getByRole('button', { name: `Change ${key}`, exact: true }).click()
     await dialog.getByRole('textbox').first().fill(typed)
     await dialog.locator('.effects').getByText(stored).waitFor()
@@ -418,6 +430,7 @@ test('the palette opens dialogs, and offers nothing for options', async () => {
     await dialog.getByText('Nothing matches').waitFor()
   }
   await page.keyboard.press('Escape')
+  await page.locator('dialog.palette').waitFor({ state: 'detached' })
   await find('disable recovery orders')
   await dialog.getByLabel('Reason').fill('a test of the manual way')
   await confirm('Disable')
