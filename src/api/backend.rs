@@ -231,6 +231,8 @@ pub struct RoleChange {
     pub waived: Vec<Waiver>,
     /// Whether sessions that are writing may be killed.
     pub kill_writers: bool,
+    /// The candidate of the plan that an operator has confirmed. It wins among equals, and overrides nothing.
+    pub shown: Option<ServerId>,
 }
 
 /// The plan for a change of primary.
@@ -247,8 +249,7 @@ pub struct PlanView {
     pub lost: Option<GtidSet>,
     /// The least number of them.
     pub lost_count: u64,
-    /// Whether the new primary would lack the semi-sync that the old one has.
-    pub is_unprotected: bool,
+    pub risks: quorate_core::plan::preview::Risks,
     /// The stages in order. The steps of one stage run in parallel.
     pub stages: Vec<(String, Vec<Step>)>,
     /// The reasons why the change would be refused now.

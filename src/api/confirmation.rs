@@ -13,7 +13,6 @@ use tonic::{Code, Response, Status};
 
 use crate::{backend::PlanView, dispatcher::request_id::fingerprint, status::status};
 use quorate_core::{
-    plan::preview::may_be_chosen,
     replicated::{Change, State},
     structure::Cluster,
 };
@@ -89,13 +88,9 @@ pub(crate) fn plan_changed() -> Status {
 
 /// Returns what the plan of a change of the primary assumes, and the position of its candidate among the members.
 pub(crate) fn of_role_change(state: &State, cluster: &Cluster, plan: &PlanView) -> (String, Option<usize>) {
-    // A request that names its candidate overrides what would keep that server from being chosen.
-    let candidate = plan.candidate.as_ref().and_then(|server| cluster.members.get(server));
-    let candidate = candidate.map(|member| (&member.server, may_be_chosen(state, cluster, member)));
     let steps = plan.stages.iter().flat_map(|(_, steps)| steps);
     let servers = std::collections::BTreeSet::from_iter(steps.map(|step| &step.target.server));
-    let assumed =
-        (plan.epoch, state.policy_version, candidate, servers, &plan.left_alone, plan.is_unprotected);
+    let assumed = (plan.epoch, state.policy_version, &plan.candidate, servers, &plan.left_alone, &plan.risks);
     (
         format!("{assumed:?}"),
         cluster.members.keys().position(|server| Some(server) == plan.candidate.as_ref()),

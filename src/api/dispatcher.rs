@@ -334,10 +334,12 @@ impl Dispatcher {
     fn rehearse(&self, change: Change, by: &str) -> Result<Effect, Status> {
         let mut copy = self.read_state(State::clone);
         let replaced = overwritten(&copy, &change);
-        let effect = self.validate(&mut copy, u64::MAX, change, by)?;
+        let mut effect = self.validate(&mut copy, u64::MAX, change, by)?;
         let entries = copy.audit.iter().rev().take_while(|entry| entry.index == u64::MAX);
         let epochs: Vec<u64> =
             entries.filter_map(|entry| Some(copy.clusters.get(entry.cluster.as_ref()?)?.epoch)).collect();
+        // A record gets its id only when it is committed.
+        effect.texts.iter_mut().for_each(|text| *text = text.replace(&format!(" {}", u64::MAX), ""));
         self.confirmation.bind((&effect.texts, replaced, epochs)).map(|()| effect)
     }
 

@@ -147,7 +147,8 @@ pub(crate) fn as_operation(state: &State, drain: &Drain) -> Option<pb::Operation
         state: status.to_owned(),
         why,
         requested_by: drain.by.clone(),
-        started_unix_ms: drain.updated_wall_ms,
+        started_unix_ms: drain.started_wall_ms.unwrap_or(drain.updated_wall_ms),
+        took_ms: drain.started_wall_ms.map_or(0, |at_ms| drain.updated_wall_ms.saturating_sub(at_ms)),
         ..Default::default()
     })
 }

@@ -264,24 +264,19 @@ async fn start_or_plan(
 }
 
 /// Plans the change for the `nth` cluster of a request, in the state `assumed` if that is given. If the caller has confirmed
-/// a candidate, `change` gets it as its target.
+/// a candidate, `change` names it.
 pub(crate) async fn confirmed_plan(
     dispatcher: &Dispatcher,
     change: &mut RoleChange,
     nth: usize,
     assumed: Option<&Arc<State>>,
 ) -> Result<PlanView, Status> {
-    let plan = async |change: &RoleChange| match assumed {
-        Some(state) => dispatcher.backend.plan_in(state.clone(), change).await,
-        None => dispatcher.backend.plan(change).await,
-    };
-    let view = plan(change).await?;
-    let shown = dispatcher.read_state(|state| {
-        let cluster = state.clusters.get(&change.cluster)?;
-        dispatcher.confirmation.successor(nth, cluster).filter(|it| cluster.primary.as_ref() != Some(it))
-    });
-    change.to = change.to.take().or(shown);
-    if change.to.is_none() || change.to == view.candidate { Ok(view) } else { Ok(plan(change).await?) }
+    change.shown = dispatcher
+        .read_state(|state| dispatcher.confirmation.successor(nth, state.clusters.get(&change.cluster)?));
+    Ok(match assumed {
+        Some(state) => dispatcher.backend.plan_in(state.clone(), change).await?,
+        None => dispatcher.backend.plan(change).await?,
+    })
 }
 
 /// Returns the refusal of a forced failover that lacks a majority's verdicts, unless that rule is waived.
@@ -321,7 +316,10 @@ fn resolve_role_change(state: &State, ask: UnresolvedRoleChange<'_>) -> Result<(
         to = Some(member.server.clone());
     }
     let (kind, waived, kill_writers) = (ask.kind, ask.waived, ask.kill_writers);
-    Ok((RoleChange { kind, cluster: cluster.id.clone(), to, waived, kill_writers }, cluster.epoch))
+    Ok((
+        RoleChange { kind, cluster: cluster.id.clone(), to, shown: None, waived, kill_writers },
+        cluster.epoch,
+    ))
 }
 
 fn converted(dispatcher: &Dispatcher, change: &RoleChange, mut view: PlanView) -> Result<pb::Plan, Status> {
@@ -346,6 +344,7 @@ async fn failover_plan(dispatcher: &Dispatcher, id: &ClusterId) -> Result<pb::Pl
         cluster: id.clone(),
         to: None,
         waived: vec![],
+        shown: None,
         kill_writers: false,
     };
     let mut plan = converted(dispatcher, &change, dispatcher.backend.plan(&change).await?)?;
@@ -406,20 +405,15 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
     let elsewhere = dispatcher.backend.members_elsewhere(&id).await;
     let live = dispatcher.backend.live(&id);
     let me = dispatcher.backend.node_id();
+    let mut last_refusal = None;
     let mut response = dispatcher.read_with_time(|state, now_ms| {
         let cluster = or_status(state.find_cluster(&id.0))?;
         let members = cluster_details(state, cluster, &live, log_index, now_ms).members;
         let (verdicts, agreement) = agreement(state, cluster, &dated_verdicts);
-        let mut against = failover_obstacles(state, cluster, now_ms);
-        // If a majority agrees on a failure and no recovery is running, the leader's last refusal explains
-        // why.
-        let refused =
+        let against = failover_obstacles(state, cluster, now_ms);
+        // If a majority agrees on a failure and no recovery is running, the leader's last refusal explains why.
+        last_refusal =
             state.last_refusal(&id).filter(|_| agreement.agreed && cluster.active_recovery.is_none());
-        if let Some((_, reason, text)) =
-            refused.filter(|(_, reason, _)| against.iter().all(|it| it.reason != *reason))
-        {
-            against.push(pb::Refusal { reason, text, ..Default::default() });
-        }
         Ok::<_, Status>(pb::ExplainResponse {
             cluster: id.0.clone(),
             alias: alias_of(state, &id),
@@ -438,6 +432,13 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
         })
     })?;
     add_obstacles(&dispatcher, &id, &mut response.against, |_| false);
+    let unlisted =
+        last_refusal.filter(|(_, reason, _)| response.against.iter().all(|it| it.reason != *reason));
+    response.against.extend(unlisted.map(|(_, reason, text)| pb::Refusal {
+        reason,
+        text,
+        ..Default::default()
+    }));
     Ok(response)
 }
 

@@ -102,6 +102,7 @@ pub fn recovery(flavor: Flavor) -> Recovery {
         requested_by: None,
         waived: vec![],
         to: None,
+        shown: None,
         kill_writers: false,
         evidence: vec![],
         revoked: vec![],

@@ -105,7 +105,7 @@ fn routes(state: Arc<HttpState>) -> Router {
     let guarded = Router::new()
         .route("/api/v1/caller", get(caller::handle))
         .route("/api/v1/events", get(events::watch))
-        .route("/api/v1/session", post(session::handle).delete(session::handle))
+        .route(session::PATH, post(session::handle).delete(session::handle))
         .route("/api/v1/{service}/{method}", any(json_api::handle))
         .layer(middleware::from_fn_with_state(state.clone(), session::resume))
         .layer(middleware::from_fn_with_state(state.clone(), csrf::guard));

@@ -19,6 +19,7 @@ use axum::{
 
 use super::{HttpState, error::HttpError, json_api};
 
+pub const PATH: &str = "/api/v1/session";
 const LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 /// The most sessions. A further one ends the oldest.
 const SESSIONS_MAX: usize = 1_000;
@@ -85,7 +86,8 @@ pub async fn handle(State(state): State<Arc<HttpState>>, request: Request) -> Re
 /// prompt for a password.
 pub async fn resume(State(state): State<Arc<HttpState>>, mut request: Request, next: Next) -> Response {
     let is_script = request.headers().get("sec-fetch-mode").is_some_and(|mode| mode != "navigate");
-    if let Some(login) = state.sessions.login(request.headers()) {
+    // A new session needs the password.
+    if let Some(login) = state.sessions.login(request.headers()).filter(|_| request.uri().path() != PATH) {
         request.headers_mut().entry(header::AUTHORIZATION).or_insert(login);
     }
     let mut response = next.run(request).await;

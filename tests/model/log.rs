@@ -180,6 +180,7 @@ impl World {
             semi_sync: self.servers[primary].acks.map(|acks| (acks, ackers)),
             waived: if kind == RecoveryKind::Forced { vec![Waiver::Verdict] } else { Vec::new() },
             to: None,
+            shown: None,
             kill_writers: true,
         }
     }

@@ -90,3 +90,25 @@ test('the card of a server shows its GTID position', async context => {
   assert.equal(await page.locator('.server-gtid').first().getAttribute('title'), sets[0])
   await screenshot(page, 'gtid-cards')
 })
+
+test('host names of 60 characters fit a phone, and no dialog says undefined', async context => {
+  const { state, page, show } = await visitMock(browser, context), dialog = page.getByRole('dialog')
+  const long = (/** @type {string} */ address) => address && address.replace('.example', `.${'x'.repeat(48)}.example`)
+  for (const member of state.members) Object.assign(member, { address: long(member.address), source: long(member.source) })
+  const [primary, replica] = state.members.map(member => member.address)
+  state.clusters[0].primary = primary
+  state.recoveries = [recovery(7, { old_primary: replica, new_primary: primary })]
+  await page.setViewportSize({ width: 390, height: 800 })
+  for (const [view, selector] of [['', '.cluster'], ['recovery/7', '.outcomes'], ['cluster/orders', '.server'], [`server/orders/${replica}`, 'h1']]) {
+    await show(view, selector)
+    await screenshot(page, `long-names-${view.split('/')[0] || 'overview'}`)
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${view} is too wide`)
+    for (const button of await page.locator('main .actions button').all()) {
+      await button.click()
+      assert.doesNotMatch(await dialog.getByRole('heading').first().innerText(), /undefined/)
+      assert.ok(await dialog.evaluate(frame => frame.scrollWidth <= frame.clientWidth), `${await dialog.innerText()} is too wide`)
+      await dialog.getByRole('button', { name: 'Cancel' }).click()
+      await page.locator('dialog[aria-labelledby=question]').waitFor({ state: 'detached' })
+    }
+  }
+})

@@ -104,7 +104,7 @@ test('the overview shows the figures of each cluster, the totals and the nodes',
   const { state, page } = await open(context, '', state => {
     state.clusters[0].durability = 'semi_sync'
     state.figures.c1 = { worst_lag_s: 42, datacenters: ['east', 'west'], unhealthy_members: 1 }
-    state.recoveries = [recovery(60, { lost: '0-1-7', started_unix_ms: Date.now() - 3 * 3600_000 })]
+    state.recoveries = [recovery(60, { data_loss: { verdict: 'lost', text: '', transactions: 1 }, started_unix_ms: Date.now() - 3 * 3600_000 })]
     state.group.nodes[2].role = 'NODE_ROLE_UNREACHABLE'
   })
   const text = async (/** @type {string} */ selector) => (await page.locator(selector).innerText()).replace(/\s+/g, ' ')

@@ -92,3 +92,15 @@ test('replication is stopped and started from the page of a server', async conte
     assert.deepEqual(requested.at(-1), { server: 'db2.example:3306', replicate: verb === 'Start' })
   }
 })
+
+test('each command that a way out names has a button', async context => {
+  const { state, page, show } = await visitMock(browser, context)
+  const commands = ['ack 7 --comment reviewed', 'read-only off db1.example:3306', 'read-only on db2.example:3306', 'replica start db2.example:3306', 'semi-sync off orders',
+    'set-primary db2.example:3306', 'failover orders --waive block --waive loss', 'nodes status', 'plan orders', 'recovery 7']
+  state.assessments.c1 = { ...DOWN, may_be_longer: true, why: 'a test', ways_out: commands.map(command => ({ action: 'Do it', command: `quorate ${command}`, cost: 'nothing' })) }
+  await show('cluster/orders', '.writes')
+  assert.equal(await page.locator('.writes li :is(button, a.button)').count(), commands.length)
+  await page.getByRole('heading', { name: 'down for at least 73 s' }).waitFor()
+  await page.locator('.writes').getByRole('button', { name: 'Acknowledge' }).click()
+  await page.getByRole('dialog').getByRole('heading', { name: 'Acknowledge recovery 7' }).waitFor()
+})

@@ -161,6 +161,7 @@ async fn role_change(
             semi_sync: start::semi_sync(cluster),
             waived,
             to: None,
+            shown: None,
             kill_writers: true,
         })
     });

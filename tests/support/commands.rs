@@ -285,6 +285,7 @@ impl Draw {
                 vec![]
             },
             to: None,
+            shown: None,
             kill_writers: false,
         }
     }

@@ -61,6 +61,8 @@ fn sign_name(sign: ReplicaEvidence) -> &'static str {
     }
 }
 
+const REMOVED_AFTER_MS: u64 = 10_000;
+
 /// Returns every node's verdict, and whether a majority agrees that the primary has failed.
 pub fn agreement(
     state: &State,
@@ -81,6 +83,10 @@ pub fn agreement(
     }
     for dated in dated_verdicts {
         let voter = state.voters.contains_key(&dated.verdict.node);
+        // A learner renews its verdict, and a removed node does not.
+        if !voter && dated.age_ms > REMOVED_AFTER_MS {
+            continue;
+        }
         let verdict = node_verdict(&dated.verdict, voter, &addresses);
         let not_counted = if voter { String::new() } else { "does not vote".to_owned() };
         let age_ms = (dated.age_ms != UNKNOWN_AGE).then_some(dated.age_ms);

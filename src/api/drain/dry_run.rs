@@ -34,7 +34,7 @@ use quorate_proto::v1 as pb;
 /// How many clusters are planned at a time.
 const CLUSTERS_AT_ONCE: usize = 32;
 
-/// Returns the plans, and the new primary of each cluster that would get one.
+/// Returns the plans, and the primary that each cluster would have.
 pub(super) async fn run(
     dispatcher: &Dispatcher,
     request: &Request,
@@ -67,7 +67,10 @@ pub(super) async fn run(
         let moves = status.operation.as_ref().map(assumed_by);
         assumed.push((&status.servers, &status.state, epoch_of(dispatcher, &id), change, moves));
         positions.push(position.flatten());
-        successors.extend(switchover.and_then(|view| Some((id, view.candidate?))));
+        // A cluster that was shown without a switchover keeps its primary.
+        let primary = || planner.copy.clusters.get(&id)?.primary.clone();
+        let shown = switchover.and_then(|view| view.candidate).or_else(primary);
+        successors.extend(shown.map(|server| (id, server)));
     }
     dispatcher.confirmation.bind_with_successors(assumed, &positions)?;
     Ok((pb::DrainStatus { clusters, ..Default::default() }, successors))
@@ -122,7 +125,8 @@ impl Planner<'_> {
         or_status(dispatcher.read_state(|state| check_ackers(state, &reading, &rehearsal.moves)))?;
         status.notes = readiness::warnings_for_drain_of_primary(dispatcher, cluster, servers);
         let DrainGoal::Drain { waived, .. } = self.request.goal.clone() else { return Ok(None) };
-        let mut change = RoleChange { kind, cluster: cluster.clone(), to: None, waived, kill_writers: false };
+        let mut change =
+            RoleChange { kind, cluster: cluster.clone(), to: None, shown: None, waived, kill_writers: false };
         let view = confirmed_plan(dispatcher, &mut change, nth, Some(copy)).await;
         let view = view.inspect_err(|error| status.switchover_refusal = Some(status_as_message(error)))?;
         status.switchover_plan = Some(plan(record, kind, &view, *dispatcher.backend.applied().borrow()));

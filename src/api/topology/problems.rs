@@ -23,6 +23,10 @@ use quorate_core::{
     },
     replicated::State,
 };
+use quorate_core::{
+    plan::readiness::{Cause, Obstacle},
+    refusal::Refusal,
+};
 use quorate_model::{address::Address, lag::LagBy, server::ClusterId};
 use quorate_proto::v1 as pb;
 
@@ -147,7 +151,21 @@ pub(super) async fn as_warnings(dispatcher: &Dispatcher, id: &ClusterId) -> Vec<
         mend: mend.into(),
         nodes: problem.nodes.into_iter().collect(),
     };
-    certificates.chain(lag).chain(unnamed).map(warning).collect()
+    let obstacles = dispatcher.backend.readiness(id).into_iter().flat_map(|it| it.primary_loss.obstacles);
+    let is_lasting = |it: &Obstacle| {
+        !matches!(
+            it.cause,
+            Cause::NotProbed | Cause::VotersNotAsked | Cause::Refused(Refusal::RecoveryLockHeld { .. })
+        )
+    };
+    let failover = obstacles.filter(is_lasting).map(|it| CheckFinding {
+        check: "failover".into(),
+        server: String::new(),
+        text: format!("a failover would not happen now: {}", it.text()),
+        mend: it.fix,
+        nodes: [dispatcher.backend.node_id()].into(),
+    });
+    certificates.chain(lag).chain(unnamed).map(warning).chain(failover).collect()
 }
 
 fn of_primary(dispatcher: &Dispatcher, id: &ClusterId, code: Code, text: String) -> Option<pb::Problem> {

@@ -258,7 +258,7 @@ pub fn plan(plan: &pb::Plan, paint: Style) -> String {
         text.push_str(&format!("  {} {} ({})\n", paint.bad("refused:"), refusal.text, refusal.reason));
     }
     if !plan.blocked_by.is_empty() && !plan.new_primary.is_empty() {
-        text.push_str(&format!("once that is resolved, {} would be promoted as follows\n", plan.new_primary));
+        text.push_str(&format!("if nothing forbade it, {} would be promoted as follows\n", plan.new_primary));
     }
     for warning in &plan.warnings {
         text.push_str(&format!("  {} {warning}\n", paint.warn("warning:")));

@@ -59,5 +59,8 @@ pub(crate) fn advice(state: &State, cluster: &Cluster, acks: u32) -> Option<(Str
 pub fn standing_advice(state: &State, cluster: &Cluster) -> Option<(String, String)> {
     let desired = &cluster.desired;
     let is_decided = desired.across_datacenters || desired.semi_sync == SemiSyncGoal::Off;
-    advice(state, cluster, desired.semi_sync.acks().unwrap_or(1)).filter(|_| !is_decided)
+    let primary = cluster.primary_member()?;
+    let is_local = |it: &Member| it.server != primary.server && may_be_local(state, primary, it);
+    let is_remote_anyway = desired.semi_sync.acks().is_some() && !cluster.members.values().any(is_local);
+    advice(state, cluster, desired.semi_sync.acks().unwrap_or(1)).filter(|_| !is_decided && !is_remote_anyway)
 }

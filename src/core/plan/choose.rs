@@ -462,7 +462,7 @@ fn best<'a, 'b>(
             recovery.to.as_ref() != Some(&c.member.server),
             c.drawbacks.weight(),
             c.stranded.len() + c.incompatibility().0,
-            c.incompatibility().1,
+            (c.incompatibility().1, recovery.shown.as_ref() != Some(&c.member.server)),
             // A catch-up or a backlog prolongs the outage. A server that is merely preferred takes over in a second step.
             (c.catch_up.is_some(), c.has_backlog()),
             c.rule,

@@ -4,7 +4,7 @@
 
 use super::{
     choose::{self, DecisionInputs},
-    guard, proof, revoked,
+    proof, revoked,
 };
 use crate::{
     agreement::{AgreedFailure, DatedVerdict},
@@ -18,8 +18,8 @@ use crate::{
     step::{Action, ServerCommand, SourceOptions, Step},
     structure::{Cluster, Durability, Member, Target},
 };
-use quorate_model::policy::Policy;
 use quorate_model::server::{Flavor, ServerId};
+use quorate_model::{gtid::GtidSet, policy::Policy};
 
 /// The failover or switchover to preview.
 #[derive(Debug, Clone)]
@@ -31,6 +31,8 @@ pub struct PreviewRequest {
     pub waived: Vec<Waiver>,
     /// Whether client sessions that block the fence may be killed.
     pub kill_writers: bool,
+    /// The candidate of the plan that an operator has confirmed. It wins among equals, and overrides nothing.
+    pub shown: Option<ServerId>,
     /// The replicas that would be read, and whose receivers a failover would stop.
     pub revoked: Vec<Revoked>,
     /// The required number of acknowledgements and the ackers, if semi-sync protects the cluster.
@@ -44,6 +46,7 @@ impl PreviewRequest {
             kind: RecoveryKind::Switchover,
             to: None,
             waived: Vec::new(),
+            shown: None,
             kill_writers: false,
             revoked: revoked::select(cluster, |_| false),
             semi_sync: semi_sync(cluster),
@@ -72,6 +75,7 @@ pub fn start_command(
         semi_sync: semi_sync(cluster),
         waived: Vec::new(),
         to: None,
+        shown: None,
         kill_writers: false,
     }
 }
@@ -85,9 +89,36 @@ pub fn semi_sync(cluster: &Cluster) -> Option<(u32, Vec<ServerId>)> {
     }
 }
 
-/// Returns whether the log allows promoting a member that no operator has named.
-pub fn may_be_chosen(state: &State, cluster: &Cluster, member: &Member) -> bool {
-    guard::may(state, cluster, (member, None), guard::Use::Promote, guard::Chosen::Automatically).is_ok()
+/// What an operator accepts with a plan, apart from its steps. None of it changes by itself under load.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Risks {
+    pub is_unprotected: bool,
+    pub candidate_in_downtime: bool,
+    /// What a failover loses, once the primary takes no writes.
+    pub lost: Option<GtidSet>,
+    /// The candidate's own transactions, which the waiver `loss` lets it spread.
+    pub errant: Option<GtidSet>,
+}
+
+impl Risks {
+    pub fn of(
+        cluster: &Cluster,
+        request: &PreviewRequest,
+        (inputs, is_primary_writable): (&DecisionInputs, bool),
+        decision: &Decision,
+    ) -> Self {
+        let candidate = &decision.candidate;
+        let may_be_errant = request.waived.contains(&Waiver::Loss)
+            && cluster.co_primary().is_none_or(|other| other.server != candidate.server);
+        let own = inputs.facts.get(&candidate.server).map(|it| it.executed.written_by(&candidate.identity));
+        Self {
+            is_unprotected: decision.unprotected.is_some(),
+            candidate_in_downtime: decision.special.candidate_in_downtime,
+            lost: (request.kind != RecoveryKind::Switchover && !is_primary_writable)
+                .then(|| decision.lost.clone()),
+            errant: own.filter(|_| may_be_errant),
+        }
+    }
 }
 
 /// Returns the decision that would be made from these inputs.
@@ -159,6 +190,7 @@ pub(super) fn recovery(
         requested_by: None,
         waived: request.waived.clone(),
         to: request.to.clone(),
+        shown: request.shown.clone(),
         kill_writers: request.kill_writers,
         evidence: vec![],
         revoked,
@@ -277,7 +309,7 @@ fn fence_stages(
         let mut steps =
             request.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)).collect::<Vec<_>>();
         if let Some(channel) = channel_from_co_primary(cluster, request.to.as_ref()) {
-            let until = quorate_model::gtid::GtidSet::empty(old.identity.flavor);
+            let until = GtidSet::empty(old.identity.flavor);
             let actions =
                 [Action::StopReceiver { channel: channel.clone() }, Action::Drain { channel, until }];
             steps.extend(actions.map(|action| step(old, action)));

@@ -433,14 +433,14 @@ fn decide(
     aftermath: Aftermath<'_>,
     setbacks: &Setbacks,
 ) -> Result<Decision, Refusal> {
-    let StartRecovery { kind, to, waived, kill_writers, mut revoked, semi_sync, .. } = start;
+    let StartRecovery { kind, to, shown, waived, kill_writers, mut revoked, semi_sync, .. } = start;
     state.leave_below_relays(cluster, &mut revoked);
     state.add_unfinished(cluster, &mut revoked);
     let inputs = aftermath.into_inputs(&revoked);
     preview::decide_after(
         state,
         cluster,
-        &PreviewRequest { kind, to, waived, kill_writers, revoked, semi_sync },
+        &PreviewRequest { kind, to, shown, waived, kill_writers, revoked, semi_sync },
         &inputs,
         setbacks,
     )

@@ -216,6 +216,7 @@ mod tests {
             is_failure_reported: false,
             successors: [].into(),
             cancelled_by: None,
+            started_wall_ms: None,
         };
         state.drains.insert(9, drain);
         assert!(preceding_failover(&state, &cluster, "us").is_none());

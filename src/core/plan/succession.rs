@@ -228,6 +228,7 @@ impl Readings<'_> {
             kind,
             to,
             waived: if kind == RecoveryKind::Forced { self.waivers(member) } else { Vec::new() },
+            shown: None,
             kill_writers: false,
             revoked: revoked::select(cluster, |_| false),
             semi_sync: preview::semi_sync(cluster),

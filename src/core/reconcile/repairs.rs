@@ -402,6 +402,7 @@ pub(super) fn promote(
         semi_sync: preview::semi_sync(cluster),
         waived,
         to: candidate,
+        shown: None,
         kill_writers: false,
     };
     Some(Finding::new(Task::Switchover(Box::new(start))).version(cluster.epoch))

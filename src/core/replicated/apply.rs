@@ -107,6 +107,7 @@ impl State {
     }
 
     fn apply_change(&mut self, context: &mut Context<'_>) -> Result<Applied, Refusal> {
+        self.check_drain_is_wanted(context.command)?;
         match &context.command.change {
             Change::AdoptCluster { cluster, alias, flavor, primary, members, durability } => {
                 let adoption = Adoption { alias, flavor: *flavor, primary, members, durability };

@@ -66,6 +66,8 @@ pub struct Drain {
     /// The operator who has cancelled it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancelled_by: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_wall_ms: Option<u64>,
 }
 
 /// The work on one cluster.

@@ -254,6 +254,9 @@ pub struct Recovery {
     pub waived: Vec<Waiver>,
     /// The candidate that the operator requested.
     pub to: Option<ServerId>,
+    /// The candidate of the plan that an operator has confirmed. It wins among equals, and overrides nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shown: Option<ServerId>,
     /// Whether a switchover may kill sessions that are writing.
     pub kill_writers: bool,
     /// The verdicts that formed the quorum.

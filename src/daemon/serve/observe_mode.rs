@@ -112,6 +112,7 @@ async fn record(node: &dyn Backend, cluster: &Cluster) -> Result<Option<Change>,
         cluster: cluster.id.clone(),
         to: None,
         waived: Vec::new(),
+        shown: None,
         kill_writers: false,
     };
     let plan = node.plan(&request).await?;

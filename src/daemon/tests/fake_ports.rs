@@ -280,6 +280,7 @@ pub fn start(kind: RecoveryKind) -> StartRecovery {
         semi_sync: None,
         waived: vec![],
         to: None,
+        shown: None,
         kill_writers: false,
     }
 }

@@ -64,7 +64,7 @@ export function Server({ cluster, address }) {
   return html`${back}
     <${WritesOf} cluster=${cluster} />
     <header class="subject stacked">
-      <h1 class="name host">${wrapAtDots(server)}</h1>
+      <h1 class="name host" aria-label=${server}>${wrapAtDots(server)}</h1>
       <${HealthBadge} ...${healthOf(member)} />
       ${mayOperate(value) && html`<p class="actions"><${Buttons} actions=${serverActions(value, member)} /></p>`}
     </header>

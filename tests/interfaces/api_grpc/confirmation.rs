@@ -26,7 +26,7 @@ async fn a_switchover_is_refused_if_its_plan_has_changed() {
         |plan| plan.epoch += 1,
         |plan| plan.candidate = Some(server(4)),
         |plan| plan.left_alone.push(server(3)),
-        |plan| plan.is_unprotected = true,
+        |plan| plan.risks.lost = Some(super::world::gtids("101-120")),
     ];
     let leader = Fake::leading(Log::with_orders());
     // The header travels through a follower in both directions.

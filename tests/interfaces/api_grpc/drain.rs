@@ -1,6 +1,7 @@
 //! Tests the dry run of a drain, and the checks before a drain is recorded.
 
-use quorate_api::backend::Failure;
+use quorate_api::backend::{Backend, Failure};
+use quorate_core::replicated::{Change, Outcome, RecoveryKind};
 use quorate_proto::v1::{self as pb, arrange_client::ArrangeClient};
 use tonic::transport::Channel;
 
@@ -82,4 +83,8 @@ async fn a_drain_is_listed_and_can_be_cancelled() {
     let cancel = pb::CancelOperationRequest { operation: id, by: "anna".into(), ..Default::default() };
     client.cancel_operation(cancel).await.unwrap();
     assert_eq!(fake.log().state.drains[&id].cancelled_by.as_deref(), Some("anna"));
+    // The leader may have been planning the drain's switchover meanwhile.
+    let start = Change::StartRecovery(Box::new(super::world::start(RecoveryKind::Switchover)));
+    let (_, outcome) = fake.submit(start, "anna", Some(&format!("drain-{id}-0-switchover.0"))).await.unwrap();
+    assert!(matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
 }

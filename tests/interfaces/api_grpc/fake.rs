@@ -201,6 +201,7 @@ impl Backend for Fake {
             ways_out: vec![way_out],
             locked: None,
             may_be_longer: false,
+            stand_in: None,
         };
         (
             if has_failed { assessment::Writes::Down(outage) } else { assessment::Writes::Working },

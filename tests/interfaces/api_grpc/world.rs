@@ -233,6 +233,7 @@ pub fn start(kind: RecoveryKind) -> StartRecovery {
         semi_sync: None,
         waived: vec![],
         to: None,
+        shown: None,
         kill_writers: false,
     }
 }
@@ -275,7 +276,7 @@ pub fn plan_view() -> PlanView {
     let step = |n, action| Step::new(target(n), action);
     PlanView {
         epoch: 1,
-        is_unprotected: false,
+        risks: Default::default(),
         lost_count: 0,
         left_alone: Vec::new(),
         old_primary: server(1),

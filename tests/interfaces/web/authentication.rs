@@ -94,6 +94,7 @@ async fn configured_roles_apply_to_http_and_grpc() {
     assert!(attributes.starts_with(" httponly; samesite=strict"), "{head}");
     let cookie = format!("cookie: other=1; {cookie}");
     assert_eq!(caller(http, &[&cookie]).await["name"], "anna");
+    assert_eq!(send_request(http, "POST", "/api/v1/session", &[JSON, &cookie], "{}").await.code, 400);
     send_request(http, "DELETE", "/api/v1/session", &[JSON, &cookie], "{}").await;
     assert_eq!(caller(http, &[&cookie]).await, caller(http, &[]).await);
     for (mode, prompts) in [("sec-fetch-mode: navigate", true), ("sec-fetch-mode: cors", false)] {

@@ -179,6 +179,7 @@ fn candidate(case: &Value) -> Option<String> {
         kind: RecoveryKind::Failover,
         to: None,
         waived: vec![],
+        shown: None,
         kill_writers: false,
         revoked: vec![],
         semi_sync: None,

@@ -74,6 +74,7 @@ impl Case {
             kind: RecoveryKind::Failover,
             to: None,
             waived: vec![],
+            shown: None,
             kill_writers: false,
             revoked,
             semi_sync,

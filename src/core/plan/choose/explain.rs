@@ -80,6 +80,9 @@ fn why_ranked_lower(
     {
         return reason;
     }
+    if recovery.shown.as_ref() == Some(&chosen.member.server) {
+        return format!("the plan that was confirmed names {}", chosen.member.address);
+    }
     if let (None, Some(catch_up)) = (&chosen.catch_up, &other.catch_up) {
         return format!("it lacks {}", catch_up.missing);
     }

@@ -61,7 +61,15 @@ fn request(fixture: &Fixture, kind: RecoveryKind, waived: &[Waiver]) -> (Preview
     }
     let (revoked, semi_sync) = (revoked::select(cluster, |_| false), preview::semi_sync(cluster));
     (
-        PreviewRequest { kind, to: None, waived: waived.to_vec(), kill_writers: false, revoked, semi_sync },
+        PreviewRequest {
+            kind,
+            to: None,
+            shown: None,
+            waived: waived.to_vec(),
+            kill_writers: false,
+            revoked,
+            semi_sync,
+        },
         inputs,
     )
 }

@@ -65,6 +65,8 @@ pub struct Outage {
     pub locked: Option<Address>,
     /// Whether the outage may have begun earlier, because this node has never seen the primary respond.
     pub may_be_longer: bool,
+    /// A replica that takes over if the candidate stays held up.
+    pub stand_in: Option<Address>,
 }
 
 /// What a server shows about the sessions that hold its SQL thread or its commits up.
@@ -133,6 +135,7 @@ impl Outage {
             ways_out,
             locked: None,
             may_be_longer: false,
+            stand_in: None,
         }
     }
 
@@ -141,10 +144,12 @@ impl Outage {
         if let (Reason::FailoverWaits, Some(server)) = (self.reason, &self.locked) {
             match holdup.applier_waits {
                 None => return,
-                Some(false) => return self.why += ". It is applying a long statement or transaction",
+                Some(false) => return self.why += ". It is not held up by another session",
                 Some(true) => {
                     self.why += ". It waits for a lock";
-                    (self.waiting_for, self.ways_out) = (None, vec![end_the_lock(server)]);
+                    self.ways_out = vec![end_the_lock(server)];
+                    self.waiting_for =
+                        self.stand_in.as_ref().map(|other| format!("the lock, or for {other} to take over"));
                 }
             }
         }
@@ -543,7 +548,7 @@ impl<'a> Assessor<'a> {
                 ));
                 let outage = Outage::new(Reason::FailoverWaits, why, vec![look])
                     .waiting_for(format!("{candidate} to apply its relay log"));
-                Outage { locked: Some(candidate.clone()), ..outage }
+                Outage { locked: Some(candidate.clone()), stand_in: self.stand_in(recovery), ..outage }
             }
             None => {
                 let look = WayOut::run("See which step is slow", format!("quorate recovery {id}"), "nothing");

@@ -129,6 +129,8 @@ pub fn choose<'a>(
     let rank = |member: &&Member| {
         let failures = request.failed.iter().filter(|failed| ***failed == member.server).count();
         let lag_s = readings.members.get(&member.server).and_then(|facts| facts.channels.first()?.lag_s);
+        // Under load, a second more or less would change the plan all the time.
+        let lag_s = lag_s.map(|lag_s| lag_s.max(crate::plan::applied::LAGGING_S - 1));
         let is_remote = member.datacenter != recipient.datacenter;
         (failures >= FAILURES_MAX, is_primary(member), failures, is_remote, lag_s, member.address.clone())
     };

@@ -330,7 +330,7 @@ fn the_donor_is_a_healthy_complete_replica_if_there_is_one() {
         (|s| s.facts(2).channels[0].delay_s = 60, "delayed"),
         (|s| s.facts(2).channels[0].filtered = true, "filters"),
         (|s| s.facts(2).channels[0].lag_s = Some(301), "lags by 301 s"),
-        (|s| s.facts(2).channels[0].lag_s = Some(1), "another replica was preferred"),
+        (|s| s.facts(2).channels[0].lag_s = Some(3), "another replica was preferred"),
         (|s| s.member(2).datacenter = Some("far".into()), "another replica was preferred"),
         (|s| s.diverge(2), "errant"),
         (|s| s.facts(2).version = "8.4.0".parse().unwrap(), "it runs 8.4.0"),

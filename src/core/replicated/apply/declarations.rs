@@ -39,6 +39,7 @@ impl State {
             semi_sync: None,
             waived: waived.into_iter().chain(accepts_loss.then_some(Waiver::Loss)).collect(),
             to: Some(decision.candidate.server.clone()),
+            shown: None,
             kill_writers: false,
         })
     }

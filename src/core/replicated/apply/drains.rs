@@ -55,6 +55,8 @@ impl State {
             is_failure_reported: false,
             successors: start.successors.clone(),
             cancelled_by: None,
+            started_wall_ms: (self.feature_level > crate::migrate::OLDEST_LEVEL)
+                .then_some(context.command.wall_ms),
         };
         self.drains.insert(drain.id, drain);
         self.change_drain(context, context.index, |_| {});
@@ -103,6 +105,18 @@ impl State {
         }
         self.change_drain(context, id, |drain| drain.parts[index] = part);
         Ok(Applied::default())
+    }
+
+    /// Refuses a step of a drain that was cancelled while the step was being planned.
+    pub(super) fn check_drain_is_wanted(&self, command: &crate::replicated::Command) -> Result<(), Refusal> {
+        let drain = || {
+            self.drains
+                .get(&command.request_id.as_ref()?.strip_prefix("drain-")?.split_once('-')?.0.parse().ok()?)
+        };
+        match drain().and_then(|drain| drain.cancelled_by.as_ref()) {
+            Some(by) => Err(Refusal::Invalid(format!("{by} has cancelled it"))),
+            None => Ok(()),
+        }
     }
 
     fn change_drain(&mut self, context: &Context<'_>, id: u64, change: impl FnOnce(&mut Drain)) {

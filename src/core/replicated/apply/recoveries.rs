@@ -113,6 +113,7 @@ impl State {
             requested_by: by_operator.then(|| context.command.by.clone()),
             waived: start.waived.clone(),
             to: start.to.clone(),
+            shown: start.shown.clone(),
             kill_writers: start.kill_writers,
             evidence: start.evidence.clone(),
             revoked: start.revoked.clone(),

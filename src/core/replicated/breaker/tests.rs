@@ -71,6 +71,7 @@ impl Fleet {
             semi_sync: None,
             waived: Vec::new(),
             to: None,
+            shown: None,
             kill_writers: false,
         })))
     }

@@ -119,6 +119,7 @@ impl CanaryRun {
             kind: RecoveryKind::Failover,
             to: None,
             waived: Vec::new(),
+            shown: None,
             kill_writers: false,
             revoked: revoked::select(&self.cluster, |_| false),
             semi_sync: start::semi_sync(&self.cluster),

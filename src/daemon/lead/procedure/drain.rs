@@ -83,8 +83,8 @@ impl Runner {
     async fn switch_over(&self, part: &Part, request_id: &str) -> Result<(), Failure> {
         let DrainGoal::Drain { waived, .. } = part.goal.clone() else { return Ok(()) };
         let (kind, cluster) = (RecoveryKind::Switchover, part.cluster.clone());
-        let to = self.view(|view| view.drain.successors.get(&cluster).cloned()).flatten();
-        let request = RoleChange { kind, cluster, to, waived, kill_writers: false };
+        let shown = self.view(|view| view.drain.successors.get(&cluster).cloned()).flatten();
+        let request = RoleChange { kind, cluster, to: None, shown, waived, kill_writers: false };
         // If a failover has replaced the primary meanwhile, its successor is not to be switched over.
         self.leading.changes.start(&request, part.epoch, &part.by, Some(request_id)).await.map(drop)
     }

@@ -75,7 +75,14 @@ impl Runner {
             }
             DrillAction::Switch { phase, to } => {
                 let (kind, cluster) = (RecoveryKind::Switchover, self.cluster.clone());
-                let request = RoleChange { kind, cluster, to: Some(to), waived: vec![], kill_writers: false };
+                let request = RoleChange {
+                    kind,
+                    cluster,
+                    to: Some(to),
+                    shown: None,
+                    waived: vec![],
+                    kill_writers: false,
+                };
                 match self.leading.changes.start(&request, Some(epoch), &requester, None).await {
                     Err(Failure::Refused(refusal)) => {
                         let which =

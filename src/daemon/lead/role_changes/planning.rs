@@ -184,7 +184,9 @@ impl RoleChanges {
         let left_alone =
             decision.iter().flat_map(|it| &it.special.left_alone).map(|(server, _)| server.clone()).collect();
         let ((lost, lost_count), epoch) = (lost.unzip(), cluster.epoch);
-        let is_unprotected = decision.as_ref().is_ok_and(|it| it.unprotected.is_some());
+        let risks = decision
+            .as_ref()
+            .map(|it| preview::Risks::of(&cluster, &preview_request, (&inputs, is_primary_writable), it));
         Ok((
             PlanView {
                 epoch,
@@ -193,7 +195,7 @@ impl RoleChanges {
                 considered,
                 lost,
                 lost_count: lost_count.unwrap_or(0),
-                is_unprotected,
+                risks: risks.unwrap_or_default(),
                 stages,
                 refused_by,
                 warnings,
@@ -376,6 +378,7 @@ impl RoleChanges {
             kind: request.kind,
             to: request.to.clone(),
             waived: request.waived.clone(),
+            shown: request.shown.clone(),
             kill_writers: request.kill_writers,
             revoked: revoked::select(cluster, |server| {
                 request.kind != RecoveryKind::Switchover && !inputs.facts.contains_key(server)

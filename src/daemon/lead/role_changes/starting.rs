@@ -107,6 +107,10 @@ impl RoleChanges {
         if let Some(refusal) = plan.refused_by.into_iter().next() {
             return Err(refusal.into());
         }
+        if request.shown.is_some() && request.shown != plan.candidate {
+            let why = "the plan has changed since it was confirmed, and would now promote another server";
+            return Err(Refusal::Invalid(why.into()).into());
+        }
         let cluster = self.cluster(&request.cluster)?;
         let evidence = match request.kind {
             RecoveryKind::Switchover => Vec::new(),
@@ -125,6 +129,10 @@ impl RoleChanges {
             semi_sync: start::semi_sync(&cluster),
             waived: request.waived.clone(),
             to: request.to.clone(),
+            // Release 0.5.0 cannot record it.
+            shown: request.shown.clone().filter(|_| {
+                self.node.read(|state| state.feature_level > quorate_core::migrate::OLDEST_LEVEL)
+            }),
             kill_writers: request.kill_writers,
         };
         Ok((start, plan.candidate))

@@ -40,6 +40,7 @@ impl Comparison {
             kind: recovery.kind,
             to: recovery.to.clone(),
             waived: recovery.waived.clone(),
+            shown: recovery.shown.clone(),
             kill_writers: recovery.kill_writers,
             revoked: recovery.revoked.clone(),
             semi_sync: recovery.semi_sync.clone(),
@@ -102,5 +103,31 @@ fn a_plain_promotion_is_compared_to_its_end() {
             let Comparison { shown, taken } = world.dry_run.expect("nothing unforeseen has happened");
             assert_eq!(shown, Ok(taken));
         }
+    }
+}
+
+#[test]
+fn the_confirmed_candidate_wins_among_equals_and_overrides_nothing() {
+    let in_downtime = |world: &mut World| {
+        let downtime =
+            crate::structure::Suspension { by: "bob".into(), why: "reboot".into(), until_ms: u64::MAX };
+        world.state.downtimes.insert(id(4), downtime);
+        world.applier_runs_at_stop = true;
+    };
+    let dies = |world: &mut World| {
+        for step in ["drain", "read_facts", "point"] {
+            world.ends.insert((step, id(4)), StepEnd::Refused { why: "connection refused".into() });
+        }
+    };
+    type Case = (fn(&mut World), u32);
+    let cases: [Case; 3] = [(|_| {}, 4), (in_downtime, 2), (dies, 2)];
+    for (arrange, promoted) in cases {
+        let mut world = World::new(RecoveryKind::Forced, None);
+        world.state.recoveries.values_mut().for_each(|recovery| recovery.shown = Some(id(4)));
+        world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
+        arrange(&mut world);
+        assert!(world.run(false));
+        assert_eq!(world.recovery().ending, Some(Ending::Succeeded), "{}", world.recovery().reason);
+        assert_eq!(world.recovery().decision.as_ref().unwrap().candidate.server, id(promoted));
     }
 }

@@ -171,6 +171,7 @@ fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
             semi_sync: Some((1, vec![id(2), id(3)])),
             waived: vec![],
             to: None,
+            shown: None,
             kill_writers: false,
         }))
     };

@@ -21,6 +21,7 @@ fn forced(world: &World, waived: &[Waiver]) -> Change {
         semi_sync: None,
         waived: waived.to_vec(),
         to: None,
+        shown: None,
         kill_writers: false,
     }))
 }

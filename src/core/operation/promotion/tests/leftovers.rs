@@ -139,6 +139,7 @@ fn fail_over_again(world: &mut World, server: &ServerId, source: Option<ServerId
         semi_sync: None,
         waived: vec![],
         to: None,
+        shown: None,
         kill_writers: false,
     };
     cluster.retry_not_before_ms = 0;

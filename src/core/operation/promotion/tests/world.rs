@@ -129,6 +129,7 @@ impl World {
             semi_sync,
             waived: vec![],
             to: None,
+            shown: None,
             kill_writers: false,
         })));
         let Outcome::Done { id, .. } = outcome else { panic!("{outcome:?}") };

@@ -20,6 +20,7 @@ use quorate_model::{facts::Receiver, server::Flavor};
 
 /// The most unreachable replicas that a way out names.
 const NAMES_MAX: usize = 3;
+use crate::plan::guard;
 
 impl Assessor<'_> {
     pub(super) fn while_unreachable(&self, view: &View<'_>, primary: &PrimaryView<'_>) -> Writes {
@@ -180,6 +181,29 @@ impl Assessor<'_> {
     fn needs_doubtful_candidate(&self, refusal: Option<&Refusal>) -> bool {
         matches!(refusal, Some(Refusal::NoSafeCandidate { .. }))
             && crate::plan::readiness::has_candidate_with_waiver(self.cluster_view())
+    }
+
+    /// Returns a replica that has applied everything that the candidate of a failover is waiting to apply.
+    pub(super) fn stand_in(
+        &self,
+        recovery: &crate::replicated::Recovery,
+    ) -> Option<quorate_model::address::Address> {
+        let decision = recovery.decision.as_ref().filter(|_| recovery.to.is_none())?;
+        let is_ready = |member: &&Member| {
+            let may = |facts| {
+                guard::may(
+                    self.state,
+                    self.cluster,
+                    (member, Some(facts)),
+                    guard::Use::Promote,
+                    guard::Chosen::Automatically,
+                )
+            };
+            self.facts(member)
+                .is_some_and(|facts| facts.executed.contains(&decision.must_hold) && may(facts).is_ok())
+        };
+        let others = recovery.revoked.iter().filter_map(|it| self.cluster.members.get(&it.target.server));
+        others.into_iter().find(is_ready).map(|member| member.address.clone())
     }
 
     /// Returns the command that forces a failover, with every waiver that it needs now.
