@@ -115,7 +115,8 @@ pub fn plan(
     if due.is_some_and(|due| {
         !due.errant.contains(&errant)
             || may_follow_a_restart(due, tail)
-            || tail.has_returned_to_a_client && due.released.is_none()
+            // A replica logs the ids of its own applier threads, which prove nothing about clients.
+            || due.last_binlog.is_some() && tail.has_returned_to_a_client && due.released.is_none()
     }) {
         return Err(Obstacle::WrittenSince);
     }
@@ -268,6 +269,14 @@ mod tests {
 
     /// Plans the automatic rewind of `db4`, which has written in the binlog that it was sending when it failed.
     fn obstacle(flavor: Flavor, change: fn(&mut Fixture)) -> Option<Obstacle> {
+        obstacle_after(Some("binlog.000002".into()), flavor, change)
+    }
+
+    fn obstacle_after(
+        last_binlog: Option<String>,
+        flavor: Flavor,
+        change: fn(&mut Fixture),
+    ) -> Option<Obstacle> {
         let (mut fixture, errant) = (Fixture::new(flavor), written(flavor, 4, 12));
         fixture.diverge(4);
         fixture.facts(4).channels.clear();
@@ -287,9 +296,14 @@ mod tests {
             tables: Vec::new(),
         }));
         change(&mut fixture);
-        let due = DueRewind { task: 1, errant, last_binlog: Some("binlog.000002".into()), released: None };
+        let due = DueRewind { task: 1, errant, last_binlog, released: None };
         let cluster = fixture.state.clusters.values().next().unwrap();
         plan(&fixture.state, cluster, &cluster.members[&id(4)], &fixture.readings, Some(&due)).err()
+    }
+
+    #[test]
+    fn the_applier_threads_of_a_replica_are_not_taken_for_clients() {
+        assert_eq!(obstacle_after(None, Flavor::MySql, |it| tail(it).has_returned_to_a_client = true), None);
     }
 
     #[test]
