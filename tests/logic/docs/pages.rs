@@ -140,3 +140,13 @@ fn every_setup_that_check_names_has_a_section() {
         assert!(page.contains(&format!("\n## {}\n", setup.heading())), "{setup:?}");
     }
 }
+
+#[test]
+fn the_api_page_lists_every_service() {
+    let page = read("docs/reference/api.md");
+    for text in files("proto", ".proto").iter().filter(|file| file.contains("quorate/v1")).map(read) {
+        for name in text.lines().filter_map(|line| line.strip_prefix("service ")?.strip_suffix(" {")) {
+            assert!(page.contains(&format!("| [`{name}`](")), "{name}");
+        }
+    }
+}
